@@ -25,7 +25,6 @@ use cluster_manager::Cluster;
 use cluster_manager::shards::{Arbiter, ArbiterHost};
 
 use crate::node::per_store::PerStore;
-use crate::planted::Bug;
 use crate::store::{Group, Heartbeat, Store};
 use context::ArbiterContext;
 use group::GroupArbiter;
@@ -39,18 +38,13 @@ pub(crate) async fn check(store: &dyn Store) -> io::Result<()> {
 }
 
 /// Adds a group to the node's row, which the first group creates.
-pub(crate) fn of_group(
-    cluster: &Cluster,
-    store: &Arc<dyn Store>,
-    (name, group): (&str, Group),
-    bug: Option<Bug>,
-) -> Arc<dyn Arbiter> {
+pub(crate) fn of_group(cluster: &Cluster, store: &Arc<dyn Store>, (name, group): (&str, Group)) -> Arc<dyn Arbiter> {
     let host = cluster.shard_host(name).expect("the shards have checked the name");
     let arbiter_host = ArbiterHost::replace_voters(&host);
     let mut is_first = false;
     let context = ALL.get(cluster, store, |handle| {
         is_first = true;
-        Arc::new(ArbiterContext::new(cluster, arbiter_host, handle, bug))
+        Arc::new(ArbiterContext::new(cluster, arbiter_host, handle))
     });
     let arbiter = GroupArbiter::new(Arc::clone(&context), name, group);
     if is_first {
@@ -60,7 +54,7 @@ pub(crate) fn of_group(
         cluster.spawner().spawn(Box::pin(host.delay_shutdown(async move {
             tokio::select! {
                 biased;
-                () = paths::follow(&context, events, bug) => {}
+                () = paths::follow(&context, events) => {}
                 () = heartbeats.run() => {}
                 () = paths::probe(&context) => {}
                 () = joining::run(&context) => {}

@@ -66,8 +66,8 @@ pub(crate) fn start<E: Entity>(
     (database, poller): (Database, Arc<Poller>),
     settings: Settings,
 ) -> Result<(), ShardError> {
-    let (bug, monitor, database) = (settings.bug, Arc::clone(&database.monitor), Arc::new(database));
-    let scheduler = Scheduler::new(settings.messages_at_once as usize, E::MESSAGE_TIMEOUT, Instant::now(), bug);
+    let (monitor, database) = (Arc::clone(&database.monitor), Arc::new(database));
+    let scheduler = Scheduler::new(settings.messages_at_once as usize, E::MESSAGE_TIMEOUT, Instant::now());
     let inbox = SchedulerHandle::new(Arc::clone(&database), scheduler);
     let registry = LoadedShards::new(Arc::clone(&inbox));
     let inspector = Inspector::new::<E>(Arc::clone(&address), Arc::clone(&inbox), Arc::clone(&registry));
@@ -75,10 +75,10 @@ pub(crate) fn start<E: Entity>(
     let hints = Hints::new(Arc::clone(&inbox), Arc::clone(&registry), Arc::clone(&routes));
     let committer = CommitQueue::new(Arc::clone(&database));
     let commits =
-        CommitWriter::new(Arc::clone(&committer), Arc::clone(&inbox), Arc::clone(&hints), Arc::clone(&routes), bug);
+        CommitWriter::new(Arc::clone(&committer), Arc::clone(&inbox), Arc::clone(&hints), Arc::clone(&routes));
     let is_decodable = |record: Option<&[u8]>| crate::entity::runner::check_state::<E>(record).is_ok();
     let states = Arc::new(States::new(&inbox, Arc::clone(&committer), is_decodable, &settings));
-    let handler = Arc::new(Handler { entity, routes, database: Arc::clone(&database), bug });
+    let handler = Arc::new(Handler { entity, routes, database: Arc::clone(&database) });
     let requests = Requests::new(
         Arc::clone(&handler),
         Arc::clone(&states),

@@ -1,4 +1,16 @@
-//! Bugs that can be planted, to check that the simulations find them. They take effect only with the feature `planted`.
+//! Fault injection: bugs that a test can plant, to check that the simulations find them.
+//!
+//! A simulated world runs on one thread, so the planted bug is a thread-local value, and no part has to pass it on.
+//! To add one, add a variant, test `is_planted` where the mistake would be, and let a campaign look for it. Without the
+//! feature `planted`, each such test is constantly false.
+
+use std::cell::RefCell;
+use std::sync::Weak;
+
+thread_local! {
+    /// The settings that have planted the bug keep it alive, so it ends with their world.
+    static PLANTED: RefCell<Weak<Bug>> = const { RefCell::new(Weak::new()) };
+}
 
 /// A bug in durable state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,10 +54,18 @@ pub enum Bug {
 }
 
 impl Bug {
-    /// Whether this is the planted bug.
-    pub(crate) fn is(self, planted: Option<Self>) -> bool {
-        cfg!(feature = "planted") && planted == Some(self) && take_effect()
+    pub(crate) fn is_planted(self) -> bool {
+        cfg!(feature = "planted") && PLANTED.with_borrow(Weak::upgrade).is_some_and(|bug| *bug == self) && take_effect()
     }
+}
+
+/// Replaces this thread's bug. The new one lasts for as long as any value that was returned for it.
+#[cfg(feature = "planted")]
+pub(crate) fn plant(bug: Option<Bug>) -> Option<std::sync::Arc<Bug>> {
+    let former = PLANTED.take().upgrade();
+    let planted = former.filter(|former| Some(**former) == bug).unwrap_or(bug?.into());
+    PLANTED.set(std::sync::Arc::downgrade(&planted));
+    Some(planted)
 }
 
 /// Stays in a binary as a symbol if any bug can take effect there: `cargo xtask release symbols` looks for it.

@@ -1,5 +1,6 @@
 //! What each node chooses for itself.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::planted::Bug;
@@ -28,7 +29,7 @@ pub struct Settings {
     /// What decides which node serves each shard. It must be the same on all nodes, and the store records it. Default: `None`,
     /// which means the store on a node from `start`, and the voters on any other.
     pub arbiter: Option<Arbiter>,
-    pub(crate) bug: Option<Bug>,
+    _planted: Option<Arc<Bug>>,
 }
 
 impl Default for Settings {
@@ -41,16 +42,16 @@ impl Default for Settings {
             messages_at_once: 4_096,
             waits_for_store: false,
             arbiter: None,
-            bug: None,
+            _planted: None,
         }
     }
 }
 
 #[cfg(feature = "planted")]
 impl Settings {
-    /// Plants a bug.
+    /// Plants a bug in this thread's simulated world, for as long as these settings are in use.
     #[doc(hidden)]
-    pub const fn plant(&mut self, bug: Option<Bug>) {
-        self.bug = bug;
+    pub fn plant(&mut self, bug: Option<Bug>) {
+        self._planted = crate::planted::plant(bug);
     }
 }

@@ -14,7 +14,6 @@ use super::health::HealthReport;
 use super::registration::Registration;
 use super::timing::Timing;
 use crate::encoding::format::millis;
-use crate::planted::Bug;
 use crate::sync::lock;
 
 pub(super) struct ArbiterContext {
@@ -65,7 +64,7 @@ pub(super) struct GroupStatus {
 }
 
 impl ArbiterContext {
-    pub(super) fn new(cluster: &Cluster, host: ArbiterHost, handle: u32, bug: Option<Bug>) -> Self {
+    pub(super) fn new(cluster: &Cluster, host: ArbiterHost, handle: u32) -> Self {
         let timing = Timing { budget: cluster.config().swim.budget.total() };
         let second = cluster.member(cluster.node().as_str()).and_then(|own| own.also_at);
         let description = Description {
@@ -78,7 +77,7 @@ impl ArbiterContext {
             ..Description::default()
         };
         let state = State {
-            registration: Registration::new(Instant::now(), description, timing, bug),
+            registration: Registration::new(Instant::now(), description, timing),
             session: Arc::new(host.session()),
             groups: BTreeMap::new(),
             doubts: Doubts::new(),

@@ -37,12 +37,12 @@ impl Paths {
 }
 
 /// Runs until the node has stopped, and then waits for the heart.
-pub(super) async fn follow(context: &ArbiterContext, mut events: Events, bug: Option<Bug>) {
+pub(super) async fn follow(context: &ArbiterContext, mut events: Events) {
     while let Some(delivery) = events.recv().await {
         let Delivery::Event { event, .. } = delivery else { continue };
         match &event.kind {
             EventKind::Failed(member, evidence)
-                if evidence.finding == Some(Finding::ProcessEnded) || Bug::TrustsSilence.is(bug) =>
+                if evidence.finding == Some(Finding::ProcessEnded) || Bug::TrustsSilence.is_planted() =>
             {
                 handle_end(context, &member.claim);
             }

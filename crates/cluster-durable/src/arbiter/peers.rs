@@ -24,7 +24,6 @@ pub(super) struct Peers {
     by_id: BTreeMap<u64, Peer>,
     revision: Option<u64>,
     last_answer: Option<Instant>,
-    bug: Option<Bug>,
 }
 
 pub(super) struct Peer {
@@ -41,8 +40,8 @@ pub(super) struct Peer {
 }
 
 impl Peers {
-    pub(super) const fn new(timing: Timing, bug: Option<Bug>) -> Self {
-        Self { timing, by_id: BTreeMap::new(), revision: None, last_answer: None, bug }
+    pub(super) const fn new(timing: Timing) -> Self {
+        Self { timing, by_id: BTreeMap::new(), revision: None, last_answer: None }
     }
 
     pub(super) const fn revision(&self) -> Option<u64> {
@@ -61,7 +60,7 @@ impl Peers {
     pub(super) fn handle_ruling(&mut self, now: Instant, own_id: u64, ruling: &Ruling) -> Vec<Description> {
         let waited = self.last_answer.replace(now).map_or(Duration::ZERO, |last| now - last);
         // While the store did not answer this node, the others may not have reached it either.
-        let watched = if Bug::EvictsAfterOutage.is(self.bug) { waited } else { waited.min(2 * self.timing.interval()) };
+        let watched = if Bug::EvictsAfterOutage.is_planted() { waited } else { waited.min(2 * self.timing.interval()) };
         self.revision = Some(ruling.revision);
         let mut gone = Vec::new();
         if let Some(rows) = &ruling.rows {

@@ -27,7 +27,6 @@ pub(super) struct Registration<T> {
     last_sent: Instant,
     /// Until then, the rows are expected to change.
     hurries_until: Instant,
-    bug: Option<Bug>,
 }
 
 struct Row {
@@ -83,19 +82,18 @@ pub(super) enum Obstacle {
 }
 
 impl<T> Registration<T> {
-    pub(super) fn new(now: Instant, description: Description, timing: Timing, bug: Option<Bug>) -> Self {
+    pub(super) fn new(now: Instant, description: Description, timing: Timing) -> Self {
         Self {
             timing,
             row: Row::new(&description, 0),
             description,
             abandoned: BTreeSet::new(),
             groups: BTreeMap::new(),
-            peers: Peers::new(timing, bug),
+            peers: Peers::new(timing),
             claims: Claims::new(),
             token_floor: 0,
             last_sent: now,
             hurries_until: now + timing.interval(),
-            bug,
         }
     }
 
@@ -127,7 +125,7 @@ impl<T> Registration<T> {
         let group = |id: u32| self.groups[&id].group;
         let has_claims = |served: &Served| due.iter().any(|((group, _), _)| *group == served.group.id);
         let asked = self.groups.values().filter(|it| it.arbiter != Some(Some(Arbiter::Store)) || has_claims(it));
-        let is_free = |it: &&Served| it.arbiter == Some(None) || Bug::IgnoresVoters.is(self.bug);
+        let is_free = |it: &&Served| it.arbiter == Some(None) || Bug::IgnoresVoters.is_planted();
         let is_in_doubt = |peer: &Peer| match peer.description.is_same_cluster(&self.description) {
             true => path(&peer.description) != Path::Works,
             false => peer.description.groups.iter().any(|group| self.groups.contains_key(group)),

@@ -154,7 +154,7 @@ impl<E: Entity> Runner<'_, E> {
             Ok(Err(error)) => Err(refusal(error)),
             Err(_elapsed) => Err(failed(format!("the handler did not end within {time:?}"))),
         };
-        if outcome.is_err() && !matches!(self.mode, Mode::Serve(bug) if Bug::KeepsFailedChanges.is(bug)) {
+        if outcome.is_err() && !matches!(self.mode, Mode::Serve if Bug::KeepsFailedChanges.is_planted()) {
             return outcome;
         }
         check_actions(&turn.actions).map_err(failed)?;

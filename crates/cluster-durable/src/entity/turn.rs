@@ -12,7 +12,6 @@ use bytes::Bytes;
 use super::Entity;
 use crate::encoding::format::{self, MESSAGE_LEN_MAX};
 use crate::encoding::unknown_fields;
-use crate::planted::Bug;
 
 /// One run of a handler. What it is told to do is committed together with the state.
 ///
@@ -62,7 +61,7 @@ pub struct Turn<E: Entity> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
-    Serve(Option<Bug>),
+    Serve,
     Test,
 }
 

@@ -124,8 +124,8 @@ impl<E: Entity> Opening<E> {
         }
         let poller = Poller::of(cluster, &store);
         let database = Database::new(cluster, poller.clock(), &name, (group, version.is_some()), &settings);
-        let arbiter = (settings.arbiter == Some(Arbiter::Store))
-            .then(|| arbiter::of_group(cluster, &store, (&name, group), settings.bug));
+        let arbiter =
+            (settings.arbiter == Some(Arbiter::Store)).then(|| arbiter::of_group(cluster, &store, (&name, group)));
         Ok(crate::owner::start(cluster, (&shards, arbiter), (entity, address), (database, poller), settings)?)
     }
 

@@ -36,7 +36,6 @@ pub(crate) struct Database {
     has_voters: bool,
     /// Whether the store implements `find`, and with it all fields of a commit.
     has_services: bool,
-    bug: Option<Bug>,
     answers: AtomicU64,
     /// That of the last call.
     latency_ms: AtomicU64,
@@ -70,7 +69,6 @@ impl Database {
             ),
             has_voters: settings.arbiter != Some(Arbiter::Store),
             has_services,
-            bug: settings.bug,
             answers: AtomicU64::new(0),
             latency_ms: AtomicU64::new(0),
             gives_proofs: AtomicBool::new(false),
@@ -193,7 +191,7 @@ impl Database {
 
     /// Whether each is answered by a server that has all that its owner knows.
     fn are_current(&self, known: &[KnownHead], heads: &BTreeMap<u32, Head>, unless: Bug) -> Vec<bool> {
-        let head = |known: &KnownHead| heads.get(&known.shard).copied().filter(|_| !unless.is(self.bug));
+        let head = |known: &KnownHead| heads.get(&known.shard).copied().filter(|_| !unless.is_planted());
         let all =
             Vec::from_iter(known.iter().map(|known| head(known).map_or(Freshness::Current, |head| known.judge(head))));
         if all.contains(&Freshness::Stale) {

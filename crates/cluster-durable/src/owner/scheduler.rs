@@ -149,12 +149,11 @@ pub(crate) struct Scheduler {
     ended: Option<Vec<Ticket>>,
     /// Likewise, the last turns of the commits that have withdrawn messages.
     committed: Vec<(Term, u64)>,
-    bug: Option<Bug>,
 }
 
 impl Scheduler {
-    pub(crate) fn new(slots: usize, timeout: Duration, now: Instant, bug: Option<Bug>) -> Self {
-        let slots = RunSlots::new(slots, timeout, now, bug);
+    pub(crate) fn new(slots: usize, timeout: Duration, now: Instant) -> Self {
+        let slots = RunSlots::new(slots, timeout, now);
         let resources = Resources { slots, sources: Sources::default(), memory: Memory::default(), is_by_key: false };
         Self {
             shards: BTreeMap::new(),
@@ -164,7 +163,6 @@ impl Scheduler {
             is_draining: false,
             ended: None,
             committed: Vec::new(),
-            bug,
         }
     }
 
@@ -262,7 +260,7 @@ impl Scheduler {
 
     /// A page that is out of date is `None`.
     pub(crate) fn handle_pages(&mut self, read: Read, pages: Vec<Option<Page>>, now: Instant) {
-        if Bug::RedeliversMessages.is(self.bug) {
+        if Bug::RedeliversMessages.is_planted() {
             self.end_read();
         }
         let Read { scans, kind, sources, began } = read;

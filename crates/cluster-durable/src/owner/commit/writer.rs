@@ -48,7 +48,6 @@ pub(crate) struct CommitWriter {
     /// When the calls began to fail, and how many have.
     outage: Option<(Instant, u32)>,
     patience: Duration,
-    bug: Option<Bug>,
 }
 
 /// In ascending order of the shards.
@@ -72,30 +71,18 @@ impl CommitWriter {
         inbox: Arc<SchedulerHandle>,
         hints: Arc<Hints>,
         routes: Arc<Routes>,
-        bug: Option<Bug>,
     ) -> Self {
         let sizer = BatchSizer::new(SIZE_FIRST, SIZE_MAX);
         let (failed, patience) = (VecDeque::new(), PATIENCE_MIN);
         let database = Arc::clone(&inbox.database);
-        let commits = Self {
-            committer,
-            database,
-            inbox,
-            hints,
-            routes,
-            sizer,
-            failed,
-            successes: 0,
-            outage: None,
-            patience,
-            bug,
-        };
+        let commits =
+            Self { committer, database, inbox, hints, routes, sizer, failed, successes: 0, outage: None, patience };
         commits.resize_room();
         commits
     }
 
     fn resize_room(&self) {
-        let size = if Bug::CommitsGrow.is(self.bug) { SIZE_MAX } else { self.sizer.limit() };
+        let size = if Bug::CommitsGrow.is_planted() { SIZE_MAX } else { self.sizer.limit() };
         self.committer.room.resize(2 * size * 1024);
     }
 
@@ -194,7 +181,7 @@ impl CommitWriter {
     }
 
     fn fail(&self, loaded: &LoadedShard, problem: &str) {
-        let refusal = if Bug::AssumesCommitFailed.is(self.bug) { Refusal::Failed } else { Refusal::Unknown };
+        let refusal = if Bug::AssumesCommitFailed.is_planted() { Refusal::Failed } else { Refusal::Unknown };
         loaded.fail(problem, &refusal(problem.into()));
     }
 

@@ -62,7 +62,6 @@ pub(crate) struct Reader {
     state: Mutex<State>,
     /// By lane.
     wake: [Notify; 2],
-    bug: Option<Bug>,
 }
 
 struct State {
@@ -110,14 +109,14 @@ impl Drop for Queued<'_> {
 }
 
 impl Reader {
-    pub(crate) fn new(database: Arc<Database>, bodies: Bodies, bug: Option<Bug>) -> Arc<Self> {
+    pub(crate) fn new(database: Arc<Database>, bodies: Bodies) -> Arc<Self> {
         let sizer = match bodies {
             Bodies::Short => BatchSizer::new(ROWS_MAX, ROWS_WITH_BOUND_MAX),
             Bodies::Long => BatchSizer::new(LONG_FIRST, LONG_MAX),
         };
         let (waiting, blamed) = (FairQueue::default(), LruCache::new(BLAMED_MAX));
         let state = State { waiting, apart: VecDeque::new(), blamed, outage: None, sizer };
-        Arc::new(Self { database, bodies, state: Mutex::new(state), wake: Default::default(), bug })
+        Arc::new(Self { database, bodies, state: Mutex::new(state), wake: Default::default() })
     }
 
     /// Call it after looking in the journal. A request is refused if its batch has not begun by the claim's time, or has not
@@ -210,7 +209,7 @@ impl Reader {
         while size < limit
             && state.outage.is_none()
             && let Some(entry) =
-                if Bug::AdmitsTwice.is(self.bug) { state.waiting.pop_oldest() } else { state.waiting.pop() }
+                if Bug::AdmitsTwice.is_planted() { state.waiting.pop_oldest() } else { state.waiting.pop() }
         {
             size += entry.size;
             batch.entries.push(entry);
@@ -224,7 +223,7 @@ impl Reader {
         let mut has_room = |entry: &Entry| {
             let is_first = size == 0;
             size += entry.size;
-            is_first || size <= limit || Bug::RepeatsFailedReads.is(self.bug)
+            is_first || size <= limit || Bug::RepeatsFailedReads.is_planted()
         };
         while let Some(mut batch) = state.apart.pop_front() {
             batch.entries.retain(|entry| !entry.answer.is_closed());
@@ -278,7 +277,7 @@ impl Reader {
         if !(is_first_failure && is_store_up) {
             state.outage = (!is_store_up).then(|| problem.clone());
         }
-        if !is_store_up || Bug::RepeatsFailedReads.is(self.bug) {
+        if !is_store_up || Bug::RepeatsFailedReads.is_planted() {
             state.apart.push_back(batch);
         } else if batch.entries.len() > 1 {
             let half = batch.entries.split_off(batch.entries.len() / 2);

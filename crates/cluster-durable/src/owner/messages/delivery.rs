@@ -84,7 +84,7 @@ impl<E: Entity> Delivery<E> {
                 .await?
                 .ok()
         };
-        let ended = if Bug::QueuesAllMessages.is(self.handler.bug) {
+        let ended = if Bug::QueuesAllMessages.is_planted() {
             self.inbox.handle_staged(&ticket);
             ended.await
         } else {

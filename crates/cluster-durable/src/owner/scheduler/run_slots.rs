@@ -34,8 +34,8 @@ pub(super) struct RunSlots<T> {
 }
 
 impl<T> RunSlots<T> {
-    pub(super) fn new(count: usize, timeout: Duration, now: Instant, bug: Option<Bug>) -> Self {
-        let reserved = if Bug::BacklogTakesAllPlaces.is(bug) { 0 } else { count / 2 };
+    pub(super) fn new(count: usize, timeout: Duration, now: Instant) -> Self {
+        let reserved = if Bug::BacklogTakesAllPlaces.is_planted() { 0 } else { count / 2 };
         let credit = reserved.min(BURST_MAX) as f64;
         Self {
             ready: FairQueue::default(),

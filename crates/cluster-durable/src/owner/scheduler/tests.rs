@@ -31,7 +31,7 @@ fn message(sender: u32, number: u64, key: &str, due: u64, len: usize) -> Message
 impl World {
     fn new(slots: usize, is_by_key: bool) -> Self {
         let start = Instant::now();
-        let scheduler = Scheduler::new(slots, Duration::from_secs(5), start, None);
+        let scheduler = Scheduler::new(slots, Duration::from_secs(5), start);
         let mut world = Self { scheduler, start, tick: 0, is_by_key, rows: BTreeMap::new(), read: None };
         world.scheduler.open(TERM, Predecessor::Other, world.time());
         world

@@ -17,14 +17,12 @@ use crate::entity::turn::{Mode, Outgoing, Removal, TurnActions};
 use crate::owner::database::Database;
 use crate::owner::database::routes::Routes;
 use crate::owner::shard::journal::{Effects, Forward, MessageKind, NewMessage, Withdrawal};
-use crate::planted::Bug;
 use crate::wire::Refusal;
 
 pub(crate) struct Handler<E> {
     pub(crate) entity: E,
     pub(crate) routes: Arc<Routes>,
     pub(crate) database: Arc<Database>,
-    pub(crate) bug: Option<Bug>,
 }
 
 impl<E: Entity> Handler<E> {
@@ -46,7 +44,7 @@ impl<E: Entity> Handler<E> {
 
     async fn run_in(&self, input: Input<'_>, trace: fn() -> Option<Trace>) -> (Effects, Result<Bytes, Refusal>) {
         let key = input.key;
-        let runner = Runner { entity: &self.entity, group: &self.routes.own.name, mode: Mode::Serve(self.bug) };
+        let runner = Runner { entity: &self.entity, group: &self.routes.own.name, mode: Mode::Serve };
         let began = Instant::now();
         let (Changes { state, actions }, outcome) = runner.run(input, |_, _| Ok(())).await;
         self.database.monitor.activity().totals.runs.add(began.elapsed());

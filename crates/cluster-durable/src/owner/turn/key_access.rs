@@ -41,7 +41,6 @@ pub(crate) struct States {
     cache: Mutex<Cache>,
     working: Arc<ByteBudget>,
     is_decodable: fn(Option<&[u8]>) -> bool,
-    bug: Option<Bug>,
 }
 
 /// One turn's use of a key.
@@ -62,7 +61,7 @@ impl States {
         is_decodable: fn(Option<&[u8]>) -> bool,
         settings: &Settings,
     ) -> Self {
-        let reader = |bodies| Reader::new(Arc::clone(&inbox.database), bodies, settings.bug);
+        let reader = |bodies| Reader::new(Arc::clone(&inbox.database), bodies);
         Self {
             inbox: Arc::clone(inbox),
             committer,
@@ -72,7 +71,6 @@ impl States {
             cache: Mutex::new(Cache::new(settings.cache_bytes)),
             working: ByteBudget::new(WORKING_MAX),
             is_decodable,
-            bug: settings.bug,
         }
     }
 
@@ -87,7 +85,7 @@ impl States {
 
     pub(crate) fn in_memory(&self, &KeyAccess { loaded, key, .. }: &KeyAccess<'_>) -> Result<Option<Stored>, Refusal> {
         let cached = lock(&self.cache).get(loaded.token(), key);
-        if cached.is_some() || Bug::EvictsUncommitted.is(self.bug) {
+        if cached.is_some() || Bug::EvictsUncommitted.is_planted() {
             return Ok(cached);
         }
         loaded.journal(|journal| journal.state(key))
@@ -182,7 +180,7 @@ impl States {
         let KeyAccess { loaded, key, priority, .. } = *visit;
         let room = self.committer.room_for(&effects, visit.ticket.take(), priority).await?;
         let has_changed = effects.state.is_some();
-        let withdrawn = effects.withdrawn.clone().filter(|_| !Bug::RunsWithdrawnMessages.is(self.bug));
+        let withdrawn = effects.withdrawn.clone().filter(|_| !Bug::RunsWithdrawnMessages.is_planted());
         let publish = |journal: &Journal| {
             if let Some((_, withdrawals)) = withdrawn {
                 self.inbox

@@ -39,7 +39,6 @@ pub(crate) struct Requests<E> {
     monitor: Arc<Monitor>,
     watchers: Semaphore,
     id_retention: Duration,
-    bug: Option<Bug>,
 }
 
 /// What a reader gets if the key still has the revision that it knows.
@@ -86,8 +85,8 @@ impl<E: Entity> Requests<E> {
         monitor: Arc<Monitor>,
         settings: &Settings,
     ) -> Self {
-        let Settings { id_retention, bug, .. } = *settings;
-        Self { handler, states, committer, monitor, watchers: Semaphore::new(WATCHERS_MAX), id_retention, bug }
+        let Settings { id_retention, .. } = *settings;
+        Self { handler, states, committer, monitor, watchers: Semaphore::new(WATCHERS_MAX), id_retention }
     }
 
     pub(crate) async fn answer(
@@ -126,7 +125,7 @@ impl<E: Entity> Requests<E> {
         if let Err(Refusal::Failed(reason) | Refusal::Again(reason)) = &outcome {
             self.monitor.report(Problem::KeyFails, &format!("a request for the key {key:?} failed: {reason}"));
         }
-        if !(Bug::RevealsUncommitted.is(self.bug) && matches!(operation, Operation::Read { .. })) {
+        if !(Bug::RevealsUncommitted.is_planted() && matches!(operation, Operation::Read { .. })) {
             staged.committed().await?;
         }
         outcome
@@ -222,7 +221,7 @@ impl<E: Entity> Requests<E> {
         };
         if is_remembered && let Some(body) = receipt::body(body, &outcome) {
             let expires = match attempt {
-                _ if Bug::ForgetsIdsEarly.is(self.bug) => 0,
+                _ if Bug::ForgetsIdsEarly.is_planted() => 0,
                 Some(attempt) => millis(Duration::from_millis(attempt.expires)),
                 None => loaded.clock() + millis(self.id_retention),
             };
@@ -246,7 +245,7 @@ impl<E: Entity> Requests<E> {
         id: &Bytes,
         attempt: Option<Attempt>,
     ) -> Result<(Option<Bytes>, Option<(SemaphorePermit<'a>, Stored)>), Refusal> {
-        let admits_twice = Bug::AdmitsTwice.is(self.bug);
+        let admits_twice = Bug::AdmitsTwice.is_planted();
         let mut turn = request.key_lock.try_acquire();
         if admits_twice || self.states.in_memory(&request.visit)?.is_some() {
             turn = None;
