@@ -20,36 +20,33 @@ mod timing;
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use cluster_manager::Cluster;
-use cluster_manager::shards::{Arbiter, ArbiterHost};
+use cluster_manager::shards::Arbiter;
 
-use crate::node::per_store::PerStore;
 use crate::store::{Group, Heartbeat, Store};
-use context::ArbiterContext;
+pub(crate) use context::ArbiterContext;
 use group::GroupArbiter;
 use heartbeat_loop::HeartbeatLoop;
-
-static ALL: PerStore<ArbiterContext> = PerStore::new();
 
 /// Fails unless the store can be an arbiter, and this user may use it so. It changes nothing.
 pub(crate) async fn check(store: &dyn Store) -> io::Result<()> {
     store.arbitrate(&Heartbeat::default()).await.map(drop)
 }
 
-/// Adds a group to the node's row, which the first group creates.
-pub(crate) fn of_group(cluster: &Cluster, store: &Arc<dyn Store>, (name, group): (&str, Group)) -> Arc<dyn Arbiter> {
-    let host = cluster.shard_host(name).expect("the shards have checked the name");
-    let arbiter_host = ArbiterHost::replace_voters(&host);
-    let mut is_first = false;
-    let context = ALL.get(cluster, store, |handle| {
-        is_first = true;
-        Arc::new(ArbiterContext::new(cluster, arbiter_host, handle))
-    });
+/// Adds a group to the node's row. The first group starts the loops, which create that row.
+pub(crate) fn add_group(
+    cluster: &Cluster,
+    context: Arc<ArbiterContext>,
+    store: Arc<dyn Store>,
+    name: &str,
+    group: Group,
+) -> Arc<dyn Arbiter> {
     let arbiter = GroupArbiter::new(Arc::clone(&context), name, group);
-    if is_first {
-        let host = Arc::new(host);
-        let heartbeats = HeartbeatLoop::new(Arc::clone(&context), Arc::clone(store), Arc::clone(&host));
+    if !context.has_started.swap(true, Ordering::Relaxed) {
+        let host = Arc::new(cluster.shard_host(name).expect("the shards have checked the name"));
+        let heartbeats = HeartbeatLoop::new(Arc::clone(&context), store, Arc::clone(&host));
         let events = cluster.subscribe();
         cluster.spawner().spawn(Box::pin(host.delay_shutdown(async move {
             tokio::select! {

@@ -1,21 +1,23 @@
-//! The handle of a group.
+//! The public handle of a group: a typed facade. It encodes and decodes the user's values, and leaves the rest to the
+//! `Caller` and to the node, which work on bytes. It is compiled for each entity type, so keep its methods thin.
 
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::{Cluster, MessageError, NodeId, WeakCluster};
 use cluster_shards::ShardError;
 
-use crate::caller::address::Address;
-use crate::caller::{Caller, Question};
-use crate::encoding::format::{self, Record, VALUE_LEN_MAX};
-use crate::entity::Entity;
+use crate::caller::Caller;
+use crate::encoding::format::{self, VALUE_LEN_MAX};
+use crate::encoding::record::Record;
+use crate::entity::{Entity, EntityType, runner};
 use crate::error::DurableError;
 use crate::node::opening::Opening;
-use crate::node::replicas;
+use crate::node::state::NodeState;
 use crate::settings::Settings;
-use crate::store::{Arbiter, Store};
+use crate::store::Store;
 use crate::wire::extension::KeyRange;
 
 /// A named group of keys, each with a state of `E`. Cheap to clone. It does not keep the node alive.
@@ -59,8 +61,8 @@ use crate::wire::extension::KeyRange;
 #[doc(alias = "actor", alias = "grain")]
 pub struct Durable<E> {
     cluster: WeakCluster,
-    address: Arc<Address>,
-    caller: Arc<Caller<E>>,
+    caller: Arc<Caller>,
+    entity: PhantomData<fn() -> E>,
 }
 
 /// The committed state of a key.
@@ -83,9 +85,8 @@ impl<E: Entity> Durable<E> {
     /// # Errors
     /// The name or the number of shards is invalid.
     pub fn new(cluster: &Cluster, name: &str, shards: u32) -> Result<Self, DurableError> {
-        let caller = Arc::new(Caller::new(cluster, name, shards)?);
-        let address = Address::register(cluster, name, shards, caller.shards().clone());
-        Ok(Self { cluster: cluster.downgrade(), address, caller })
+        let caller = NodeState::of(cluster).add_caller(cluster, name, shards, EntityType::of::<E>())?;
+        Ok(Self { cluster: cluster.downgrade(), caller, entity: PhantomData })
     }
 
     /// Serves this node's share of the keys from now on. All members that serve the group need the same database.
@@ -96,19 +97,11 @@ impl<E: Entity> Durable<E> {
     ///
     /// # Cancel safety
     /// Safe.
-    pub async fn serve(&self, entity: E, store: Arc<dyn Store>, mut settings: Settings) -> Result<(), DurableError> {
-        let limits =
-            [("messages_per_second", settings.messages_per_second), ("messages_at_once", settings.messages_at_once)];
-        if let Some((name, _)) = limits.iter().find(|(_, limit)| *limit == 0) {
-            return Err(DurableError::Invalid(format!("{name} must be at least 1")));
-        }
+    pub async fn serve(&self, entity: E, store: Arc<dyn Store>, settings: Settings) -> Result<(), DurableError> {
+        settings.check().map_err(DurableError::Invalid)?;
         let cluster = self.cluster.upgrade().ok_or(ShardError::Request(MessageError::ShuttingDown))?;
-        if replicas::contains(&cluster) {
-            settings.arbiter.get_or_insert(Arbiter::Store);
-            settings.waits_for_store = true;
-        }
-        let (shards, address) = (self.caller.shards().clone(), Arc::clone(&self.address));
-        Opening { shards, address, entity, store, settings }.serve(&cluster).await
+        let address = Arc::clone(&self.caller.address);
+        Opening { address, entity: Box::new(entity), store, settings }.serve(&cluster).await
     }
 
     /// Applies a request once, and returns its reply when that is committed. It repeats the request through crashes,
@@ -141,7 +134,9 @@ impl<E: Entity> Durable<E> {
         timeout: Duration,
     ) -> Result<E::Reply, DurableError> {
         let request = format::encode("the request", &request, VALUE_LEN_MAX).map_err(DurableError::Invalid)?;
-        let reply = self.caller.call(key, Question::Ask { id, request }, timeout).await?;
+        let unread = runner::unread_fields::<E>(&request);
+        let ask = self.caller.identify(key, id, request, unread).map_err(DurableError::Invalid)?;
+        let reply = self.caller.ask(key, ask, timeout).await?;
         format::decode("the reply", &reply).map_err(DurableError::Unknown)
     }
 
@@ -194,18 +189,19 @@ impl<E: Entity> Durable<E> {
     /// The member that serves a key, as far as this node knows.
     #[must_use]
     pub fn owner(&self, key: &str) -> Option<NodeId> {
-        self.caller.shards().owner(key)
+        self.caller.address.shards.owner(key)
     }
 }
 
 impl<E> Clone for Durable<E> {
     fn clone(&self) -> Self {
-        Self { cluster: self.cluster.clone(), address: Arc::clone(&self.address), caller: Arc::clone(&self.caller) }
+        Self { cluster: self.cluster.clone(), caller: Arc::clone(&self.caller), entity: PhantomData }
     }
 }
 
 impl<E> fmt::Debug for Durable<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Durable").field("name", &self.address.name).field("shards", &self.address.count).finish()
+        let address = &self.caller.address;
+        f.debug_struct("Durable").field("name", &address.name).field("shards", &address.count).finish()
     }
 }

@@ -5,5 +5,7 @@
 pub(crate) mod format;
 pub(crate) mod json;
 pub(crate) mod message_id;
+pub(crate) mod record;
+pub(crate) mod request_id;
 pub(crate) mod trace;
 pub(crate) mod unknown_fields;

@@ -1,8 +1,10 @@
 //! What the user writes: a state, and a handler for it.
 
+pub(crate) mod erased;
 pub(crate) mod runner;
 pub(crate) mod turn;
 
+use std::any::TypeId;
 use std::time::Duration;
 
 use cluster_manager::{Channel, HandlerError};
@@ -93,4 +95,28 @@ pub trait Entity: Send + Sync + Sized + 'static {
         state: &mut Self::State,
         request: Self::Request,
     ) -> impl Future<Output = Result<Self::Reply, HandlerError>> + Send;
+}
+
+/// The constants of an entity type, for code that is not generic.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct EntityType {
+    pub(crate) id: TypeId,
+    pub(crate) name: &'static str,
+    pub(crate) channel: Channel,
+    pub(crate) version: u32,
+    pub(crate) timeout: Duration,
+    pub(crate) message_timeout: Duration,
+}
+
+impl EntityType {
+    pub(crate) fn of<E: Entity>() -> Self {
+        Self {
+            id: TypeId::of::<E>(),
+            name: std::any::type_name::<E>(),
+            channel: E::CHANNEL,
+            version: E::VERSION,
+            timeout: E::TIMEOUT,
+            message_timeout: E::MESSAGE_TIMEOUT,
+        }
+    }
 }

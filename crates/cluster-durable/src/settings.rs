@@ -47,9 +47,17 @@ impl Default for Settings {
     }
 }
 
-#[cfg(feature = "planted")]
 impl Settings {
+    pub(crate) fn check(&self) -> Result<(), String> {
+        match self {
+            Self { messages_per_second: 0, .. } => Err("messages_per_second must be at least 1".into()),
+            Self { messages_at_once: 0, .. } => Err("messages_at_once must be at least 1".into()),
+            _ => Ok(()),
+        }
+    }
+
     /// Plants a bug in this thread's simulated world, for as long as these settings are in use.
+    #[cfg(feature = "planted")]
     #[doc(hidden)]
     pub fn plant(&mut self, bug: Option<Bug>) {
         self._planted = crate::planted::plant(bug);

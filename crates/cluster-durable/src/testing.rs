@@ -42,12 +42,13 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::encoding::format::{self, HOW_VALUES_CHANGE, MESSAGE_LEN_MAX, Record, VALUE_LEN_MAX};
+use crate::encoding::format::{self, HOW_VALUES_CHANGE, MESSAGE_LEN_MAX, VALUE_LEN_MAX};
+use crate::encoding::record::{Record, StoredState};
 use crate::entity::Entity;
-use crate::entity::runner::{Cause, Changes, Input, Runner};
+use crate::entity::erased::{Cause, Input, Output, RunError, StateChange};
+use crate::entity::runner;
 use crate::entity::turn::{Mode, Outgoing, Removal};
 use crate::error::DurableError;
-use crate::wire::Refusal;
 
 /// A map of two entries has the same order this often in a row only by a chance of one in billions.
 const ENCODINGS: usize = 32;
@@ -148,23 +149,27 @@ async fn handle<E: Entity<State: PartialEq + Debug>, R>(
 ) -> Result<Handled<E::State, R>, DurableError> {
     format::check_len("the key", key).map_err(DurableError::Invalid)?;
     let stored = encode("the state", &state, VALUE_LEN_MAX).map_err(DurableError::Invalid)?;
-    let record = Some(Record { version: E::VERSION, revision: 1, value: &stored }.to_bytes());
+    let group = &"testing".into();
+    let state = StoredState::Record(Record { version: E::VERSION, revision: 1, value: &stored }.to_bytes());
     let id = &[key.as_bytes(), request].concat().into();
-    let input = Input { key, id, record, request, may_be_newer: &|_| false, now, cause };
+    let input = Input { group, key, id, state, request, may_be_newer: &|_| false, now, cause };
     let inspect =
         |state: &E::State, reply: &E::Reply| encode("the new state", state, usize::MAX).and(check_reply(reply));
-    let runner = Runner { entity, group: &"testing".into(), mode: Mode::Test };
-    let (Changes { state, actions }, outcome) = runner.run(input, inspect).await;
-    let reply = outcome.map_err(|refusal| match refusal {
-        Refusal::Rejected(reason) => DurableError::Rejected(reason),
-        Refusal::Full(reason) => DurableError::Overloaded(reason),
-        other => DurableError::Failed(other.into_reason()),
+    let outcome = runner::run(entity, input, Mode::Test, inspect).await;
+    let Output { reply, state, actions } = outcome.map_err(|error| match error {
+        RunError::Rejected(reason) => DurableError::Rejected(reason),
+        RunError::Overloaded(reason) => DurableError::Overloaded(reason),
+        other => DurableError::Failed(other.to_string()),
     })?;
-    let state = state.unwrap_or(Some(stored)).map(|bytes| format::decode("the new state", &bytes));
+    let state = match state {
+        StateChange::Keep => format::decode("the new state", &stored),
+        StateChange::Write(value) => format::decode("the new state", &value),
+        StateChange::Delete => Ok(E::State::default()),
+    };
     let is_set = |name: &String| actions.outbox.iter().any(|message| message.name.as_ref() == Some(name));
     Ok(Handled {
         reply: decode_reply(&reply).map_err(DurableError::Failed)?,
-        state: state.transpose().map_err(DurableError::Failed)?.unwrap_or_default(),
+        state: state.map_err(DurableError::Failed)?,
         cancelled: actions.cancelled.into_iter().filter(|name| !is_set(name)).collect(),
         is_erased: actions.removal == Some(Removal::All),
         outbox: actions.outbox,

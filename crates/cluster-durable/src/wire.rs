@@ -3,26 +3,22 @@
 pub(crate) mod extension;
 
 use std::collections::BTreeSet;
-use std::marker::PhantomData;
 
 use bytes::Bytes;
 use cluster_manager::{Channel, TypedRequest};
 use serde::{Deserialize, Serialize};
 
-use crate::entity::Entity;
-
 #[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
-pub(crate) struct Call<E> {
+pub(crate) struct Call {
     pub(crate) key: String,
     /// How long the owner may keep it waiting for its turn, or for a change.
     pub(crate) patience_ms: u64,
     pub(crate) operation: Operation,
-    pub(crate) entity: PhantomData<fn(E)>,
 }
 
-impl<E: Entity> TypedRequest for Call<E> {
-    const CHANNEL: Channel = E::CHANNEL;
+impl TypedRequest for Call {
+    /// No call uses this channel: each group gives its own to `Shards::on_channel`.
+    const CHANNEL: Channel = Channel(0);
     type Reply = Answer;
 
     fn name() -> &'static str {
@@ -32,18 +28,25 @@ impl<E: Entity> TypedRequest for Call<E> {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Operation {
-    /// Only an automatic id has an `attempt`.
-    Ask {
-        id: Bytes,
-        attempt: Option<Attempt>,
-        version: u32,
-        request: Bytes,
-        /// The numbers of the request's fields that its caller never reads. Only `Extension::Ask` carries them.
-        #[serde(skip)]
-        unread: BTreeSet<u32>,
-    },
+    Ask(Ask),
     /// Waits while the key has the revision `unless`.
-    Read { unless: Option<u64> },
+    Read {
+        unless: Option<u64>,
+    },
+}
+
+/// A request for a key's handler.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Ask {
+    pub(crate) id: Bytes,
+    /// Only an automatic id has this.
+    pub(crate) attempt: Option<Attempt>,
+    /// The `Entity::VERSION` of the caller.
+    pub(crate) version: u32,
+    pub(crate) request: Bytes,
+    /// The numbers of the request's fields that its caller never reads. Only `Extension::Ask` carries them.
+    #[serde(skip)]
+    pub(crate) unread: BTreeSet<u32>,
 }
 
 /// What lets an owner forget an automatic id early, and mostly spares it the look-up.
@@ -82,6 +85,14 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
+    pub(crate) fn shard_moved() -> Self {
+        Self::Again("the key's shard is moving, or is loaded anew".into())
+    }
+
+    pub(crate) fn stale_answer() -> Self {
+        Self::Again("the store's answer was out of date".into())
+    }
+
     pub(crate) fn into_reason(self) -> String {
         match self {
             Self::Rejected(reason)
@@ -104,12 +115,12 @@ mod tests {
         let attempt = Some(Attempt { token: 5, expires: 6, is_repeat: true });
         for (operation, bytes) in [
             (
-                Operation::Ask { id: "i".into(), attempt, version: 2, request: "r".into(), unread: [1].into() },
+                Operation::Ask(Ask { id: "i".into(), attempt, version: 2, request: "r".into(), unread: [1].into() }),
                 &b"\x00\x01i\x01\x05\x06\x01\x02\x01r"[..],
             ),
             (Operation::Read { unless: Some(7) }, b"\x01\x01\x07"),
         ] {
-            let call = Call::<()> { key: "k".into(), patience_ms: 300, operation, entity: PhantomData };
+            let call = Call { key: "k".into(), patience_ms: 300, operation };
             assert_eq!(postcard::to_stdvec(&call).unwrap(), [b"\x01k\xac\x02", bytes].concat());
         }
         for (outcome, bytes) in [

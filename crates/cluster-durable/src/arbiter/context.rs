@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use cluster_manager::shards::{ArbiterHost, Session};
@@ -16,11 +17,12 @@ use super::timing::Timing;
 use crate::encoding::format::millis;
 use crate::sync::lock;
 
-pub(super) struct ArbiterContext {
+pub(crate) struct ArbiterContext {
     pub(super) cluster: WeakCluster,
     pub(super) node: NodeId,
     pub(super) host: ArbiterHost,
     pub(super) timing: Timing,
+    pub(super) has_started: AtomicBool,
     state: Mutex<State>,
     /// Each wakes one loop.
     pub(super) has_work: Notify,
@@ -64,7 +66,7 @@ pub(super) struct GroupStatus {
 }
 
 impl ArbiterContext {
-    pub(super) fn new(cluster: &Cluster, host: ArbiterHost, handle: u32) -> Self {
+    pub(crate) fn new(cluster: &Cluster, host: ArbiterHost, handle: u32) -> Self {
         let timing = Timing { budget: cluster.config().swim.budget.total() };
         let second = cluster.member(cluster.node().as_str()).and_then(|own| own.also_at);
         let description = Description {
@@ -91,6 +93,7 @@ impl ArbiterContext {
             node: cluster.node().clone(),
             host,
             timing,
+            has_started: AtomicBool::new(false),
             state: Mutex::new(state),
             has_work: Notify::new(),
             has_doubts: Notify::new(),

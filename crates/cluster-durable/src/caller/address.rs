@@ -1,82 +1,69 @@
-//! The groups that each node of this process has a handle of. A message names its receiver's group only by its entity type.
+//! How a group is reached, and a node's directory of the groups that it has a handle of.
+//!
+//! A handler names the receiver of a message only by its entity type, so the directory leads from a type to its group.
 
-use std::any::TypeId;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
+use cluster_manager::Cluster;
 use cluster_manager::shards::ShardHost;
-use cluster_manager::{Cluster, NodeId};
 use cluster_shards::{ShardError, Shards};
-use futures_util::future::BoxFuture;
-use tokio_util::sync::CancellationToken;
 
-use crate::entity::Entity;
-use crate::entity::turn::EntityType;
+use crate::entity::EntityType;
 use crate::sync::lock;
 use crate::wire::extension::Extension;
-use crate::wire::{Answer, Call};
-
-static ALL: Mutex<Vec<Entry>> = Mutex::new(Vec::new());
-
-struct Entry {
-    node: CancellationToken,
-    entity: TypeId,
-    address: Weak<Address>,
-}
+use crate::wire::{Call, Refusal};
 
 /// A group as its senders see it.
 pub(crate) struct Address {
     pub(crate) name: Arc<str>,
+    /// The number of shards.
     pub(crate) count: u32,
-    pub(crate) owners: Box<dyn Owners>,
+    pub(crate) entity: EntityType,
+    /// Routes a call to the owner of its shard.
+    pub(crate) shards: Shards<Call>,
+    /// What the node knows of the group's members, and the node's wall clock.
     pub(crate) host: ShardHost,
-    /// It stands for the node, because the nodes of two simulated worlds can have the same name and life.
-    node: CancellationToken,
-}
-
-/// A group's shards, without their entity type.
-pub(crate) trait Owners: Send + Sync {
-    fn shard_of(&self, key: &str) -> u32;
-
-    fn owner(&self, key: &str) -> Option<NodeId>;
-
-    fn ask(&self, shard: u32, extension: Extension, timeout: Duration) -> BoxFuture<'_, Result<Answer, ShardError>>;
-}
-
-impl<E: Entity> Owners for Shards<Call<E>> {
-    fn shard_of(&self, key: &str) -> u32 {
-        self.shard_of(key)
-    }
-
-    fn owner(&self, key: &str) -> Option<NodeId> {
-        self.owner(key)
-    }
-
-    fn ask(&self, shard: u32, extension: Extension, timeout: Duration) -> BoxFuture<'_, Result<Answer, ShardError>> {
-        Box::pin(self.ask_shard(shard, extension.into_call(0), timeout))
-    }
 }
 
 impl Address {
-    /// The node's other groups find it for as long as it lives.
-    pub(crate) fn register<E: Entity>(cluster: &Cluster, name: &str, count: u32, shards: Shards<Call<E>>) -> Arc<Self> {
+    pub(crate) fn new(cluster: &Cluster, name: &str, count: u32, entity: EntityType) -> Result<Self, ShardError> {
+        let shards = Shards::on_channel(cluster, name, count, entity.channel)?;
         let host = cluster.shard_host(name).expect("the shards have checked the name");
-        let address =
-            Arc::new(Self { name: name.into(), count, owners: Box::new(shards), host, node: cluster.stopping() });
-        let mut all = lock(&ALL);
-        all.retain(|entry| entry.address.strong_count() > 0);
-        all.push(Entry { node: cluster.stopping(), entity: TypeId::of::<E>(), address: Arc::downgrade(&address) });
-        address
+        Ok(Self { name: name.into(), count, entity, shards, host })
     }
 
-    /// The same node's group of an entity type.
-    pub(crate) fn neighbour(&self, entity: EntityType) -> Result<Arc<Self>, String> {
-        let is_wanted = |entry: &&Entry| entry.node == self.node && entry.entity == entity.id;
-        let found = Vec::from_iter(lock(&ALL).iter().filter(is_wanted).filter_map(|entry| entry.address.upgrade()));
+    /// Asks a shard's owner once. The outer error says that no answer came.
+    pub(crate) async fn ask(
+        &self,
+        shard: u32,
+        extension: Extension,
+        timeout: Duration,
+    ) -> Result<Result<Bytes, Refusal>, ShardError> {
+        Ok(self.shards.ask_shard(shard, extension.into_call(0), timeout).await?.outcome)
+    }
+}
+
+/// Lists each group for as long as the node serves it or has a handle of it.
+#[derive(Default)]
+pub(crate) struct Directory(Mutex<Vec<Weak<Address>>>);
+
+impl Directory {
+    pub(crate) fn add(&self, address: &Arc<Address>) {
+        let mut all = lock(&self.0);
+        all.retain(|address| address.strong_count() > 0);
+        all.push(Arc::downgrade(address));
+    }
+
+    /// The one group of an entity type. The error is for the user, and names the group `sender`.
+    pub(crate) fn find(&self, entity: EntityType, sender: &str) -> Result<Arc<Address>, String> {
+        let is_wanted = |address: &Arc<Address>| address.entity.id == entity.id;
+        let found = Vec::from_iter(lock(&self.0).iter().filter_map(Weak::upgrade).filter(is_wanted));
         let Some(first) = found.first() else {
             return Err(format!(
                 "a message is for a group that this node does not know: make a `Durable<{}>` before you serve {:?}, and keep it",
-                entity.name, self.name
+                entity.name, sender
             ));
         };
         match found.iter().find(|other| other.name != first.name) {

@@ -3,7 +3,7 @@
 use rmpv::Value as Packed;
 use serde_json::{Map, Value};
 
-use super::format::Record;
+use super::record::Record;
 
 /// The reader counts two or three levels for each list or map, and no stored value has over 128 of those.
 const DEPTH_MAX: usize = 400;

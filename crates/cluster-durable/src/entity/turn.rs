@@ -1,6 +1,5 @@
 //! What a handler can do beside changing its state.
 
-use std::any::TypeId;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::marker::PhantomData;
@@ -9,7 +8,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 
-use super::Entity;
+use super::{Entity, EntityType};
 use crate::encoding::format::{self, MESSAGE_LEN_MAX};
 use crate::encoding::unknown_fields;
 
@@ -90,13 +89,6 @@ pub(crate) struct Outgoing {
     /// Set for a timer.
     pub(crate) at: Option<SystemTime>,
     pub(crate) name: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct EntityType {
-    pub(crate) id: TypeId,
-    pub(crate) name: &'static str,
-    pub(crate) version: u32,
 }
 
 impl<E: Entity> Turn<E> {
@@ -196,7 +188,7 @@ impl<E: Entity> Turn<E> {
             let is_all_read = unknown_fields::used_fields(&value, &decoded, &|_| true).is_empty();
             if is_all_read { Ok(value) } else { format::encode("a message", &decoded, MESSAGE_LEN_MAX) }
         };
-        let to = EntityType { id: TypeId::of::<F>(), name: std::any::type_name::<F>(), version: F::VERSION };
+        let to = EntityType::of::<F>();
         match encode() {
             Ok(value) => self.actions.outbox.push(Outgoing { to, key, value, at, name }),
             Err(reason) => drop(self.actions.failure.get_or_insert(reason)),
@@ -241,6 +233,6 @@ mod tests {
             requests: PhantomData,
         };
         assert_eq!(turn.id(), blake3::hash(b"g\0i").to_hex()[..32]);
-        assert_eq!(crate::wire::Call::<()>::name(), "cluster-durable");
+        assert_eq!(crate::wire::Call::name(), "cluster-durable");
     }
 }

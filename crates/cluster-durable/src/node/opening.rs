@@ -1,24 +1,33 @@
-//! Opens a group in its store, and then serves it. A node that may wait for its store does that in the background.
+//! Opens a group in its store, with retries, and then starts to serve it.
+//!
+//! Two things can keep a group from being served: the store is down, or a later `Entity::VERSION` has written it. A node
+//! with `Settings::waits_for_store` then stays unready, and keeps trying in the background. Any other node returns the
+//! store's error after five seconds, and only warns of a later version.
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::pool::in_words;
+use cluster_manager::shards::ArbiterHost;
 use cluster_manager::{Cluster, ProblemKind, ProblemSlot, Severity, WeakCluster};
-use cluster_shards::Shards;
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
-use crate::arbiter;
+use super::state::NodeState;
+use crate::arbiter::{self, ArbiterContext};
 use crate::caller::address::Address;
-use crate::entity::Entity;
+use crate::entity::erased::ErasedEntity;
 use crate::error::DurableError;
-use crate::owner::database::Database;
+use crate::owner;
+use crate::owner::context::GroupContext;
+use crate::owner::database::{Database, Opened};
 use crate::owner::messages::poller::Poller;
 use crate::settings::Settings;
 use crate::store::calls::{TIMEOUT, bounded};
-use crate::store::{Arbiter, Group, Store, StoreError, StoreErrorKind};
-use crate::wire::Call;
+use crate::store::{Arbiter, Store, StoreError, StoreErrorKind};
 
 /// Users' log filters name this target, so it does not follow the module's path.
 const LOG_TARGET: &str = "cluster_durable::owner::opening";
@@ -26,58 +35,79 @@ const LOG_TARGET: &str = "cluster_durable::owner::opening";
 const AWAITED: ProblemKind = ProblemKind::new("durable_store_awaited");
 const OUTDATED: ProblemKind = ProblemKind::new("durable_program_outdated");
 
-/// The pause between two attempts doubles up to the second while a node waits.
+/// In the background, the pause between two attempts doubles between these.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-pub(crate) struct Opening<E> {
-    pub(crate) shards: Shards<Call<E>>,
+/// A group that is about to be served.
+pub(crate) struct Opening {
     pub(crate) address: Arc<Address>,
-    pub(crate) entity: E,
+    pub(crate) entity: Box<dyn ErasedEntity>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) settings: Settings,
 }
 
-/// A group as its store has it.
-#[derive(Debug, Clone, Copy)]
-struct Opened {
-    group: Group,
-    /// `None` if the store records none.
-    version: Option<u32>,
-}
-
-impl<E: Entity> Opening<E> {
-    pub(crate) async fn serve(self, cluster: &Cluster) -> Result<(), DurableError> {
-        let life = cluster.life().get();
-        let give_up = Instant::now() + TIMEOUT;
-        let mut notice = Notice::new(cluster, &self.address.name);
-        loop {
-            let error = match self.open(life).await {
-                Ok(opened) => {
-                    let Some(later) = Self::later_version(opened) else { return self.start(cluster, opened) };
-                    return self.go_on_outdated(cluster, opened, later, notice);
-                }
-                Err(error) => error,
-            };
-            let is_transient = StoreError::find(&error).is_none_or(|cause| cause.kind().is_transient());
-            if self.settings.waits_for_store && is_transient {
-                notice.show(&error);
-                self.wait_in_background(cluster, notice);
-                return Ok(());
-            }
-            if Instant::now() >= give_up {
-                return Err(DurableError::Store(error));
-            }
-            sleep(PAUSE_MIN).await;
+impl Opening {
+    /// The future is boxed, because the body of an `async fn` would be compiled again in the user's crate.
+    pub(crate) fn serve(mut self, cluster: &Cluster) -> BoxFuture<'_, Result<(), DurableError>> {
+        if NodeState::of(cluster).is_replica.load(Ordering::Relaxed) {
+            self.settings.arbiter.get_or_insert(Arbiter::Store);
+            self.settings.waits_for_store = true;
         }
+        Box::pin(self.open_and_start(cluster))
     }
 
+    async fn open_and_start(self, cluster: &Cluster) -> Result<(), DurableError> {
+        let life = cluster.life().get();
+        let give_up = Instant::now() + TIMEOUT;
+        let address = Arc::clone(&self.address);
+        let mut health = HealthReport::new(cluster, &address.name);
+        let may_wait = self.settings.waits_for_store;
+        loop {
+            match self.open(life).await.map(|opened| (opened, self.later_version(opened))) {
+                Ok((opened, None)) => return self.start(cluster, opened),
+                Ok((_, Some(later))) if may_wait => {
+                    break health.show_outdated(Severity::Unready, later, address.entity.version);
+                }
+                Ok((opened, Some(later))) => {
+                    health.show_outdated(Severity::Warning, later, address.entity.version);
+                    spawn_until_draining(cluster, &address, health.keep());
+                    return self.start(cluster, opened);
+                }
+                Err(error) if may_wait && is_transient(&error) => break health.show(&error),
+                Err(error) if Instant::now() >= give_up => return Err(DurableError::Store(error)),
+                Err(_) => sleep(PAUSE_MIN).await,
+            }
+        }
+        spawn_until_draining(cluster, &address, self.wait(cluster.downgrade(), life, health));
+        Ok(())
+    }
+
+    async fn wait(self, cluster: WeakCluster, life: u64, mut health: HealthReport) {
+        let mut pause = Duration::ZERO;
+        let opened = loop {
+            pause = Doubling::new(PAUSE_MIN, PAUSE_MAX).after(pause);
+            sleep(pause).await;
+            match self.open(life).await.map(|opened| (opened, self.later_version(opened))) {
+                _ if cluster.upgrade().is_none() => return,
+                Ok((opened, None)) => break opened,
+                Ok((_, Some(later))) => health.show_outdated(Severity::Unready, later, self.address.entity.version),
+                Err(error) => health.show(&error),
+            }
+        };
+        let Some(Err(error)) = cluster.upgrade().map(|cluster| self.start(&cluster, opened)) else { return };
+        // No caller is left to tell, so the node stays unready.
+        health.show(&error);
+        health.keep().await;
+    }
+
+    /// Creates the group unless it exists. A new group records `life`, the id of this run of the node, as its origin.
     async fn open(&self, life: u64) -> io::Result<Opened> {
         let Address { name, count, .. } = &*self.address;
         let group = bounded(self.store.open(name, *count, life)).await?;
         let version = match bounded(self.store.find(name)).await {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => None,
-            found => Some(found?.ok_or_else(|| io::Error::other("it does not find a group that it has opened"))?.1),
+            found => Some(found?.ok_or_else(|| io::Error::other("the group was opened, and then not found"))?.1),
         };
         if self.settings.arbiter == Some(Arbiter::Store) {
             bounded(arbiter::check(&*self.store)).await?;
@@ -85,75 +115,43 @@ impl<E: Entity> Opening<E> {
         Ok(Opened { group, version })
     }
 
-    /// The group's version, if this program cannot read it. No store records version 1.
-    fn later_version(opened: Opened) -> Option<u32> {
-        opened.version.filter(|version| *version > E::VERSION.max(1))
+    /// The group's version, if this program cannot read it. A store reports 1 if it has recorded none.
+    fn later_version(&self, opened: Opened) -> Option<u32> {
+        opened.version.filter(|version| *version > self.address.entity.version.max(1))
     }
 
-    /// A node that may not wait is ready and serves the keys that it can read, as one of 0.5.0 does.
-    fn go_on_outdated(
-        self,
-        cluster: &Cluster,
-        opened: Opened,
-        later: u32,
-        mut notice: Notice,
-    ) -> Result<(), DurableError> {
-        if self.settings.waits_for_store {
-            notice.show_outdated(Severity::Unready, later, E::VERSION);
-            self.wait_in_background(cluster, notice);
-            return Ok(());
-        }
-        notice.show_outdated(Severity::Warning, later, E::VERSION);
-        until_draining(cluster, &self.address, notice.keep());
-        self.start(cluster, opened)
-    }
-
-    fn start(self, cluster: &Cluster, Opened { group, version }: Opened) -> Result<(), DurableError> {
-        let Self { shards, address, entity, store, settings } = self;
-        let (name, count) = (Arc::clone(&address.name), address.count);
-        if group.shards != count {
+    fn start(self, cluster: &Cluster, opened: Opened) -> Result<(), DurableError> {
+        let Self { address, entity, store, settings } = self;
+        let Address { name, count, host, .. } = &*address;
+        if opened.group.shards != *count {
             let text = format!(
                 "it has the group {name:?} with {0} shards, not {count}, and that cannot change in place: give {0}, or see \"Moving a group\" in docs/durable-data.md",
-                group.shards
+                opened.group.shards
             );
             return Err(DurableError::Store(StoreErrorKind::Invalid.with(text).into()));
         }
-        if group.origin == cluster.life().get() {
-            // Loud, because on an old cluster it means a wrong URL.
-            tracing::warn!(target: LOG_TARGET, node = %cluster.node(), group = &*name, shards = count, "created an empty group in the store");
+        if opened.group.origin == cluster.life().get() {
+            // This is a warning because on an old cluster it means a wrong URL.
+            tracing::warn!(target: LOG_TARGET, node = %cluster.node(), group = &**name, shards = count, "created an empty group in the store");
         }
-        let poller = Poller::of(cluster, &store);
-        let database = Database::new(cluster, poller.clock(), &name, (group, version.is_some()), &settings);
-        let arbiter =
-            (settings.arbiter == Some(Arbiter::Store)).then(|| arbiter::of_group(cluster, &store, (&name, group)));
-        Ok(crate::owner::start(cluster, (&shards, arbiter), (entity, address), (database, poller), settings)?)
-    }
-
-    fn wait_in_background(self, cluster: &Cluster, notice: Notice) {
-        let address = Arc::clone(&self.address);
-        until_draining(cluster, &address, self.wait(cluster.downgrade(), cluster.life().get(), notice));
-    }
-
-    async fn wait(self, cluster: WeakCluster, life: u64, mut notice: Notice) {
-        let mut pause = PAUSE_MIN;
-        let opened = loop {
-            sleep(pause).await;
-            pause = PAUSE_MAX.min(2 * pause);
-            match self.open(life).await.map(|opened| (opened, Self::later_version(opened))) {
-                _ if cluster.upgrade().is_none() => return,
-                Ok((opened, None)) => break opened,
-                Ok((_, Some(later))) => notice.show_outdated(Severity::Unready, later, E::VERSION),
-                Err(error) => notice.show(&error),
-            }
-        };
-        let Some(Err(error)) = cluster.upgrade().map(|cluster| self.start(&cluster, opened)) else { return };
-        // No caller is left to tell, so the node stays unready.
-        notice.show(&error);
-        notice.keep().await;
+        let node = NodeState::of(cluster);
+        let poller = node.pollers.get_or_create(&store, |_| Poller::start(cluster, &store));
+        let database = Database::new(cluster, poller.clock(), name, opened, &settings);
+        let arbiter = (settings.arbiter == Some(Arbiter::Store)).then(|| {
+            let host = ArbiterHost::replace_voters(host);
+            let create = |handle| Arc::new(ArbiterContext::new(cluster, host, handle));
+            arbiter::add_group(cluster, node.arbiters.get_or_create(&store, create), store, name, opened.group)
+        });
+        let group = GroupContext::new(address, entity, settings, database, Arc::clone(&node.directory));
+        Ok(owner::start(cluster, &Arc::new(group), poller, arbiter)?)
     }
 }
 
-fn until_draining(cluster: &Cluster, address: &Address, work: impl Future<Output = ()> + Send + 'static) {
+fn is_transient(error: &io::Error) -> bool {
+    StoreError::find(error).is_none_or(|cause| cause.kind().is_transient())
+}
+
+fn spawn_until_draining(cluster: &Cluster, address: &Address, work: impl Future<Output = ()> + Send + 'static) {
     let host = cluster.shard_host(&address.name).expect("the shards have checked the name");
     cluster.spawner().spawn(Box::pin(async move {
         tokio::select! {
@@ -164,8 +162,8 @@ fn until_draining(cluster: &Cluster, address: &Address, work: impl Future<Output
     }));
 }
 
-/// What it has shown stays in health for as long as it lives.
-struct Notice {
+/// Says why the group is not served. Health shows that until this value is dropped, and the log gets each text once.
+struct HealthReport {
     cluster: WeakCluster,
     awaited: ProblemSlot,
     outdated: ProblemSlot,
@@ -173,7 +171,7 @@ struct Notice {
     logged: String,
 }
 
-impl Notice {
+impl HealthReport {
     fn new(cluster: &Cluster, group: &Arc<str>) -> Self {
         Self {
             cluster: cluster.downgrade(),

@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use cluster_admin::{Error, Node, Replica};
 use cluster_manager::ClusterBuilder;
 use cluster_manager::pool::in_words;
 
-use super::replicas;
+use super::state::NodeState;
 use crate::store::{self, Options, Place, Store, StoreError, StoreErrorKind};
 
 const VARIABLE: &str = "DATABASE_URL";
@@ -81,7 +82,7 @@ pub async fn start_with(
         // The route to the database is likely that to the other nodes too.
         (Place::Server(hosts), true) => replica.start(hosts.iter().flat_map(|it| it.parse()).collect(), change).await?,
     };
-    replicas::add(node.cluster());
+    NodeState::of(node.cluster()).is_replica.store(true, Ordering::Relaxed);
     Ok((node, store))
 }
 

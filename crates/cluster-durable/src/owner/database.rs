@@ -2,7 +2,6 @@
 
 pub(crate) mod clock;
 pub(crate) mod clock_sync;
-pub(crate) mod freshness;
 pub(crate) mod identity;
 pub(crate) mod reader;
 pub(crate) mod routes;
@@ -13,26 +12,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use cluster_manager::Cluster;
 use cluster_manager::pool::in_words;
-use cluster_manager::{Cluster, NodeId};
 use tokio::time::Instant;
 
-use super::database::clock_sync::ClockSync;
-use super::database::freshness::{Freshness, KnownHead};
-use super::database::identity::StoreIdentity;
 use super::health::monitor::{Monitor, Problem};
 use super::scheduler::Time;
+use super::shard::freshness::{Freshness, KnownHead};
 use crate::encoding::format::millis;
 use crate::planted::Bug;
 use crate::settings::Settings;
 use crate::store::calls::{bounded, check_count};
 use crate::store::{Arbiter, Commit, Found, Group, Head, Lookup, Now, Page, Position, Proven, Scans, Store};
 use crate::wire::Refusal;
+use clock_sync::ClockSync;
+use identity::StoreIdentity;
 
 pub(crate) struct Database {
     store: Arc<dyn Store>,
     group: Group,
-    origin: StoreIdentity,
+    identity: StoreIdentity,
     has_voters: bool,
     /// Whether the store implements `find`, and with it all fields of a commit.
     has_services: bool,
@@ -41,7 +40,15 @@ pub(crate) struct Database {
     latency_ms: AtomicU64,
     gives_proofs: AtomicBool,
     clock: Arc<ClockSync>,
-    pub(crate) monitor: Arc<Monitor>,
+    monitor: Arc<Monitor>,
+}
+
+/// A group as its store has it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Opened {
+    pub(crate) group: Group,
+    /// The highest `Entity::VERSION` that has written the group, or `None` if the store does not implement `find`.
+    pub(crate) version: Option<u32>,
 }
 
 /// The heads by their shards. There are none if the store gives no proof.
@@ -56,24 +63,28 @@ impl Database {
         cluster: &Cluster,
         clock: Arc<ClockSync>,
         name: &str,
-        (group, has_services): (Group, bool),
+        Opened { group, version }: Opened,
         settings: &Settings,
     ) -> Self {
         Self {
             store: Arc::clone(clock.store()),
             clock,
             group,
-            origin: StoreIdentity::announce(
+            identity: StoreIdentity::announce(
                 cluster.shard_host(name).expect("the shards have checked the name"),
                 group.origin,
             ),
             has_voters: settings.arbiter != Some(Arbiter::Store),
-            has_services,
+            has_services: version.is_some(),
             answers: AtomicU64::new(0),
             latency_ms: AtomicU64::new(0),
             gives_proofs: AtomicBool::new(false),
             monitor: Arc::new(Monitor::new(cluster, name)),
         }
+    }
+
+    pub(crate) fn monitor(&self) -> Arc<Monitor> {
+        Arc::clone(&self.monitor)
     }
 
     pub(crate) const fn group(&self) -> Group {
@@ -85,13 +96,9 @@ impl Database {
         &*self.store
     }
 
-    pub(crate) fn is_strict(&self, member: &NodeId) -> bool {
-        self.origin.is_strict(member)
-    }
-
-    pub(crate) fn require_services(&self, what: &str) -> Result<(), Refusal> {
+    pub(crate) fn require_services(&self, what: &str) -> Result<(), String> {
         let lack = || format!("this store has no {what}: implement `Store::find` and `Store::list`, or pass them on");
-        if self.has_services { Ok(()) } else { Err(Refusal::Failed(lack())) }
+        if self.has_services { Ok(()) } else { Err(lack()) }
     }
 
     /// How many calls have succeeded. If that rises between two failures, those are no outage.
@@ -133,13 +140,11 @@ impl Database {
         Some(problem)
     }
 
-    /// For a request that has waited too long for the store, which fails in these words or is only busy.
-    pub(crate) fn refusal(&self, outage: Option<String>) -> Refusal {
-        outage.map(Refusal::Again).unwrap_or_else(|| {
-            let problem = "requests are refused, because more arrive than the store takes: see its load and its locks";
-            self.monitor.report(Problem::Overloaded, problem);
-            Refusal::Busy
-        })
+    /// Reports and refuses a request that has waited too long for a store that works.
+    pub(crate) fn overloaded(&self) -> Refusal {
+        let problem = "requests are refused, because more arrive than the store takes: see its load and its locks";
+        self.monitor.report(Problem::Overloaded, problem);
+        Refusal::Busy
     }
 
     pub(crate) fn report_lost_commits(&self) {
@@ -162,7 +167,7 @@ impl Database {
             return Err(format!("the token {token} is too large for a store: the voters were given too high a floor"));
         }
         // The wrong database may be that of another cluster, whose owners the fence would stop.
-        self.origin.check()?;
+        self.identity.check()?;
         let fence = self.call("record the new owner", self.store.fence(self.group, shard, token));
         let (found, learnt) = tokio::join!(biased; fence, self.learn_clock());
         let found = found.and_then(|found| learnt.map(|()| found))?;
@@ -178,7 +183,7 @@ impl Database {
                 self.highest_token().await.max(found.token)
             ));
         }
-        self.origin.priority()?;
+        self.identity.claim()?;
         Ok(found)
     }
 

@@ -24,7 +24,8 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::admission::batch_size::Size;
-use super::shard::journal::Withdrawal;
+use super::shard::effects::Withdrawal;
+use super::shard::loaded::Term;
 use crate::encoding::format::millis;
 use crate::planted::Bug;
 use crate::store::{Message, Now, Page, Position, Scans};
@@ -38,13 +39,6 @@ use withdrawals::Scope;
 
 /// The most keys that one call leaves out. The messages of others are read and dropped.
 const SKIPPED_MAX: usize = 256;
-
-/// A shard, from its fence until this node loses it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Term {
-    pub(crate) shard: u32,
-    pub(crate) token: u64,
-}
 
 /// Who had a shard in its last term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

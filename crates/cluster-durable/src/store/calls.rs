@@ -4,14 +4,17 @@ use std::io;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
+use cluster_manager::failure::backoff::Doubling;
 use futures_util::FutureExt as _;
 use tokio::time::timeout;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
+const BACKOFF: Doubling = Doubling::new(Duration::from_millis(8), Duration::from_millis(250));
+
 /// The pause after this many failed calls in a row. The first may have met a broken connection.
 pub(crate) fn pause_after(failures: u32) -> Duration {
-    failures.checked_sub(2).map_or(Duration::ZERO, |more| Duration::from_millis(250.min(8 << more.min(5))))
+    failures.checked_sub(2).map_or(Duration::ZERO, |doublings| BACKOFF.nth(doublings))
 }
 
 pub(crate) async fn bounded<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> {

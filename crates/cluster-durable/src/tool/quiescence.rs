@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::archive::Archive;
 use super::group::{ShardRow, Stored};
 use super::{failed, say};
-use crate::owner::SWEEP_INTERVAL;
+use crate::owner::commit::sweeper::INTERVAL as SWEEP_INTERVAL;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 const MARGIN: Duration = Duration::from_secs(2);

@@ -1,16 +1,12 @@
 //! What callers and owners say to each other since 0.6. `docs/wire.md` has the bytes.
 
 use std::collections::BTreeSet;
-use std::marker::PhantomData;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Attempt, Call, Operation};
+use super::{Ask, Attempt, Call, Operation, Refusal};
 use crate::encoding::format::{self, KEY_LEN_MAX};
-
-/// Begins the words with which 0.5.0 refuses any extension.
-pub(crate) const REFUSED_BY_0_5_0: &str = "the key has 0 bytes";
 
 /// What 0.5.0 does not know. It travels as the request for an empty key, which that version refuses without complaint.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,17 +98,21 @@ pub(crate) struct Hint {
 }
 
 impl Extension {
-    pub(crate) fn into_call<E>(self, patience_ms: u64) -> Call<E> {
+    pub(crate) fn into_call(self, patience_ms: u64) -> Call {
         let request = format::encode("it", &self, usize::MAX).expect("it is made of text and numbers");
-        let operation =
-            Operation::Ask { id: Bytes::new(), attempt: None, version: 0, request, unread: BTreeSet::new() };
-        Call { key: String::new(), patience_ms, operation, entity: PhantomData }
+        let operation = Operation::Ask(Ask { request, ..Ask::default() });
+        Call { key: String::new(), patience_ms, operation }
+    }
+
+    /// Whether the refusal of an extension means that the owner does not know it. Released owners say so only in text.
+    pub(crate) fn is_unknown_to_owner(refusal: &Refusal) -> bool {
+        matches!(refusal, Refusal::Failed(reason) if reason.starts_with("the key has 0 bytes"))
     }
 
     /// One that this version does not know is refused for its empty key too.
-    pub(crate) fn of<E>(call: &Call<E>) -> Option<Self> {
+    pub(crate) fn of(call: &Call) -> Option<Self> {
         match &call.operation {
-            Operation::Ask { request, .. } if call.key.is_empty() => format::decode("it", request).ok(),
+            Operation::Ask(Ask { request, .. }) if call.key.is_empty() => format::decode("it", request).ok(),
             _ => None,
         }
     }
@@ -154,9 +154,9 @@ mod tests {
                   \xa7version\x02\xa7request\xc4\x01r\xa6unread\x91\x03",
             ),
         ] {
-            let sent = postcard::to_stdvec(&extension.into_call::<()>(5)).unwrap();
+            let sent = postcard::to_stdvec(&extension.into_call(5)).unwrap();
             assert_eq!(sent, [&[0, 5, 0, 0, 0, 0, bytes.len() as u8], bytes].concat());
-            assert!(Extension::of(&postcard::from_bytes::<Call<()>>(&sent).unwrap()).is_some());
+            assert!(Extension::of(&postcard::from_bytes::<Call>(&sent).unwrap()).is_some());
         }
     }
 }

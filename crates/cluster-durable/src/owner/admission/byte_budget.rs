@@ -1,46 +1,17 @@
 //! A bound on bytes that requests and messages share.
 //!
 //! Small and large ones of each kind wait apart, and each of the four can always take an eighth. Beyond that, messages take only
-//! what leaves half of the room free. So neither a backlog nor large states keep a small request waiting.
+//! what leaves half of the budget free. So neither a backlog nor large states keep a small request waiting.
 
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
 
+use super::deadlines::{Kind, Priority};
 use super::fair_queue::{Arrival, FairQueue};
 use crate::sync::lock;
 
 pub(crate) const SMALL: usize = 16 * 1024;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Request,
-    Message,
-}
-
-/// Who waits for room or for a look-up.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Priority {
-    pub(crate) kind: Kind,
-    /// The oldest claim and the highest are served in turns.
-    pub(crate) rank: u64,
-    pub(crate) until: Option<Instant>,
-}
-
-impl Priority {
-    pub(crate) const fn of_message(due: u64) -> Self {
-        Self { kind: Kind::Message, rank: due, until: None }
-    }
-
-    /// `None` if its time is up first.
-    pub(crate) async fn wait<T>(self, work: impl Future<Output = T>) -> Option<T> {
-        match self.until {
-            Some(until) => timeout_at(until, work).await.ok(),
-            None => Some(work.await),
-        }
-    }
-}
 
 /// Small requests, large requests, small messages and large messages.
 #[derive(Clone, Copy)]
@@ -70,7 +41,7 @@ struct State {
 
 /// Gives its bytes back when it is dropped.
 pub(crate) struct Permit {
-    room: Arc<ByteBudget>,
+    budget: Arc<ByteBudget>,
     class: Class,
     weight: usize,
 }
@@ -79,7 +50,7 @@ pub(crate) struct Permit {
 struct Queued<'a>(&'a ByteBudget, Class, Arrival);
 
 impl State {
-    /// The last one in may pass the capacity, so that a heavy one needs no empty room.
+    /// The last one in may pass the capacity, so that a heavy one needs no empty budget.
     fn admits(&self, class: Class) -> bool {
         let ceiling = if class.is_of_requests() { self.capacity } else { self.capacity / 2 };
         self.used[class.0] <= self.capacity / 8 || self.used.iter().sum::<usize>() < ceiling
@@ -104,7 +75,7 @@ impl ByteBudget {
 
     /// `None` if the claim's time is up. Cancel safe.
     pub(crate) async fn acquire(self: &Arc<Self>, priority: Priority, weight: usize) -> Option<Permit> {
-        match self.try_acquire(priority.kind, weight) {
+        match self.try_acquire(priority.kind(), weight) {
             Some(permit) => Some(permit),
             // Boxed, so that the usual request carries no timer.
             None => Box::pin(self.wait(priority, weight)).await,
@@ -112,11 +83,11 @@ impl ByteBudget {
     }
 
     async fn wait(self: &Arc<Self>, priority: Priority, weight: usize) -> Option<Permit> {
-        let class = Class::of(priority.kind, weight);
+        let class = Class::of(priority.kind(), weight);
         let (sender, granted) = oneshot::channel();
         let _queued = self.update(|state| {
             state.has_been_full = true;
-            Queued(self, class, state.waiting[class.0].push(priority.rank, (weight, sender)))
+            Queued(self, class, state.waiting[class.0].push(priority.rank(), (weight, sender)))
         });
         priority.wait(granted).await?.ok()
     }
@@ -133,7 +104,7 @@ impl ByteBudget {
 
     fn permit(self: &Arc<Self>, state: &mut State, class: Class, weight: usize) -> Permit {
         state.used[class.0] += weight;
-        Permit { room: Arc::clone(self), class, weight }
+        Permit { budget: Arc::clone(self), class, weight }
     }
 
     /// Then lets in what fits, beginning with the class that has least.
@@ -149,7 +120,7 @@ impl ByteBudget {
             let (weight, sender) = state.waiting[class.0].pop().expect("it is not empty");
             granted.push((sender, self.permit(&mut state, class, weight)));
         }
-        // A permit that nobody takes locks the room again.
+        // A permit that nobody takes locks the budget again.
         drop(state);
         granted.into_iter().for_each(|(sender, permit)| drop(sender.send(permit)));
         result
@@ -165,7 +136,7 @@ impl Permit {
     pub(crate) fn resize(&mut self, weight: usize) {
         let former = std::mem::replace(&mut self.weight, weight);
         if former != weight {
-            self.room.update(|state| state.used[self.class.0] = state.used[self.class.0] - former + weight);
+            self.budget.update(|state| state.used[self.class.0] = state.used[self.class.0] - former + weight);
         }
     }
 }
@@ -188,29 +159,29 @@ mod tests {
 
     use super::*;
 
-    fn fill(room: &Arc<ByteBudget>, kind: Kind, weight: usize) -> Vec<Permit> {
-        std::iter::from_fn(|| room.try_acquire(kind, weight)).collect()
+    fn fill(budget: &Arc<ByteBudget>, kind: Kind, weight: usize) -> Vec<Permit> {
+        std::iter::from_fn(|| budget.try_acquire(kind, weight)).collect()
     }
 
     #[test]
     fn messages_take_half_and_each_class_has_an_eighth_whatever_the_others_hold() {
-        let room = ByteBudget::new(80 * SMALL);
+        let budget = ByteBudget::new(80 * SMALL);
         let held =
             [(Kind::Message, 2 * SMALL), (Kind::Request, 2 * SMALL), (Kind::Request, SMALL), (Kind::Message, SMALL)]
-                .map(|(kind, weight)| fill(&room, kind, weight));
+                .map(|(kind, weight)| fill(&budget, kind, weight));
         assert_eq!(held.each_ref().map(Vec::len), [20, 20, 11, 11]);
     }
 
     #[test]
     fn a_claim_that_is_given_up_takes_nothing_with_it() {
-        let room = ByteBudget::new(0);
-        let held = fill(&room, Kind::Message, 1);
-        let mut claims = [1, 2].map(|due| Box::pin(room.acquire(Priority::of_message(due), 1)));
+        let budget = ByteBudget::new(0);
+        let held = fill(&budget, Kind::Message, 1);
+        let mut claims = [1, 2].map(|due| Box::pin(budget.acquire(Priority::Message { due }, 1)));
         assert!(claims.iter_mut().all(|priority| priority.now_or_never().is_none()));
         drop(held);
         let [granted, next] = claims;
         drop(granted);
         assert!(next.now_or_never().is_some_and(|permit| permit.is_some()));
-        assert_eq!(lock(&room.0).used, [0; 4]);
+        assert_eq!(lock(&budget.0).used, [0; 4]);
     }
 }

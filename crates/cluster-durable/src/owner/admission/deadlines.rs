@@ -1,38 +1,75 @@
-//! How long a request may wait.
+//! Load shedding by deadline: how long a request may wait at its owner.
 //!
-//! It is refused at the *door* if it has not begun within its patience. Once the store has worked for it, or it has waited for its
-//! turn, it is *admitted*: it goes first, and may take most of its caller's time. Otherwise an overloaded store would do only first
-//! halves.
+//! A request that has cost nothing yet is refused at an early deadline. Once the store has worked for it, or it has
+//! waited for its key, it is *admitted*: it goes first in every queue, and has until a later deadline. With only one
+//! deadline, an overloaded store would spend its time on look-ups for requests that are then refused before their commit.
 
 use std::time::Duration;
 
 use cluster_manager::Context;
-use tokio::time::Instant;
-
-use super::byte_budget::{Kind, Priority};
+use tokio::time::{Instant, timeout_at};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Deadlines {
-    pub(crate) until: Instant,
-    /// Leaves a quarter of the caller's time for the commit and the answer.
-    pub(crate) latest: Instant,
-    is_admitted: bool,
+    pub(crate) admit_by: Instant,
+    /// This leaves a quarter of the caller's time for the commit and the answer.
+    pub(crate) finish_by: Instant,
 }
 
 impl Deadlines {
-    pub(crate) fn new(now: Instant, patience_ms: u64) -> Self {
-        let until = now + Duration::from_millis(patience_ms.min(u32::MAX.into()));
-        let deadline = Context::current().and_then(|context| context.deadline()).unwrap_or(now);
-        Self { until, latest: until.max(now + deadline.saturating_duration_since(now) / 4 * 3), is_admitted: false }
+    /// The deadlines of the call that this task handles. Its caller lets it wait for `wait_ms` before it is admitted.
+    pub(crate) fn new(now: Instant, wait_ms: u64) -> Self {
+        let admit_by = now + Duration::from_millis(wait_ms.min(u32::MAX.into()));
+        let caller_gives_up = Context::current().and_then(|context| context.deadline()).unwrap_or(now);
+        Self { admit_by, finish_by: admit_by.max(now + (caller_gives_up - now) / 4 * 3) }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Request,
+    Message,
+}
+
+/// How a turn ranks in a queue for bytes or for a look-up, and for how long it stays there.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Priority {
+    /// A message has no caller, and so no deadline. `due` is in milliseconds since 1970.
+    Message {
+        due: u64,
+    },
+    NewRequest(Deadlines),
+    AdmittedRequest(Deadlines),
+}
+
+impl Priority {
+    pub(crate) const fn kind(self) -> Kind {
+        if matches!(self, Self::Message { .. }) { Kind::Message } else { Kind::Request }
     }
 
-    pub(crate) const fn admit(&mut self) {
-        self.is_admitted = true;
+    /// A higher rank goes first. Newer messages rank higher, so that they can pass a backlog.
+    pub(crate) const fn rank(self) -> u64 {
+        match self {
+            Self::Message { due } => due,
+            Self::NewRequest(_) => u64::MAX - 1,
+            Self::AdmittedRequest(_) => u64::MAX,
+        }
     }
 
-    pub(crate) const fn priority(self) -> Priority {
-        // Above every message, whose rank is its time.
-        let (rank, until) = if self.is_admitted { (u64::MAX, self.latest) } else { (u64::MAX - 1, self.until) };
-        Priority { kind: Kind::Request, rank, until: Some(until) }
+    /// The same rank with the later deadline, for work that the store has begun.
+    pub(crate) const fn extended(mut self) -> Self {
+        if let Self::NewRequest(deadlines) = &mut self {
+            deadlines.admit_by = deadlines.finish_by;
+        }
+        self
+    }
+
+    /// Returns `None` if the deadline comes first.
+    pub(crate) async fn wait<T>(self, work: impl Future<Output = T>) -> Option<T> {
+        match self {
+            Self::Message { .. } => Some(work.await),
+            Self::NewRequest(deadlines) => timeout_at(deadlines.admit_by, work).await.ok(),
+            Self::AdmittedRequest(deadlines) => timeout_at(deadlines.finish_by, work).await.ok(),
+        }
     }
 }

@@ -119,34 +119,34 @@ impl KeyLock<'_> {
         self.state.turn.try_acquire().ok()
     }
 
-    pub(crate) async fn acquire(&self, patience: &mut Deadlines) -> Result<SemaphorePermit<'_>, Obstacle> {
+    pub(crate) async fn acquire(&self, deadlines: &mut Deadlines) -> Result<SemaphorePermit<'_>, Obstacle> {
         match self.try_acquire() {
             Some(turn) => Ok(turn),
             // Boxed, so that the usual request carries no timer.
-            None => Box::pin(self.wait(patience)).await,
+            None => Box::pin(self.wait(deadlines)).await,
         }
     }
 
-    async fn wait(&self, patience: &mut Deadlines) -> Result<SemaphorePermit<'_>, Obstacle> {
+    async fn wait(&self, deadlines: &mut Deadlines) -> Result<SemaphorePermit<'_>, Obstacle> {
         let mut turn = pin!(async { self.state.turn.acquire().await.expect("nobody closes it") });
         if self.is_crowded {
-            let until = patience.until.min(Instant::now() + CROWDED_WAIT);
+            let until = deadlines.admit_by.min(Instant::now() + CROWDED_WAIT);
             return timeout_at(until, turn).await.map_err(|_elapsed| Obstacle::LongRequests);
         }
-        let (until, (before, _)) = (patience.until, self.message_time());
+        let (until, (before, _)) = (deadlines.admit_by, self.message_time());
         let mut wakes_at = until;
         loop {
             let acquired = timeout_at(wakes_at, &mut turn).await;
             let (now, (total, is_running)) = (Instant::now(), self.message_time());
             let excused = until + total.saturating_sub(before);
-            patience.until = excused.min(patience.latest);
+            deadlines.admit_by = excused.min(deadlines.finish_by);
             self.has_waited_for_message.store(excused >= until + LONG_MESSAGE, Ordering::Relaxed);
             match acquired {
                 Ok(turn) => return Ok(turn),
-                Err(_) if now >= patience.latest && excused > now => return Err(Obstacle::Message),
-                Err(_) if now >= patience.until => return Err(Obstacle::Requests),
-                Err(_) if is_running => wakes_at = patience.until.max(now + RECHECK).min(patience.latest),
-                Err(_) => wakes_at = patience.until,
+                Err(_) if now >= deadlines.finish_by && excused > now => return Err(Obstacle::Message),
+                Err(_) if now >= deadlines.admit_by => return Err(Obstacle::Requests),
+                Err(_) if is_running => wakes_at = deadlines.admit_by.max(now + RECHECK).min(deadlines.finish_by),
+                Err(_) => wakes_at = deadlines.admit_by,
             }
         }
     }

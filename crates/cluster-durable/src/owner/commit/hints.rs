@@ -9,10 +9,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::Notify;
 
 use crate::caller::address::Address;
-use crate::owner::database::routes::Routes;
-use crate::owner::scheduler::handle::SchedulerHandle;
+use crate::owner::context::GroupContext;
 use crate::owner::scheduler::retries::Mark;
-use crate::owner::shard::loaded::LoadedShards;
 use crate::store::{Commit, Message, Now};
 use crate::sync::lock;
 use crate::wire::extension::{Extension, Hint};
@@ -20,9 +18,7 @@ use crate::wire::extension::{Extension, Hint};
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Hints {
-    inbox: Arc<SchedulerHandle>,
-    registry: Arc<LoadedShards>,
-    routes: Arc<Routes>,
+    group: Arc<GroupContext>,
     pending: Mutex<ByShard>,
     wake: Notify,
 }
@@ -49,30 +45,30 @@ fn merge(into: &mut Hint, hint: Hint) {
 }
 
 impl Hints {
-    pub(crate) fn new(inbox: Arc<SchedulerHandle>, registry: Arc<LoadedShards>, routes: Arc<Routes>) -> Arc<Self> {
-        Arc::new(Self { inbox, registry, routes, pending: Mutex::default(), wake: Notify::new() })
+    pub(crate) fn new(group: Arc<GroupContext>) -> Self {
+        Self { group, pending: Mutex::default(), wake: Notify::new() }
     }
 
     pub(crate) fn handle_commits(&self, commits: &[Arc<Commit>]) {
-        let own = self.inbox.database.group();
+        let own = self.group.database.group();
         let mut sent = commits.iter().flat_map(|commit| commit.messages(own)).peekable();
         if sent.peek().is_none() {
             return;
         }
-        let now = self.inbox.database.now();
+        let now = self.group.database.now();
         let mut hints = ByShard::new();
         for (group, Message { position, key, .. }) in sent.filter(|(_, message)| needs_hint(message, now)) {
             let latest = if position.is_plain() { position.due } else { 0 };
             let hint = Hint { shard: position.shard, earliest: position.due, latest };
             if let Some(pending) = hints.get_mut(&(group.id, hint.shard)) {
                 merge(&mut pending.hint, hint);
-            } else if let Some(address) = self.routes.address_of(group) {
+            } else if let Some(address) = self.group.routes.address_of(group) {
                 hints.insert((group.id, hint.shard), Pending { hint, key: key.clone(), address });
             }
         }
         for (place @ (group, shard), pending @ Pending { hint, .. }) in hints {
-            if group == own.id && self.registry.has(shard) {
-                self.inbox.update(|scheduler| scheduler.handle_hint(hint));
+            if group == own.id && self.group.shards.has(shard) {
+                self.group.scheduler.update(|scheduler| scheduler.handle_hint(hint));
             } else {
                 merge(&mut lock(&self.pending).entry(place).or_insert(pending).hint, hint);
                 self.wake.notify_one();
@@ -93,7 +89,7 @@ impl Hints {
             let mut by_receiver = BTreeMap::<(u32, NodeId), (Arc<Address>, Vec<Hint>)>::new();
             lock(&self.pending).retain(|(group, _), Pending { hint, key, address }| {
                 // Its next owner reads all its messages.
-                let Some(owner) = address.owners.owner(key) else { return false };
+                let Some(owner) = address.shards.owner(key) else { return false };
                 let receiver = (*group, owner);
                 let has_to_wait = called.contains(&receiver);
                 if !has_to_wait {
@@ -104,7 +100,7 @@ impl Hints {
             for (receiver, (address, hints)) in by_receiver {
                 called.insert(receiver.clone());
                 calls.push(async move {
-                    drop(address.owners.ask(hints[0].shard, Extension::Hints(hints), TIMEOUT).await);
+                    drop(address.ask(hints[0].shard, Extension::Hints(hints), TIMEOUT).await);
                     receiver
                 });
             }

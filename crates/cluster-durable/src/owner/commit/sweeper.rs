@@ -5,10 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::owner::database::Database;
-use crate::owner::messages::poller::Poller;
-use crate::owner::shard::commit_queue::CommitQueue;
-use crate::owner::shard::loaded::LoadedShards;
+use crate::owner::context::GroupContext;
 
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -16,27 +13,22 @@ pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 const ROWS_MAX: u32 = 5_000;
 const SHARDS_MAX: usize = 256;
 
-/// The idle groups of a store take turns, and `place` is that of this one.
-pub(crate) async fn run(
-    database: Arc<Database>,
-    registry: Arc<LoadedShards>,
-    committer: Arc<CommitQueue>,
-    (poller, place): (Arc<Poller>, usize),
-) {
+/// A busy group sweeps in every round. The idle groups of a store take turns, as `is_own_round` says.
+pub(crate) async fn run(group: Arc<GroupContext>, is_own_round: impl Fn(usize) -> bool) {
     let mut next = Instant::now() + INTERVAL;
     let mut has_deleted = false;
     for round in 0_usize.. {
         sleep_until(next).await;
         next = Instant::now() + INTERVAL;
-        let is_busy = committer.take_has_had_requests() | std::mem::take(&mut has_deleted);
-        if !is_busy && round % poller.groups() != place {
+        let is_busy = group.commit_queue.take_has_had_requests() | std::mem::take(&mut has_deleted);
+        if !is_busy && !is_own_round(round) {
             continue;
         }
-        for shards in registry.all().chunks(SHARDS_MAX) {
+        for shards in group.shards.all().chunks(SHARDS_MAX) {
             // A commit stores the clock, and tells an idle owner whether it still reaches the same store.
-            shards.iter().for_each(|loaded| drop(committer.touch(loaded)));
+            shards.iter().for_each(|loaded| drop(group.commit_queue.touch(loaded)));
             let indexes = Vec::from_iter(shards.iter().map(|loaded| loaded.index()));
-            while let Ok(count) = database.expire(&indexes, ROWS_MAX).await {
+            while let Ok(count) = group.database.expire(&indexes, ROWS_MAX).await {
                 has_deleted |= count > 0;
                 if count < ROWS_MAX || Instant::now() >= next {
                     break;

@@ -7,15 +7,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_manager::failure::backoff::Doubling;
 use tokio::time::{Instant, sleep};
 
 use super::hints::Hints;
 use crate::owner::admission::batch_size::{BatchSizer, Size};
-use crate::owner::database::Database;
-use crate::owner::database::routes::Routes;
+use crate::owner::context::GroupContext;
 use crate::owner::health::monitor::Problem;
-use crate::owner::scheduler::handle::SchedulerHandle;
-use crate::owner::shard::commit_queue::CommitQueue;
 use crate::owner::shard::journal::Conflict;
 use crate::owner::shard::loaded::LoadedShard;
 use crate::planted::Bug;
@@ -33,21 +31,18 @@ const FAILURES_TO_BLAME: u32 = 3;
 
 /// For how long commits may fail before their shards are given up. It doubles each time, until one succeeds. The first is
 /// short, because other nodes may still reach the store.
-const PATIENCE_MIN: Duration = TIMEOUT;
-const PATIENCE_MAX: Duration = Duration::from_secs(60);
+const OUTAGE_LIMIT: Doubling = Doubling::new(TIMEOUT, Duration::from_secs(60));
 
 pub(crate) struct CommitWriter {
-    committer: Arc<CommitQueue>,
-    database: Arc<Database>,
-    inbox: Arc<SchedulerHandle>,
+    group: Arc<GroupContext>,
     hints: Arc<Hints>,
-    routes: Arc<Routes>,
     sizer: BatchSizer,
     failed: VecDeque<Batch>,
     successes: u64,
     /// When the calls began to fail, and how many have.
     outage: Option<(Instant, u32)>,
-    patience: Duration,
+    /// How often the shards have been given up since the last success.
+    give_ups: u32,
 }
 
 /// In ascending order of the shards.
@@ -66,24 +61,16 @@ struct Pending {
 }
 
 impl CommitWriter {
-    pub(crate) fn new(
-        committer: Arc<CommitQueue>,
-        inbox: Arc<SchedulerHandle>,
-        hints: Arc<Hints>,
-        routes: Arc<Routes>,
-    ) -> Self {
+    pub(crate) fn new(group: Arc<GroupContext>, hints: Arc<Hints>) -> Self {
         let sizer = BatchSizer::new(SIZE_FIRST, SIZE_MAX);
-        let (failed, patience) = (VecDeque::new(), PATIENCE_MIN);
-        let database = Arc::clone(&inbox.database);
-        let commits =
-            Self { committer, database, inbox, hints, routes, sizer, failed, successes: 0, outage: None, patience };
-        commits.resize_room();
-        commits
+        let writer = Self { group, hints, sizer, failed: VecDeque::new(), successes: 0, outage: None, give_ups: 0 };
+        writer.resize_budget();
+        writer
     }
 
-    fn resize_room(&self) {
+    fn resize_budget(&self) {
         let size = if Bug::CommitsGrow.is_planted() { SIZE_MAX } else { self.sizer.limit() };
-        self.committer.room.resize(2 * size * 1024);
+        self.group.commit_queue.budget.resize(2 * size * 1024);
     }
 
     pub(crate) async fn run(mut self) {
@@ -93,7 +80,7 @@ impl CommitWriter {
             let first = if is_failed_next { self.failed.pop_front() } else { None };
             match first.or_else(|| self.new_batch()).or_else(|| self.failed.pop_front()) {
                 Some(batch) => self.send(batch).await,
-                None => self.committer.until_dirty().await,
+                None => self.group.commit_queue.until_dirty().await,
             }
         }
     }
@@ -101,7 +88,7 @@ impl CommitWriter {
     fn new_batch(&self) -> Option<Batch> {
         let mut shards = Vec::new();
         while shards.is_empty() {
-            let dirty = Some(self.committer.take_dirty(SHARDS_MAX)).filter(|dirty| !dirty.is_empty())?;
+            let dirty = Some(self.group.commit_queue.take_dirty(SHARDS_MAX)).filter(|dirty| !dirty.is_empty())?;
             let begin =
                 |loaded: Arc<LoadedShard>| loaded.begin_commit().map(|(commit, size)| Pending { loaded, commit, size });
             shards.extend(dirty.into_iter().filter_map(begin));
@@ -119,29 +106,35 @@ impl CommitWriter {
         let weight = batch.shards.iter().map(|pending| pending.size.weight).sum::<usize>() / 1024;
         let items = batch.shards.iter().map(|pending| pending.size.items).sum();
         let began = Instant::now();
-        let outcome = self.database.commit(&commits).await;
+        let outcome = self.group.database.commit(&commits).await;
         let took = began.elapsed();
         match outcome {
             Ok(heads) => {
-                self.sizer.handle_success(Size { weight, items }, took, self.committer.room.take_has_been_full());
-                self.resize_room();
-                (self.successes, self.outage, self.patience) = (self.successes + 1, None, PATIENCE_MIN);
-                self.database.monitor.count(|stats| {
+                self.sizer.handle_success(
+                    Size { weight, items },
+                    took,
+                    self.group.commit_queue.budget.take_has_been_full(),
+                );
+                self.resize_budget();
+                self.successes += 1;
+                self.outage = None;
+                self.give_ups = 0;
+                self.group.monitor.count(|stats| {
                     stats.commits += 1;
                     stats.commit_time += took;
                 });
-                self.database.monitor.activity().totals.commits.add(took);
+                self.group.monitor.activity().totals.commits.add(took);
                 self.hints.handle_commits(&commits);
                 batch.shards.into_iter().zip(heads).for_each(|(pending, head)| self.settle(pending, head));
             }
             Err(problem) => {
-                self.routes.forget_all();
+                self.group.routes.forget_all();
                 self.sizer.handle_failure(weight, took);
-                self.resize_room();
+                self.resize_budget();
                 let (since, failures) = self.outage.map_or((began, 1), |(since, failures)| (since, failures + 1));
                 self.outage = Some((since, failures));
                 self.repeat(batch, took, &problem);
-                if failures > 1 && since.elapsed() >= self.patience {
+                if failures > 1 && since.elapsed() >= OUTAGE_LIMIT.nth(self.give_ups) {
                     self.give_up(&problem);
                 } else if failures > 1 {
                     sleep(pause_after(failures)).await;
@@ -153,7 +146,7 @@ impl CommitWriter {
     fn repeat(&mut self, mut batch: Batch, took: Duration, problem: &str) {
         let have_others_succeeded = std::mem::replace(&mut batch.successes, self.successes) < self.successes;
         batch.failures += 1;
-        let group = &self.database.monitor.group;
+        let group = &self.group.monitor.group;
         for Pending { commit, .. } in &batch.shards {
             let (shard, Head { token, sequence, .. }) = (commit.shard, commit.head);
             tracing::debug!(target: "cluster_durable::owner::commits", group, shard, token, sequence, failures = batch.failures, problem, "a commit is repeated");
@@ -174,10 +167,10 @@ impl CommitWriter {
 
     fn give_up(&mut self, problem: &str) {
         self.outage = None;
-        self.patience = PATIENCE_MAX.min(2 * self.patience);
+        self.give_ups += 1;
         let failed =
             std::mem::take(&mut self.failed).into_iter().flat_map(|batch| batch.shards).map(|pending| pending.loaded);
-        failed.chain(self.committer.take_dirty(usize::MAX)).for_each(|loaded| self.fail(&loaded, problem));
+        failed.chain(self.group.commit_queue.take_dirty(usize::MAX)).for_each(|loaded| self.fail(&loaded, problem));
     }
 
     fn fail(&self, loaded: &LoadedShard, problem: &str) {
@@ -188,21 +181,21 @@ impl CommitWriter {
     fn settle(&self, Pending { loaded, commit, .. }: Pending, stored: Head) {
         let ended = loaded.end_commit(stored);
         if ended.is_ok() && commit.withdrawn().next().is_some() {
-            self.inbox.update(|scheduler| scheduler.handle_commit(loaded.term(), stored.sequence));
+            self.group.scheduler.update(|scheduler| scheduler.handle_commit(loaded.term(), stored.sequence));
         }
         let problem = match ended {
-            Ok(true) => return self.committer.mark_dirty(loaded),
+            Ok(true) => return self.group.commit_queue.mark_dirty(loaded),
             Ok(false) => return,
             Err(Conflict::Fenced) if loaded.has_lease() => {
                 let problem = "another cluster uses this group in the same database, and the two take its shards from each \
                                other: stop one, and give it a database or a `schema` of its own";
-                self.database.monitor.report(Problem::GroupShared, problem);
+                self.group.monitor.report(Problem::GroupShared, problem);
                 "the store knows an owner in another cluster"
             }
             Err(Conflict::Fenced) => "the store knows a later owner",
             Err(Conflict::WentBack) => {
-                self.database.report_lost_commits();
-                "the store has gone back"
+                self.group.database.report_lost_commits();
+                "the store has lost commits that it had acknowledged"
             }
         };
         loaded.fail(problem, &Refusal::Unknown(problem.into()));

@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cluster_manager::NodeId;
 use cluster_manager::shards::ShardHost;
 
 /// This node's announcement of its store.
@@ -35,12 +34,6 @@ impl StoreIdentity {
         self.host.announce_store([&[has_served.into()][..], &self.origin.to_be_bytes()].concat());
     }
 
-    /// Whether a member's requests need an owner that knows their fields. One that only calls may have fields that no server
-    /// will ever know, and a server of 0.5.0 does not list those that it never reads.
-    pub(crate) fn is_strict(&self, member: &NodeId) -> bool {
-        self.host.is_strict(member)
-    }
-
     /// A store that is in use wins over one that is not, and then the older one.
     pub(crate) fn check(&self) -> Result<(), String> {
         let has_served = self.has_served.load(Ordering::Relaxed);
@@ -58,7 +51,7 @@ impl StoreIdentity {
     }
 
     /// Call it before a shard is served.
-    pub(crate) fn priority(&self) -> Result<(), String> {
+    pub(crate) fn claim(&self) -> Result<(), String> {
         self.check()?;
         if !self.has_served.swap(true, Ordering::Relaxed) {
             self.publish(true);

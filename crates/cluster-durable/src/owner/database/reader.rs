@@ -7,17 +7,17 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use hashlink::LruCache;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::Database;
-use super::freshness::KnownHead;
 use crate::owner::admission::batch_size::{BatchSizer, Size};
-use crate::owner::admission::byte_budget::{Kind, Priority};
+use crate::owner::admission::deadlines::{Kind, Priority};
 use crate::owner::admission::fair_queue::{Arrival, FairQueue};
 use crate::owner::health::monitor::Problem;
-use crate::owner::shard::loaded::{LoadedShard, moved};
+use crate::owner::shard::freshness::KnownHead;
 use crate::planted::Bug;
 use crate::store::calls::pause_after;
 use crate::store::{Found, Lookup};
@@ -40,9 +40,28 @@ const STRIKES_TO_BLAME: u32 = 3;
 /// The keys that have been blamed are read alone, so that they fail no batch again.
 const BLAMED_MAX: usize = 1_024;
 
+/// A group has three readers, so that neither a backlog nor a long body delays the look-up of a request.
+pub(crate) struct Readers {
+    pub(crate) of_requests: Arc<Reader>,
+    pub(crate) of_messages: Arc<Reader>,
+    pub(crate) of_long_bodies: Arc<Reader>,
+}
+
+impl Readers {
+    pub(crate) fn new(database: &Arc<Database>) -> Self {
+        let new = |bodies| Reader::new(Arc::clone(database), bodies);
+        Self { of_requests: new(Bodies::Short), of_messages: new(Bodies::Short), of_long_bodies: new(Bodies::Long) }
+    }
+
+    pub(crate) fn loops(&self) -> [BoxFuture<'static, ()>; 3] {
+        [&self.of_requests, &self.of_messages, &self.of_long_bodies]
+            .map(|reader| Box::pin(Arc::clone(reader).run()) as _)
+    }
+}
+
 /// What a reader's sizes count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Bodies {
+enum Bodies {
     /// Rows.
     Short,
     /// KiB.
@@ -109,7 +128,7 @@ impl Drop for Queued<'_> {
 }
 
 impl Reader {
-    pub(crate) fn new(database: Arc<Database>, bodies: Bodies) -> Arc<Self> {
+    fn new(database: Arc<Database>, bodies: Bodies) -> Arc<Self> {
         let sizer = match bodies {
             Bodies::Short => BatchSizer::new(ROWS_MAX, ROWS_WITH_BOUND_MAX),
             Bodies::Long => BatchSizer::new(LONG_FIRST, LONG_MAX),
@@ -123,20 +142,19 @@ impl Reader {
     /// ended by `latest`. A message gets [`Refusal::Failed`] for a row that cannot be read.
     pub(crate) async fn read(
         &self,
-        (loaded, key): (&LoadedShard, &str),
+        known: KnownHead,
+        key: &str,
         lookups: Vec<Lookup>,
         size: usize,
         priority: Priority,
-        latest: Option<Instant>,
     ) -> Result<Vec<Found>, Refusal> {
         let (answer, mut answered) = oneshot::channel();
-        let mut queued =
-            self.enqueue(Entry { key: key.to_owned(), known: loaded.known(), lookups, size, priority, answer });
+        let mut queued = self.enqueue(Entry { key: key.to_owned(), known, lookups, size, priority, answer });
         let mut outcome = priority.wait(&mut answered).await;
         if outcome.is_none() && !queued.leave() {
-            outcome = Priority { until: latest, ..priority }.wait(answered).await;
+            outcome = priority.extended().wait(answered).await;
         }
-        outcome.ok_or_else(|| self.refusal())?.map_err(|_stopped| moved())?
+        outcome.ok_or_else(|| self.refusal())?.map_err(|_stopped| Refusal::shard_moved())?
     }
 
     fn enqueue(&self, entry: Entry) -> Queued<'_> {
@@ -147,19 +165,19 @@ impl Reader {
             return Queued(self, None);
         }
         self.wake(Lane::New);
-        Queued(self, Some(state.waiting.push(entry.priority.rank, entry)))
+        Queued(self, Some(state.waiting.push(entry.priority.rank(), entry)))
     }
 
     fn refusal(&self) -> Refusal {
         let outage = lock(&self.state).outage.clone();
-        self.database.refusal(outage)
+        outage.map_or_else(|| self.database.overloaded(), Refusal::Again)
     }
 
     fn wake(&self, lane: Lane) {
         self.wake[lane as usize].notify_one();
     }
 
-    pub(crate) async fn run(self: Arc<Self>) {
+    async fn run(self: Arc<Self>) {
         tokio::join!(biased; self.work(Lane::New), self.work(Lane::Apart));
     }
 
@@ -262,7 +280,7 @@ impl Reader {
         for entry in batch.entries {
             // Collected first, so that a row that is out of date does not leave the next to another entry.
             let own = Vec::from_iter(found.by_ref().take(entry.lookups.len())).into_iter().collect::<Option<_>>();
-            let _ = entry.answer.send(own.ok_or_else(|| Refusal::Again("the store's answer was out of date".into())));
+            let _ = entry.answer.send(own.ok_or_else(Refusal::stale_answer));
         }
     }
 
@@ -298,7 +316,7 @@ impl Reader {
         let reason = format!("the row of the key {key:?} is unreadable: {problem}");
         self.database.monitor.report(Problem::KeyFails, &reason);
         // To a caller, only an outcome with a receipt is final.
-        let _ = answer.send(Err(if priority.kind == Kind::Request {
+        let _ = answer.send(Err(if priority.kind() == Kind::Request {
             Refusal::Again(reason)
         } else {
             Refusal::Failed(reason)

@@ -10,17 +10,18 @@ use tokio::time::Instant;
 
 use super::Database;
 use super::identity::announced_origins;
-use crate::caller::address::Address;
-use crate::entity::turn::EntityType;
+use crate::caller::address::{Address, Directory};
+use crate::entity::EntityType;
+use crate::entity::erased::RunError;
 use crate::store::Group;
 use crate::sync::lock;
-use crate::wire::Refusal;
 
 /// How often a route is compared with what the receiver's members say of their store.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Routes {
-    pub(crate) own: Arc<Address>,
+    own: Arc<Address>,
+    directory: Arc<Directory>,
     database: Arc<Database>,
     known: Mutex<HashMap<TypeId, Route>>,
     /// The turns that need the same route wait for the first.
@@ -35,15 +36,15 @@ pub(crate) struct Route {
 }
 
 impl Routes {
-    pub(crate) fn new(own: Arc<Address>, database: Arc<Database>) -> Arc<Self> {
-        Arc::new(Self { own, database, known: Mutex::default(), searches: Semaphore::new(1) })
+    pub(crate) fn new(own: Arc<Address>, directory: Arc<Directory>, database: Arc<Database>) -> Self {
+        Self { own, directory, database, known: Mutex::default(), searches: Semaphore::new(1) }
     }
 
-    pub(crate) async fn to(&self, entity: EntityType) -> Result<Route, Refusal> {
+    pub(crate) async fn to(&self, entity: EntityType) -> Result<Route, RunError> {
         if let Some(route) = self.recall(entity) {
             return Ok(route);
         }
-        let address = self.own.neighbour(entity).map_err(Refusal::Failed)?;
+        let address = self.directory.find(entity, &self.own.name).map_err(RunError::Failed)?;
         let _only_search = self.searches.acquire().await;
         if let Some(route) = self.recall(entity) {
             return Ok(route);
@@ -65,19 +66,19 @@ impl Routes {
         Some(route.clone())
     }
 
-    async fn search(&self, Address { name, count, host, .. }: &Address) -> Result<Group, Refusal> {
+    async fn search(&self, Address { name, count, host, .. }: &Address) -> Result<Group, RunError> {
         // First, because a member announces a group only after it has created it.
         let origins = announced_origins(host);
-        let found = self.database.find(name).await.map_err(Refusal::Again)?;
+        let found = self.database.find(name).await.map_err(RunError::NotYet)?;
         match found {
-            _ if is_elsewhere(&origins, found) => Err(Refusal::Failed(format!(
+            _ if is_elsewhere(&origins, found) => Err(RunError::Failed(format!(
                 "a message is for the group {name:?}, which is served from another database than {:?}: give both the same one",
                 self.own.name
             ))),
-            None => Err(Refusal::Again(format!(
+            None => Err(RunError::NotYet(format!(
                 "a message is for the group {name:?}, which is not in the store: check its name, and let a node serve it"
             ))),
-            Some(group) if group.shards != *count => Err(Refusal::Failed(format!(
+            Some(group) if group.shards != *count => Err(RunError::Failed(format!(
                 "a message is for the group {name:?}, which has {} shards in the store, and {count} on this node",
                 group.shards
             ))),

@@ -1,7 +1,7 @@
 //! Shows trouble in health, the metrics and the log. Each kind keeps only its latest case, so a flood costs no memory.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use cluster_manager::shards::{DurableStats, ShardHost};
@@ -97,10 +97,6 @@ impl Monitor {
         tracing::warn!(target: LOG_TARGET, node = %self.node, group = self.group, shard, count, "running messages are cut short, and run again");
     }
 
-    pub(crate) async fn draining(&self) {
-        self.host.draining().await;
-    }
-
     pub(crate) fn activity(&self) -> MutexGuard<'_, Activity> {
         lock(&self.activity)
     }
@@ -163,7 +159,7 @@ impl Monitor {
         }
     }
 
-    pub(crate) async fn run(self: Arc<Self>, cache_bytes: impl Fn() -> usize) {
+    pub(crate) async fn run(&self, cache_bytes: impl Fn() -> usize) {
         for second in 0.. {
             if second > 0 && second % WINDOW == 0 {
                 self.end_window();

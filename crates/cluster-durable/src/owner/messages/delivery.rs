@@ -1,46 +1,46 @@
-//! Runs the messages that the scheduler starts, each in a task of its own.
+//! Runs the messages that the scheduler starts, each in a task of its own, with exactly-once effects.
 //!
-//! A message is stored under its receiver's shard. Only that shard's owner reads it, after its fence, and deletes it in
-//! the commit that applies it. So no sender ever repeats one, and a message needs no receipt.
+//! A message is stored under its receiver's shard. Only that shard's owner reads it, and deletes it in the commit that
+//! applies it. So no sender ever repeats one, and a message needs no receipt. If the handler fails, the commit replaces
+//! the message's row by one that is due later. If this node loses the shard first, the row stays for the next owner.
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use bytes::Bytes;
 use cluster_manager::pool::Spawner;
 use cluster_manager::pool::context::deadline_after;
 use tokio::time::{Instant, sleep};
 
-use crate::encoding::format::Record;
-use crate::encoding::message_id::OF_0_5_0;
-use crate::entity::Entity;
-use crate::entity::runner::{Cause, Input};
-use crate::owner::admission::byte_budget::Priority;
-use crate::owner::admission::key_locks::{KeyLock, MessageTurn};
+use crate::entity::erased::{RunError, StateChange};
+use crate::owner::admission::deadlines::Priority;
+use crate::owner::admission::key_locks::MessageTurn;
+use crate::owner::context::GroupContext;
 use crate::owner::health::monitor::Problem;
-use crate::owner::scheduler::handle::SchedulerHandle;
-use crate::owner::scheduler::retries;
-use crate::owner::scheduler::{CrashCheck, Failure, Run, Term, Ticket};
-use crate::owner::shard::journal::Effects;
-use crate::owner::shard::loaded::{LoadedShard, LoadedShards, Staged};
-use crate::owner::turn::handler::Handler;
-use crate::owner::turn::key_access::{KeyAccess, States, Stored};
+use crate::owner::scheduler::{CrashCheck, Failure, Run, Scheduler, retries};
+use crate::owner::shard::effects::Effects;
+use crate::owner::shard::loaded::{LoadedShard, Staged};
+use crate::owner::turn::handler;
+use crate::owner::turn::key_access::KeyAccess;
 use crate::planted::Bug;
 use crate::store::{Message, Position};
 use crate::wire::Refusal;
 
-/// After an answer that was out of date.
+/// The pause before a state is read again, after an answer that was out of date.
 const PAUSE: Duration = Duration::from_millis(100);
 
-pub(crate) struct Delivery<E> {
-    pub(crate) handler: Arc<Handler<E>>,
-    pub(crate) states: Arc<States>,
-    pub(crate) inbox: Arc<SchedulerHandle>,
+/// What the commit of a message's turn records.
+enum Outcome {
+    Applied,
+    Failed(String),
+    /// An earlier run may have ended its process, so the message is postponed without a run.
+    Crashed {
+        pause_s: u64,
+    },
 }
 
-/// Why a message has no outcome in this term.
+/// Why a turn has staged nothing.
 enum Halt {
-    /// A turn of its key has cancelled or erased it.
+    /// Another turn of the key has cancelled or erased the message.
     Withdrawn,
     Refused(Refusal),
 }
@@ -51,188 +51,157 @@ impl From<Refusal> for Halt {
     }
 }
 
-/// A run whose outcome waits for its commit.
-struct Ended {
-    staged: Staged,
-    outcome: Outcome,
+pub(crate) async fn run(group: Arc<GroupContext>, spawner: Arc<dyn Spawner>) {
+    loop {
+        let run = group.scheduler.next_run().await;
+        let shard = group.shards.get(run.ticket.term);
+        // A planned move waits for this token.
+        let running = shard.as_ref().map(|shard| shard.messages.token());
+        let group = Arc::clone(&group);
+        spawner.spawn(Box::pin(async move {
+            deliver(&group, shard.as_ref(), run).await;
+            drop(running);
+        }));
+    }
 }
 
-enum Outcome {
-    Applied,
-    Failed(String),
-    Crashed { pause_s: u64 },
+/// A node that shuts down moves only a few shards at a time. All stop starting messages at once, so that their running
+/// ones end side by side.
+pub(crate) async fn stop_when_draining(group: Arc<GroupContext>) {
+    group.address.host.draining().await;
+    group.scheduler.update(Scheduler::drain);
 }
 
-impl<E: Entity> Delivery<E> {
-    pub(crate) async fn run(self: Arc<Self>, registry: Arc<LoadedShards>, spawner: Arc<dyn Spawner>) {
-        loop {
-            let run = self.inbox.next_run().await;
-            let loaded = registry.get(run.ticket.term).map(|loaded| (loaded.messages.token(), loaded));
-            let delivery = Arc::clone(&self);
-            spawner
-                .spawn(Box::pin(async move { delivery.deliver(loaded.as_ref().map(|(_, loaded)| loaded), run).await }));
-        }
+/// Whatever happens, the scheduler hears when the key's next message may start, and when this one has left memory.
+async fn deliver(group: &GroupContext, shard: Option<&Arc<LoadedShard>>, run: Run) {
+    let mut unstaged = Some(&run.ticket);
+    if let Some(ticket) = unstaged.take_if(|_| Bug::QueuesAllMessages.is_planted()) {
+        group.scheduler.handle_staged(ticket);
     }
-
-    /// If the term ends first, the message stays in the store for the next owner.
-    async fn deliver(&self, loaded: Option<&Arc<LoadedShard>>, Run { message, crash_check, ticket }: Run) {
-        let ended = async {
-            let loaded = loaded?;
-            loaded
-                .stopping
-                .run_until_cancelled(Box::pin(self.consume(loaded, (&message, &ticket), crash_check)))
-                .await?
-                .ok()
-        };
-        let ended = if Bug::QueuesAllMessages.is_planted() {
-            self.inbox.handle_staged(&ticket);
-            ended.await
-        } else {
-            let ended = ended.await;
-            self.inbox.handle_staged(&ticket);
-            ended
-        };
-        if let Some(Ended { staged, outcome }) = ended
-            && staged.committed().await.is_ok()
-        {
-            self.report(ticket.term, &message, outcome);
-        }
-        self.inbox.handle_settled(ticket);
+    let ended = match shard {
+        Some(shard) => shard.stopping.run_until_cancelled(Box::pin(consume(group, shard, &run))).await,
+        None => None,
+    };
+    unstaged.inspect(|ticket| group.scheduler.handle_staged(ticket));
+    if let Some(Ok((staged, outcome))) = ended
+        && staged.committed().await.is_ok()
+    {
+        report(group, &run, outcome);
     }
+    group.scheduler.handle_settled(run.ticket);
+}
 
-    fn report(&self, term: Term, message: &Message, outcome: Outcome) {
-        let Message { key, failures, .. } = message;
-        let monitor = &self.inbox.database.monitor;
-        let failure = match outcome {
-            Outcome::Applied => {
-                monitor.count_message();
-                None
-            }
-            Outcome::Failed(reason) => {
-                let attempt = u64::from(*failures) + 1;
-                let problem = format!(
-                    "a message for the key {key:?} failed in attempt {attempt}, and is tried again: {reason}; \
-                     `cluster durable messages GROUP --failing` lists all that fail now"
-                );
-                monitor.report(Problem::MessageFails, &problem);
-                Some(self.failure(message, retries::PAUSE_MAX, reason))
-            }
-            Outcome::Crashed { pause_s } => {
-                const CRASHED: &str = "was running when its process ended or lost the shard";
-                let problem = format!(
-                    "a message for the key {key:?} {CRASHED}, and waits {pause_s} s: if that recurs, drop it, or look for a \
-                     handler that aborts, or runs out of stack or memory"
-                );
-                monitor.report(Problem::MessageCrashes(pause_s), &problem);
-                Some(self.failure(message, Duration::from_secs(pause_s), format!("it {CRASHED}")))
-            }
-        };
-        if failure.is_some() || *failures > 0 {
-            self.inbox.scheduler().handle_outcome(term, message, failure);
-        }
-    }
-
-    fn failure(&self, message: &Message, pause: Duration, error: String) -> Failure {
-        let at = Instant::now();
-        let age = self.inbox.database.now().of(&message.position).saturating_sub(retries::first_due(message));
-        let next_by = deadline_after(at, pause.saturating_add(E::MESSAGE_TIMEOUT));
-        Failure { at, age: Duration::from_millis(age), next_by, error }
-    }
-
-    async fn consume(
-        &self,
-        loaded: &Arc<LoadedShard>,
-        (message, ticket): (&Message, &Ticket),
-        crash_check: CrashCheck,
-    ) -> Result<Ended, Halt> {
-        let key_lock = loaded.keys.get_for_message(message.key.as_bytes());
-        let priority = Priority::of_message(message.position.due);
-        let visit = &mut KeyAccess { loaded, key: &message.key, priority, latest: None, ticket: None };
-        if let CrashCheck::Postpone { crashes } = crash_check {
-            let now = self.inbox.database.now();
-            let postponed = retries::after_crash(message, crashes, now);
-            let pause_s = (postponed.position.due - now.of(&postponed.position)) / 1_000;
-            let _turn = self.acquire(&key_lock, ticket).await?;
-            let staged = self.states.stage(visit, &key_lock, Effects::replacing(&message.position, postponed)).await?;
-            return Ok(Ended { staged, outcome: Outcome::Crashed { pause_s } });
-        }
-        let mut stored_at = message.position.clone();
-        if crash_check == CrashCheck::Mark {
-            let marked = retries::marked(message);
+async fn consume(group: &GroupContext, shard: &Arc<LoadedShard>, run: &Run) -> Result<(Staged, Outcome), Halt> {
+    let Message { key, position, .. } = &run.message;
+    let lock = shard.keys.get_for_message(key.as_bytes());
+    let access = &mut KeyAccess::new(group, shard, key, &lock, Priority::Message { due: position.due });
+    let mut stored_at = position.clone();
+    match run.crash_check {
+        CrashCheck::None => {}
+        // The row says that the message runs, so that the next owner knows if the run ends this process.
+        CrashCheck::Mark => {
+            let marked = retries::marked(&run.message);
             stored_at.due = marked.position.due;
-            let turn = self.acquire(&key_lock, ticket).await?;
-            let staged = self.states.stage(visit, &key_lock, Effects::replacing(&message.position, marked)).await?;
-            drop(turn);
-            staged.committed().await?;
+            replace_row(access, run, marked).await?.committed().await?;
         }
-        loop {
-            match self.take_turn(visit, &key_lock, (message, ticket), &stored_at).await {
-                Err(Halt::Refused(Refusal::Again(_))) => sleep(PAUSE).await,
-                ended => return ended,
-            }
+        CrashCheck::Postpone { crashes } => {
+            let now = group.database.now();
+            let postponed = retries::after_crash(&run.message, crashes, now);
+            let pause_s = (postponed.position.due - now.of(&postponed.position)) / 1_000;
+            return Ok((replace_row(access, run, postponed).await?, Outcome::Crashed { pause_s }));
         }
     }
-
-    /// Even a mark needs the key's turn, or it would bring back a row that has been withdrawn.
-    async fn acquire<'a>(&self, key_lock: &'a KeyLock<'a>, ticket: &Ticket) -> Result<MessageTurn<'a>, Halt> {
-        let turn = key_lock.acquire_for_message().await;
-        if self.inbox.is_withdrawn(ticket) { Err(Halt::Withdrawn) } else { Ok(turn) }
+    loop {
+        match take_turn(access, run, &stored_at).await {
+            Err(Halt::Refused(Refusal::Again(_))) => sleep(PAUSE).await,
+            ended => return ended,
+        }
     }
+}
 
-    async fn take_turn<'a>(
-        &self,
-        visit: &mut KeyAccess<'_>,
-        key_lock: &'a KeyLock<'a>,
-        (message, ticket): (&Message, &Ticket),
-        stored_at: &Position,
-    ) -> Result<Ended, Halt> {
-        let mut room = None;
-        let (_turn, admitted) = loop {
-            let turn = self.acquire(key_lock, ticket).await?;
-            let record = match self.states.record(visit).await {
-                Ok(record) => record,
-                Err(failed @ Refusal::Failed(_)) => break (turn, Err(failed)),
-                Err(other) => return Err(other.into()),
-            };
-            room = room.or_else(|| self.states.try_hold(visit, &record));
-            if room.is_some() {
-                break (turn, Ok(record));
-            }
-            // That may take the time of many handlers, which the key's requests must not wait for.
-            drop(turn);
-            room = Some(self.states.hold(visit, record).await?);
-        };
-        let (mut effects, outcome) = match admitted.clone() {
-            Ok(record) => self.run_handler(message, record).await,
-            Err(failed) => (Effects::default(), Err(failed)),
-        };
-        // The cache may not have it any more, and the requests that have waited have little time left to read it.
-        let unchanged = admitted.ok().filter(|_| effects.state.is_none() && key_lock.has_other_users());
-        effects.unchanged = unchanged.map(|record| (message.key.clone(), record));
-        room.iter_mut().for_each(|room| room.resize(effects.weight()));
-        effects.consumed = Some(stored_at.clone());
-        effects.postponed = match outcome {
-            Ok(_) => None,
-            Err(Refusal::Again(_)) => Some(retries::after_wait(message, self.inbox.database.now())),
-            Err(_) => Some(retries::after_failure(message, self.inbox.database.now())),
-        };
-        let failure = outcome.err().map(Refusal::into_reason);
-        let staged = self.states.stage(visit, key_lock, effects).await?;
-        Ok(Ended { staged, outcome: failure.map_or(Outcome::Applied, Outcome::Failed) })
-    }
+/// Only a turn of the key can withdraw the message, so the check holds for as long as the lock does.
+async fn lock_key<'a>(access: &KeyAccess<'a>, run: &Run) -> Result<MessageTurn<'a>, Halt> {
+    let guard = access.lock.acquire_for_message().await;
+    if access.group.scheduler.lock().is_withdrawn(&run.ticket) { Err(Halt::Withdrawn) } else { Ok(guard) }
+}
 
-    pub(crate) async fn run_handler(&self, message: &Message, record: Stored) -> (Effects, Result<Bytes, Refusal>) {
-        let Message { position, key, body, .. } = message;
-        let body = match Record::read(body).and_then(|body| body.check_version(E::VERSION).map(|()| body)) {
-            Ok(body) => body,
-            Err(reason) => return (Effects::default(), Err(Refusal::Again(reason))),
+async fn replace_row(access: &mut KeyAccess<'_>, run: &Run, row: Message) -> Result<Staged, Halt> {
+    let _guard = lock_key(access, run).await?;
+    Ok(access.stage(Effects::replacing(&run.message.position, row)).await?)
+}
+
+async fn take_turn(access: &mut KeyAccess<'_>, run: &Run, stored_at: &Position) -> Result<(Staged, Outcome), Halt> {
+    let group = access.group;
+    let mut memory = None;
+    let (_guard, state) = loop {
+        let guard = lock_key(access, run).await?;
+        let state = match access.state().await {
+            Err(Refusal::Failed(reason)) => break (guard, Err(reason)),
+            state => state?,
         };
-        // A timer's handler must see its time as reached, even if the clock has just been set back.
-        let earliest = if position.is_plain() { 0 } else { position.due };
-        let now = UNIX_EPOCH + Duration::from_millis(self.inbox.database.monitor.wall_clock_ms().max(earliest));
-        // Under 0.5.0, a field could be removed without a new version.
-        let may_be_newer = &|_| body.version == E::VERSION && position.id.first() != Some(&OF_0_5_0);
-        let cause = Cause::Message { attempt: retries::attempt(message) };
-        self.handler.run(Input { key, id: &position.id, record, request: body.value, may_be_newer, now, cause }).await
+        memory = memory.or_else(|| access.try_memory(&state));
+        if memory.is_some() {
+            break (guard, Ok(state));
+        }
+        // The wait for memory may last as long as many handlers, which the key's requests must not wait for.
+        drop(guard);
+        memory = Some(access.wait_for_memory(state).await?);
+    };
+    let result = match state.clone() {
+        Ok(state) => handler::run_message(group, &run.message, state).await,
+        Err(reason) => Err(RunError::Failed(reason)),
+    };
+    let (mut effects, error) = match result {
+        Ok(effects) => (effects, None),
+        Err(error) => (Effects::default(), Some(error)),
+    };
+    // The cache may have evicted the state, and the requests that have waited have little time left to read it.
+    effects.pinned = state.ok().filter(|_| effects.state == StateChange::Keep && access.lock.has_other_users());
+    memory.iter_mut().for_each(|memory| memory.resize(effects.weight()));
+    effects.consumed = Some(stored_at.clone());
+    effects.postponed = error.as_ref().map(|error| match error {
+        RunError::NotYet(_) => retries::after_wait(&run.message, group.database.now()),
+        _ => retries::after_failure(&run.message, group.database.now()),
+    });
+    let outcome = error.map_or(Outcome::Applied, |error| Outcome::Failed(error.to_string()));
+    Ok((access.stage(effects).await?, outcome))
+}
+
+/// Shows a committed outcome in health and the metrics, and keeps the list of failing messages for operators.
+fn report(group: &GroupContext, Run { message, ticket, .. }: &Run, outcome: Outcome) {
+    let Message { key, failures, .. } = message;
+    let failure = match outcome {
+        Outcome::Applied => {
+            group.monitor.count_message();
+            None
+        }
+        Outcome::Failed(reason) => {
+            let attempt = u64::from(*failures) + 1;
+            let problem = format!(
+                "a message for the key {key:?} failed in attempt {attempt}, and is tried again: {reason}; \
+                 `cluster durable messages GROUP --failing` lists all that fail now"
+            );
+            group.monitor.report(Problem::MessageFails, &problem);
+            Some(failure(group, message, retries::PAUSE_MAX, reason))
+        }
+        Outcome::Crashed { pause_s } => {
+            const CRASHED: &str = "was running when its process ended or lost the shard";
+            let problem = format!(
+                "a message for the key {key:?} {CRASHED}, and waits {pause_s} s: if that recurs, drop it, or look for a \
+                 handler that aborts, or runs out of stack or memory"
+            );
+            group.monitor.report(Problem::MessageCrashes(pause_s), &problem);
+            Some(failure(group, message, Duration::from_secs(pause_s), format!("it {CRASHED}")))
+        }
+    };
+    if failure.is_some() || *failures > 0 {
+        group.scheduler.lock().handle_outcome(ticket.term, message, failure);
     }
+}
+
+fn failure(group: &GroupContext, message: &Message, pause: Duration, error: String) -> Failure {
+    let at = Instant::now();
+    let age = group.database.now().of(&message.position).saturating_sub(retries::first_due(message));
+    let next_by = deadline_after(at, pause.saturating_add(group.address.entity.message_timeout));
+    Failure { at, age: Duration::from_millis(age), next_by, error }
 }

@@ -9,11 +9,11 @@ use cluster_manager::Cluster;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::node::per_store::PerStore;
+use crate::owner::context::GroupContext;
 use crate::owner::database::clock_sync::ClockSync;
 use crate::owner::health::monitor::Problem;
-use crate::owner::scheduler::handle::SchedulerHandle;
-use crate::owner::scheduler::{Term, Time};
+use crate::owner::scheduler::Time;
+use crate::owner::shard::loaded::Term;
 use crate::store::{Now, Position, Store};
 use crate::sync::lock;
 
@@ -28,8 +28,6 @@ const LOOK_BACK_SHARE: u32 = 500;
 /// Health shows messages that are later than this.
 const LATE: Duration = Duration::from_secs(30);
 
-static POLLERS: PerStore<Poller> = PerStore::new();
-
 pub(crate) struct Poller {
     poll_loop: Arc<PollLoop>,
     _task: DropGuard,
@@ -37,12 +35,12 @@ pub(crate) struct Poller {
 
 struct PollLoop {
     clock: Arc<ClockSync>,
-    inboxes: Mutex<Vec<Weak<SchedulerHandle>>>,
+    groups: Mutex<Vec<Weak<GroupContext>>>,
 }
 
 /// One group's part of a poll.
 struct Asked {
-    inbox: Weak<SchedulerHandle>,
+    group: Weak<GroupContext>,
     shards: Vec<(Term, Position)>,
 }
 
@@ -55,12 +53,8 @@ struct LookBack {
 }
 
 impl Poller {
-    pub(crate) fn of(cluster: &Cluster, store: &Arc<dyn Store>) -> Arc<Self> {
-        POLLERS.get(cluster, store, |_| Self::start(cluster, store))
-    }
-
-    fn start(cluster: &Cluster, store: &Arc<dyn Store>) -> Arc<Self> {
-        let poll_loop = Arc::new(PollLoop { clock: ClockSync::new(Arc::clone(store)), inboxes: Mutex::default() });
+    pub(crate) fn start(cluster: &Cluster, store: &Arc<dyn Store>) -> Arc<Self> {
+        let poll_loop = Arc::new(PollLoop { clock: ClockSync::new(Arc::clone(store)), groups: Mutex::default() });
         let dropped = CancellationToken::new();
         let poller = Arc::new(Self { poll_loop: Arc::clone(&poll_loop), _task: dropped.clone().drop_guard() });
         cluster.spawner().spawn(Box::pin(async move {
@@ -70,14 +64,14 @@ impl Poller {
     }
 
     /// Returns how many groups have come before.
-    pub(crate) fn add(&self, inbox: &Arc<SchedulerHandle>) -> usize {
-        let mut inboxes = lock(&self.poll_loop.inboxes);
-        inboxes.push(Arc::downgrade(inbox));
-        inboxes.len() - 1
+    pub(crate) fn add(&self, group: &Arc<GroupContext>) -> usize {
+        let mut groups = lock(&self.poll_loop.groups);
+        groups.push(Arc::downgrade(group));
+        groups.len() - 1
     }
 
     pub(crate) fn groups(&self) -> usize {
-        lock(&self.poll_loop.inboxes).len()
+        lock(&self.poll_loop.groups).len()
     }
 
     pub(crate) fn clock(&self) -> Arc<ClockSync> {
@@ -100,34 +94,34 @@ impl PollLoop {
 
     /// Returns whether the call has succeeded. A node without shards makes none.
     async fn poll(&self, looks_back: bool) -> Option<bool> {
-        let inboxes = Vec::from_iter(lock(&self.inboxes).iter().filter_map(Weak::upgrade));
-        let began = inboxes.iter().map(|inbox| inbox.database.time()).max_by_key(|time| time.latency)?;
+        let groups = Vec::from_iter(lock(&self.groups).iter().filter_map(Weak::upgrade));
+        let began = groups.iter().map(|group| group.database.time()).max_by_key(|time| time.latency)?;
         let mut after = Vec::new();
-        let mut groups = Vec::new();
-        for inbox in inboxes {
-            let shards = inbox.update(|scheduler| scheduler.poll_from(began));
+        let mut asked = Vec::new();
+        for group in groups {
+            let shards = group.scheduler.update(|scheduler| scheduler.poll_from(began));
             let start = |from: &Position| if looks_back { Position::before(from.shard, 0) } else { from.clone() };
-            after.extend(shards.iter().map(|(_, from)| (inbox.database.group(), start(from))));
+            after.extend(shards.iter().map(|(_, from)| (group.database.group(), start(from))));
             if shards.is_empty() {
-                inbox.set_polled_lag(Duration::ZERO);
+                set_lag(&group, Duration::ZERO);
             }
-            groups.push(Asked { inbox: Arc::downgrade(&inbox), shards });
+            asked.push(Asked { group: Arc::downgrade(&group), shards });
         }
         if after.is_empty() {
             return None;
         }
         let polled = self.clock.poll(&after, began.now).await;
         let mut first = polled.as_ref().map_or(&[][..], |polled| &polled.first);
-        for Asked { inbox, shards } in groups {
+        for Asked { group, shards } in asked {
             let own = first.split_off(..shards.len()).unwrap_or_default();
-            let Some(inbox) = inbox.upgrade() else { continue };
-            inbox.database.note("read messages", began.instant, polled.as_ref().err());
+            let Some(group) = group.upgrade() else { continue };
+            group.database.note("read messages", began.instant, polled.as_ref().err());
             match &polled {
-                Ok(polled) => hand_over(&inbox, &shards, own, began, looks_back, polled.hindrance.as_deref()),
+                Ok(polled) => hand_over(&group, &shards, own, began, looks_back, polled.hindrance.as_deref()),
                 Err(_) => {
-                    inbox.update(|scheduler| scheduler.handle_poll_failure());
+                    group.scheduler.update(|scheduler| scheduler.handle_poll_failure());
                     // A message may have become due at any time since the last poll.
-                    inbox.set_polled_lag(inbox.polled_lag() + INTERVAL.max(began.instant.elapsed()));
+                    set_lag(&group, group.scheduler.polled_lag() + INTERVAL.max(began.instant.elapsed()));
                 }
             }
         }
@@ -136,27 +130,27 @@ impl PollLoop {
 }
 
 fn hand_over(
-    inbox: &SchedulerHandle,
+    group: &GroupContext,
     shards: &[(Term, Position)],
     first: &[Option<(Position, String)>],
     began: Time,
     looks_back: bool,
     hindrance: Option<&str>,
 ) {
-    inbox.update(|scheduler| {
+    group.scheduler.update(|scheduler| {
         shards
             .iter()
             .zip(first)
             .for_each(|((term, from), first)| scheduler.handle_poll(*term, from, first.as_ref(), began));
     });
-    let monitor = &inbox.database.monitor;
+    let monitor = &group.monitor;
     if let Some(hindrance) = hindrance {
         monitor.report(Problem::StoreHindered, hindrance);
     }
     let (lag, key) =
         first.iter().flatten().map(|(at, key)| (lateness(at, began.now), &**key)).max().unwrap_or_default();
     // Only a look back sees the oldest message.
-    inbox.set_polled_lag(if looks_back { lag } else { lag.max(inbox.polled_lag()) });
+    set_lag(group, if looks_back { lag } else { lag.max(group.scheduler.polled_lag()) });
     if lag > LATE {
         let advice = match monitor.activity().is_store_slow() {
             true => "the store's commits are slow, so mend that first",
@@ -165,6 +159,12 @@ fn hand_over(
         let problem = format!("a message for the key {key:?} is {} s late: {advice}", lag.as_secs());
         monitor.report(Problem::MessagesLate, &problem);
     }
+}
+
+fn set_lag(group: &GroupContext, polled: Duration) {
+    group.scheduler.set_polled_lag(polled);
+    let lag = group.scheduler.lag();
+    group.monitor.count(|stats| stats.message_lag = lag);
 }
 
 fn lateness(position: &Position, now: Now) -> Duration {

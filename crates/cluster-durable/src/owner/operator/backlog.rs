@@ -1,13 +1,12 @@
 //! Counts this node's backlog in the store. It does that only while somebody looks, and takes little of the store's time.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::owner::scheduler::handle::SchedulerHandle;
-use crate::owner::shard::loaded::LoadedShards;
+use crate::owner::context::GroupContext;
 use crate::store::Selection;
 use crate::store::calls::bounded;
 use crate::sync::lock;
@@ -21,9 +20,8 @@ const KEPT_MIN: Duration = Duration::from_secs(2);
 
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
+#[derive(Default)]
 pub(crate) struct BacklogCounter {
-    inbox: Arc<SchedulerHandle>,
-    registry: Arc<LoadedShards>,
     count: Mutex<Option<u64>>,
     is_wanted: Notify,
     has_counted: Notify,
@@ -36,13 +34,9 @@ pub(crate) enum Backlog {
 }
 
 impl BacklogCounter {
-    pub(crate) fn new(inbox: Arc<SchedulerHandle>, registry: Arc<LoadedShards>) -> Self {
-        Self { inbox, registry, count: Mutex::default(), is_wanted: Notify::new(), has_counted: Notify::new() }
-    }
-
-    pub(crate) async fn backlog(&self) -> Backlog {
-        let read = self.inbox.scheduler().waiting() as u64;
-        if self.inbox.polled_lag() <= LAG_MIN {
+    pub(crate) async fn backlog(&self, group: &GroupContext) -> Backlog {
+        let read = group.scheduler.lock().waiting() as u64;
+        if group.scheduler.polled_lag() <= LAG_MIN {
             return Backlog::Counted(read);
         }
         let counted = self.has_counted.notified();
@@ -53,11 +47,11 @@ impl BacklogCounter {
         lock(&self.count).map_or(Backlog::AtLeast(read), Backlog::Counted)
     }
 
-    pub(crate) async fn run(&self) {
-        let database = &self.inbox.database;
+    pub(crate) async fn run(&self, group: &GroupContext) {
+        let database = &group.database;
         loop {
             self.is_wanted.notified().await;
-            let shards = Vec::from_iter(self.registry.all().iter().map(|loaded| loaded.index()));
+            let shards = Vec::from_iter(group.shards.all().iter().map(|loaded| loaded.index()));
             // An empty list would stand for all shards.
             if shards.is_empty() {
                 continue;

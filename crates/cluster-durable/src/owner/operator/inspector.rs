@@ -17,19 +17,14 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::backlog::{Backlog, BacklogCounter};
-use crate::caller::address::Address;
-use crate::encoding::format::{Record, millis};
+use crate::encoding::format::millis;
 use crate::encoding::json;
-use crate::entity::Entity;
-use crate::entity::runner;
+use crate::encoding::record::Record;
+use crate::owner::context::GroupContext;
 use crate::owner::health::activity::Rates;
-use crate::owner::scheduler::handle::SchedulerHandle;
-use crate::owner::shard::loaded::LoadedShards;
 use crate::store::Lookup;
 use crate::store::calls::bounded;
-use crate::wire::Refusal;
 use crate::wire::extension::{KeyRange, Remedy};
-use messages::Messages;
 use parameters::Parameters;
 
 const KEYS_BY_DEFAULT: u32 = 100;
@@ -57,12 +52,8 @@ const BUSIEST: Definition = metric(
 );
 
 pub(crate) struct Inspector {
-    address: Arc<Address>,
-    inbox: Arc<SchedulerHandle>,
-    registry: Arc<LoadedShards>,
-    pub(crate) census: BacklogCounter,
-    messages: Messages,
-    check_state: fn(Option<&[u8]>) -> Result<(), Refusal>,
+    group: Arc<GroupContext>,
+    backlog: BacklogCounter,
 }
 
 async fn from_store<T>(call: impl Future<Output = io::Result<T>>) -> Result<T, LayerError> {
@@ -85,19 +76,13 @@ fn show_record(object: &mut Value, name: &str, record: &[u8]) {
 }
 
 impl Inspector {
-    pub(crate) fn new<E: Entity>(
-        address: Arc<Address>,
-        inbox: Arc<SchedulerHandle>,
-        registry: Arc<LoadedShards>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            census: BacklogCounter::new(Arc::clone(&inbox), Arc::clone(&registry)),
-            messages: Messages::new(Arc::clone(&address), Arc::clone(&inbox.database), E::MESSAGE_TIMEOUT),
-            check_state: runner::check_state::<E>,
-            address,
-            inbox,
-            registry,
-        })
+    pub(crate) fn new(group: Arc<GroupContext>) -> Self {
+        Self { group, backlog: BacklogCounter::default() }
+    }
+
+    /// Counts the backlog on demand. The node's routes hold the inspector only weakly, so they end with this task.
+    pub(crate) async fn run(self: Arc<Self>) {
+        self.backlog.run(&self.group).await;
     }
 
     async fn keys(&self, mut parameters: Parameters) -> Result<Value, LayerError> {
@@ -105,7 +90,7 @@ impl Inspector {
         let range = KeyRange { prefix, after, limit: parameters.limit(KEYS_BY_DEFAULT, KeyRange::LIMIT_MAX)? };
         parameters.finish()?;
         range.check().map_err(LayerError::Invalid)?;
-        let database = &self.inbox.database;
+        let database = &self.group.database;
         let mut keys =
             from_store(database.store().list(database.group(), 0, &range.first(), range.limit + 1)).await?.rows;
         keys.retain(|key| key.starts_with(&range.prefix));
@@ -117,7 +102,7 @@ impl Inspector {
     async fn state(&self, mut parameters: Parameters) -> Result<Value, LayerError> {
         let key = parameters.key()?;
         parameters.finish()?;
-        let (database, owners) = (&self.inbox.database, &self.address.owners);
+        let (database, owners) = (&self.group.database, &self.group.address.shards);
         let record =
             from_store(database.store().read(database.group(), &[Lookup::State(key.clone())])).await?.pop().flatten();
         let mut shown = json!({
@@ -127,14 +112,14 @@ impl Inspector {
             "is_stored": record.is_some(),
             "revision": Record::revision_of(record.as_deref().unwrap_or_default()),
             "state": null,
-            "problem": (self.check_state)(record.as_deref()).err().map(Refusal::into_reason),
+            "problem": self.group.entity.check_state(&record.clone().into()).err().map(|error| error.to_string()),
         });
         record.iter().for_each(|record| show_record(&mut shown, "state", record));
         Ok(shown)
     }
 
     fn failing(&self) -> usize {
-        self.inbox.scheduler().failures(Instant::now()).count()
+        self.group.scheduler.lock().failures(Instant::now()).count()
     }
 }
 
@@ -145,15 +130,15 @@ impl Layer for Inspector {
     }
 
     fn group(&self) -> &str {
-        &self.address.name
+        &self.group.address.name
     }
 
     fn metrics(&self) -> Vec<(Definition, f64)> {
         let (totals, busiest) = {
-            let activity = self.inbox.database.monitor.activity();
+            let activity = self.group.monitor.activity();
             (activity.totals, activity.rates().keys.first().map_or(0.0, |(_, rate)| *rate))
         };
-        let waiting = self.inbox.scheduler().waiting();
+        let waiting = self.group.scheduler.lock().waiting();
         vec![
             (REQUESTS, totals.requests as f64),
             (RUNS, totals.runs.count as f64),
@@ -165,18 +150,18 @@ impl Layer for Inspector {
     }
 
     async fn status(&self) -> Value {
-        let (backlog, is_counted) = match self.census.backlog().await {
+        let (backlog, is_counted) = match self.backlog.backlog(&self.group).await {
             Backlog::Counted(count) => (count, true),
             Backlog::AtLeast(count) => (count, false),
         };
-        let rates = self.inbox.database.monitor.activity().rates().clone();
+        let rates = self.group.monitor.activity().rates().clone();
         let Rates { requests, messages, runs, commits, run_time, commit_time, keys } = rates;
         let in_ms = |time: Option<Duration>| time.map(|time| 1_000.0 * time.as_secs_f64());
         let key = |(key, rate)| json!({ "key": key, "requests_per_second": rate });
         json!({
             "group": self.group(),
-            "shards": self.address.count,
-            "shards_owned": self.registry.all().len(),
+            "shards": self.group.address.count,
+            "shards_owned": self.group.shards.all().len(),
             "requests_per_second": requests,
             "messages_per_second": messages,
             "handler_runs_per_second": runs,
@@ -186,7 +171,7 @@ impl Layer for Inspector {
             "backlog": backlog,
             "is_backlog_counted": is_counted,
             "failing": self.failing(),
-            "lag_ms": millis(self.inbox.lag()),
+            "lag_ms": millis(self.group.scheduler.lag()),
             "busiest_keys": Vec::from_iter(keys.into_iter().map(key)),
         })
     }
@@ -196,9 +181,9 @@ impl Layer for Inspector {
         match (may_change, &*route) {
             (false, "keys") => self.keys(parameters).await,
             (false, "state") => self.state(parameters).await,
-            (false, "messages") => self.messages.list(parameters).await,
-            (true, "retry") => self.messages.mend(parameters, Remedy::Retry).await,
-            (true, "drop") => self.messages.mend(parameters, Remedy::Drop).await,
+            (false, "messages") => messages::list(&self.group, parameters).await,
+            (true, "retry") => messages::mend(&self.group, parameters, Remedy::Retry).await,
+            (true, "drop") => messages::mend(&self.group, parameters, Remedy::Drop).await,
             _ => Err(LayerError::NotFound(
                 "durable state has GET keys, state and messages, and POST retry and drop".into(),
             )),

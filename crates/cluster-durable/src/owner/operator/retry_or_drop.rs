@@ -1,7 +1,8 @@
-//! Runs or drops a message for an operator, in a turn of its key.
+//! Retries or drops a stored message for an operator, at the owner of its key.
 //!
-//! Either consumes its row and withdraws its id, so the scheduler cannot run it too. A retry does not move the row to an earlier
-//! time, because a read that is under way could then find it in both places.
+//! Either is a turn of that key, which deletes the message's row and withdraws its id, so that the scheduler cannot run it
+//! too. A retry runs the handler here. It does not just make the row due, because a read that is under way could then find
+//! the message at both its old and its new time.
 
 use std::sync::Arc;
 
@@ -9,25 +10,98 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
 use crate::encoding::format::{self, millis};
-use crate::entity::Entity;
-use crate::owner::admission::deadlines::Deadlines;
-use crate::owner::messages::delivery::Delivery;
+use crate::encoding::record::StoredState;
+use crate::owner::admission::deadlines::{Deadlines, Priority};
+use crate::owner::context::GroupContext;
 use crate::owner::scheduler::retries;
-use crate::owner::shard::commit_queue::CommitQueue;
-use crate::owner::shard::journal::{Effects, Withdrawal};
-use crate::owner::shard::loaded::{LoadedShard, moved};
-use crate::owner::turn::key_access::{KeyAccess, Stored};
+use crate::owner::shard::effects::{Effects, Withdrawal};
+use crate::owner::shard::loaded::LoadedShard;
+use crate::owner::turn::handler;
+use crate::owner::turn::key_access::KeyAccess;
 use crate::store::calls::TIMEOUT;
 use crate::store::{Message, Now, Position, Scan, Scans};
 use crate::wire::Refusal;
 use crate::wire::extension::{Mend, Mended, Remedy};
 
-pub(crate) struct MessageAdmin<E> {
-    pub(crate) delivery: Arc<Delivery<E>>,
-    pub(crate) committer: Arc<CommitQueue>,
+/// The last error of each message, which is named by its key and id. Only the owner knows those: no row holds them.
+pub(crate) fn last_errors(
+    group: &GroupContext,
+    shard: &LoadedShard,
+    messages: Vec<(String, Bytes)>,
+) -> Result<Bytes, Refusal> {
+    let mut scheduler = group.scheduler.lock();
+    let failures = scheduler.failures(Instant::now());
+    let errors = Vec::from_iter(messages.into_iter().map(|(key, id)| failures.error(&(shard.index(), key, id))));
+    format::encode("the errors", &errors, usize::MAX).map_err(Refusal::Rejected)
 }
 
-/// No id of a message lies between the result and this one.
+pub(crate) async fn answer(group: &GroupContext, shard: &Arc<LoadedShard>, mend: &Mend) -> Result<Bytes, Refusal> {
+    let outcome = match shard.stopping.run_until_cancelled(take_turn(group, shard, mend)).await {
+        // To the caller, `Refusal::Failed` stands for an owner that does not know the call.
+        Some(Err(Refusal::Failed(reason))) => Mended::Failed(reason),
+        Some(outcome) => outcome?,
+        None => return Err(Refusal::Unknown(Refusal::shard_moved().into_reason())),
+    };
+    format::encode("the outcome", &outcome, usize::MAX).map_err(Refusal::Rejected)
+}
+
+async fn take_turn(group: &GroupContext, shard: &Arc<LoadedShard>, mend: &Mend) -> Result<Mended, Refusal> {
+    let Mend { key, id, remedy, .. } = mend;
+    let lock = shard.keys.get(key.as_bytes(), 0)?;
+    let mut deadlines = Deadlines::new(Instant::now(), millis(TIMEOUT));
+    let busy = |_obstacle| Refusal::Again("the key's handler is busy".into());
+    let guard = lock.acquire(&mut deadlines).await.map_err(busy)?;
+    let Some(message) = find(group, shard, mend).await? else { return Ok(Mended::NotThere) };
+    let mut access = KeyAccess::new(group, shard, key, &lock, Priority::AdmittedRequest(deadlines));
+    let mut effects = Effects::default();
+    if *remedy == Remedy::Retry {
+        let state = access.state().await?;
+        let (state, _memory) = access.with_memory(state).await?;
+        effects = retry(group, message.clone(), state, deadlines.finish_by).await.map_err(|reason| {
+            log(group, &message, "an operator has retried a message, which has failed again");
+            Refusal::Failed(reason)
+        })?;
+    }
+    effects.consumed = Some(message.position.clone());
+    effects.withdrawn.push(Withdrawal::Message(id.clone()));
+    let staged = access.stage(effects).await?;
+    drop(guard);
+    // The line is logged before the commit, which goes on even if the operator gives up.
+    match remedy {
+        Remedy::Retry => log(group, &message, "an operator has retried a message, which is applied"),
+        Remedy::Drop => log(group, &message, "an operator has dropped a message"),
+    }
+    staged.committed().await?;
+    group.scheduler.update(|scheduler| scheduler.handle_commit(shard.term(), shard.known().sequence));
+    if *remedy == Remedy::Retry {
+        group.monitor.count_message();
+    }
+    Ok(Mended::Done)
+}
+
+async fn retry(group: &GroupContext, mut message: Message, state: StoredState, by: Instant) -> Result<Effects, String> {
+    // A timer's handler sees its row's time as reached, and the row has that of the next attempt, which lies ahead.
+    message.position.due = retries::first_due(&message);
+    match timeout_at(by, handler::run_message(group, &message, state)).await {
+        Ok(outcome) => outcome.map_err(|error| error.to_string()),
+        Err(_elapsed) => Err("its handler takes longer than a retry may: leave it to its next attempt".into()),
+    }
+}
+
+/// Reads the message again, since the operator's listing may be stale. The key must be locked, so that the row stays.
+async fn find(group: &GroupContext, shard: &Arc<LoadedShard>, mend: &Mend) -> Result<Option<Message>, Refusal> {
+    // An earlier turn of the key may have consumed the row, so the read follows a commit.
+    shard.check_commits()?;
+    group.commit_queue.touch(shard)?.committed().await.map_err(|refusal| Refusal::Again(refusal.into_reason()))?;
+    let after = Position { shard: shard.index(), due: mend.due, id: just_before(&mend.id) };
+    let scan = Scan { after, limit: 1, ..Scan::default() };
+    let scans = Scans { scans: vec![scan], now: Now::at(mend.due), ..Scans::default() };
+    let mut pages = group.database.due(&[shard.known()], &scans).await.map_err(Refusal::Again)?;
+    let page = pages.pop().flatten().ok_or_else(Refusal::stale_answer)?;
+    Ok(page.messages.into_iter().find(|message| message.position.id == mend.id && message.key == mend.key))
+}
+
+/// A scan begins after a position. No id of a message, which has under 64 bytes, lies between the result and `id`.
 fn just_before(id: &[u8]) -> Bytes {
     match id.split_last() {
         None => Bytes::new(),
@@ -36,91 +110,7 @@ fn just_before(id: &[u8]) -> Bytes {
     }
 }
 
-impl<E: Entity> MessageAdmin<E> {
-    pub(crate) fn errors(&self, loaded: &LoadedShard, messages: Vec<(String, Bytes)>) -> Result<Bytes, Refusal> {
-        let mut scheduler = self.delivery.inbox.scheduler();
-        let failures = scheduler.failures(Instant::now());
-        let errors = Vec::from_iter(messages.into_iter().map(|(key, id)| failures.error(&(loaded.index(), key, id))));
-        format::encode("the errors", &errors, usize::MAX).map_err(Refusal::Rejected)
-    }
-
-    pub(crate) async fn answer(&self, loaded: &Arc<LoadedShard>, mend: &Mend) -> Result<Bytes, Refusal> {
-        let mended = match loaded.stopping.run_until_cancelled(self.mend(loaded, mend)).await {
-            // To the caller, `Failed` stands for an owner of 0.5.0.
-            Some(Err(Refusal::Failed(reason))) => Mended::Failed(reason),
-            Some(mended) => mended?,
-            None => return Err(Refusal::Unknown(moved().into_reason())),
-        };
-        format::encode("the outcome", &mended, usize::MAX).map_err(Refusal::Rejected)
-    }
-
-    async fn mend(&self, loaded: &Arc<LoadedShard>, mend: &Mend) -> Result<Mended, Refusal> {
-        let (Mend { key, id, remedy, .. }, Delivery { states, inbox, .. }) = (mend, &*self.delivery);
-        let key_lock = loaded.keys.get(key.as_bytes(), 0)?;
-        let mut patience = Deadlines::new(Instant::now(), millis(TIMEOUT));
-        let busy = |_obstacle| Refusal::Again("the key's handler is busy".into());
-        let turn = key_lock.acquire(&mut patience).await.map_err(busy)?;
-        patience.admit();
-        let Some(message) = self.find(loaded, mend).await? else { return Ok(Mended::NotThere) };
-        let visit =
-            &mut KeyAccess { loaded, key, priority: patience.priority(), latest: Some(patience.latest), ticket: None };
-        let mut effects = Effects::default();
-        if *remedy == Remedy::Retry {
-            let record = states.record(visit).await?;
-            let (record, _room) = states.admit(visit, record).await?;
-            effects = match self.retry(&message, record, patience.latest).await {
-                Ok(effects) => effects,
-                Err(reason) => {
-                    self.log(&message, "an operator has retried a message, which has failed again");
-                    return Ok(Mended::Failed(reason));
-                }
-            };
-        }
-        effects.consumed = Some(message.position.clone());
-        effects.withdrawn.get_or_insert_with(|| (key.clone(), Vec::new())).1.push(Withdrawal::Message(id.clone()));
-        let staged = states.stage(visit, &key_lock, effects).await?;
-        drop(turn);
-        // Before the commit, which goes on if the caller gives up.
-        match remedy {
-            Remedy::Retry => self.log(&message, "an operator has retried a message, which is applied"),
-            Remedy::Drop => self.log(&message, "an operator has dropped a message"),
-        }
-        staged.committed().await?;
-        inbox.update(|scheduler| scheduler.handle_commit(loaded.term(), loaded.known().sequence));
-        if *remedy == Remedy::Retry {
-            inbox.database.monitor.count_message();
-        }
-        Ok(Mended::Done)
-    }
-
-    async fn retry(&self, message: &Message, record: Stored, latest: Instant) -> Result<Effects, String> {
-        // A timer's handler is told no time before the timer's, and that of the next attempt lies ahead.
-        let mut message = message.clone();
-        message.position.due = retries::first_due(&message);
-        let late = |_elapsed| "its handler takes longer than a retry may: leave it to its next attempt".to_owned();
-        let (effects, outcome) = timeout_at(latest, self.delivery.run_handler(&message, record)).await.map_err(late)?;
-        outcome.map(|_| effects).map_err(Refusal::into_reason)
-    }
-
-    /// Needs the key's turn, without which no row of the key moves or goes. The caller's own read had no proof.
-    async fn find(
-        &self,
-        loaded: &Arc<LoadedShard>,
-        Mend { key, due, id, .. }: &Mend,
-    ) -> Result<Option<Message>, Refusal> {
-        loaded.check_commits()?;
-        self.committer.touch(loaded)?.committed().await.map_err(|refusal| Refusal::Again(refusal.into_reason()))?;
-        let after = Position { shard: loaded.index(), due: *due, id: just_before(id) };
-        let scans =
-            Scans { scans: vec![Scan { after, limit: 1, ..Scan::default() }], now: Now::at(*due), ..Scans::default() };
-        let mut pages = self.delivery.inbox.database.due(&[loaded.known()], &scans).await.map_err(Refusal::Again)?;
-        let page = pages.pop().flatten().ok_or_else(|| Refusal::Again("the store's answer was out of date".into()))?;
-        Ok(page.messages.into_iter().find(|message| message.position.id == *id && message.key == *key))
-    }
-
-    fn log(&self, Message { position, key, failures, .. }: &Message, what: &str) {
-        let monitor = &self.delivery.inbox.database.monitor;
-        let id = hex::encode(&position.id);
-        tracing::warn!(target: "cluster_durable::owner::mender", node = %monitor.node, group = monitor.group, key, id, failures, "{what}");
-    }
+fn log(GroupContext { monitor, .. }: &GroupContext, Message { position, key, failures, .. }: &Message, what: &str) {
+    let id = hex::encode(&position.id);
+    tracing::warn!(target: "cluster_durable::owner::mender", node = %monitor.node, group = monitor.group, key, id, failures, "{what}");
 }

@@ -1,17 +1,15 @@
 //! The scheduler behind its lock, and the signals for the two loops that follow it.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Read, Run, Scheduler, Ticket};
-use crate::owner::database::Database;
+use super::{Read, Run, Scheduler, Ticket, Time};
 use crate::sync::lock;
 
 pub(crate) struct SchedulerHandle {
-    pub(crate) database: Arc<Database>,
     scheduler: Mutex<Scheduler>,
     /// That of the oldest message that the polls have found.
     polled_lag: Mutex<Duration>,
@@ -27,13 +25,13 @@ async fn wait(signal: &Notify, until: Option<Instant>) {
 }
 
 impl SchedulerHandle {
-    pub(crate) fn new(database: Arc<Database>, scheduler: Scheduler) -> Arc<Self> {
-        let (scheduler, polled_lag) = (Mutex::new(scheduler), Mutex::default());
-        Arc::new(Self { database, scheduler, polled_lag, may_read: Notify::new(), may_run: Notify::new() })
+    pub(crate) fn new(scheduler: Scheduler) -> Self {
+        let scheduler = Mutex::new(scheduler);
+        Self { scheduler, polled_lag: Mutex::default(), may_read: Notify::new(), may_run: Notify::new() }
     }
 
     /// For what lets no message be read or run.
-    pub(crate) fn scheduler(&self) -> MutexGuard<'_, Scheduler> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Scheduler> {
         lock(&self.scheduler)
     }
 
@@ -44,13 +42,11 @@ impl SchedulerHandle {
     /// No poll finds a message while it waits after a failure, so the metric adds those.
     pub(crate) fn lag(&self) -> Duration {
         let now = Instant::now();
-        self.polled_lag().max(self.scheduler().failures(now).lag(now))
+        self.polled_lag().max(self.lock().failures(now).lag(now))
     }
 
     pub(crate) fn set_polled_lag(&self, polled: Duration) {
         *lock(&self.polled_lag) = polled;
-        let lag = self.lag();
-        self.database.monitor.count(|stats| stats.message_lag = lag);
     }
 
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Scheduler) -> T) -> T {
@@ -60,15 +56,9 @@ impl SchedulerHandle {
         result
     }
 
-    /// The shards move only a few at a time, so all stop at once, and their running messages end side by side.
-    pub(crate) async fn stop_when_draining(self: Arc<Self>) {
-        self.database.monitor.draining().await;
-        self.update(Scheduler::drain);
-    }
-
-    pub(crate) async fn next_read(&self, rows: usize) -> Read {
+    pub(crate) async fn next_read(&self, rows: usize, time: impl Fn() -> Time) -> Read {
         loop {
-            let time = self.database.time();
+            let time = time();
             let next_at = {
                 let mut scheduler = lock(&self.scheduler);
                 if let Some(read) = scheduler.next_read(rows, time) {
@@ -93,11 +83,6 @@ impl SchedulerHandle {
             };
             wait(&self.may_run, next_at).await;
         }
-    }
-
-    /// The answer holds for as long as the key's turn does.
-    pub(crate) fn is_withdrawn(&self, ticket: &Ticket) -> bool {
-        lock(&self.scheduler).is_withdrawn(ticket)
     }
 
     pub(crate) fn handle_staged(&self, ticket: &Ticket) {

@@ -5,9 +5,11 @@
 
 use std::time::Duration;
 
+use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::types::Seed;
 
-use crate::encoding::format::{Record, millis};
+use crate::encoding::format::millis;
+use crate::encoding::record::Record;
 use crate::store::{Message, Now};
 
 /// The pause after a failure doubles between these.
@@ -97,7 +99,7 @@ pub(crate) fn after_wait(message: &Message, now: Now) -> Message {
 }
 
 pub(crate) fn after_failure(message: &Message, now: Now) -> Message {
-    let pause = PAUSE_MAX.min(PAUSE_MIN * (1 << message.failures.min(16)));
+    let pause = Doubling::new(PAUSE_MIN, PAUSE_MAX).nth(message.failures);
     postponed(with_mark(message, UNMARKED, 0), now, pause.mul_f64(1.0 - jitter(message) / 5.0))
 }
 

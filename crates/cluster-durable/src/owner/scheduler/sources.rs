@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_manager::failure::backoff::Doubling;
 use tokio::time::Instant;
 
 use super::Term;
@@ -97,7 +98,7 @@ impl Sources {
             self.enqueue(kind, source);
             return false;
         };
-        self.resting.push((now + PAUSE_MAX.min(PAUSE * (1 << beyond.min(8))), kind, source));
+        self.resting.push((now + Doubling::new(PAUSE, PAUSE_MAX).nth(beyond), kind, source));
         true
     }
 

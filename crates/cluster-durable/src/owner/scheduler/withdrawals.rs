@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use bytes::Bytes;
 
 use crate::encoding::message_id;
-use crate::owner::shard::journal::Withdrawal;
+use crate::owner::shard::effects::Withdrawal;
 
 /// The messages that one withdrawal takes back.
 #[derive(Debug, Clone)]

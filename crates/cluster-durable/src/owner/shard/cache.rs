@@ -1,8 +1,9 @@
 //! The states that were used last, within a bound on memory. Any of them can be evicted at any time, because the
 //! journal keeps what the store does not have yet.
 
-use bytes::Bytes;
 use hashlink::LruCache;
+
+use crate::encoding::record::StoredState;
 
 /// The table's node and slot, and the allocator's share.
 const ENTRY_OVERHEAD: usize = 160;
@@ -16,12 +17,12 @@ pub(crate) struct Cache {
 struct Entry {
     /// An entry counts only in the term that made it, so a move need not search for its shard's entries.
     token: u64,
-    record: Option<Bytes>,
+    record: StoredState,
 }
 
 impl Entry {
     fn weight(&self, key: &str) -> usize {
-        ENTRY_OVERHEAD + key.len() + self.record.as_ref().map_or(0, Bytes::len)
+        ENTRY_OVERHEAD + key.len() + self.record.len()
     }
 }
 
@@ -34,13 +35,12 @@ impl Cache {
         self.bytes
     }
 
-    /// The inner `None` says that the key is known to have no state.
-    pub(crate) fn get(&mut self, token: u64, key: &str) -> Option<Option<Bytes>> {
+    pub(crate) fn get(&mut self, token: u64, key: &str) -> Option<StoredState> {
         let entry = self.entries.get(key)?;
         (entry.token == token).then(|| entry.record.clone())
     }
 
-    pub(crate) fn put(&mut self, token: u64, key: &str, record: Option<Bytes>) {
+    pub(crate) fn put(&mut self, token: u64, key: &str, record: StoredState) {
         let entry = Entry { token, record };
         // One that can never fit must not evict the others.
         let former = if entry.weight(key) > self.bytes_max {
@@ -59,18 +59,19 @@ impl Cache {
 
 #[cfg(test)]
 mod tests {
+    use super::StoredState::{Absent, Record};
     use super::*;
 
     #[test]
     fn the_least_recently_used_goes_first_and_other_terms_do_not_count() {
         let mut cache = Cache::new(2 * (ENTRY_OVERHEAD + 2));
-        cache.put(1, "a", Some("0".into()));
-        cache.put(1, "a", Some("1".into()));
-        cache.put(1, "b", Some("2".into()));
-        assert_eq!(cache.get(1, "a"), Some(Some("1".into())));
-        cache.put(1, "c", None);
-        assert_eq!([cache.get(1, "b"), cache.get(1, "c"), cache.get(2, "a")], [None, Some(None), None]);
-        cache.put(1, "a", Some(vec![0; 1000].into()));
-        assert_eq!((cache.get(1, "a"), cache.get(1, "c"), cache.bytes()), (None, Some(None), ENTRY_OVERHEAD + 1));
+        cache.put(1, "a", Record("0".into()));
+        cache.put(1, "a", Record("1".into()));
+        cache.put(1, "b", Record("2".into()));
+        assert_eq!(cache.get(1, "a"), Some(Record("1".into())));
+        cache.put(1, "c", Absent);
+        assert_eq!([cache.get(1, "b"), cache.get(1, "c"), cache.get(2, "a")], [None, Some(Absent), None]);
+        cache.put(1, "a", Record(vec![0; 1000].into()));
+        assert_eq!((cache.get(1, "a"), cache.get(1, "c"), cache.bytes()), (None, Some(Absent), ENTRY_OVERHEAD + 1));
     }
 }

@@ -1,6 +1,8 @@
-//! Group commit: while one call to the store runs, the turns of all shards gather for the next.
+//! Group commit: while one call to the store runs, the turns of all shards gather here for the next.
 //!
-//! This is where turns wait for room and are staged. `commits` makes the calls, and sets how much room there is.
+//! A turn takes a permit for its bytes, and is then *staged* in its shard's journal. That makes the shard *dirty*. The
+//! commit writer takes the dirty shards, and sizes the budget to what the store commits in time. A permit is returned
+//! after its commit, which is the back-pressure on requests.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -8,19 +10,19 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
 
-use super::journal::{Effects, Journal};
+use super::effects::Effects;
+use super::journal::Journal;
 use super::loaded::{LoadedShard, Staged};
 use crate::encoding::format::ROW_OVERHEAD;
-use crate::owner::admission::byte_budget::{ByteBudget, Kind, Permit, Priority, SMALL};
-use crate::owner::database::Database;
+use crate::owner::admission::byte_budget::{ByteBudget, Permit, SMALL};
+use crate::owner::admission::deadlines::{Kind, Priority};
 use crate::sync::lock;
 use crate::wire::Refusal;
 
 pub(crate) struct CommitQueue {
-    database: Arc<Database>,
-    /// For the turns that are not committed yet, and the requests that have been let in.
-    pub(crate) room: Arc<ByteBudget>,
-    /// The moving average of the small turns of requests.
+    /// Bounds the turns that are not committed yet, and the requests that have a reservation.
+    pub(crate) budget: Arc<ByteBudget>,
+    /// The moving average of the bytes that small requests write.
     usual_weight: AtomicUsize,
     has_had_requests: AtomicBool,
     /// The shards with staged turns and no commit under way, each once.
@@ -29,63 +31,56 @@ pub(crate) struct CommitQueue {
 }
 
 impl CommitQueue {
-    pub(crate) fn new(database: Arc<Database>) -> Arc<Self> {
-        Arc::new(Self {
-            database,
-            room: ByteBudget::new(0),
+    pub(crate) fn new() -> Self {
+        Self {
+            budget: ByteBudget::new(0),
             usual_weight: ROW_OVERHEAD.into(),
             has_had_requests: AtomicBool::new(false),
             dirty: Mutex::default(),
             wake: Notify::new(),
-        })
-    }
-
-    /// Room for a usual turn, before it is known what a request will write. While the shard's commit fails, a request is
-    /// refused here, where that is still certain.
-    pub(crate) async fn ticket(&self, loaded: &LoadedShard, priority: Priority) -> Result<Permit, Refusal> {
-        loaded.check_commits()?;
-        let ticket = self.room.acquire(priority, self.usual_weight.load(Ordering::Relaxed)).await;
-        ticket.ok_or_else(|| self.database.refusal(None))
-    }
-
-    pub(crate) async fn room_for(
-        &self,
-        effects: &Effects,
-        ticket: Option<Permit>,
-        priority: Priority,
-    ) -> Result<Permit, Refusal> {
-        let weight = effects.weight();
-        if priority.kind == Kind::Request && weight <= SMALL {
-            let usual = self.usual_weight.load(Ordering::Relaxed);
-            self.usual_weight.store((7 * usual + weight) / 8, Ordering::Relaxed);
         }
-        if priority.kind == Kind::Request {
+    }
+
+    /// Reserves the bytes of a usual turn, before it is known what a request will write. `None` if its time is up.
+    pub(crate) async fn reserve(&self, priority: Priority) -> Option<Permit> {
+        self.budget.acquire(priority, self.usual_weight.load(Ordering::Relaxed)).await
+    }
+
+    /// The permit for a turn of `weight` bytes. A small one with a reservation does not wait. `None` if its time is up.
+    pub(crate) async fn permit(&self, weight: usize, reserved: Option<Permit>, priority: Priority) -> Option<Permit> {
+        if priority.kind() == Kind::Request {
             self.has_had_requests.store(true, Ordering::Relaxed);
+            if weight <= SMALL {
+                let usual = self.usual_weight.load(Ordering::Relaxed);
+                self.usual_weight.store((7 * usual + weight) / 8, Ordering::Relaxed);
+            }
         }
-        if let Some(mut ticket) = ticket.filter(|_| weight <= SMALL) {
-            ticket.resize(weight);
-            return Ok(ticket);
+        if let Some(mut permit) = reserved.filter(|_| weight <= SMALL) {
+            permit.resize(weight);
+            return Some(permit);
         }
-        self.room.acquire(priority, weight).await.ok_or_else(|| self.database.refusal(None))
+        self.budget.acquire(priority, weight).await
     }
 
+    /// `then` sees the journal with the effects, before a commit can take them.
     pub(crate) fn stage(
         &self,
-        loaded: &Arc<LoadedShard>,
+        shard: &Arc<LoadedShard>,
+        key: &str,
         effects: Effects,
-        room: Permit,
+        permit: Permit,
         then: impl FnOnce(&Journal),
     ) -> Result<Staged, Refusal> {
-        let staged = loaded.stage(effects, room, then)?;
+        let staged = shard.stage(key, effects, permit, then)?;
         if staged.is_first {
-            self.mark_dirty(Arc::clone(loaded));
+            self.mark_dirty(Arc::clone(shard));
         }
         Ok(staged)
     }
 
-    /// Stages a turn without effects, which takes no room.
-    pub(crate) fn touch(&self, loaded: &Arc<LoadedShard>) -> Result<Staged, Refusal> {
-        self.stage(loaded, Effects::default(), self.room.force(0), |_| {})
+    /// Stages an empty turn without waiting. Its commit shows that this node still owns the shard.
+    pub(crate) fn touch(&self, shard: &Arc<LoadedShard>) -> Result<Staged, Refusal> {
+        self.stage(shard, "", Effects::default(), self.budget.force(0), |_| {})
     }
 
     /// Whether a request has been staged since the last call.
@@ -93,8 +88,8 @@ impl CommitQueue {
         self.has_had_requests.swap(false, Ordering::Relaxed)
     }
 
-    pub(crate) fn mark_dirty(&self, loaded: Arc<LoadedShard>) {
-        lock(&self.dirty).push_back(loaded);
+    pub(crate) fn mark_dirty(&self, shard: Arc<LoadedShard>) {
+        lock(&self.dirty).push_back(shard);
         self.wake.notify_one();
     }
 

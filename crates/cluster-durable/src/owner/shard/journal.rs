@@ -8,94 +8,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::encoding::format::{ROW_OVERHEAD, Record};
+use super::effects::{Effects, Forward, MessageKind, NewMessage, Withdrawal};
 use crate::encoding::message_id::{self, PLAIN_MESSAGE, TIMER};
-use crate::encoding::trace::Trace;
-use crate::store::{Commit, Group, Head, Message, Position, Receipt};
+use crate::encoding::record::{Record, StoredState};
+use crate::entity::erased::StateChange;
+use crate::store::{Commit, Head, Message, Position};
 use crate::wire::Attempt;
 
 /// Leaves room below 2<sup>53</sup>, up to which JavaScript reads a revision exactly.
 const TURNS_AFTER_MAX: u64 = 1 << 52;
-
-/// What one turn leaves behind.
-#[derive(Debug, Default)]
-pub(crate) struct Effects {
-    pub(crate) version: u32,
-    /// The key and its new value, or `None` to delete it.
-    pub(crate) state: Option<(String, Option<Bytes>)>,
-    /// The key and its record, if that is to stay in memory until the commit although it has not changed.
-    pub(crate) unchanged: Option<(String, Option<Bytes>)>,
-    pub(crate) receipt: Option<(Bytes, Receipt)>,
-    /// The key, if its erasure is to find the receipt.
-    pub(crate) receipt_key: Option<String>,
-    /// The key, and which of its earlier messages are taken back.
-    pub(crate) withdrawn: Option<(String, Vec<Withdrawal>)>,
-    pub(crate) sent: Vec<NewMessage>,
-    /// That of the messages.
-    pub(crate) trace: Option<Trace>,
-    pub(crate) consumed: Option<Position>,
-    /// The consumed message, if it is to be tried again.
-    pub(crate) postponed: Option<Message>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Withdrawal {
-    /// With what its id begins with.
-    Timer(Bytes),
-    /// One that an operator has removed or run, by its id. The turn also consumes it, since its position is known.
-    Message(Bytes),
-    /// An erasure, which also empties the key's receipts.
-    All,
-}
-
-/// A message that has no id yet.
-#[derive(Debug)]
-pub(crate) struct NewMessage {
-    pub(crate) kind: MessageKind,
-    /// Set if it is for another group.
-    pub(crate) forward: Option<Forward>,
-    pub(crate) shard: u32,
-    pub(crate) key: String,
-    pub(crate) due: u64,
-    pub(crate) value: Bytes,
-}
-
-#[derive(Debug)]
-pub(crate) enum MessageKind {
-    Plain,
-    Timer,
-    /// With what its id begins with.
-    NamedTimer(Bytes),
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Forward {
-    /// The id of the sender's group, which keeps its messages' ids apart from those of the receiver's own.
-    pub(crate) from: u32,
-    pub(crate) to: Group,
-    /// That of the receiver's type.
-    pub(crate) version: u32,
-}
-
-impl Effects {
-    pub(crate) fn replacing(position: &Position, message: Message) -> Self {
-        Self { consumed: Some(position.clone()), postponed: Some(message), ..Self::default() }
-    }
-
-    pub(crate) const fn changes_nothing(&self) -> bool {
-        self.state.is_none() && self.sent.is_empty() && self.consumed.is_none() && self.withdrawn.is_none()
-    }
-
-    pub(crate) fn weight(&self) -> usize {
-        let state =
-            self.state.as_ref().or(self.unchanged.as_ref()).and_then(|(_, value)| value.as_ref()).map_or(0, Bytes::len);
-        let receipt = self.receipt.as_ref().map_or(0, |(_, receipt)| receipt.body.len());
-        let postponed = self.postponed.as_ref().map_or(0, |message| message.body.len());
-        let sent: usize = self.sent.iter().map(|letter| ROW_OVERHEAD + letter.value.len()).sum();
-        let withdrawn = self.withdrawn.as_ref().map_or(0, |(_, all)| ROW_OVERHEAD * all.len());
-        ROW_OVERHEAD + state + receipt + postponed + sent + withdrawn
-    }
-}
 
 /// Why a term cannot go on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,7 +31,7 @@ pub(crate) struct Journal {
     staged: Commit,
     in_flight: Option<Arc<Commit>>,
     /// By key, with the turn that has asked for it.
-    unchanged: BTreeMap<String, (u64, Option<Bytes>)>,
+    pinned: BTreeMap<String, (u64, StoredState)>,
     /// The latest expiry of a repeat that names this term.
     repeats_expire: u64,
     /// Its turns have higher numbers.
@@ -124,16 +45,16 @@ impl Journal {
         Self {
             staged: Commit::after(shard, head),
             in_flight: None,
-            unchanged: BTreeMap::new(),
+            pinned: BTreeMap::new(),
             repeats_expire: 0,
             turns_after,
         }
     }
 
     /// A key's record, if it is newer than the store's may be, or is kept.
-    pub(crate) fn state(&self, key: &str) -> Option<Option<Bytes>> {
+    pub(crate) fn state(&self, key: &str) -> Option<StoredState> {
         let changed = self.staged.states.get(key).or_else(|| self.in_flight.as_ref()?.states.get(key));
-        changed.or_else(|| Some(&self.unchanged.get(key)?.1)).cloned()
+        changed.cloned().map(StoredState::from).or_else(|| Some(self.pinned.get(key)?.1.clone()))
     }
 
     pub(crate) fn receipt(&self, id: &[u8]) -> Option<Bytes> {
@@ -163,21 +84,20 @@ impl Journal {
     }
 
     /// Returns the number of the turn.
-    pub(crate) fn stage(&mut self, effects: Effects) -> u64 {
+    pub(crate) fn stage(&mut self, key: &str, effects: Effects) -> u64 {
         let staged = &mut self.staged;
         staged.head.sequence = staged.head.sequence.max(self.turns_after) + 1;
         let turn = staged.head.sequence;
         let record = |version, value: Bytes| Record { version, revision: turn, value: &value }.to_bytes();
-        if let Some((key, withdrawals)) = effects.withdrawn {
-            withdrawals.into_iter().for_each(|withdrawal| withdraw(staged, &key, withdrawal));
-        }
-        self.unchanged.extend(effects.unchanged.map(|(key, record)| (key, (turn, record))));
-        if let Some((key, value)) = effects.state {
+        effects.withdrawn.into_iter().for_each(|withdrawal| withdraw(staged, key, withdrawal));
+        self.pinned.extend(effects.pinned.map(|state| (key.to_owned(), (turn, state))));
+        if effects.state != StateChange::Keep {
             staged.version = effects.version;
-            staged.states.insert(key, value.map(|value| record(effects.version, value)));
+            let value = if let StateChange::Write(value) = effects.state { Some(value) } else { None };
+            staged.states.insert(key.to_owned(), value.map(|value| record(effects.version, value)));
         }
         if let Some((id, receipt)) = effects.receipt {
-            staged.receipt_keys.extend(effects.receipt_key.map(|key| (id.clone(), key)));
+            staged.receipt_keys.extend(effects.is_receipt_erasable.then(|| (id.clone(), key.to_owned())));
             let former = staged.receipts.insert(id, receipt);
             assert!(former.is_none(), "a request is applied once");
         }
@@ -227,7 +147,7 @@ impl Journal {
         }
         self.in_flight = None;
         // No later change of such a key can have been committed before this.
-        self.unchanged.retain(|_, (turn, _)| *turn > head.sequence);
+        self.pinned.retain(|_, (turn, _)| *turn > head.sequence);
         Ok(head.sequence)
     }
 }
@@ -257,21 +177,21 @@ mod tests {
     const HEAD: Head = Head { token: 7, sequence: 10, clock: 100 };
 
     fn set(value: &'static str) -> Effects {
-        Effects { state: Some(("k".into(), Some(value.into()))), ..Effects::default() }
+        Effects { state: StateChange::Write(value.into()), ..Effects::default() }
     }
 
-    fn record(revision: u64, value: &str) -> Option<Bytes> {
-        Some(Record { version: 0, revision, value: value.as_bytes() }.to_bytes())
+    fn record(revision: u64, value: &str) -> StoredState {
+        StoredState::Record(Record { version: 0, revision, value: value.as_bytes() }.to_bytes())
     }
 
     #[test]
     fn a_hot_key_has_one_row_in_a_commit_and_is_known_until_the_store_has_it() {
         let mut journal = Journal::new(0, HEAD, 0);
-        assert_eq!([journal.stage(set("a")), journal.stage(set("b"))], [11, 12]);
+        assert_eq!([journal.stage("k", set("a")), journal.stage("k", set("b"))], [11, 12]);
         let first = journal.begin_commit(101);
         assert_eq!((first.expected, first.states.len()), (10, 1));
         assert_eq!(journal.state("k"), Some(record(12, "b")));
-        journal.stage(set("c"));
+        journal.stage("k", set("c"));
         assert_eq!(journal.state("k"), Some(record(13, "c")));
         assert_eq!(journal.end_commit(first.head), Ok(12));
         let second = journal.begin_commit(101);
@@ -284,7 +204,7 @@ mod tests {
             [(8, 11, Conflict::Fenced), (7, 9, Conflict::WentBack), (6, 11, Conflict::WentBack)]
         {
             let mut journal = Journal::new(0, HEAD, 0);
-            journal.stage(Effects::default());
+            journal.stage("k", Effects::default());
             journal.begin_commit(100);
             assert_eq!(journal.end_commit(Head { token, sequence, ..HEAD }), Err(conflict));
         }

@@ -1,98 +1,100 @@
-//! Runs a handler, and turns what it has left into the effects of a commit.
+//! Runs the user's handler, and translates what it has asked for into the effects of a commit.
+//!
+//! This is the sending half of a transactional outbox: each message gets its receiver's group and shard, and the time at
+//! which it is due. Nothing is staged here, so an error has nothing to undo.
 
-use std::any::TypeId;
-use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use futures_util::future::Either;
 use tokio::time::Instant;
 
 use crate::encoding::format::millis;
-use crate::encoding::message_id;
+use crate::encoding::message_id::{self, OF_0_5_0};
+use crate::encoding::record::{Record, StoredState};
 use crate::encoding::trace::Trace;
-use crate::entity::Entity;
-use crate::entity::runner::{Cause, Changes, Input, Runner};
-use crate::entity::turn::{Mode, Outgoing, Removal, TurnActions};
-use crate::owner::database::Database;
-use crate::owner::database::routes::Routes;
-use crate::owner::shard::journal::{Effects, Forward, MessageKind, NewMessage, Withdrawal};
-use crate::wire::Refusal;
+use crate::entity::erased::{Cause, Input, Output, RunError};
+use crate::entity::turn::{Outgoing, Removal};
+use crate::owner::context::GroupContext;
+use crate::owner::scheduler::retries;
+use crate::owner::shard::effects::{Effects, Forward, MessageKind, NewMessage, Withdrawal};
+use crate::store::Message;
 
-pub(crate) struct Handler<E> {
-    pub(crate) entity: E,
-    pub(crate) routes: Arc<Routes>,
-    pub(crate) database: Arc<Database>,
+/// Returns the effects and the reply.
+pub(super) async fn run(group: &GroupContext, input: Input<'_>) -> Result<(Effects, Bytes), RunError> {
+    let key = input.key;
+    let began = Instant::now();
+    let output = group.entity.run(input).await;
+    group.monitor.activity().totals.runs.add(began.elapsed());
+    let Output { reply, state, actions } = output?;
+    let withdrawn = match actions.removal {
+        Some(Removal::All) => vec![Withdrawal::All],
+        _ => actions.cancelled.iter().map(|name| Withdrawal::Timer(message_id::timer_name(key, name))).collect(),
+    };
+    if !withdrawn.is_empty() {
+        group.database.require_services("named timers and erasures").map_err(RunError::Failed)?;
+    }
+    let mut effects = Effects { version: group.address.entity.version, state, withdrawn, ..Effects::default() };
+    if !actions.outbox.is_empty() {
+        effects.trace = Trace::current();
+        effects.sent = Box::pin(address_messages(group, actions.outbox)).await?;
+    }
+    Ok((effects, reply))
 }
 
-impl<E: Entity> Handler<E> {
-    pub(crate) fn shard_of(&self, key: &str) -> u32 {
-        self.routes.own.owners.shard_of(key)
-    }
+/// Runs the handler for a stored message, within the trace of its sender.
+pub(crate) async fn run_message(
+    group: &GroupContext,
+    message: &Message,
+    state: StoredState,
+) -> Result<Effects, RunError> {
+    let Message { position, key, body, .. } = message;
+    let address = &group.address;
+    let body = Record::read(body).map_err(RunError::NotYet)?;
+    body.check_version(address.entity.version).map_err(RunError::NotYet)?;
+    // A timer's handler must see its time as reached, even if the clock has just been set back.
+    let earliest = if position.is_plain() { 0 } else { position.due };
+    let attempt = retries::attempt(message);
+    let input = Input {
+        group: &address.name,
+        key,
+        id: &position.id,
+        state,
+        request: body.value,
+        // Under 0.5.0, a field could be removed without a new version.
+        may_be_newer: &|_| body.version == address.entity.version && position.id.first() != Some(&OF_0_5_0),
+        now: UNIX_EPOCH + Duration::from_millis(address.host.wall_clock_ms().max(earliest)),
+        cause: Cause::Message { attempt },
+    };
+    Ok(match message_id::trace_in(&position.id) {
+        Some(trace) => Box::pin(trace.resume(&address.name, attempt, run(group, input))).await?.0,
+        // The current span is only that of the node, which the new messages must not take for their trace.
+        None => Effects { trace: None, ..run(group, input).await?.0 },
+    })
+}
 
-    /// Returns the reply. After an error there are no effects.
-    pub(crate) fn run<'a>(&'a self, input: Input<'a>) -> impl Future<Output = (Effects, Result<Bytes, Refusal>)> + 'a {
-        match (input.cause, message_id::trace_in(input.id)) {
-            (Cause::Message { attempt }, Some(trace)) => {
-                Either::Left(Box::pin(trace.resume(&self.routes.own.name, attempt, self.run_in(input, Trace::current))))
-            }
-            // The span of the node is no trace of anything.
-            (Cause::Message { .. }, None) => Either::Right(self.run_in(input, || None)),
-            (Cause::Request, _) => Either::Right(self.run_in(input, Trace::current)),
-        }
+async fn address_messages(group: &GroupContext, outbox: Vec<Outgoing>) -> Result<Vec<NewMessage>, RunError> {
+    let mut receivers = Vec::new();
+    for Outgoing { to, key, .. } in &outbox {
+        receivers.push(if to.id == group.address.entity.id {
+            (group.address.shards.shard_of(key), None)
+        } else {
+            group.database.require_services("messages for other groups").map_err(RunError::Failed)?;
+            let route = group.routes.to(*to).await?;
+            let forward = Forward { from: group.database.group().id, to: route.group, version: to.version };
+            (route.address.shards.shard_of(key), Some(forward))
+        });
     }
-
-    async fn run_in(&self, input: Input<'_>, trace: fn() -> Option<Trace>) -> (Effects, Result<Bytes, Refusal>) {
-        let key = input.key;
-        let runner = Runner { entity: &self.entity, group: &self.routes.own.name, mode: Mode::Serve };
-        let began = Instant::now();
-        let (Changes { state, actions }, outcome) = runner.run(input, |_, _| Ok(())).await;
-        self.database.monitor.activity().totals.runs.add(began.elapsed());
-        let state = state.map(|state| (key.to_owned(), state));
-        let mut effects = Effects { version: E::VERSION, state, ..Effects::default() };
-        let has_orders =
-            !actions.outbox.is_empty() || !actions.cancelled.is_empty() || actions.removal == Some(Removal::All);
-        if has_orders {
-            effects.trace = trace();
-            if let Err(refusal) = Box::pin(self.add_orders(&mut effects, key, actions)).await {
-                return (Effects::default(), Err(refusal));
-            }
-        }
-        (effects, outcome)
-    }
-
-    async fn add_orders(&self, effects: &mut Effects, key: &str, actions: TurnActions) -> Result<(), Refusal> {
-        let withdrawals = match actions.removal {
-            Some(Removal::All) => vec![Withdrawal::All],
-            _ => actions.cancelled.iter().map(|name| Withdrawal::Timer(message_id::timer_name(key, name))).collect(),
+    // The clock is read after the last wait, so that no message is dated long before its commit.
+    let now = group.database.now();
+    let dated = outbox.into_iter().zip(receivers).map(|(Outgoing { key, value, at, name, .. }, (shard, forward))| {
+        // A timer for the past is due now, or it would count as late from the start.
+        let due = at.map(|at| millis(at.duration_since(UNIX_EPOCH).unwrap_or_default()).max(now.earliest()));
+        let kind = match name {
+            Some(name) => MessageKind::NamedTimer(message_id::timer_name(&key, &name)),
+            None if due.is_some() => MessageKind::Timer,
+            None => MessageKind::Plain,
         };
-        if !withdrawals.is_empty() {
-            self.database.require_services("named timers and erasures")?;
-            effects.withdrawn = Some((key.to_owned(), withdrawals));
-        }
-        let mut receivers = Vec::new();
-        for Outgoing { to, key, .. } in &actions.outbox {
-            receivers.push(if to.id == TypeId::of::<E>() {
-                (self.shard_of(key), None)
-            } else {
-                self.database.require_services("messages for other groups")?;
-                let route = self.routes.to(*to).await?;
-                let forward = Forward { from: self.database.group().id, to: route.group, version: to.version };
-                (route.address.owners.shard_of(key), Some(forward))
-            });
-        }
-        // After the last wait, so that no message is dated long before its commit.
-        let now = self.database.now();
-        for (Outgoing { key, value, at, name, .. }, (shard, forward)) in actions.outbox.into_iter().zip(receivers) {
-            // None is due before now, or it would count as late from the start.
-            let due = at.map(|at| millis(at.duration_since(UNIX_EPOCH).unwrap_or_default()).max(now.earliest()));
-            let kind = match name {
-                Some(name) => MessageKind::NamedTimer(message_id::timer_name(&key, &name)),
-                None if due.is_some() => MessageKind::Timer,
-                None => MessageKind::Plain,
-            };
-            effects.sent.push(NewMessage { kind, forward, shard, key, due: due.unwrap_or(now.plain), value });
-        }
-        Ok(())
-    }
+        NewMessage { kind, forward, shard, key, due: due.unwrap_or(now.plain), value }
+    });
+    Ok(dated.collect())
 }

@@ -1,200 +1,147 @@
-//! Finds states and receipts, and stages what a turn has changed.
+//! One turn's access to its key: a read-through cache for the state, and the staging of the turn's effects.
 //!
-//! A state is looked up under its key's lock, and a receipt under its id's, first in the journal and then in the store.
-//! Only the holder of that lock can stage another, so a slow answer of the store is as good as a quick one.
+//! A state is looked for in the cache, then among the uncommitted turns in the journal, and then in the store. That
+//! happens under the key's lock, and the search for a receipt under its id's. Only the holder of the lock can stage a
+//! newer value, so an answer of the store is right however late it comes.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use tokio::time::Instant;
 
 use crate::encoding::format::ROW_OVERHEAD;
-use crate::owner::admission::byte_budget::{ByteBudget, Kind, Permit, Priority};
+use crate::encoding::record::StoredState;
+use crate::entity::erased::StateChange;
+use crate::owner::admission::byte_budget::Permit;
+use crate::owner::admission::deadlines::{Kind, Priority};
 use crate::owner::admission::key_locks::KeyLock;
-use crate::owner::database::reader::{Bodies, Reader};
+use crate::owner::context::GroupContext;
 use crate::owner::health::monitor::Problem;
-use crate::owner::scheduler::handle::SchedulerHandle;
-use crate::owner::shard::cache::Cache;
-use crate::owner::shard::commit_queue::CommitQueue;
-use crate::owner::shard::journal::{Effects, Journal};
+use crate::owner::shard::effects::Effects;
 use crate::owner::shard::loaded::{LoadedShard, Staged};
 use crate::planted::Bug;
-use crate::settings::Settings;
 use crate::store::{Found, Lookup};
 use crate::sync::lock;
 use crate::wire::Refusal;
 
-/// The states that handlers work on, and the answers that wait for their commit.
-const WORKING_MAX: usize = 64 * 1024 * 1024;
-
-/// `None` if the key has no state.
-pub(crate) type Stored = Option<Bytes>;
-
-pub(crate) struct States {
-    inbox: Arc<SchedulerHandle>,
-    committer: Arc<CommitQueue>,
-    /// Apart, so that neither a backlog nor a long body delays the look-up of a request.
-    of_requests: Arc<Reader>,
-    of_messages: Arc<Reader>,
-    of_long_bodies: Arc<Reader>,
-    cache: Mutex<Cache>,
-    working: Arc<ByteBudget>,
-    is_decodable: fn(Option<&[u8]>) -> bool,
-}
-
-/// One turn's use of a key.
 pub(crate) struct KeyAccess<'a> {
-    pub(crate) loaded: &'a Arc<LoadedShard>,
+    pub(crate) group: &'a GroupContext,
+    pub(crate) shard: &'a Arc<LoadedShard>,
     pub(crate) key: &'a str,
-    pub(crate) priority: Priority,
-    /// Until when it waits for a look-up that has begun.
-    pub(crate) latest: Option<Instant>,
-    /// Its room in a commit, if it has taken that in advance. It gives that up before any wait that is not its own fault.
-    pub(crate) ticket: Option<Permit>,
+    /// The methods here never take this lock. Each says whether its caller must hold it.
+    pub(crate) lock: &'a KeyLock<'a>,
+    pub(super) priority: Priority,
+    /// Room in a commit that was taken in advance. It is given up before any long wait, so that others can use it.
+    pub(super) reservation: Option<Permit>,
 }
 
-impl States {
-    pub(crate) fn new(
-        inbox: &Arc<SchedulerHandle>,
-        committer: Arc<CommitQueue>,
-        is_decodable: fn(Option<&[u8]>) -> bool,
-        settings: &Settings,
+impl<'a> KeyAccess<'a> {
+    pub(crate) const fn new(
+        group: &'a GroupContext,
+        shard: &'a Arc<LoadedShard>,
+        key: &'a str,
+        lock: &'a KeyLock<'a>,
+        priority: Priority,
     ) -> Self {
-        let reader = |bodies| Reader::new(Arc::clone(&inbox.database), bodies);
-        Self {
-            inbox: Arc::clone(inbox),
-            committer,
-            of_requests: reader(Bodies::Short),
-            of_messages: reader(Bodies::Short),
-            of_long_bodies: reader(Bodies::Long),
-            cache: Mutex::new(Cache::new(settings.cache_bytes)),
-            working: ByteBudget::new(WORKING_MAX),
-            is_decodable,
-        }
+        Self { group, shard, key, lock, priority, reservation: None }
     }
 
-    pub(crate) fn loops(&self) -> [BoxFuture<'static, ()>; 3] {
-        [&self.of_requests, &self.of_messages, &self.of_long_bodies]
-            .map(|reader| Box::pin(Arc::clone(reader).run()) as _)
-    }
-
-    pub(crate) fn cache_bytes(&self) -> usize {
-        lock(&self.cache).bytes()
-    }
-
-    pub(crate) fn in_memory(&self, &KeyAccess { loaded, key, .. }: &KeyAccess<'_>) -> Result<Option<Stored>, Refusal> {
-        let cached = lock(&self.cache).get(loaded.token(), key);
+    pub(super) fn state_in_memory(&self) -> Result<Option<StoredState>, Refusal> {
+        let cached = lock(&self.group.cache).get(self.shard.token(), self.key);
         if cached.is_some() || Bug::EvictsUncommitted.is_planted() {
             return Ok(cached);
         }
-        loaded.journal(|journal| journal.state(key))
+        self.shard.journal(|journal| journal.state(self.key))
     }
 
-    /// Needs the key's turn.
-    pub(crate) async fn record(&self, visit: &mut KeyAccess<'_>) -> Result<Stored, Refusal> {
-        match self.in_memory(visit)? {
-            Some(record) => Ok(record),
-            None => Ok(Box::pin(self.look_up(visit, None, true)).await?.1),
+    /// The key must be locked.
+    pub(crate) async fn state(&mut self) -> Result<StoredState, Refusal> {
+        match self.state_in_memory()? {
+            Some(state) => Ok(state),
+            None => Ok(Box::pin(self.look_up(None, true)).await?.1),
         }
     }
 
-    /// Reads the receipt of an id, the key's record, or both in one call. The record needs the key's turn.
-    pub(crate) async fn look_up(
-        &self,
-        visit: &mut KeyAccess<'_>,
+    /// Reads the receipt of an id, the key's state, or both in one call. For the state, the key must be locked.
+    pub(super) async fn look_up(
+        &mut self,
         id: Option<&Bytes>,
-        wants_record: bool,
-    ) -> Result<(Option<Bytes>, Stored), Refusal> {
-        let KeyAccess { loaded, key, priority, latest, .. } = *visit;
+        wants_state: bool,
+    ) -> Result<(Option<Bytes>, StoredState), Refusal> {
+        let Self { group, shard, key, priority, .. } = *self;
         let lookups = || {
-            let state = wants_record.then(|| Lookup::State(key.to_owned()));
+            let state = wants_state.then(|| Lookup::State(key.to_owned()));
             Vec::from_iter(id.cloned().map(Lookup::Receipt).into_iter().chain(state))
         };
-        let reader = if priority.kind == Kind::Request { &self.of_requests } else { &self.of_messages };
-        let count = usize::from(id.is_some()) + usize::from(wants_record);
-        let mut found = reader.read((loaded, key), lookups(), count, priority, latest).await?;
-        let left_out: usize =
-            found.iter().map(|found| if let Found::Length(len) = found { len.div_ceil(1024) } else { 0 }).sum();
-        if left_out > 0 {
-            visit.ticket = None;
-            found = self
-                .of_long_bodies
-                .read((loaded, key), lookups(), left_out, Priority { until: latest, ..priority }, latest)
-                .await?;
+        let readers = &group.readers;
+        let reader = if priority.kind() == Kind::Request { &readers.of_requests } else { &readers.of_messages };
+        let rows = usize::from(id.is_some()) + usize::from(wants_state);
+        let mut found = reader.read(shard.known(), key, lookups(), rows, priority).await?;
+        // For a long body the store returns only the length, and another reader fetches it.
+        let kib_left_out = |found: &Found| if let Found::Length(len) = found { len.div_ceil(1024) } else { 0 };
+        let kib = found.iter().map(kib_left_out).sum();
+        if kib > 0 {
+            self.reservation = None;
+            found = readers.of_long_bodies.read(shard.known(), key, lookups(), kib, priority.extended()).await?;
         }
-        let mut bodies = found.into_iter().map(|found| match found {
-            Found::Nothing => Ok(None),
-            Found::Body(body) => Ok(Some(body)),
-            Found::Length(_) => Err(Refusal::Again("the store has left out a row that it was asked for".into())),
-        });
-        let receipt = id.and_then(|_| bodies.next()).transpose()?.flatten();
-        let record = bodies.next().transpose()?.flatten();
-        if wants_record {
-            self.remember(visit, &record);
+        let mut found = found.into_iter();
+        let mut next_body = || match found.next() {
+            None | Some(Found::Nothing) => Ok(None),
+            Some(Found::Body(body)) => Ok(Some(body)),
+            Some(Found::Length(_)) => Err(Refusal::Again("the store has left out a row that it was asked for".into())),
+        };
+        let receipt = if id.is_some() { next_body()? } else { None };
+        let state = StoredState::from(next_body()?);
+        // A damaged state is not cached, so that an operator can repair its row.
+        if wants_state && group.entity.check_state(&state).is_ok() {
+            lock(&group.cache).put(shard.token(), key, state.clone());
         }
-        Ok((receipt, record))
+        Ok((receipt, state))
     }
 
-    /// Needs the key's turn.
-    fn remember(&self, visit: &KeyAccess<'_>, record: &Stored) {
-        // One that is damaged is read again each time, so an operator can mend its row.
-        if (self.is_decodable)(record.as_deref()) {
-            lock(&self.cache).put(visit.loaded.token(), visit.key, record.clone());
-        }
+    /// Working memory for a state, if there is some now.
+    pub(crate) fn try_memory(&self, state: &StoredState) -> Option<Permit> {
+        self.group.working_memory.try_acquire(self.priority.kind(), ROW_OVERHEAD + state.len())
     }
 
-    /// Room to keep a record, if there is some now.
-    pub(crate) fn try_hold(&self, visit: &KeyAccess<'_>, record: &Stored) -> Option<Permit> {
-        self.working.try_acquire(visit.priority.kind, weight(record))
-    }
-
-    /// Waits for such room. It takes the record, because those that wait must hold no state.
-    pub(crate) async fn hold(&self, visit: &mut KeyAccess<'_>, record: Stored) -> Result<Permit, Refusal> {
-        let weight = weight(&record);
-        drop((record, visit.ticket.take()));
-        self.working.acquire(visit.priority, weight).await.ok_or_else(|| {
+    /// Waits for working memory. It drops the state, because the turns that wait would otherwise have no bound.
+    pub(crate) async fn wait_for_memory(&mut self, state: StoredState) -> Result<Permit, Refusal> {
+        let weight = ROW_OVERHEAD + state.len();
+        drop(state);
+        self.reservation = None;
+        self.group.working_memory.acquire(self.priority, weight).await.ok_or_else(|| {
             let problem =
                 "the states in running handlers take all their memory: look for a slow handler of large states";
-            self.inbox.database.monitor.report(Problem::Overloaded, problem);
+            self.group.monitor.report(Problem::Overloaded, problem);
             Refusal::Busy
         })
     }
 
-    /// The record, and room for a handler that works on it. Needs the key's turn.
-    pub(crate) async fn admit(&self, visit: &mut KeyAccess<'_>, record: Stored) -> Result<(Stored, Permit), Refusal> {
-        if let Some(room) = self.try_hold(visit, &record) {
-            return Ok((record, room));
+    /// Returns the state with its working memory, and loads it again if that took a wait. The key must be locked.
+    pub(crate) async fn with_memory(&mut self, state: StoredState) -> Result<(StoredState, Permit), Refusal> {
+        if let Some(memory) = self.try_memory(&state) {
+            return Ok((state, memory));
         }
-        let room = Box::pin(self.hold(visit, record)).await?;
-        Ok((self.record(visit).await?, room))
+        let memory = Box::pin(self.wait_for_memory(state)).await?;
+        Ok((self.state().await?, memory))
     }
 
-    /// Needs the key's turn if the effects change its state, or any of its messages.
-    pub(crate) async fn stage(
-        &self,
-        visit: &mut KeyAccess<'_>,
-        key_lock: &KeyLock<'_>,
-        effects: Effects,
-    ) -> Result<Staged, Refusal> {
-        let KeyAccess { loaded, key, priority, .. } = *visit;
-        let room = self.committer.room_for(&effects, visit.ticket.take(), priority).await?;
-        let has_changed = effects.state.is_some();
-        let withdrawn = effects.withdrawn.clone().filter(|_| !Bug::RunsWithdrawnMessages.is_planted());
-        let publish = |journal: &Journal| {
-            if let Some((_, withdrawals)) = withdrawn {
-                self.inbox
-                    .update(|scheduler| scheduler.withdraw(loaded.term(), key, journal.last_turn(), &withdrawals));
+    /// Adds the effects to the shard's next commit. The key must be locked if they change its state or its messages.
+    pub(crate) async fn stage(&mut self, effects: Effects) -> Result<Staged, Refusal> {
+        let Self { group, shard, key, priority, .. } = *self;
+        let permit = group.commit_queue.permit(effects.weight(), self.reservation.take(), priority).await;
+        let permit = permit.ok_or_else(|| group.database.overloaded())?;
+        let has_changed = effects.state != StateChange::Keep;
+        let withdrawn = effects.withdrawn.clone();
+        // The scheduler and the cache must hear of the turn before a commit can take it out of the journal.
+        group.commit_queue.stage(shard, key, effects, permit, |journal| {
+            if !withdrawn.is_empty() && !Bug::RunsWithdrawnMessages.is_planted() {
+                let turn = journal.last_turn();
+                group.scheduler.update(|scheduler| scheduler.withdraw(shard.term(), key, turn, &withdrawn));
             }
             if has_changed {
-                lock(&self.cache).put(loaded.token(), key, journal.state(key).expect("it was staged"));
-                key_lock.changed().notify_waiters();
+                lock(&group.cache).put(shard.token(), key, journal.state(key).expect("it was staged"));
+                self.lock.changed().notify_waiters();
             }
-        };
-        self.committer.stage(loaded, effects, room, publish)
+        })
     }
-}
-
-fn weight(record: &Stored) -> usize {
-    ROW_OVERHEAD + record.as_ref().map_or(0, Bytes::len)
 }

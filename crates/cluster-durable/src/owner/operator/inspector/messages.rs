@@ -1,7 +1,6 @@
 //! Lists a group's messages with the errors that their owners know, and has an owner mend one.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,9 +12,8 @@ use serde_json::{Value, json};
 
 use super::parameters::{self, Parameters};
 use super::{from_store, show_record};
-use crate::caller::address::Address;
 use crate::encoding::format;
-use crate::owner::database::Database;
+use crate::owner::context::GroupContext;
 use crate::owner::scheduler::retries;
 use crate::store::{Message, Selected, Selection};
 use crate::wire::Refusal;
@@ -36,119 +34,116 @@ const HANDLER_TIME_MAX: Duration = Duration::from_secs(40);
 /// A message moves whenever it fails, which may happen between its listing and its owner's turn.
 const LOOKS_MAX: usize = 4;
 
-pub(super) struct Messages {
-    address: Arc<Address>,
-    database: Arc<Database>,
-    mend_timeout: Duration,
+async fn select(group: &GroupContext, selection: &Selection) -> Result<Selected, LayerError> {
+    from_store(group.database.store().messages(group.database.group(), selection)).await
 }
 
-impl Messages {
-    pub(super) fn new(address: Arc<Address>, database: Arc<Database>, handler_time: Duration) -> Self {
-        Self { address, database, mend_timeout: SLACK + handler_time.min(HANDLER_TIME_MAX) }
-    }
+pub(super) async fn list(group: &GroupContext, mut parameters: Parameters) -> Result<Value, LayerError> {
+    let (key, id, only) =
+        (parameters.optional_key()?, parameters.optional_id()?, parameters.choice("only", &["failing", "due"])?);
+    let (after, limit) = (parameters.cursor()?, parameters.limit(BY_DEFAULT, LIMIT_MAX)?);
+    parameters.finish()?;
+    let selection = Selection {
+        shards: Vec::from_iter(key.iter().map(|key| group.address.shards.shard_of(key))),
+        due_by: (only == Some("due")).then(|| group.database.now().latest()),
+        only_failing: only == Some("failing"),
+        wants_count: after.is_none(),
+        limit: limit + 1,
+        key,
+        id,
+        after,
+    };
+    let Selected { mut messages, count } = select(group, &selection).await?;
+    let has_more = messages.len() > limit as usize;
+    messages.truncate(limit as usize);
+    let last = messages.last().filter(|_| has_more);
+    let next = last.map(|last| parameters::cursor(last.position.due, &last.position.id));
+    Ok(json!({ "count": count, "messages": show(group, &messages).await, "next": next }))
+}
 
-    async fn select(&self, selection: &Selection) -> Result<Selected, LayerError> {
-        from_store(self.database.store().messages(self.database.group(), selection)).await
-    }
+async fn show(group: &GroupContext, messages: &[Message]) -> Vec<Value> {
+    let (errors, now) = (errors(group, messages).await, group.database.now());
+    let show = |message: &Message| {
+        let Message { position, key, failures, body } = message;
+        let mut shown = json!({
+            "id": hex::encode(&position.id),
+            "key": key,
+            "age_ms": now.of(position).saturating_sub(retries::first_due(message)),
+            "due_in_ms": position.due.saturating_sub(now.of(position)),
+            "failures": failures,
+            "last_error": errors.get(&position.id),
+            "request": null,
+        });
+        show_record(&mut shown, "request", body);
+        shown
+    };
+    messages.iter().map(show).collect()
+}
 
-    pub(super) async fn list(&self, mut parameters: Parameters) -> Result<Value, LayerError> {
-        let (key, id, only) =
-            (parameters.optional_key()?, parameters.optional_id()?, parameters.choice("only", &["failing", "due"])?);
-        let (after, limit) = (parameters.cursor()?, parameters.limit(BY_DEFAULT, LIMIT_MAX)?);
-        parameters.finish()?;
-        let selection = Selection {
-            shards: Vec::from_iter(key.iter().map(|key| self.address.owners.shard_of(key))),
-            due_by: (only == Some("due")).then(|| self.database.now().latest()),
-            only_failing: only == Some("failing"),
-            wants_count: after.is_none(),
-            limit: limit + 1,
-            key,
-            id,
-            after,
+/// By id, as far as the owners know them and answer.
+async fn errors(group: &GroupContext, messages: &[Message]) -> BTreeMap<Bytes, String> {
+    let mut by_shard = BTreeMap::<u32, Vec<(String, Bytes)>>::new();
+    for Message { position, key, .. } in messages.iter().filter(|message| message.failures > 0) {
+        by_shard.entry(position.shard).or_default().push((key.clone(), position.id.clone()));
+    }
+    let ask = |(shard, names): (u32, Vec<(String, Bytes)>)| async move {
+        let answer = group.address.ask(shard, Extension::Errors(names.clone()), ERRORS_TIMEOUT).await.ok()?;
+        let errors: Vec<Option<String>> = format::decode("the errors", &answer.ok()?).ok()?;
+        Some(Vec::from_iter(names.into_iter().zip(errors).filter_map(|((_, id), error)| Some((id, error?)))))
+    };
+    join_all(Vec::from_iter(by_shard.into_iter().map(ask))).await.into_iter().flatten().flatten().collect()
+}
+
+pub(super) async fn mend(
+    group: &GroupContext,
+    mut parameters: Parameters,
+    remedy: Remedy,
+) -> Result<Value, LayerError> {
+    let (key, id) = (parameters.key()?, parameters.id()?);
+    parameters.finish()?;
+    let shards = vec![group.address.shards.shard_of(&key)];
+    let selection = Selection { key: Some(key), id: Some(id), shards, limit: 1, ..Selection::default() };
+    for _ in 0..LOOKS_MAX {
+        let found = select(group, &selection).await?.messages;
+        let Some(message) = found.first() else {
+            return Err(LayerError::NotFound(
+                "the key has no such message: it may have been applied or dropped".into(),
+            ));
         };
-        let Selected { mut messages, count } = self.select(&selection).await?;
-        let has_more = messages.len() > limit as usize;
-        messages.truncate(limit as usize);
-        let last = messages.last().filter(|_| has_more);
-        let next = last.map(|last| parameters::cursor(last.position.due, &last.position.id));
-        Ok(json!({ "count": count, "messages": self.show(&messages).await, "next": next }))
-    }
-
-    async fn show(&self, messages: &[Message]) -> Vec<Value> {
-        let (errors, now) = (self.errors(messages).await, self.database.now());
-        let show = |message: &Message| {
-            let Message { position, key, failures, body } = message;
-            let mut shown = json!({
-                "id": hex::encode(&position.id),
-                "key": key,
-                "age_ms": now.of(position).saturating_sub(retries::first_due(message)),
-                "due_in_ms": position.due.saturating_sub(now.of(position)),
-                "failures": failures,
-                "last_error": errors.get(&position.id),
-                "request": null,
-            });
-            show_record(&mut shown, "request", body);
-            shown
-        };
-        messages.iter().map(show).collect()
-    }
-
-    /// By id, as far as the owners know them and answer.
-    async fn errors(&self, messages: &[Message]) -> BTreeMap<Bytes, String> {
-        let mut by_shard = BTreeMap::<u32, Vec<(String, Bytes)>>::new();
-        for Message { position, key, .. } in messages.iter().filter(|message| message.failures > 0) {
-            by_shard.entry(position.shard).or_default().push((key.clone(), position.id.clone()));
+        if remedy == Remedy::Retry && message.failures == 0 {
+            return Err(LayerError::Conflict(
+                "the message has not failed, and runs by itself when its turn comes".into(),
+            ));
         }
-        let ask = |(shard, names): (u32, Vec<(String, Bytes)>)| async move {
-            let answer = self.address.owners.ask(shard, Extension::Errors(names.clone()), ERRORS_TIMEOUT).await.ok()?;
-            let errors: Vec<Option<String>> = format::decode("the errors", &answer.outcome.ok()?).ok()?;
-            Some(Vec::from_iter(names.into_iter().zip(errors).filter_map(|((_, id), error)| Some((id, error?)))))
-        };
-        join_all(Vec::from_iter(by_shard.into_iter().map(ask))).await.into_iter().flatten().flatten().collect()
-    }
-
-    pub(super) async fn mend(&self, mut parameters: Parameters, remedy: Remedy) -> Result<Value, LayerError> {
-        let (key, id) = (parameters.key()?, parameters.id()?);
-        parameters.finish()?;
-        let shards = vec![self.address.owners.shard_of(&key)];
-        let selection = Selection { key: Some(key), id: Some(id), shards, limit: 1, ..Selection::default() };
-        for _ in 0..LOOKS_MAX {
-            let found = self.select(&selection).await?.messages;
-            let Some(message) = found.first() else {
-                return Err(LayerError::NotFound(
-                    "the key has no such message: it may have been applied or dropped".into(),
-                ));
-            };
-            if remedy == Remedy::Retry && message.failures == 0 {
-                return Err(LayerError::Conflict(
-                    "the message has not failed, and runs by itself when its turn comes".into(),
-                ));
+        let shown = show(group, &found).await.pop();
+        match ask_owner(group, message, remedy).await? {
+            Mended::Done => return Ok(json!({ "message": shown })),
+            Mended::Failed(reason) => {
+                return Err(LayerError::Conflict(format!("the message stays, because {reason}")));
             }
-            let shown = self.show(&found).await.pop();
-            match self.ask_owner(message, remedy).await? {
-                Mended::Done => return Ok(json!({ "message": shown })),
-                Mended::Failed(reason) => {
-                    return Err(LayerError::Conflict(format!("the message stays, because {reason}")));
-                }
-                Mended::NotThere => {}
-            }
+            Mended::NotThere => {}
         }
-        Err(LayerError::Unavailable("the message keeps moving: try again".into()))
     }
+    Err(LayerError::Unavailable("the message keeps moving: try again".into()))
+}
 
-    async fn ask_owner(&self, Message { position, key, .. }: &Message, remedy: Remedy) -> Result<Mended, LayerError> {
-        let mend = Mend { key: key.clone(), due: position.due, id: position.id.clone(), remedy };
-        let unchanged = |reason| LayerError::Unavailable(format!("nothing has changed, so try again: {reason}"));
-        let unknown =
-            |reason| LayerError::Unavailable(format!("it may have been done, so list the key's messages: {reason}"));
-        let answer = self.address.owners.ask(position.shard, Extension::Mend(mend), self.mend_timeout).await;
-        match answer.map(|answer| answer.outcome) {
-            Ok(Ok(outcome)) => format::decode("the outcome", &outcome).map_err(unknown),
-            Ok(Err(Refusal::Failed(_))) => Err(LayerError::Conflict("the key's owner has 0.5.0: upgrade it".into())),
-            Ok(Err(Refusal::Unknown(reason))) => Err(unknown(reason)),
-            Ok(Err(refusal)) => Err(unchanged(refusal.into_reason())),
-            Err(error) if error.fate() == Fate::NotSent => Err(unchanged(in_words(&error))),
-            Err(error) => Err(unknown(in_words(&error))),
-        }
+async fn ask_owner(
+    group: &GroupContext,
+    Message { position, key, .. }: &Message,
+    remedy: Remedy,
+) -> Result<Mended, LayerError> {
+    let timeout = SLACK + group.address.entity.message_timeout.min(HANDLER_TIME_MAX);
+    let mend = Mend { key: key.clone(), due: position.due, id: position.id.clone(), remedy };
+    let unchanged = |reason| LayerError::Unavailable(format!("nothing has changed, so try again: {reason}"));
+    let unknown =
+        |reason| LayerError::Unavailable(format!("it may have been done, so list the key's messages: {reason}"));
+    let answer = group.address.ask(position.shard, Extension::Mend(mend), timeout).await;
+    match answer {
+        Ok(Ok(outcome)) => format::decode("the outcome", &outcome).map_err(unknown),
+        Ok(Err(Refusal::Failed(_))) => Err(LayerError::Conflict("the key's owner has 0.5.0: upgrade it".into())),
+        Ok(Err(Refusal::Unknown(reason))) => Err(unknown(reason)),
+        Ok(Err(refusal)) => Err(unchanged(refusal.into_reason())),
+        Err(error) if error.fate() == Fate::NotSent => Err(unchanged(in_words(&error))),
+        Err(error) => Err(unknown(in_words(&error))),
     }
 }

@@ -1,7 +1,6 @@
 //! Judges whether the store's answer is current. A replica or a former primary could bring back an old state, miss an id,
 //! or return a message that has been applied.
 
-use crate::owner::scheduler::Term;
 use crate::store::Head;
 
 /// What a shard's owner knows of its head before a read begins.
@@ -23,11 +22,6 @@ pub(crate) enum Freshness {
 }
 
 impl KnownHead {
-    /// For a term that has just ended, whose answer nobody takes.
-    pub(crate) const fn nothing(Term { shard, token }: Term) -> Self {
-        Self { shard, token, sequence: 0 }
-    }
-
     pub(crate) const fn judge(self, head: Head) -> Freshness {
         if head.token < self.token || head.sequence < self.sequence {
             Freshness::Stale

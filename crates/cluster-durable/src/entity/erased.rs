@@ -1,0 +1,119 @@
+//! An entity as the server sees it: a trait object that takes bytes and returns bytes.
+//!
+//! This type erasure is why the server is compiled once, and not for each entity type. Keep type parameters out of this
+//! interface. `runner` implements it for every `Entity`.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use cluster_manager::HandlerError;
+use futures_util::future::BoxFuture;
+
+use super::turn::TurnActions;
+use crate::encoding::record::StoredState;
+use crate::wire::Refusal;
+
+/// The most characters of an error that are passed on.
+const REASON_LEN_MAX: usize = 1_000;
+
+/// No method panics, even if the user's code does.
+pub(crate) trait ErasedEntity: Send + Sync {
+    /// Runs the handler once, within its timeout.
+    fn run<'a>(&'a self, input: Input<'a>) -> BoxFuture<'a, Result<Output, RunError>>;
+
+    /// Fails if the state cannot be decoded. A state of a later version passes, since its reader may have that version.
+    fn check_state(&self, state: &StoredState) -> Result<(), RunError>;
+
+    /// Whether a request keeps its bytes when it is decoded and encoded again.
+    fn reads_all_of(&self, request: &[u8]) -> bool;
+}
+
+/// What a handler is run for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Request,
+    Message { attempt: u32 },
+}
+
+pub(crate) struct Input<'a> {
+    pub(crate) group: &'a Arc<str>,
+    pub(crate) key: &'a str,
+    /// The id of the request or the message.
+    pub(crate) id: &'a Bytes,
+    pub(crate) state: StoredState,
+    pub(crate) request: &'a [u8],
+    /// Whether a later release may read the request's field of this number. Such a field must not be ignored.
+    pub(crate) may_be_newer: &'a (dyn Fn(u32) -> bool + Sync),
+    pub(crate) now: SystemTime,
+    pub(crate) cause: Cause,
+}
+
+pub(crate) struct Output {
+    /// The reply is empty for a message.
+    pub(crate) reply: Bytes,
+    pub(crate) state: StateChange,
+    pub(crate) actions: TurnActions,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) enum StateChange {
+    #[default]
+    Keep,
+    /// The new value, in MessagePack.
+    Write(Bytes),
+    Delete,
+}
+
+/// Why a run has changed nothing.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RunError {
+    #[error("{0}")]
+    Rejected(String),
+    #[error("{0}")]
+    Overloaded(String),
+    #[error("{0}")]
+    Failed(String),
+    /// The run needs a newer program, or a group that the store does not have yet. A message uses no attempt for this.
+    #[error("{0}")]
+    NotYet(String),
+}
+
+pub(super) fn truncated(reason: &str) -> String {
+    reason.chars().take(REASON_LEN_MAX).collect()
+}
+
+impl RunError {
+    pub(super) fn failed(reason: String) -> Self {
+        Self::Failed(truncated(&reason))
+    }
+
+    pub(super) fn panicked(payload: Box<dyn Any + Send>) -> Self {
+        let literal = payload.downcast_ref::<&str>().copied();
+        let reason = literal.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
+        Self::failed(format!("the handler panicked: {}", reason.unwrap_or("no message")))
+    }
+}
+
+impl From<HandlerError> for RunError {
+    fn from(error: HandlerError) -> Self {
+        match error {
+            HandlerError::Rejected(reason) => Self::Rejected(truncated(&reason)),
+            HandlerError::Overloaded(reason) => Self::Overloaded(truncated(&reason)),
+            HandlerError::Failed(reason) => Self::failed(format!("the handler failed: {reason}")),
+            other => Self::failed(format!("the handler failed: {other}")),
+        }
+    }
+}
+
+impl From<RunError> for Refusal {
+    fn from(error: RunError) -> Self {
+        match error {
+            RunError::Rejected(reason) => Self::Rejected(reason),
+            RunError::Overloaded(reason) => Self::Full(reason),
+            RunError::Failed(reason) => Self::Failed(reason),
+            RunError::NotYet(reason) => Self::Again(reason),
+        }
+    }
+}

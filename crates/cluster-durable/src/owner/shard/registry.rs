@@ -1,0 +1,43 @@
+//! The registry of the shards that this node has loaded, by their indexes.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use super::freshness::KnownHead;
+use super::loaded::{LoadedShard, Term};
+use crate::sync::lock;
+
+#[derive(Default)]
+pub(crate) struct LoadedShards {
+    loaded: Mutex<BTreeMap<u32, Arc<LoadedShard>>>,
+    /// The last commit of each shard that was removed. If the next load finds an earlier one, the store has lost data.
+    last_heads: Mutex<BTreeMap<u32, KnownHead>>,
+}
+
+impl LoadedShards {
+    pub(crate) fn insert(&self, shard: Arc<LoadedShard>) {
+        lock(&self.loaded).insert(shard.index(), shard);
+    }
+
+    pub(crate) fn remove(&self, shard: &LoadedShard) {
+        lock(&self.loaded).remove(&shard.index());
+        lock(&self.last_heads).insert(shard.index(), shard.known());
+    }
+
+    pub(crate) fn take_last_head(&self, index: u32) -> Option<KnownHead> {
+        lock(&self.last_heads).remove(&index)
+    }
+
+    pub(crate) fn has(&self, index: u32) -> bool {
+        lock(&self.loaded).contains_key(&index)
+    }
+
+    /// Returns `None` if the shard is gone, or has been loaded again under another fencing token.
+    pub(crate) fn get(&self, term: Term) -> Option<Arc<LoadedShard>> {
+        lock(&self.loaded).get(&term.shard).filter(|shard| shard.term() == term).cloned()
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<LoadedShard>> {
+        lock(&self.loaded).values().cloned().collect()
+    }
+}

@@ -1,0 +1,73 @@
+//! The life cycle of a *term*, which is this node's ownership of one shard under one fencing token.
+//!
+//! 1. It begins with a fence in the store, after which no commit of an earlier owner applies.
+//! 2. Before a planned move it winds down: running messages end, no others start, and requests go on.
+//! 3. When it stops, all turns that have not been staged are cancelled. Those that have are still committed.
+//! 4. When it ends, whoever still waits for a commit is told that the outcome is unknown.
+
+use std::sync::Arc;
+
+use cluster_shards::Shard;
+
+use super::context::GroupContext;
+use super::scheduler::Predecessor;
+use super::shard::loaded::{LoadedShard, Term};
+use crate::wire::Refusal;
+
+pub(super) async fn begin(group: &Arc<GroupContext>, lease: &Shard) -> Result<Arc<LoadedShard>, String> {
+    let found = group.database.fence(lease.index(), lease.token()).await?;
+    let last = group.shards.take_last_head(lease.index());
+    if last.is_some_and(|last| last.sequence > found.sequence) {
+        group.database.report_lost_commits();
+    }
+    // The sequence would not show an owner in between that died before its first commit.
+    let was_own = last.is_some_and(|last| last.token == found.token);
+    let predecessor = if was_own { Predecessor::ThisProcess } else { Predecessor::Other };
+    let time = group.database.time();
+    let shard = Arc::new(LoadedShard::new(lease.clone(), found, time.now.timers));
+    group.shards.insert(Arc::clone(&shard));
+    group.scheduler.update(|scheduler| scheduler.open(shard.term(), predecessor, time));
+    lease.spawn(TermGuard { group: Arc::clone(group), shard: Arc::clone(&shard) }.run());
+    Ok(shard)
+}
+
+/// Starts no further message of the shard, and waits until the store has the outcome of those that run.
+pub(super) async fn wind_down(group: &GroupContext, lease: &Shard) {
+    let term = Term { shard: lease.index(), token: lease.token() };
+    group.scheduler.update(|scheduler| scheduler.close(term));
+    if let Some(shard) = group.shards.get(term) {
+        shard.messages.close();
+        shard.messages.wait().await;
+    }
+}
+
+/// Lives in a task of the shard, which is dropped when the term ends.
+struct TermGuard {
+    group: Arc<GroupContext>,
+    shard: Arc<LoadedShard>,
+}
+
+impl TermGuard {
+    async fn run(self) {
+        self.shard.stopping.run_until_cancelled(self.shard.lease.term().stopping()).await;
+        self.stop();
+        std::future::pending().await
+    }
+
+    fn stop(&self) {
+        let Self { group, shard } = self;
+        group.scheduler.update(|scheduler| scheduler.close(shard.term()));
+        if !shard.stopping.is_cancelled() && !shard.messages.is_empty() {
+            group.monitor.log_cut_messages(shard.index(), shard.messages.len());
+        }
+        shard.stopping.cancel();
+    }
+}
+
+impl Drop for TermGuard {
+    fn drop(&mut self) {
+        self.stop();
+        self.group.shards.remove(&self.shard);
+        self.shard.close(&Refusal::Unknown("the owner lost the key's shard before its commit ended".into()));
+    }
+}
