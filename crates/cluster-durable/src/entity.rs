@@ -1,4 +1,7 @@
-//! What the user writes: a state, and a handler for it.
+//! The trait that the user implements: a virtual actor, with a state for each key and a handler for it.
+//!
+//! `turn` collects a handler's side effects. The serving side is compiled once for all entities, so it must not name
+//! the user's types: it sees only `EntityType` and the interface in `erased`, which `runner` implements.
 
 pub(crate) mod erased;
 pub(crate) mod runner;

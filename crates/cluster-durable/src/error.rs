@@ -1,4 +1,7 @@
-//! Why a group cannot be served, or a request was not answered.
+//! The public error: why a group cannot be served, or a request was not answered.
+//!
+//! Callers decide by `DurableError::fate` whether a repeat is safe. So any failure after which the call may have
+//! changed the state must be `Unknown`.
 
 use std::{fmt, io};
 

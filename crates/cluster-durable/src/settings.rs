@@ -1,4 +1,7 @@
-//! What each node chooses for itself.
+//! The settings with which a node serves a group. All but `arbiter` may differ between the nodes.
+//!
+//! A new setting needs a default that keeps the released behaviour, and a rule in `Settings::check` if some values are
+//! invalid.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +32,7 @@ pub struct Settings {
     /// What decides which node serves each shard. It must be the same on all nodes, and the store records it. Default: `None`,
     /// which means the store on a node from `start`, and the voters on any other.
     pub arbiter: Option<Arbiter>,
+    /// A planted bug stays active for as long as this handle or a clone of it lives.
     _planted: Option<Arc<Bug>>,
 }
 

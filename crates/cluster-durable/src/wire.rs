@@ -1,4 +1,7 @@
-//! What a caller and an owner say to each other. `docs/wire.md` has the bytes.
+//! The protocol between a caller and a shard's owner: one `Call` gets one `Answer`. `docs/wire.md` has the bytes.
+//!
+//! These types are encoded with postcard, which goes by position. Released nodes read them, so no field or variant can
+//! be added, removed or moved. A new kind of call becomes an `extension`.
 
 pub(crate) mod extension;
 
@@ -11,7 +14,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Call {
     pub(crate) key: String,
-    /// How long the owner may keep it waiting for its turn, or for a change.
+    /// How long the owner may keep the call waiting for its turn, or for a change.
     pub(crate) patience_ms: u64,
     pub(crate) operation: Operation,
 }
@@ -39,7 +42,7 @@ pub(crate) enum Operation {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Ask {
     pub(crate) id: Bytes,
-    /// Only an automatic id has this.
+    /// The attempt is `None` if the user has chosen the id.
     pub(crate) attempt: Option<Attempt>,
     /// The `Entity::VERSION` of the caller.
     pub(crate) version: u32,
@@ -54,30 +57,32 @@ pub(crate) struct Ask {
 pub(crate) struct Attempt {
     /// The shard's token, as the caller knew it before any attempt could be applied.
     pub(crate) token: u64,
-    /// On the shard's clock. From then on, every attempt is refused.
+    /// The time on the shard's clock from which every attempt is refused.
     pub(crate) expires: u64,
     /// Whether an earlier attempt may have been applied, or may still be.
     pub(crate) is_repeat: bool,
 }
 
+/// An outcome, with the shard's token and clock, from which the caller makes its next `Attempt`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Answer {
     pub(crate) token: u64,
     pub(crate) clock: u64,
-    /// The reply, or the key's record. That is empty if the key has none.
+    /// The reply to an ask, or the key's record for a read. The bytes are empty if the key has no record.
     pub(crate) outcome: Result<Bytes, Refusal>,
 }
 
-/// Only after `Unknown` may the attempt have been applied.
+/// Why a call has no reply. Only after `Unknown` may the attempt have been applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Refusal {
     Rejected(String),
     Failed(String),
     IdReused,
+    /// The shard's clock has reached `Attempt::expires`.
     Expired,
-    /// The patience ran out.
+    /// The call's deadline passed while it waited.
     Busy,
-    /// Past a limit.
+    /// The call would exceed a limit of its key or its owner.
     Full(String),
     /// Another attempt may succeed.
     Again(String),

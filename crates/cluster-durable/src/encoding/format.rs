@@ -1,4 +1,8 @@
-//! The bytes that a store keeps, and their limits. `docs/dev/durable.md` describes them.
+//! Encodes the user's values as MessagePack, and sets the limits on what is stored. `docs/dev/durable.md` has the
+//! bytes.
+//!
+//! A parameter `what` names the value in the error's text, as in "the key". Stores hold values up to these limits, so
+//! no limit can be lowered.
 
 use std::time::Duration;
 
@@ -7,7 +11,7 @@ use cluster_manager::pool::encoding::{take_message_pack, write_message_pack};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Fits an entry of PostgreSQL's indexes.
+/// A key of this length fits an entry of PostgreSQL's indexes.
 pub(crate) const KEY_LEN_MAX: usize = 1024;
 pub(crate) const VALUE_LEN_MAX: usize = 1024 * 1024;
 pub(crate) const MESSAGE_LEN_MAX: usize = 64 * 1024;
@@ -18,11 +22,13 @@ pub(crate) const ROW_OVERHEAD: usize = 1024;
 pub(crate) const HOW_VALUES_CHANGE: &str = "`Some(None)` and `Some(())` come back as `None`, a skipped field as its default, and an \
                                  untagged variant as the first that fits";
 
+/// This bound on nesting keeps the decoder from overflowing the stack.
 const DEPTH_MAX: usize = 128;
 
-/// Some 285,000 years. Sums of such times fit the signed integers of SQL.
+/// This is some 285,000 years. Sums of such times fit the signed integers of SQL.
 const MILLIS_MAX: u64 = 1 << 53;
 
+/// Rounds up, so that nothing is due or expires early.
 pub(crate) fn millis(duration: Duration) -> u64 {
     duration.as_nanos().div_ceil(1_000_000).min(MILLIS_MAX.into()) as u64
 }
@@ -57,7 +63,7 @@ pub(crate) fn decode<T: DeserializeOwned>(what: &str, mut bytes: &[u8]) -> Resul
     }
 }
 
-/// Two encodings of a value with a `HashMap` or a `HashSet` differ in their order.
+/// Compares bytes regardless of their order, in which two encodings of a `HashMap` or a `HashSet` may differ.
 pub(crate) fn is_permutation(bytes: &[u8], others: &[u8]) -> bool {
     let counts = |bytes: &[u8]| {
         let mut counts = [0_u32; 256];
@@ -67,7 +73,8 @@ pub(crate) fn is_permutation(bytes: &[u8], others: &[u8]) -> bool {
     bytes == others || (bytes.len() == others.len() && counts(bytes) == counts(others))
 }
 
-/// The type of a message need not be comparable. So this compares a second encoding, which tells every `Some` from `None`.
+/// Checks that a message has survived its encoding. Its type need not be comparable, so this compares a second
+/// encoding, which tells every `Some` from `None`.
 pub(crate) fn check_message<T: Serialize>(sent: &T, decoded: &T) -> Result<(), String> {
     let [sent, decoded] = [sent, decoded].map(|value| postcard::to_stdvec(value).unwrap_or_default());
     if is_permutation(&sent, &decoded) {

@@ -1,11 +1,14 @@
-//! Shows stored states and messages as JSON, without their types. The view `durable_json_states` does the same in SQL.
+//! Transcodes stored states and messages from MessagePack to JSON for operators, without knowing their Rust types.
+//!
+//! The result is only for display: bytes become hexadecimal, and the keys of maps become text. A damaged row must give
+//! an error, and never a panic. The view `durable_json_states` does the same in SQL, so change both together.
 
 use rmpv::Value as Packed;
 use serde_json::{Map, Value};
 
 use super::record::Record;
 
-/// The reader counts two or three levels for each list or map, and no stored value has over 128 of those.
+/// `rmpv` counts two or three levels for each list or map, and no stored value nests more than 128 of them.
 const DEPTH_MAX: usize = 400;
 
 /// `serde_json` reads 128 levels, and an answer takes some of them.
@@ -14,8 +17,7 @@ const SHOWN_DEPTH_MAX: usize = 120;
 /// The version of a record, and its value.
 pub(crate) fn of_record(bytes: &[u8]) -> Result<(u32, Value), String> {
     let Record { version, mut value, .. } = Record::read(bytes)?;
-    let packed = rmpv::decode::read_value_with_max_depth(&mut value, DEPTH_MAX);
-    match packed {
+    match rmpv::decode::read_value_with_max_depth(&mut value, DEPTH_MAX) {
         Ok(packed) if depth(&packed) > SHOWN_DEPTH_MAX => Err("it is nested too deeply to be shown as JSON".into()),
         Ok(packed) if value.is_empty() => Ok((version, convert(packed))),
         _ => Err("its row is damaged, and holds no MessagePack".into()),
@@ -36,7 +38,7 @@ fn convert(packed: Packed) -> Value {
         Packed::Nil => Value::Null,
         Packed::Boolean(flag) => flag.into(),
         Packed::Integer(number) => number.as_u64().map_or_else(|| number.as_i64().into(), Value::from),
-        // By its digits, or 0.1 would get those of the nearest `f64`.
+        // The number is converted through its digits, because a cast would show 0.1 as 0.10000000149011612.
         Packed::F32(number) => number.to_string().parse::<f64>().ok().into(),
         Packed::F64(number) => number.into(),
         Packed::String(text) => String::from_utf8_lossy(text.as_bytes()).into(),
@@ -49,7 +51,7 @@ fn convert(packed: Packed) -> Value {
 }
 
 fn name(key: Packed) -> String {
-    // Not the JSON of a nested key, whose escapes would double at each level.
+    // A nested key is not shown as JSON, whose escapes would double at each level.
     if key.is_array() || key.is_map() {
         return key.to_string();
     }

@@ -1,4 +1,10 @@
-//! The id of a message. It also carries what 0.5.0 must not find in a body: a timer's name, and the trace.
+//! The layout of a message's id, which also carries what 0.5.0 must not find in a body: a timer's name, and the trace.
+//!
+//! A *numbered* id has a kind (1 byte), and the sender's shard (4), token (8), turn (8) and index in that turn (2). A
+//! *named* id has a kind (1), a hash of the key and the timer's name (16), a token (8) and a turn (8). The sending
+//! group (4) follows if the message is for another group, and a trace (25) may come last.
+//!
+//! Numbers are big-endian, so a sender's ids sort in the order of sending. Ids are stored, so the layout cannot change.
 
 use bytes::Bytes;
 
@@ -10,6 +16,7 @@ pub(crate) const PLAIN_MESSAGE: u8 = 3;
 pub(crate) const TIMER: u8 = 4;
 const NAMED_TIMER: u8 = 5;
 
+/// The length of the kind and the hash in a named id.
 const NAME_LEN: usize = 17;
 
 /// An id has 23 to 33 bytes before its trace, so its length tells whether it has one.
@@ -20,7 +27,7 @@ pub(crate) fn numbered(kind: u8, shard: u32, token: u64, turn: u64, index: u16) 
     [&[kind][..], &shard.to_be_bytes(), &token.to_be_bytes(), &turn.to_be_bytes(), &index.to_be_bytes()].concat()
 }
 
-/// What the ids of all settings of a timer begin with.
+/// The prefix that a timer's id has each time that the timer is set.
 pub(crate) fn timer_name(key: &str, name: &str) -> Bytes {
     let hash = blake3::hash(&[&(key.len() as u32).to_be_bytes(), key.as_bytes(), name.as_bytes()].concat());
     [&[NAMED_TIMER], &hash.as_bytes()[..NAME_LEN - 1]].concat().into()

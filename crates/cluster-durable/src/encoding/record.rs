@@ -26,7 +26,7 @@ impl<'a> Record<'a> {
         Self::read(bytes).map_err(|why| format!("the key's stored state cannot be read, because {why}"))
     }
 
-    /// 0 for no record.
+    /// Returns 0 if the bytes are empty, or too short for a record.
     pub(crate) fn revision_of(bytes: &'a [u8]) -> u64 {
         Self::read(bytes).map_or(0, |record| record.revision)
     }
@@ -35,6 +35,7 @@ impl<'a> Record<'a> {
         [&self.version.to_be_bytes()[..], &self.revision.to_be_bytes(), self.value].concat().into()
     }
 
+    /// Fails if a later `Entity::VERSION` than `known` has written the record.
     pub(crate) fn check_version(&self, known: u32) -> Result<(), String> {
         if self.version <= known {
             return Ok(());

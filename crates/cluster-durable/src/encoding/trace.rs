@@ -1,4 +1,7 @@
-//! Carries a trace of OpenTelemetry from a run to its messages. Without the feature `opentelemetry`, there is none.
+//! Trace context propagation from a handler's run to the runs of the messages that it sends.
+//!
+//! The context is stored at the end of a message's id, so its length cannot change. Without the feature
+//! `opentelemetry`, the same methods exist and do nothing.
 
 /// W3C's trace id (16), parent id (8) and flags (1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -6,7 +9,7 @@ pub(crate) struct Trace(pub(crate) [u8; 25]);
 
 #[cfg(feature = "opentelemetry")]
 impl Trace {
-    /// That of the innermost span that OpenTelemetry knows.
+    /// The context of the innermost span that OpenTelemetry knows.
     pub(crate) fn current() -> Option<Self> {
         use opentelemetry::trace::TraceContextExt as _;
         use tracing_opentelemetry::OpenTelemetrySpanExt as _;
@@ -29,7 +32,8 @@ impl Trace {
         let sender = SpanContext::new(trace.into(), parent.into(), TraceFlags::new(self.0[24]), true, TraceState::NONE);
         let sender = opentelemetry::Context::new().with_remote_span_context(sender);
         let span = tracing::info_span!(target: "cluster_durable::trace", parent: None, "message", group, attempt);
-        // It fails if a filter hides the span, and the handler's own spans then become children of the sender's.
+        // Setting the parent fails if a filter hides the span. The handler's spans then become children of the
+        // sender's.
         let _ = span.set_parent(sender.clone());
         handler.instrument(span).with_context(sender)
     }

@@ -1,4 +1,8 @@
-//! What a handler can do beside changing its state.
+//! What a handler can do beside changing its state: the user's side of a transactional outbox.
+//!
+//! A *turn* is one run of a handler. Its methods only record `TurnActions`, which the owner commits together with the
+//! state. They must have no other effect, because a run may be discarded or repeated. They return no errors either: a
+//! message that cannot be encoded fails the run after the handler has returned.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -61,6 +65,7 @@ pub struct Turn<E: Entity> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
     Serve,
+    /// A run under `testing` also checks that its messages survive their encoding.
     Test,
 }
 
@@ -77,7 +82,9 @@ pub(crate) struct TurnActions {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Removal {
+    /// The handler has called `Turn::delete`.
     State,
+    /// The handler has called `Turn::erase`.
     All,
 }
 
@@ -86,7 +93,7 @@ pub(crate) struct Outgoing {
     pub(crate) to: EntityType,
     pub(crate) key: String,
     pub(crate) value: Bytes,
-    /// Set for a timer.
+    /// When a timer is due. A plain message has no time.
     pub(crate) at: Option<SystemTime>,
     pub(crate) name: Option<String>,
 }
@@ -154,6 +161,7 @@ impl<E: Entity> Turn<E> {
     /// Takes back this key's timer of this name, if it has one. Once this run is committed, that timer never runs, even if it
     /// is due already, or has failed before.
     pub fn cancel_timer(&mut self, name: impl Into<String>) {
+        // `set_timer` cancels first, so the outbox can have this timer only if its name was in the set already.
         if let Some(name) = self.actions.cancelled.replace(name.into()) {
             self.actions.outbox.retain(|message| message.name.as_ref() != Some(&name));
         }
@@ -219,7 +227,7 @@ mod tests {
         }
     }
 
-    /// Other systems and other versions remember these.
+    /// Other systems remember the id, and other versions compare the name.
     #[test]
     fn the_id_of_a_turn_and_the_name_of_the_request_type_never_change() {
         let turn = Turn::<()> {

@@ -1,4 +1,7 @@
-//! Starts a node that needs nothing but a token and its database.
+//! Starts a *replica*: one of many identical nodes that need nothing but a token and their database.
+//!
+//! The kind of URL and the presence of a token decide how the node starts. The store is opened lazily, so a database
+//! that is down does not fail the start. A URL may hold a password, so no error here may quote it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -58,7 +61,7 @@ pub async fn start_with(
     let url = url.map(str::to_owned).map_or_else(url_in_environment, |url| Ok(Some(url)))?;
     let url = match url.filter(|url| !store::is_blank(url)) {
         Some(url) => url,
-        // Each replica would serve a file of its own.
+        // A token suggests several machines, and with the default URL each would serve a file of its own.
         None if replica.has_credentials() => {
             return Err(Replica::invalid(&format!(
                 "{VARIABLE} is missing: set it to postgres://USER:PASSWORD@HOST/DATABASE; to try the program on one machine, \
@@ -79,7 +82,7 @@ pub async fn start_with(
                 "CLUSTER_TOKEN is missing, and nodes on PostgreSQL need it: give all of them what `cluster token new` prints",
             ));
         }
-        // The route to the database is likely that to the other nodes too.
+        // The network interface that reaches the database is likely to reach the other nodes too.
         (Place::Server(hosts), true) => replica.start(hosts.iter().flat_map(|it| it.parse()).collect(), change).await?,
     };
     NodeState::of(node.cluster()).is_replica.store(true, Ordering::Relaxed);

@@ -1,6 +1,11 @@
-//! One group's use of a store. Every call ends, and every failure is reported.
+//! One group's gateway to its store, which adds timeouts, reports to health, and the detection of stale reads.
+//!
+//! A shard's *head* is its fencing token and the number of its last committed turn. A *proof* is the heads that the
+//! answering server had during a read. Rows are discarded if their proof does not fit what the owner knows.
+//!
+//! A new call that serves requests or messages goes through `Database::call`, so that it ends and its failure is
+//! reported. If the call reads a shard's rows, they also go through `Database::keep_current`.
 
-pub(crate) mod clock;
 pub(crate) mod clock_sync;
 pub(crate) mod identity;
 pub(crate) mod reader;
@@ -36,7 +41,7 @@ pub(crate) struct Database {
     /// Whether the store implements `find`, and with it all fields of a commit.
     has_services: bool,
     answers: AtomicU64,
-    /// That of the last call.
+    /// The duration of the last call.
     latency_ms: AtomicU64,
     gives_proofs: AtomicBool,
     clock: Arc<ClockSync>,
@@ -51,8 +56,11 @@ pub(crate) struct Opened {
     pub(crate) version: Option<u32>,
 }
 
-/// The heads by their shards. There are none if the store gives no proof.
-fn heads_of<T>(answer: &Proven<T>, shards: &[u32]) -> io::Result<BTreeMap<u32, Head>> {
+/// The heads that came with an answer, by shard.
+type Heads = BTreeMap<u32, Head>;
+
+/// Pairs an answer's heads with the shards that were asked for. There are none if the store gives no proof.
+fn heads_of<T>(answer: &Proven<T>, shards: &[u32]) -> io::Result<Heads> {
     let Some(heads) = &answer.heads else { return Ok(BTreeMap::new()) };
     check_count(heads, shards.len())?;
     Ok(shards.iter().copied().zip(heads.iter().copied()).collect())
@@ -66,14 +74,12 @@ impl Database {
         Opened { group, version }: Opened,
         settings: &Settings,
     ) -> Self {
+        let host = cluster.shard_host(name).expect("the shards have checked the name");
         Self {
             store: Arc::clone(clock.store()),
             clock,
             group,
-            identity: StoreIdentity::announce(
-                cluster.shard_host(name).expect("the shards have checked the name"),
-                group.origin,
-            ),
+            identity: StoreIdentity::announce(host, group.origin),
             has_voters: settings.arbiter != Some(Arbiter::Store),
             has_services: version.is_some(),
             answers: AtomicU64::new(0),
@@ -91,7 +97,7 @@ impl Database {
         self.group
     }
 
-    /// For an operator's calls, whose failures and time say nothing of the group's health.
+    /// The bare store is for an operator's calls, whose failures and time say nothing of the group's health.
     pub(crate) fn store(&self) -> &dyn Store {
         &*self.store
     }
@@ -101,16 +107,17 @@ impl Database {
         if self.has_services { Ok(()) } else { Err(lack()) }
     }
 
-    /// How many calls have succeeded. If that rises between two failures, those are no outage.
+    /// How many calls have succeeded. If the count rises between two failures, the store is not down.
     pub(crate) fn answers(&self) -> u64 {
         self.answers.load(Ordering::Relaxed)
     }
 
-    /// A store that gives proofs has implemented the method that can.
+    /// A store that gives proofs implements `Store::read_proven`, which can also leave out long bodies.
     pub(crate) fn leaves_out_long_bodies(&self) -> bool {
         self.gives_proofs.load(Ordering::Relaxed)
     }
 
+    /// Timers follow this node's wall clock. Plain messages follow the store's, which all their senders share.
     pub(crate) fn now(&self) -> Now {
         let timers = self.monitor.wall_clock_ms();
         Now { timers, plain: self.clock.read().unwrap_or(timers) }
@@ -128,7 +135,7 @@ impl Database {
         outcome.map_err(|_noted| problem.unwrap_or_default())
     }
 
-    /// Takes the end of a call, and returns its failure in words.
+    /// Records the end of a call. If the call has failed, this reports the problem and returns its text.
     pub(crate) fn note(&self, what: &str, began: Instant, error: Option<&io::Error>) -> Option<String> {
         self.latency_ms.store(millis(began.elapsed()), Ordering::Relaxed);
         let Some(error) = error else {
@@ -161,7 +168,7 @@ impl Database {
         Ok(())
     }
 
-    /// Returns the head as the last term has left it.
+    /// Stores a new owner's fencing token, and returns the head as the last owner has left it.
     pub(crate) async fn fence(&self, shard: u32, token: u64) -> Result<Head, String> {
         if i64::try_from(token).is_err() {
             return Err(format!("the token {token} is too large for a store: the voters were given too high a floor"));
@@ -171,8 +178,15 @@ impl Database {
         let fence = self.call("record the new owner", self.store.fence(self.group, shard, token));
         let (found, learnt) = tokio::join!(biased; fence, self.learn_clock());
         let found = found.and_then(|found| learnt.map(|()| found))?;
-        let (group, former_token) = (&self.monitor.group, found.token);
-        tracing::debug!(group, shard, token, former_token, sequence = found.sequence, "a shard is fenced");
+        let group = &self.monitor.group;
+        tracing::debug!(
+            group,
+            shard,
+            token,
+            former_token = found.token,
+            sequence = found.sequence,
+            "a shard is fenced"
+        );
         if found.token >= token && !self.has_voters {
             return Err("the store knows a later owner".into());
         }
@@ -183,19 +197,20 @@ impl Database {
                 self.highest_token().await.max(found.token)
             ));
         }
-        self.identity.claim()?;
+        self.identity.mark_in_use()?;
         Ok(found)
     }
 
-    /// Of all shards, since a lower floor would leave some down. It is 0 if the store does not tell.
+    /// The highest token of all shards, since a lower floor would leave some down, or 0 if the store does not tell.
     async fn highest_token(&self) -> u64 {
         let shards = Vec::from_iter(0..self.group.shards);
         let answer = bounded(self.store.read_proven(self.group, &shards, &[], 0)).await;
         answer.into_iter().filter_map(|answer| answer.heads).flatten().map(|head| head.token).max().unwrap_or(0)
     }
 
-    /// Whether each is answered by a server that has all that its owner knows.
-    fn are_current(&self, known: &[KnownHead], heads: &BTreeMap<u32, Head>, unless: Bug) -> Vec<bool> {
+    /// Replaces each row whose shard's head is not current with `None`, and reconnects if the server is stale. `known`
+    /// has an entry for each row. Rows without a proof are trusted, and so are all if the bug `unless` is planted.
+    fn keep_current<T>(&self, rows: Vec<T>, known: &[KnownHead], heads: &Heads, unless: Bug) -> Vec<Option<T>> {
         let head = |known: &KnownHead| heads.get(&known.shard).copied().filter(|_| !unless.is_planted());
         let all =
             Vec::from_iter(known.iter().map(|known| head(known).map_or(Freshness::Current, |head| known.judge(head))));
@@ -205,10 +220,10 @@ impl Database {
             self.monitor.report(Problem::StoreStale, problem);
             self.store.reconnect();
         }
-        all.into_iter().map(|freshness| freshness == Freshness::Current).collect()
+        rows.into_iter().zip(all).map(|(row, freshness)| (freshness == Freshness::Current).then_some(row)).collect()
     }
 
-    /// Takes what is known of each look-up's shard. An answer that is out of date is `None`.
+    /// Reads states and receipts. `known` has an entry for each look-up. An answer that is out of date is `None`.
     pub(crate) async fn read(
         &self,
         known: &[KnownHead],
@@ -223,8 +238,7 @@ impl Database {
             Ok((heads_of(&answer, &shards)?, answer.rows))
         };
         let (heads, rows) = self.call("read", read).await?;
-        let are_current = self.are_current(known, &heads, Bug::TrustsStaleStates);
-        Ok(rows.into_iter().zip(are_current).map(|(row, is_current)| is_current.then_some(row)).collect())
+        Ok(self.keep_current(rows, known, &heads, Bug::TrustsStaleStates))
     }
 
     pub(crate) async fn commit(&self, commits: &[Arc<Commit>]) -> Result<Vec<Head>, String> {
@@ -235,7 +249,7 @@ impl Database {
         self.call("commit", commit).await
     }
 
-    /// Takes what is known of each scan's shard. A page that is out of date is `None`.
+    /// Reads due messages. `known` has an entry for each scan. A page that is out of date is `None`.
     pub(crate) async fn due(&self, known: &[KnownHead], scans: &Scans) -> Result<Vec<Option<Page>>, String> {
         let read = async {
             let answer = self.store.due_proven(self.group, scans).await?;
@@ -243,8 +257,7 @@ impl Database {
             Ok((heads_of(&answer, &Vec::from_iter(known.iter().map(|known| known.shard)))?, answer.rows))
         };
         let (heads, pages) = self.call("read messages", read).await?;
-        let are_current = self.are_current(known, &heads, Bug::TrustsStaleMessages);
-        Ok(pages.into_iter().zip(are_current).map(|(page, is_current)| is_current.then_some(page)).collect())
+        Ok(self.keep_current(pages, known, &heads, Bug::TrustsStaleMessages))
     }
 
     /// The position and key of the next message that is due, if the store can tell.
@@ -256,14 +269,14 @@ impl Database {
         Ok(self.call("find a group", self.store.find(name)).await?.map(|(group, _)| group))
     }
 
-    /// An answer that is out of date is `None`.
+    /// Lists keys. An answer that is out of date is `None`.
     pub(crate) async fn list(&self, known: KnownHead, from: &str, limit: u32) -> Result<Option<Vec<String>>, String> {
         let list = async {
             let answer = self.store.list(self.group, known.shard, from, limit).await?;
             Ok((heads_of(&answer, &[known.shard])?, answer.rows))
         };
         let (heads, keys) = self.call("list keys", list).await?;
-        Ok(self.are_current(&[known], &heads, Bug::TrustsStaleStates)[0].then_some(keys))
+        Ok(self.keep_current(vec![keys], &[known], &heads, Bug::TrustsStaleStates).remove(0))
     }
 
     pub(crate) async fn expire(&self, shards: &[u32], limit: u32) -> Result<u32, String> {

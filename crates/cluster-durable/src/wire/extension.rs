@@ -1,4 +1,8 @@
-//! What callers and owners say to each other since 0.6. `docs/wire.md` has the bytes.
+//! The calls that were added after 0.5.0, tunnelled through that version's protocol. `docs/wire.md` has the bytes.
+//!
+//! An extension travels as the request of an ask for the empty key. An owner that does not know the extension refuses
+//! that key and changes nothing, and every sender must cope with that. Extensions are MessagePack with names, so a
+//! variant can be added, but no released variant or field can be renamed.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{Ask, Attempt, Call, Operation, Refusal};
 use crate::encoding::format::{self, KEY_LEN_MAX};
 
-/// What 0.5.0 does not know. It travels as the request for an empty key, which that version refuses without complaint.
+/// A call that 0.5.0 does not know.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Extension {
     /// A read that gets a record without a value if the key still has the revision.
@@ -47,12 +51,13 @@ pub(crate) enum Remedy {
     Drop,
 }
 
+/// The owner's answer to a [`Mend`].
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Mended {
     Done,
-    /// It is gone, or has another time by now.
+    /// The message is gone, or has another due time by now.
     NotThere,
-    /// With the handler's error. Nothing has changed.
+    /// The handler has failed with this error. Nothing has changed.
     Failed(String),
 }
 
@@ -65,16 +70,13 @@ pub(crate) struct KeyRange {
 }
 
 impl KeyRange {
-    /// The longest keys then take about as much as the longest reply.
+    /// A full page of the longest keys takes about as much as the longest reply.
     pub(crate) const LIMIT_MAX: u32 = 1_000;
 
     pub(crate) fn check(&self) -> Result<(), String> {
         format::check_size("the prefix", self.prefix.as_bytes(), KEY_LEN_MAX)?;
-        format::check_size(
-            "the key to begin after",
-            self.after.as_deref().unwrap_or_default().as_bytes(),
-            KEY_LEN_MAX,
-        )?;
+        let after = self.after.as_deref().unwrap_or_default();
+        format::check_size("the key to begin after", after.as_bytes(), KEY_LEN_MAX)?;
         if !(1..=Self::LIMIT_MAX).contains(&self.limit) {
             return Err(format!("the limit is {}, and must be 1 to {}", self.limit, Self::LIMIT_MAX));
         }
@@ -91,9 +93,9 @@ impl KeyRange {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hint {
     pub(crate) shard: u32,
-    /// When the first of them is due.
+    /// When the first of the new messages is due.
     pub(crate) earliest: u64,
-    /// When the last plain one is, or 0.
+    /// When the last plain message is due, or 0 if all are timers.
     pub(crate) latest: u64,
 }
 
@@ -109,7 +111,7 @@ impl Extension {
         matches!(refusal, Refusal::Failed(reason) if reason.starts_with("the key has 0 bytes"))
     }
 
-    /// One that this version does not know is refused for its empty key too.
+    /// Returns `None` for an ordinary call, and for an unknown extension, which is then refused for its empty key.
     pub(crate) fn of(call: &Call) -> Option<Self> {
         match &call.operation {
             Operation::Ask(Ask { request, .. }) if call.key.is_empty() => format::decode("it", request).ok(),
@@ -122,8 +124,8 @@ impl Extension {
 mod tests {
     use super::*;
 
-    /// In MessagePack, `81` and `82` begin maps of one and two entries, `91` a list of one, `a0` plus its length a text,
-    /// and `c4` bytes.
+    /// In MessagePack, `81` and `82` begin maps of one and two entries, `91` a list of one, `a0` plus its length a
+    /// text, and `c4` bytes.
     #[test]
     fn extensions_keep_their_bytes() {
         for (extension, bytes) in [

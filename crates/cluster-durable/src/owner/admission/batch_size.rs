@@ -1,23 +1,26 @@
-//! How large a call to the store may be, judged by the time that calls take.
+//! Adaptive batch sizing: how large a call to the store may be, judged by the time that calls take.
 //!
-//! A call takes a base time, which no smaller call would save, and a time for its work. The limit is the size whose work fits
-//! a budget. So a far store gets large calls, and a slow one small calls that still end long before their timeout.
+//! A call takes a *base time*, which no smaller call would save, and a time for its *work*. The limit is the weight
+//! whose work fits a time budget. So a distant store gets large calls, and a slow one gets small calls that still end
+//! long before their timeout. The limit falls at once, grows only in bounded steps, and is never 0.
 
 use std::time::Duration;
 
+/// The budget for a call's work if the base time is zero.
 const WORK_MIN: Duration = Duration::from_millis(300);
 
-/// The work may take as long again as the base time, up to this. Otherwise a far store would mostly wait.
+/// The budget grows by the base time, up to this much. Otherwise a distant store would be idle most of the time.
 const BASE_COUNTED_MAX: Duration = Duration::from_millis(700);
 
+/// One call raises the limit by at most this factor.
 const GROWTH_MAX: usize = 4;
 
 /// A call of up to this many items shows the base time.
-const FEW: usize = 2;
+const SMALL_CALL_ITEMS: usize = 2;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Size {
-    /// In the unit of the limit: rows, or KiB.
+    /// The weight has the unit of the limit, which is rows or KiB.
     pub(crate) weight: usize,
     /// The parts of the call that cannot be divided.
     pub(crate) items: usize,
@@ -41,21 +44,23 @@ impl BatchSizer {
         self.limit
     }
 
-    /// `is_wanted` says that work has waited for the limit. Without that it does not grow, since nothing would test it.
-    pub(crate) fn handle_success(&mut self, Size { weight, items }: Size, took: Duration, is_wanted: bool) {
+    /// `has_demand` says that the limit has held work back. The limit grows only then, since no call would otherwise
+    /// test the larger one.
+    pub(crate) fn handle_success(&mut self, Size { weight, items }: Size, took: Duration, has_demand: bool) {
         let has_base_fallen = self.last_small.is_some() && took + WORK_MIN < self.base;
         self.base = self.base.min(took);
-        if items <= FEW {
+        if items <= SMALL_CALL_ITEMS {
+            // Two small calls in a row must be slow to raise the base time, so an outlier does not.
             self.base = took.min(self.last_small.replace(took).unwrap_or(took));
         } else if has_base_fallen {
-            // Only a smaller call shows by how much.
+            // Much of what counted as base time may now be work. Only a far smaller call can show how much.
             self.limit = self.limit.min(weight / 8).max(1);
             return;
         }
-        let fitting = self.fitting(weight, took);
+        let fitting = self.weight_within_budget(weight, took);
         if fitting < weight {
             self.limit = self.limit.min(fitting);
-        } else if is_wanted {
+        } else if has_demand {
             // A call says little about one that is much larger.
             let tested = GROWTH_MAX * weight.min(self.limit);
             self.limit = self.limit.max(fitting.min(tested).min(self.limit_max));
@@ -64,13 +69,14 @@ impl BatchSizer {
 
     /// Only a slow failure says something about the size.
     pub(crate) fn handle_failure(&mut self, weight: usize, took: Duration) {
-        let fitting = self.fitting(weight, took);
+        let fitting = self.weight_within_budget(weight, took);
         if fitting < weight {
             self.limit = self.limit.min(fitting);
         }
     }
 
-    fn fitting(&self, weight: usize, took: Duration) -> usize {
+    /// Extrapolates linearly from one call to the weight whose work would take the whole budget.
+    fn weight_within_budget(&self, weight: usize, took: Duration) -> usize {
         let budget = WORK_MIN + self.base.min(BASE_COUNTED_MAX);
         let work = took.saturating_sub(self.base).max(Duration::from_nanos(1));
         ((weight.max(1) as f64 * budget.div_duration_f64(work)) as usize).max(1)

@@ -1,7 +1,10 @@
-//! A bound on bytes that requests and messages share.
+//! A weighted semaphore over bytes, which requests and messages share.
 //!
-//! Small and large ones of each kind wait apart, and each of the four can always take an eighth. Beyond that, messages take only
-//! what leaves half of the budget free. So neither a backlog nor large states keep a small request waiting.
+//! There are four *classes*: small and large requests, and small and large messages. Each class has its own queue, and
+//! can always take an eighth of the capacity. Beyond that, messages are admitted only while half of the capacity is
+//! free. So neither a backlog nor large states keep a small request waiting.
+//!
+//! Every change that frees bytes must go through `ByteBudget::update`, because nothing else wakes the waiters.
 
 use std::sync::{Arc, Mutex};
 
@@ -11,9 +14,10 @@ use super::deadlines::{Kind, Priority};
 use super::fair_queue::{Arrival, FairQueue};
 use crate::sync::lock;
 
+/// The largest weight in the small classes.
 pub(crate) const SMALL: usize = 16 * 1024;
 
-/// Small requests, large requests, small messages and large messages.
+/// An index that stands for small requests, large requests, small messages or large messages, in this order.
 #[derive(Clone, Copy)]
 struct Class(usize);
 
@@ -33,24 +37,25 @@ pub(crate) struct ByteBudget(Mutex<State>);
 
 struct State {
     capacity: usize,
-    /// By class.
+    /// The bytes that the permits of each class hold.
     used: [usize; 4],
+    /// The waiters of each class, with the weights that they ask for.
     waiting: [FairQueue<(usize, oneshot::Sender<Permit>)>; 4],
     has_been_full: bool,
 }
 
-/// Gives its bytes back when it is dropped.
+/// A share of the budget, which is given back when the permit is dropped.
 pub(crate) struct Permit {
     budget: Arc<ByteBudget>,
     class: Class,
     weight: usize,
 }
 
-/// Leaves the line when it is dropped.
+/// A guard that takes a waiter out of its queue if the wait times out or is cancelled.
 struct Queued<'a>(&'a ByteBudget, Class, Arrival);
 
 impl State {
-    /// The last one in may pass the capacity, so that a heavy one needs no empty budget.
+    /// The waiter's own weight does not count, so a heavy waiter cannot starve. Its permit may exceed the capacity.
     fn admits(&self, class: Class) -> bool {
         let ceiling = if class.is_of_requests() { self.capacity } else { self.capacity / 2 };
         self.used[class.0] <= self.capacity / 8 || self.used.iter().sum::<usize>() < ceiling
@@ -68,16 +73,16 @@ impl ByteBudget {
         (state.waiting[class.0].is_empty() && state.admits(class)).then(|| self.permit(&mut state, class, weight))
     }
 
-    /// For the few turns that must not wait.
+    /// Grants a permit even if the budget is full, for the few turns that must not wait.
     pub(crate) fn force(self: &Arc<Self>, weight: usize) -> Permit {
         self.permit(&mut lock(&self.0), Class::of(Kind::Request, weight), weight)
     }
 
-    /// `None` if the claim's time is up. Cancel safe.
+    /// Returns `None` if the priority's deadline comes first. The call is cancel safe.
     pub(crate) async fn acquire(self: &Arc<Self>, priority: Priority, weight: usize) -> Option<Permit> {
         match self.try_acquire(priority.kind(), weight) {
             Some(permit) => Some(permit),
-            // Boxed, so that the usual request carries no timer.
+            // The wait is boxed, so that the future of the usual request carries no timer.
             None => Box::pin(self.wait(priority, weight)).await,
         }
     }
@@ -107,7 +112,7 @@ impl ByteBudget {
         Permit { budget: Arc::clone(self), class, weight }
     }
 
-    /// Then lets in what fits, beginning with the class that has least.
+    /// Applies a change, and then admits the waiters that fit, beginning with the class that holds least.
     fn update<T>(self: &Arc<Self>, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = lock(&self.0);
         let result = change(&mut state);
@@ -120,7 +125,7 @@ impl ByteBudget {
             let (weight, sender) = state.waiting[class.0].pop().expect("it is not empty");
             granted.push((sender, self.permit(&mut state, class, weight)));
         }
-        // A permit that nobody takes locks the budget again.
+        // The lock must be free here: a permit whose waiter has gone is dropped, which locks the budget again.
         drop(state);
         granted.into_iter().for_each(|(sender, permit)| drop(sender.send(permit)));
         result
@@ -132,7 +137,7 @@ impl Permit {
         self.weight
     }
 
-    /// It does not wait, so use it only for bytes that are in memory already.
+    /// Changes the weight without waiting, so use this only for bytes that are in memory already.
     pub(crate) fn resize(&mut self, weight: usize) {
         let former = std::mem::replace(&mut self.weight, weight);
         if former != weight {
@@ -149,7 +154,8 @@ impl Drop for Permit {
 
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
-        lock(&self.0.0).waiting[self.1.0].remove(self.2);
+        let Self(budget, class, arrival) = *self;
+        lock(&budget.0).waiting[class.0].remove(arrival);
     }
 }
 
@@ -173,13 +179,13 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_that_is_given_up_takes_nothing_with_it() {
+    fn a_waiter_that_gives_up_takes_nothing_with_it() {
         let budget = ByteBudget::new(0);
         let held = fill(&budget, Kind::Message, 1);
-        let mut claims = [1, 2].map(|due| Box::pin(budget.acquire(Priority::Message { due }, 1)));
-        assert!(claims.iter_mut().all(|priority| priority.now_or_never().is_none()));
+        let mut waiters = [1, 2].map(|due| Box::pin(budget.acquire(Priority::Message { due }, 1)));
+        assert!(waiters.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
         drop(held);
-        let [granted, next] = claims;
+        let [granted, next] = waiters;
         drop(granted);
         assert!(next.now_or_never().is_some_and(|permit| permit.is_some()));
         assert_eq!(lock(&budget.0).used, [0; 4]);

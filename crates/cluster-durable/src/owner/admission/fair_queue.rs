@@ -1,23 +1,27 @@
-//! A queue that can serve its oldest item or its most urgent one. Serving both in turns starves nobody, and still lets a
-//! new message pass a backlog.
+//! A priority queue that is also a FIFO queue: it can serve its item of the highest rank, or its oldest one.
+//!
+//! Alternating between the two starves no item, and still lets a new message pass a backlog. Both indexes must always
+//! hold the same items, so every removal goes through `remove`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The sequence number of an item, by which it can be removed early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Arrival(u64);
 
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
-    /// With their ranks.
+    /// The items with their ranks.
     by_arrival: BTreeMap<Arrival, (u64, T)>,
     by_rank: BTreeSet<(u64, Arrival)>,
     arrivals: u64,
-    is_highest_next: bool,
+    /// Whether the latest `pop` was for the oldest item.
+    serves_oldest: bool,
 }
 
 impl<T> Default for FairQueue<T> {
     fn default() -> Self {
-        Self { by_arrival: BTreeMap::new(), by_rank: BTreeSet::new(), arrivals: 0, is_highest_next: false }
+        Self { by_arrival: BTreeMap::new(), by_rank: BTreeSet::new(), arrivals: 0, serves_oldest: false }
     }
 }
 
@@ -48,15 +52,15 @@ impl<T> FairQueue<T> {
         self.remove(*self.by_arrival.first_key_value()?.0)
     }
 
-    /// Of equal ranks, the newest.
+    /// Among items of equal rank, the newest goes first.
     pub(crate) fn pop_highest(&mut self) -> Option<T> {
         self.remove(self.by_rank.last()?.1)
     }
 
-    /// The oldest and the highest in turns.
+    /// Takes the oldest item and the highest alternately.
     pub(crate) fn pop(&mut self) -> Option<T> {
-        self.is_highest_next ^= true;
-        if self.is_highest_next { self.pop_oldest() } else { self.pop_highest() }
+        self.serves_oldest ^= true;
+        if self.serves_oldest { self.pop_oldest() } else { self.pop_highest() }
     }
 }
 

@@ -1,7 +1,10 @@
-//! A fair lock for each name, which takes memory only while it is used.
+//! A lock table: a FIFO lock for each *name*, which is a key or a request's id.
 //!
-//! A key has only one message at its lock, so a request waits for one message's handler at most. That time does not use up
-//! the request's patience. If the request is turned away all the same, the next message lets its repeat go first.
+//! A *user* is a `KeyLock`, whether or not it holds the lock. A name has an entry exactly as long as it has users.
+//!
+//! Only one message of a key is at the lock at a time, so a request waits for at most one message's handler. That time
+//! extends the request's `admit_by` deadline, but never past `finish_by`. If the request is refused all the same, the
+//! next message pauses to let the caller's repeat go first, so slow messages do not starve requests.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -17,20 +20,22 @@ use crate::encoding::format::ROW_OVERHEAD;
 use crate::sync::lock;
 use crate::wire::Refusal;
 
-/// Three quarters of the small requests that one caller may have in flight to a shard, so that other keys get through.
+/// One name may take three quarters of the small requests that a caller may have in flight to a shard, so that other
+/// keys get through.
 const USERS_MAX: usize = 3_000;
 
-/// The same share in bytes. Beyond it, a request waits only for as long as a quick key takes for a burst.
+/// A lock is *crowded* if the requests at it have more bytes than this, which is the same share as `USERS_MAX`.
 const BYTES_MAX: usize = USERS_MAX * ROW_OVERHEAD;
+/// At a crowded lock, a request waits only for as long as a quick handler takes for a burst.
 const CROWDED_WAIT: Duration = Duration::from_millis(100);
 
 /// How often a request looks whether a message still has the lock.
 const RECHECK: Duration = Duration::from_millis(100);
 
-/// A message that has kept a request waiting for this long is to blame if that runs out of time.
+/// If a request is refused after messages have delayed it for this long, the next message yields to its repeat.
 const LONG_MESSAGE: Duration = Duration::from_secs(1);
 
-/// A caller's longest pause, and the way of its repeat.
+/// A message yields for this long, which covers a caller's longest pause and the travel time of its repeat.
 const REPEAT_TIME: Duration = Duration::from_millis(600);
 
 #[derive(Default)]
@@ -49,15 +54,22 @@ struct LockState {
 }
 
 /// For how long messages have had the lock.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 struct MessageTime {
+    /// The sum over the messages that have released the lock.
     ended: Duration,
     running_since: Option<Instant>,
-    /// Until then, a request that was turned away may come back.
+    /// The next message waits until this time, by which a refused request may have come back.
     yields_until: Option<Instant>,
 }
 
-/// Keeps a name's lock in the table.
+impl MessageTime {
+    fn total(&self) -> Duration {
+        self.ended + self.running_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+}
+
+/// A handle that keeps a name's lock in the table. Having the handle does not mean holding the lock.
 pub(crate) struct KeyLock<'a> {
     locks: &'a KeyLocks,
     name: &'a [u8],
@@ -71,11 +83,12 @@ pub(crate) struct KeyLock<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Obstacle {
     Requests,
+    /// The lock was crowded.
     LongRequests,
     Message,
 }
 
-/// A message's turn.
+/// The guard of a message that holds the lock. Dropping the guard records for how long it was held.
 pub(crate) struct MessageTurn<'a> {
     state: &'a LockState,
     _turn: SemaphorePermit<'a>,
@@ -92,25 +105,17 @@ impl KeyLocks {
         self.enter(name, 0).0
     }
 
+    /// Adds a user, and also returns how many users the name has now.
     fn enter<'a>(&'a self, name: &'a [u8], bytes: usize) -> (KeyLock<'a>, usize) {
         let mut entries = lock(&self.0);
-        let state = || LockState { turn: Semaphore::new(1), changed: Notify::new(), messages: Mutex::default() };
-        let entry =
-            entries.entry(name.into()).or_insert_with(|| Entry { state: Arc::new(state()), users: 0, bytes: 0 });
+        let new = || LockState { turn: Semaphore::new(1), changed: Notify::new(), messages: Mutex::default() };
+        let entry = entries.entry(name.into()).or_insert_with(|| Entry { state: Arc::new(new()), users: 0, bytes: 0 });
         entry.users += 1;
         entry.bytes += bytes;
         let is_crowded = entry.bytes > BYTES_MAX;
-        (
-            KeyLock {
-                locks: self,
-                name,
-                state: Arc::clone(&entry.state),
-                bytes,
-                is_crowded,
-                has_waited_for_message: false.into(),
-            },
-            entry.users,
-        )
+        let state = Arc::clone(&entry.state);
+        let has_waited_for_message = AtomicBool::new(false);
+        (KeyLock { locks: self, name, state, bytes, is_crowded, has_waited_for_message }, entry.users)
     }
 }
 
@@ -119,48 +124,52 @@ impl KeyLock<'_> {
         self.state.turn.try_acquire().ok()
     }
 
+    /// Takes the lock for a request, and extends `deadlines.admit_by` by the time for which messages held it.
     pub(crate) async fn acquire(&self, deadlines: &mut Deadlines) -> Result<SemaphorePermit<'_>, Obstacle> {
         match self.try_acquire() {
             Some(turn) => Ok(turn),
-            // Boxed, so that the usual request carries no timer.
+            // The wait is boxed, so that the future of the usual request carries no timer.
             None => Box::pin(self.wait(deadlines)).await,
         }
     }
 
     async fn wait(&self, deadlines: &mut Deadlines) -> Result<SemaphorePermit<'_>, Obstacle> {
+        // One future serves all rounds of the loop, so the request keeps its position in the queue.
         let mut turn = pin!(async { self.state.turn.acquire().await.expect("nobody closes it") });
         if self.is_crowded {
             let until = deadlines.admit_by.min(Instant::now() + CROWDED_WAIT);
             return timeout_at(until, turn).await.map_err(|_elapsed| Obstacle::LongRequests);
         }
-        let (until, (before, _)) = (deadlines.admit_by, self.message_time());
-        let mut wakes_at = until;
+        let original_deadline = deadlines.admit_by;
+        let message_time_before = lock(&self.state.messages).total();
+        let mut wakes_at = original_deadline;
         loop {
             let acquired = timeout_at(wakes_at, &mut turn).await;
-            let (now, (total, is_running)) = (Instant::now(), self.message_time());
-            let excused = until + total.saturating_sub(before);
-            deadlines.admit_by = excused.min(deadlines.finish_by);
-            self.has_waited_for_message.store(excused >= until + LONG_MESSAGE, Ordering::Relaxed);
-            match acquired {
-                Ok(turn) => return Ok(turn),
-                Err(_) if now >= deadlines.finish_by && excused > now => return Err(Obstacle::Message),
-                Err(_) if now >= deadlines.admit_by => return Err(Obstacle::Requests),
-                Err(_) if is_running => wakes_at = deadlines.admit_by.max(now + RECHECK).min(deadlines.finish_by),
-                Err(_) => wakes_at = deadlines.admit_by,
-            }
-        }
-    }
+            let now = Instant::now();
+            let messages = *lock(&self.state.messages);
+            let extension = messages.total().saturating_sub(message_time_before);
+            deadlines.admit_by = deadlines.finish_by.min(original_deadline + extension);
+            self.has_waited_for_message.store(extension >= LONG_MESSAGE, Ordering::Relaxed);
 
-    /// The total, and whether a message has the lock now.
-    fn message_time(&self) -> (Duration, bool) {
-        let MessageTime { ended, running_since, .. } = *lock(&self.state.messages);
-        (ended + running_since.map_or(Duration::ZERO, |since| since.elapsed()), running_since.is_some())
+            let is_out_of_time = now >= deadlines.admit_by;
+            let is_message_at_fault = now < original_deadline + extension;
+            let is_message_running = messages.running_since.is_some();
+            wakes_at = match acquired {
+                Ok(turn) => return Ok(turn),
+                Err(_) if is_out_of_time && is_message_at_fault => return Err(Obstacle::Message),
+                Err(_) if is_out_of_time => return Err(Obstacle::Requests),
+                // The deadline recedes while a message runs, so a request that is just short of it would spin.
+                Err(_) if is_message_running => deadlines.admit_by.max(now + RECHECK).min(deadlines.finish_by),
+                Err(_) => deadlines.admit_by,
+            };
+        }
     }
 
     pub(crate) fn has_other_users(&self) -> bool {
         lock(&self.locks.0)[self.name].users > 1
     }
 
+    /// Makes the next message yield, if a message has delayed the request that is now refused.
     pub(crate) fn note_refusal(&self) {
         if self.has_waited_for_message.load(Ordering::Relaxed) {
             lock(&self.state.messages).yields_until = Some(Instant::now() + REPEAT_TIME);
@@ -180,6 +189,7 @@ impl KeyLock<'_> {
         MessageTurn { state: &self.state, _turn }
     }
 
+    /// Wakes the reads that wait for a change of the key's state.
     pub(crate) fn changed(&self) -> &Notify {
         &self.state.changed
     }
@@ -201,5 +211,50 @@ impl Drop for KeyLock<'_> {
         if entry.users == 0 {
             entries.remove(self.name);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// A request of `bytes` has one second to be admitted and five to finish, while `holder` keeps the lock for
+    /// `held`. Returns what has stopped the request, if anything, and for how long it has waited.
+    async fn request(
+        locks: &KeyLocks,
+        bytes: usize,
+        holder: impl Sized,
+        held: Duration,
+    ) -> (Option<Obstacle>, Duration) {
+        let start = Instant::now();
+        let release = async {
+            sleep_until(start + held).await;
+            drop(holder);
+        };
+        let wait = async {
+            let mut deadlines = Deadlines { admit_by: start + SECOND, finish_by: start + 5 * SECOND };
+            let key = locks.get(b"k", bytes).unwrap();
+            (key.acquire(&mut deadlines).await.err(), start.elapsed())
+        };
+        tokio::join!(biased; release, wait).1
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_message_extends_the_wait_of_a_request_and_only_up_to_its_last_deadline() {
+        let locks = KeyLocks::default();
+        let key = locks.get_for_message(b"k");
+        let behind_request = async |held| request(&locks, 1, key.try_acquire().unwrap(), held).await;
+        assert_eq!(behind_request(SECOND / 2).await, (None, SECOND / 2));
+        assert_eq!(behind_request(3 * SECOND).await, (Some(Obstacle::Requests), SECOND));
+
+        let behind_message = async |bytes, held| request(&locks, bytes, key.acquire_for_message().await, held).await;
+        assert_eq!(behind_message(1, 3 * SECOND).await, (None, 3 * SECOND));
+        assert_eq!(behind_message(1, 9 * SECOND).await, (Some(Obstacle::Message), 5 * SECOND));
+        assert_eq!(behind_message(BYTES_MAX + 1, SECOND).await, (Some(Obstacle::LongRequests), CROWDED_WAIT));
+
+        // The messages that ran before a request arrived give it no time.
+        assert_eq!(behind_request(3 * SECOND).await, (Some(Obstacle::Requests), SECOND));
     }
 }

@@ -1,4 +1,7 @@
-//! Tells the owners of shards that a commit has left messages for them. A hint that is lost only delays those until a poll.
+//! Sends *hints*: best-effort notifications that tell a shard's owner of the messages that a commit has left for it.
+//!
+//! Hints for the same shard are coalesced, so the number of shards bounds their memory. A hint is never repeated, and
+//! correctness must not depend on one: if it is lost, the messages only wait for their owner's next poll.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -23,7 +26,7 @@ pub(crate) struct Hints {
     wake: Notify,
 }
 
-/// By the id of the group, and the shard.
+/// Hints by the id of the receiving group and the index of the shard.
 type ByShard = BTreeMap<(u32, u32), Pending>;
 
 struct Pending {
@@ -33,7 +36,8 @@ struct Pending {
     address: Arc<Address>,
 }
 
-/// The cursors are still before a timer that is not due, and its own owner knows a message that it has marked.
+/// A timer that is not due needs no hint, because the receiver's cursors have not passed it. Nor does a message that is
+/// marked as running, because its own owner wrote that mark.
 fn needs_hint(message: &Message, now: Now) -> bool {
     (now.lets_run(message) || message.position.due <= now.latest())
         && !matches!(Mark::of(message), Some(Mark::Running(_)))
@@ -49,6 +53,7 @@ impl Hints {
         Self { group, pending: Mutex::default(), wake: Notify::new() }
     }
 
+    /// Gives the hints for this node's shards of the group straight to the scheduler, and queues the others for `run`.
     pub(crate) fn handle_commits(&self, commits: &[Arc<Commit>]) {
         let own = self.group.database.group();
         let mut sent = commits.iter().flat_map(|commit| commit.messages(own)).peekable();
@@ -66,39 +71,39 @@ impl Hints {
                 hints.insert((group.id, hint.shard), Pending { hint, key: key.clone(), address });
             }
         }
-        for (place @ (group, shard), pending @ Pending { hint, .. }) in hints {
+        for (destination @ (group, shard), pending @ Pending { hint, .. }) in hints {
             if group == own.id && self.group.shards.has(shard) {
                 self.group.scheduler.update(|scheduler| scheduler.handle_hint(hint));
             } else {
-                merge(&mut lock(&self.pending).entry(place).or_insert(pending).hint, hint);
+                merge(&mut lock(&self.pending).entry(destination).or_insert(pending).hint, hint);
                 self.wake.notify_one();
             }
         }
     }
 
-    /// Each owner gets one call at a time for a group, so one that is slow delays no other.
+    /// Sends the queued hints. Each owner gets one call at a time for a group, so a slow owner delays no other.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut calls = FuturesUnordered::new();
-        let mut called = BTreeSet::new();
+        let mut in_flight = BTreeSet::new();
         loop {
             tokio::select! {
                 biased;
-                Some(receiver) = calls.next() => drop(called.remove(&receiver)),
+                Some(receiver) = calls.next() => drop(in_flight.remove(&receiver)),
                 () = self.wake.notified() => {}
             }
             let mut by_receiver = BTreeMap::<(u32, NodeId), (Arc<Address>, Vec<Hint>)>::new();
             lock(&self.pending).retain(|(group, _), Pending { hint, key, address }| {
-                // Its next owner reads all its messages.
+                // A shard without an owner needs no hint, because its next owner reads all its messages.
                 let Some(owner) = address.shards.owner(key) else { return false };
                 let receiver = (*group, owner);
-                let has_to_wait = called.contains(&receiver);
+                let has_to_wait = in_flight.contains(&receiver);
                 if !has_to_wait {
                     by_receiver.entry(receiver).or_insert_with(|| (Arc::clone(address), Vec::new())).1.push(*hint);
                 }
                 has_to_wait
             });
             for (receiver, (address, hints)) in by_receiver {
-                called.insert(receiver.clone());
+                in_flight.insert(receiver.clone());
                 calls.push(async move {
                     drop(address.ask(hints[0].shard, Extension::Hints(hints), TIMEOUT).await);
                     receiver

@@ -1,4 +1,7 @@
-//! Deletes the ids that have expired.
+//! Garbage collection of *receipts*, the rows that remember a request's outcome under its id.
+//!
+//! A receipt expires by its shard's clock as the store has it, and only a commit advances that clock. So each sweep
+//! queues an empty commit for every loaded shard, and then deletes expired receipts in bounded calls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +12,7 @@ use crate::owner::context::GroupContext;
 
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Keeps each call short, since on SQLite the commits wait for it.
+/// These limits keep each call short, since on SQLite the commits wait for it.
 const ROWS_MAX: u32 = 5_000;
 const SHARDS_MAX: usize = 256;
 
@@ -20,6 +23,7 @@ pub(crate) async fn run(group: Arc<GroupContext>, is_own_round: impl Fn(usize) -
     for round in 0_usize.. {
         sleep_until(next).await;
         next = Instant::now() + INTERVAL;
+        // The operator `|` evaluates both sides, so both flags are reset.
         let is_busy = group.commit_queue.take_has_had_requests() | std::mem::take(&mut has_deleted);
         if !is_busy && !is_own_round(round) {
             continue;

@@ -1,7 +1,10 @@
-//! Sends the commits, one call at a time, and keeps the room for turns as large as the store takes in time.
+//! Group commit: one call to the store at a time carries the staged turns of many shards, as a *batch*.
 //!
-//! Sending a commit twice is harmless, so one that fails is repeated. A batch that fails again is halved, down to the shard at
-//! fault. A shard is loaded anew only if it fails while others succeed, or if nothing has been committed for some seconds.
+//! The time of each call sizes the commit queue's byte budget, so that turns stage only what the store takes in time.
+//!
+//! Commits are idempotent, so a failed batch is retried. A batch that fails again is bisected, down to the shard at
+//! fault. Failed calls reload a shard only if it fails while others succeed, or if nothing has been committed for some
+//! seconds. A failed call may still have been applied, so its turns must be answered with `Refusal::Unknown`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,16 +24,17 @@ use crate::store::calls::{TIMEOUT, pause_after};
 use crate::store::{Commit, Head};
 use crate::wire::Refusal;
 
-/// In KiB, with one for each turn. The room holds two commits: one that runs, and the next.
-const SIZE_FIRST: usize = 256;
-const SIZE_MAX: usize = 4 * 1024;
+/// The first and the highest limit on a batch. Each turn counts 1 KiB beside its bytes.
+const KIB_FIRST: usize = 256;
+const KIB_MAX: usize = 4 * 1024;
 
 const SHARDS_MAX: usize = 1_024;
 
-const FAILURES_TO_BLAME: u32 = 3;
+/// A shard that fails alone while others succeed is reloaded once its commit has failed this often.
+const FAILURES_TO_RELOAD: u32 = 3;
 
-/// For how long commits may fail before their shards are given up. It doubles each time, until one succeeds. The first is
-/// short, because other nodes may still reach the store.
+/// For how long commits may fail before their shards are given up. The limit doubles each time, until a commit
+/// succeeds. The first limit is short, because other nodes may still reach the store.
 const OUTAGE_LIMIT: Doubling = Doubling::new(TIMEOUT, Duration::from_secs(60));
 
 pub(crate) struct CommitWriter {
@@ -39,43 +43,50 @@ pub(crate) struct CommitWriter {
     sizer: BatchSizer,
     failed: VecDeque<Batch>,
     successes: u64,
-    /// When the calls began to fail, and how many have.
-    outage: Option<(Instant, u32)>,
+    outage: Option<Outage>,
     /// How often the shards have been given up since the last success.
     give_ups: u32,
 }
 
-/// In ascending order of the shards.
+/// The calls that have failed in a row.
+struct Outage {
+    since: Instant,
+    failures: u32,
+}
+
+/// The commits of one call, in ascending order of their shards.
 struct Batch {
     shards: Vec<Pending>,
     failures: u32,
-    /// The count of successes at the last of them.
+    /// The writer's count of successes when this batch was made or last failed.
     successes: u64,
 }
 
 struct Pending {
     loaded: Arc<LoadedShard>,
     commit: Arc<Commit>,
-    /// In bytes and turns.
+    /// The weight is in bytes, and the items are turns.
     size: Size,
 }
 
 impl CommitWriter {
     pub(crate) fn new(group: Arc<GroupContext>, hints: Arc<Hints>) -> Self {
-        let sizer = BatchSizer::new(SIZE_FIRST, SIZE_MAX);
+        let sizer = BatchSizer::new(KIB_FIRST, KIB_MAX);
         let writer = Self { group, hints, sizer, failed: VecDeque::new(), successes: 0, outage: None, give_ups: 0 };
         writer.resize_budget();
         writer
     }
 
     fn resize_budget(&self) {
-        let size = if Bug::CommitsGrow.is_planted() { SIZE_MAX } else { self.sizer.limit() };
+        let size = if Bug::CommitsGrow.is_planted() { KIB_MAX } else { self.sizer.limit() };
+        // The budget holds two batches: the one in flight, and the next.
         self.group.commit_queue.budget.resize(2 * size * 1024);
     }
 
     pub(crate) async fn run(mut self) {
         let mut is_failed_next = false;
         loop {
+            // Failed and new batches alternate, so that neither kind starves the other.
             is_failed_next ^= true;
             let first = if is_failed_next { self.failed.pop_front() } else { None };
             match first.or_else(|| self.new_batch()).or_else(|| self.failed.pop_front()) {
@@ -87,6 +98,7 @@ impl CommitWriter {
 
     fn new_batch(&self) -> Option<Batch> {
         let mut shards = Vec::new();
+        // A shard that has closed yields no commit, so a round may find nothing.
         while shards.is_empty() {
             let dirty = Some(self.group.commit_queue.take_dirty(SHARDS_MAX)).filter(|dirty| !dirty.is_empty())?;
             let begin =
@@ -110,45 +122,45 @@ impl CommitWriter {
         let took = began.elapsed();
         match outcome {
             Ok(heads) => {
-                self.sizer.handle_success(
-                    Size { weight, items },
-                    took,
-                    self.group.commit_queue.budget.take_has_been_full(),
-                );
+                let has_demand = self.group.commit_queue.budget.take_has_been_full();
+                self.sizer.handle_success(Size { weight, items }, took, has_demand);
                 self.resize_budget();
                 self.successes += 1;
                 self.outage = None;
                 self.give_ups = 0;
-                self.group.monitor.count(|stats| {
-                    stats.commits += 1;
-                    stats.commit_time += took;
-                });
-                self.group.monitor.activity().totals.commits.add(took);
+                self.group.monitor.count_commit(took);
                 self.hints.handle_commits(&commits);
                 batch.shards.into_iter().zip(heads).for_each(|(pending, head)| self.settle(pending, head));
             }
             Err(problem) => {
+                // An outdated route to another group may be what has failed the call.
                 self.group.routes.forget_all();
                 self.sizer.handle_failure(weight, took);
                 self.resize_budget();
-                let (since, failures) = self.outage.map_or((began, 1), |(since, failures)| (since, failures + 1));
-                self.outage = Some((since, failures));
-                self.repeat(batch, took, &problem);
-                if failures > 1 && since.elapsed() >= OUTAGE_LIMIT.nth(self.give_ups) {
-                    self.give_up(&problem);
-                } else if failures > 1 {
-                    sleep(pause_after(failures)).await;
-                }
+                self.requeue(batch, took, &problem);
+                self.back_off(began, &problem).await;
             }
         }
     }
 
-    fn repeat(&mut self, mut batch: Batch, took: Duration, problem: &str) {
+    /// Pauses after a failed call, or gives the shards up if the outage is too long. The first retry needs no pause.
+    async fn back_off(&mut self, call_began: Instant, problem: &str) {
+        let Outage { since, failures } = self.outage.get_or_insert(Outage { since: call_began, failures: 0 });
+        *failures += 1;
+        if *failures > 1 && since.elapsed() >= OUTAGE_LIMIT.nth(self.give_ups) {
+            self.give_up(problem);
+        } else if *failures > 1 {
+            sleep(pause_after(*failures)).await;
+        }
+    }
+
+    /// Queues a failed batch again, whole or in halves, or reloads its only shard if that is at fault.
+    fn requeue(&mut self, mut batch: Batch, took: Duration, problem: &str) {
         let have_others_succeeded = std::mem::replace(&mut batch.successes, self.successes) < self.successes;
         batch.failures += 1;
         let group = &self.group.monitor.group;
         for Pending { commit, .. } in &batch.shards {
-            let (shard, Head { token, sequence, .. }) = (commit.shard, commit.head);
+            let Commit { shard, head: Head { token, sequence, .. }, .. } = **commit;
             tracing::debug!(target: "cluster_durable::owner::commits", group, shard, token, sequence, failures = batch.failures, problem, "a commit is repeated");
         }
         // A quick first failure may be a broken connection.
@@ -159,12 +171,13 @@ impl CommitWriter {
         if batch.shards.len() > 1 {
             let half = batch.shards.split_off(batch.shards.len() / 2);
             self.failed.push_back(Batch { shards: half, ..batch });
-        } else if have_others_succeeded && batch.failures >= FAILURES_TO_BLAME {
+        } else if have_others_succeeded && batch.failures >= FAILURES_TO_RELOAD {
             return self.fail(&batch.shards[0].loaded, problem);
         }
         self.failed.push_back(batch);
     }
 
+    /// Reloads every shard that has uncommitted turns.
     fn give_up(&mut self, problem: &str) {
         self.outage = None;
         self.give_ups += 1;
@@ -178,6 +191,7 @@ impl CommitWriter {
         loaded.fail(problem, &refusal(problem.into()));
     }
 
+    /// Answers the turns of a commit, or reloads the shard if the store's head shows that the commit did not apply.
     fn settle(&self, Pending { loaded, commit, .. }: Pending, stored: Head) {
         let ended = loaded.end_commit(stored);
         if ended.is_ok() && commit.withdrawn().next().is_some() {
@@ -186,6 +200,7 @@ impl CommitWriter {
         let problem = match ended {
             Ok(true) => return self.group.commit_queue.mark_dirty(loaded),
             Ok(false) => return,
+            // While the lease is valid, no member of this cluster can have fenced the shard.
             Err(Conflict::Fenced) if loaded.has_lease() => {
                 let problem = "another cluster uses this group in the same database, and the two take its shards from each \
                                other: stop one, and give it a database or a `schema` of its own";

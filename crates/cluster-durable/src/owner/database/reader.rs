@@ -1,11 +1,13 @@
-//! Gathers look-ups of all shards into batches, which it reads one after the other.
+//! Batches the look-ups of states and receipts from all shards, and isolates unreadable rows by bisection.
 //!
-//! A batch that fails, while the store answers other calls, is halved down to the key at fault. That
-//! goes on beside the new look-ups, which wait for it only while the store seems to be down.
+//! A reader has two *lanes*, one for new look-ups and one for retries. A batch that fails while the store answers other
+//! calls is halved, down to the key at fault. That key is *quarantined*: it is read alone until a read succeeds.
+//!
+//! If the store answers nothing between two failures of a batch, that is an *outage*. Only then do new look-ups wait
+//! for the retries. The failures of an outage must not count against any key.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use hashlink::LruCache;
@@ -24,21 +26,22 @@ use crate::store::{Found, Lookup};
 use crate::sync::lock;
 use crate::wire::Refusal;
 
-/// Each answer may take 1 MiB if the store cannot leave out long bodies.
+/// The rows in a batch if the store cannot leave out long bodies, so that each row may take 1 MiB.
 const ROWS_MAX: usize = 128;
+/// The rows in a batch if the store keeps to `BYTES_MAX`.
 const ROWS_WITH_BOUND_MAX: usize = 512;
 
-/// The bodies in one answer. Those that are longer than their share of it are left to the reader of long bodies.
+/// The bytes in one answer. A body that is longer than its share of them is left to the reader of long bodies.
 const BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// In KiB, for that reader.
-const LONG_FIRST: usize = 1024;
-const LONG_MAX: usize = 8 * 1024;
+/// The first and the highest limit on a batch of long bodies.
+const LONG_KIB_FIRST: usize = 1024;
+const LONG_KIB_MAX: usize = 8 * 1024;
 
-const STRIKES_TO_BLAME: u32 = 3;
+const FAILURES_TO_QUARANTINE: u32 = 3;
 
-/// The keys that have been blamed are read alone, so that they fail no batch again.
-const BLAMED_MAX: usize = 1_024;
+/// Beyond this many keys, the quarantine forgets one, which may then fail a batch again.
+const QUARANTINED_MAX: usize = 1_024;
 
 /// A group has three readers, so that neither a backlog nor a long body delays the look-up of a request.
 pub(crate) struct Readers {
@@ -59,40 +62,41 @@ impl Readers {
     }
 }
 
-/// What a reader's sizes count.
+/// Which bodies a reader fetches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bodies {
-    /// Rows.
+    /// Sizes count rows.
     Short,
-    /// KiB.
+    /// Sizes count KiB.
     Long,
 }
 
-/// Each makes one call at a time.
+/// Each lane makes one call at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lane {
     New,
-    Apart,
+    Retry,
 }
 
 pub(crate) struct Reader {
     database: Arc<Database>,
     bodies: Bodies,
     state: Mutex<State>,
-    /// By lane.
+    /// `Lane` is the index.
     wake: [Notify; 2],
 }
 
 struct State {
     waiting: FairQueue<Entry>,
-    /// What is read apart from new look-ups.
-    apart: VecDeque<Batch>,
-    blamed: LruCache<String, ()>,
-    /// Set while the store answers nothing.
+    /// The batches that have failed, and the look-ups of quarantined keys.
+    retries: VecDeque<Batch>,
+    quarantined: LruCache<String, ()>,
+    /// The store's last error, during an outage.
     outage: Option<String>,
     sizer: BatchSizer,
 }
 
+/// The look-ups of one turn, which always stay in the same batch.
 struct Entry {
     key: String,
     known: KnownHead,
@@ -105,17 +109,17 @@ struct Entry {
 #[derive(Default)]
 struct Batch {
     entries: Vec<Entry>,
-    /// Its failures, without those in an outage.
-    strikes: u32,
-    /// The store's count of answers at the last of them.
+    /// How often the batch has failed outside an outage.
+    failures: u32,
+    /// `Database::answers` at the batch's last failure, or 0 if it has not failed.
     answers: u64,
 }
 
-/// Leaves the line when it is dropped.
+/// A guard that takes an entry out of the queue of new look-ups if its wait times out or is cancelled.
 struct Queued<'a>(&'a Reader, Option<Arrival>);
 
 impl Queued<'_> {
-    /// Returns whether it was still there.
+    /// Returns whether the entry was still in the queue.
     fn leave(&mut self) -> bool {
         self.1.take().is_some_and(|arrival| lock(&self.0.state).waiting.remove(arrival).is_some())
     }
@@ -131,15 +135,16 @@ impl Reader {
     fn new(database: Arc<Database>, bodies: Bodies) -> Arc<Self> {
         let sizer = match bodies {
             Bodies::Short => BatchSizer::new(ROWS_MAX, ROWS_WITH_BOUND_MAX),
-            Bodies::Long => BatchSizer::new(LONG_FIRST, LONG_MAX),
+            Bodies::Long => BatchSizer::new(LONG_KIB_FIRST, LONG_KIB_MAX),
         };
-        let (waiting, blamed) = (FairQueue::default(), LruCache::new(BLAMED_MAX));
-        let state = State { waiting, apart: VecDeque::new(), blamed, outage: None, sizer };
+        let quarantined = LruCache::new(QUARANTINED_MAX);
+        let state = State { waiting: FairQueue::default(), retries: VecDeque::new(), quarantined, outage: None, sizer };
         Arc::new(Self { database, bodies, state: Mutex::new(state), wake: Default::default() })
     }
 
-    /// Call it after looking in the journal. A request is refused if its batch has not begun by the claim's time, or has not
-    /// ended by `latest`. A message gets [`Refusal::Failed`] for a row that cannot be read.
+    /// Look in the journal first, since the store lacks uncommitted turns. A request is refused if its batch has not
+    /// begun by the priority's deadline, or has not ended by the extended one. A message gets [`Refusal::Failed`] for a
+    /// row that cannot be read.
     pub(crate) async fn read(
         &self,
         known: KnownHead,
@@ -159,9 +164,9 @@ impl Reader {
 
     fn enqueue(&self, entry: Entry) -> Queued<'_> {
         let mut state = lock(&self.state);
-        if state.outage.is_none() && !state.blamed.is_empty() && state.blamed.contains_key(&entry.key) {
-            state.apart.push_back(Batch { entries: vec![entry], strikes: STRIKES_TO_BLAME, answers: 0 });
-            self.wake(Lane::Apart);
+        if state.outage.is_none() && !state.quarantined.is_empty() && state.quarantined.contains_key(&entry.key) {
+            state.retries.push_back(Batch { entries: vec![entry], failures: FAILURES_TO_QUARANTINE, answers: 0 });
+            self.wake(Lane::Retry);
             return Queued(self, None);
         }
         self.wake(Lane::New);
@@ -178,14 +183,14 @@ impl Reader {
     }
 
     async fn run(self: Arc<Self>) {
-        tokio::join!(biased; self.work(Lane::New), self.work(Lane::Apart));
+        tokio::join!(biased; self.work(Lane::New), self.work(Lane::Retry));
     }
 
     async fn work(&self, lane: Lane) {
         let mut failures = 0;
         loop {
             let limit = self.limit();
-            let next = if lane == Lane::New { self.next_new(limit) } else { self.next_apart(limit) };
+            let next = if lane == Lane::New { self.next_new(limit) } else { self.next_retry(limit) };
             let Some(batch) = next else {
                 self.wake[lane as usize].notified().await;
                 // Requests that have arrived already join the batch.
@@ -206,9 +211,10 @@ impl Reader {
                     failures = if self.handle_failure(batch, problem) { 0 } else { failures + 1 };
                 }
             }
-            self.wake(if lane == Lane::New { Lane::Apart } else { Lane::New });
+            // The call may have queued a retry or ended an outage, which gives the other lane work.
+            self.wake(if lane == Lane::New { Lane::Retry } else { Lane::New });
             let pause = pause_after(failures);
-            if pause > Duration::ZERO {
+            if !pause.is_zero() {
                 sleep(pause).await;
             }
         }
@@ -220,10 +226,11 @@ impl Reader {
         if has_bound { limit } else { limit.min(ROWS_MAX) }
     }
 
-    /// In an outage, only what has failed is tried.
+    /// Returns nothing during an outage, when only the retries probe the store.
     fn next_new(&self, limit: usize) -> Option<Batch> {
         let state = &mut *lock(&self.state);
-        let (mut batch, mut size) = (Batch::default(), 0);
+        let mut batch = Batch::default();
+        let mut size = 0;
         while size < limit
             && state.outage.is_none()
             && let Some(entry) =
@@ -235,19 +242,20 @@ impl Reader {
         (!batch.entries.is_empty()).then_some(batch)
     }
 
-    fn next_apart(&self, limit: usize) -> Option<Batch> {
+    /// Takes the next retry that a turn still waits for, and splits it if the limit has shrunk meanwhile.
+    fn next_retry(&self, limit: usize) -> Option<Batch> {
         let state = &mut *lock(&self.state);
         let mut size = 0;
-        let mut has_room = |entry: &Entry| {
+        let mut fits = |entry: &Entry| {
             let is_first = size == 0;
             size += entry.size;
             is_first || size <= limit || Bug::RepeatsFailedReads.is_planted()
         };
-        while let Some(mut batch) = state.apart.pop_front() {
+        while let Some(mut batch) = state.retries.pop_front() {
             batch.entries.retain(|entry| !entry.answer.is_closed());
-            let count = batch.entries.iter().take_while(|entry| has_room(entry)).count();
+            let count = batch.entries.iter().take_while(|entry| fits(entry)).count();
             if count < batch.entries.len() {
-                state.apart.push_back(Batch { entries: batch.entries.split_off(count), ..batch });
+                state.retries.push_back(Batch { entries: batch.entries.split_off(count), ..batch });
             }
             if count > 0 {
                 return Some(batch);
@@ -272,54 +280,53 @@ impl Reader {
     fn answer(&self, batch: Batch, found: Vec<Option<Found>>) {
         let mut state = lock(&self.state);
         state.outage = None;
-        if batch.strikes > 0 {
-            batch.entries.iter().for_each(|entry| _ = state.blamed.remove(&entry.key));
+        if batch.failures > 0 {
+            batch.entries.iter().for_each(|entry| _ = state.quarantined.remove(&entry.key));
         }
         drop(state);
         let mut found = found.into_iter();
         for entry in batch.entries {
-            // Collected first, so that a row that is out of date does not leave the next to another entry.
+            // All of the entry's rows are taken first. Stopping at an outdated row would leave the rest to the next
+            // entry.
             let own = Vec::from_iter(found.by_ref().take(entry.lookups.len())).into_iter().collect::<Option<_>>();
             let _ = entry.answer.send(own.ok_or_else(Refusal::stale_answer));
         }
     }
 
-    /// Returns whether the store has answered since the batch last failed.
+    /// Queues a failed batch again, halves it, or quarantines its only key. Returns whether the store has answered
+    /// since the batch last failed.
     fn handle_failure(&self, mut batch: Batch, problem: String) -> bool {
         let answers = self.database.answers();
         let is_first_failure = batch.answers == 0;
         let is_store_up = std::mem::replace(&mut batch.answers, answers) < answers;
-        batch.strikes += u32::from(is_store_up);
+        batch.failures += u32::from(is_store_up);
         let mut state = lock(&self.state);
         // The answers before a first failure may be older than the outage.
         if !(is_first_failure && is_store_up) {
             state.outage = (!is_store_up).then(|| problem.clone());
         }
         if !is_store_up || Bug::RepeatsFailedReads.is_planted() {
-            state.apart.push_back(batch);
+            state.retries.push_back(batch);
         } else if batch.entries.len() > 1 {
             let half = batch.entries.split_off(batch.entries.len() / 2);
-            state.apart.push_back(Batch { entries: half, ..batch });
-            state.apart.push_back(batch);
-        } else if batch.strikes < STRIKES_TO_BLAME {
-            state.apart.push_back(batch);
+            state.retries.push_back(Batch { entries: half, ..batch });
+            state.retries.push_back(batch);
+        } else if batch.failures < FAILURES_TO_QUARANTINE {
+            state.retries.push_back(batch);
         } else {
             let entry = batch.entries.remove(0);
-            state.blamed.insert(entry.key.clone(), ());
+            state.quarantined.insert(entry.key.clone(), ());
             drop(state);
-            self.blame(entry, &problem);
+            self.refuse_unreadable(entry, &problem);
         }
         is_store_up
     }
 
-    fn blame(&self, Entry { key, priority, answer, .. }: Entry, problem: &str) {
+    fn refuse_unreadable(&self, Entry { key, priority, answer, .. }: Entry, problem: &str) {
         let reason = format!("the row of the key {key:?} is unreadable: {problem}");
         self.database.monitor.report(Problem::KeyFails, &reason);
         // To a caller, only an outcome with a receipt is final.
-        let _ = answer.send(Err(if priority.kind() == Kind::Request {
-            Refusal::Again(reason)
-        } else {
-            Refusal::Failed(reason)
-        }));
+        let refusal = if priority.kind() == Kind::Request { Refusal::Again } else { Refusal::Failed };
+        let _ = answer.send(Err(refusal(reason)));
     }
 }

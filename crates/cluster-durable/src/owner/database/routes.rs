@@ -1,4 +1,8 @@
-//! Finds the groups that messages are for in this group's store. A message that is stored anywhere else would be lost.
+//! A cache of *routes*, each of which leads from an entity type to its group in this group's store.
+//!
+//! A message is committed together with its sender's state, so it lands in the sender's store. If the receiving group
+//! is served from another database, nobody would ever read the message. So a route is given out only while the
+//! receiver's members announce the *origin* (the identity) that the group has here, or announce nothing.
 
 use std::any::TypeId;
 use std::collections::HashMap;
@@ -24,7 +28,7 @@ pub(crate) struct Routes {
     directory: Arc<Directory>,
     database: Arc<Database>,
     known: Mutex<HashMap<TypeId, Route>>,
-    /// The turns that need the same route wait for the first.
+    /// One search runs at a time, so the turns that need the same route share one call to the store.
     searches: Semaphore,
 }
 
@@ -41,12 +45,12 @@ impl Routes {
     }
 
     pub(crate) async fn to(&self, entity: EntityType) -> Result<Route, RunError> {
-        if let Some(route) = self.recall(entity) {
+        if let Some(route) = self.cached(entity) {
             return Ok(route);
         }
         let address = self.directory.find(entity, &self.own.name).map_err(RunError::Failed)?;
         let _only_search = self.searches.acquire().await;
-        if let Some(route) = self.recall(entity) {
+        if let Some(route) = self.cached(entity) {
             return Ok(route);
         }
         let route = Route { group: self.search(&address).await?, address, checked: Instant::now() };
@@ -54,7 +58,7 @@ impl Routes {
         Ok(route)
     }
 
-    fn recall(&self, entity: EntityType) -> Option<Route> {
+    fn cached(&self, entity: EntityType) -> Option<Route> {
         let mut known = lock(&self.known);
         let route = known.get_mut(&entity.id)?;
         if route.checked.elapsed() >= CHECK_INTERVAL {
@@ -67,7 +71,7 @@ impl Routes {
     }
 
     async fn search(&self, Address { name, count, host, .. }: &Address) -> Result<Group, RunError> {
-        // First, because a member announces a group only after it has created it.
+        // The announcements are read before the store, because a member announces a group only after creating it.
         let origins = announced_origins(host);
         let found = self.database.find(name).await.map_err(RunError::NotYet)?;
         match found {
@@ -93,12 +97,13 @@ impl Routes {
         lock(&self.known).values().find(|route| route.group == group).map(|route| Arc::clone(&route.address))
     }
 
-    /// A commit fails if one of them is out of date, as after a restore.
+    /// Empties the cache. A commit fails if one of its routes is out of date, as after a restore.
     pub(crate) fn forget_all(&self) {
         lock(&self.known).clear();
     }
 }
 
+/// Whether members serve the group, and none of them from this store.
 fn is_elsewhere(announced: &[u64], found: Option<Group>) -> bool {
     !announced.is_empty() && found.is_none_or(|group| !announced.contains(&group.origin))
 }

@@ -1,4 +1,7 @@
-//! Counts a group's work on this node, and finds its rates and its busiest keys. It does no I/O.
+//! Counts a group's work on this node, and finds its rates and its busiest keys over tumbling windows.
+//!
+//! The monitor ends each window. A rate is the difference of the totals across a window, and the busiest keys come from
+//! a heavy-hitters summary. Every request passes through here, so this file does no I/O and uses bounded memory.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,16 +13,16 @@ use tokio::time::Instant;
 const KEYS_COUNTED: usize = 64;
 const KEYS_SHOWN: usize = 5;
 
-/// In requests a second.
+/// A key is shown only if it gets this many requests a second.
 const SHOWN_FROM: f64 = 2.0;
 
 /// The store is slow if its commits take this long on average, in two windows in a row.
 const SLOW_COMMIT: Duration = Duration::from_secs(1);
 
-/// Since the node's start.
+/// The counts since the node's start.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Totals {
-    /// With reads, and those that were refused.
+    /// This count includes reads and refused requests.
     pub(crate) requests: u64,
     pub(crate) messages: u64,
     pub(crate) runs: Timed,
@@ -41,7 +44,7 @@ pub(crate) struct Rates {
     pub(crate) commits: f64,
     pub(crate) run_time: Option<Duration>,
     pub(crate) commit_time: Option<Duration>,
-    /// By their requests, the busiest first.
+    /// The busiest keys with their requests a second, in descending order.
     pub(crate) keys: Vec<(String, f64)>,
 }
 
@@ -52,7 +55,7 @@ pub(crate) struct Activity {
     /// The summary of Misra and Gries, which keeps every frequent key in fixed memory.
     keys: BTreeMap<String, u64>,
     last: Rates,
-    /// In a row, without those that had no commit.
+    /// How many windows in a row had slow commits. A window without a commit is skipped.
     slow_windows: u32,
 }
 
@@ -92,7 +95,7 @@ impl Activity {
         let totals = self.totals;
         let (began, before) = std::mem::replace(&mut self.window_began, (now, totals));
         let rate = |count: u64| count as f64 / (now - began).as_secs_f64().max(f64::EPSILON);
-        // Every reader sees these, and must not be able to list the keys of a quiet service.
+        // Everyone who may read the status sees these keys, and must not be able to list those of a quiet service.
         let mut keys =
             Vec::from_iter(std::mem::take(&mut self.keys).into_iter().filter(|(_, count)| rate(*count) >= SHOWN_FROM));
         keys.sort_by_key(|(_, count)| Reverse(*count));
@@ -110,7 +113,7 @@ impl Activity {
         }
     }
 
-    /// Those of the last window.
+    /// The rates of the last complete window.
     pub(crate) const fn rates(&self) -> &Rates {
         &self.last
     }

@@ -1,4 +1,8 @@
-//! Shows trouble in health, the metrics and the log. Each kind keeps only its latest case, so a flood costs no memory.
+//! Reports a group's problems to health, the metrics and the log.
+//!
+//! No caller clears a problem: it expires unless it is reported again. Each kind keeps only its latest case and is
+//! logged at a limited rate, so a flood of reports costs no memory. A new kind needs a name in `Problem::shown` and a
+//! counter in `Monitor::report`. Users' alerts match the names, so released ones cannot change.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -16,11 +20,11 @@ const LOG_TARGET: &str = "cluster_durable::owner::monitor";
 
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// In seconds. Rates are those of the last window.
-const WINDOW: u64 = 5;
+/// The length of the windows over which rates are measured.
+const WINDOW_SECONDS: u64 = 5;
 
 /// Health names a key with this many requests a second.
-const HOT: f64 = 1_000.0;
+const HOT_KEY_RATE: f64 = 1_000.0;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Problem {
@@ -35,13 +39,14 @@ pub(crate) enum Problem {
     KeyOverloaded,
     Overloaded,
     MessageFails,
-    /// With the seconds until its next attempt.
+    /// The number is the seconds until the message's next attempt.
     MessageCrashes(u64),
     MessagesLate,
 }
 
 impl Problem {
-    /// Its kind in health, and for how many seconds it stays there. That is longer than it takes to recur.
+    /// The problem's kind in health, and for how many seconds it stays there. That time is longer than a lasting
+    /// problem takes to recur, so health does not flap.
     const fn shown(self) -> (&'static str, u64) {
         match self {
             Self::StoreFails => ("durable_store_fails", 15),
@@ -67,11 +72,12 @@ pub(crate) struct Monitor {
     pub(crate) group: String,
     host: ShardHost,
     activity: Mutex<Activity>,
-    /// By kind.
+    /// The problems that health shows now, by kind.
     shown: Mutex<BTreeMap<&'static str, Shown>>,
 }
 
 struct Shown {
+    /// Dropping the slot takes the problem out of health.
     slot: ProblemSlot,
     until: Instant,
     log_from: Instant,
@@ -105,16 +111,24 @@ impl Monitor {
         self.host.update_stats(|stats| change(stats.durable.get_or_insert_default()));
     }
 
-    /// One has been applied.
+    pub(crate) fn count_commit(&self, took: Duration) {
+        self.count(|stats| {
+            stats.commits += 1;
+            stats.commit_time += took;
+        });
+        self.activity().totals.commits.add(took);
+    }
+
+    /// Counts a message that has been applied.
     pub(crate) fn count_message(&self) {
         self.count(|stats| stats.messages += 1);
         self.activity().totals.messages += 1;
     }
 
-    pub(crate) fn report(&self, trouble: Problem, problem: &str) {
+    pub(crate) fn report(&self, which: Problem, problem: &str) {
         self.host.update_stats(|stats| {
             let durable = stats.durable.get_or_insert_default();
-            match trouble {
+            match which {
                 Problem::StoreFails | Problem::StoreStale | Problem::GroupShared => durable.store_errors += 1,
                 Problem::StoreWentBack => durable.store_regressions += 1,
                 Problem::KeyFails => durable.requests_failed += 1,
@@ -124,7 +138,7 @@ impl Monitor {
             }
         });
         let Some(cluster) = self.cluster.upgrade() else { return };
-        let (kind, seconds) = trouble.shown();
+        let (kind, seconds) = which.shown();
         let now = Instant::now();
         let mut all = lock(&self.shown);
         let new = || Shown { slot: cluster.problem_slot(ProblemKind::new(kind)), until: now, log_from: now };
@@ -138,19 +152,19 @@ impl Monitor {
     }
 
     fn end_window(&self) {
-        let (rates, is_store_slow) = {
-            let mut activity = self.activity();
-            activity.end_window(Instant::now());
-            (activity.rates().clone(), activity.is_store_slow())
-        };
-        if let Some(time) = rates.commit_time.filter(|_| is_store_slow) {
+        let mut activity = self.activity();
+        activity.end_window(Instant::now());
+        let rates = activity.rates().clone();
+        let slow_commit_time = rates.commit_time.filter(|_| activity.is_store_slow());
+        drop(activity);
+        if let Some(time) = slow_commit_time {
             let problem = format!(
                 "the store takes {time:.1?} for a commit, and every request waits for one: see its load, its locks, its disk and \
                  any standby"
             );
             self.report(Problem::StoreSlow, &problem);
         }
-        if let Some((key, rate)) = rates.keys.first().filter(|(_, rate)| *rate >= HOT) {
+        if let Some((key, rate)) = rates.keys.first().filter(|(_, rate)| *rate >= HOT_KEY_RATE) {
             let problem = format!(
                 "the key {key:?} gets {rate:.0} requests a second, and no other node can take any of them: find their caller, or \
                  split the key"
@@ -159,9 +173,10 @@ impl Monitor {
         }
     }
 
+    /// Ticks once a second to end windows, publish the cache's size, and expire problems.
     pub(crate) async fn run(&self, cache_bytes: impl Fn() -> usize) {
         for second in 0.. {
-            if second > 0 && second % WINDOW == 0 {
+            if second > 0 && second % WINDOW_SECONDS == 0 {
                 self.end_window();
             }
             let bytes = cache_bytes();

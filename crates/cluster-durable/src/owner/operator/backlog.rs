@@ -1,4 +1,7 @@
-//! Counts this node's backlog in the store. It does that only while somebody looks, and takes little of the store's time.
+//! Counts the *backlog* of this node's shards: the messages that are due and have not been applied.
+//!
+//! Counting in the store is costly just when the store is busy. So a count is made only on demand, one at a time, and
+//! is cached for a multiple of its duration. However often operators ask, they take little of the store's time.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -15,9 +18,10 @@ use crate::sync::lock;
 const LAG_MIN: Duration = Duration::from_secs(1);
 
 /// A count is kept for this many times as long as it took.
-const SHARE: u32 = 50;
+const KEPT_FACTOR: u32 = 50;
 const KEPT_MIN: Duration = Duration::from_secs(2);
 
+/// A status waits this long for a count, and then shows a lower bound.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
@@ -28,23 +32,26 @@ pub(crate) struct BacklogCounter {
 }
 
 /// The messages that are due, and have not been applied.
-pub(crate) enum Backlog {
-    Counted(u64),
-    AtLeast(u64),
+pub(crate) struct Backlog {
+    pub(crate) count: u64,
+    /// If this is false, the store has not been counted in time, and `count` is only a lower bound.
+    pub(crate) is_complete: bool,
 }
 
 impl BacklogCounter {
     pub(crate) async fn backlog(&self, group: &GroupContext) -> Backlog {
         let read = group.scheduler.lock().waiting() as u64;
         if group.scheduler.polled_lag() <= LAG_MIN {
-            return Backlog::Counted(read);
+            return Backlog { count: read, is_complete: true };
         }
+        // The future is made before the check, so that it cannot miss a count that ends in between.
         let counted = self.has_counted.notified();
         if lock(&self.count).is_none() {
             self.is_wanted.notify_one();
             let _in_time = timeout(WAIT_MAX, counted).await;
         }
-        lock(&self.count).map_or(Backlog::AtLeast(read), Backlog::Counted)
+        let stored = *lock(&self.count);
+        Backlog { count: stored.unwrap_or(read), is_complete: stored.is_some() }
     }
 
     pub(crate) async fn run(&self, group: &GroupContext) {
@@ -62,7 +69,7 @@ impl BacklogCounter {
             let selected = bounded(database.store().messages(database.group(), &selection)).await;
             *lock(&self.count) = selected.ok().and_then(|selected| selected.count);
             self.has_counted.notify_waiters();
-            sleep(KEPT_MIN.max(SHARE * began.elapsed())).await;
+            sleep(KEPT_MIN.max(KEPT_FACTOR * began.elapsed())).await;
             *lock(&self.count) = None;
         }
     }

@@ -1,6 +1,7 @@
-//! What operators see of a group, through the admin interface. `docs/durable-data.md` has the routes.
+//! A group's routes, status and metrics in the admin interface. `docs/durable-data.md` describes the routes.
 //!
-//! Data is read straight from the store, so it can be seen while its shard has no owner. Changes go to the owner's `mender`.
+//! Data is read straight from the store, so it can be seen while its shard has no owner. Nothing here may write to the
+//! store: a change is sent to the key's owner, where `retry_or_drop` makes it. A new route goes into `answer`.
 
 mod messages;
 mod parameters;
@@ -16,7 +17,7 @@ use cluster_manager::pool::in_words;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::backlog::{Backlog, BacklogCounter};
+use super::backlog::BacklogCounter;
 use crate::encoding::format::millis;
 use crate::encoding::json;
 use crate::encoding::record::Record;
@@ -56,14 +57,12 @@ pub(crate) struct Inspector {
     backlog: BacklogCounter,
 }
 
+/// Calls the store with a timeout. A failure goes to the operator, and not to the group's health.
 async fn from_store<T>(call: impl Future<Output = io::Result<T>>) -> Result<T, LayerError> {
     bounded(call).await.map_err(|error| {
         let reason = format!("the store cannot be read: {}", in_words(&error));
-        if error.kind() == io::ErrorKind::Unsupported {
-            LayerError::Conflict(reason)
-        } else {
-            LayerError::Unavailable(reason)
-        }
+        let is_permanent = error.kind() == io::ErrorKind::Unsupported;
+        if is_permanent { LayerError::Conflict(reason) } else { LayerError::Unavailable(reason) }
     })
 }
 
@@ -86,11 +85,13 @@ impl Inspector {
     }
 
     async fn keys(&self, mut parameters: Parameters) -> Result<Value, LayerError> {
-        let (prefix, after) = (parameters.take("prefix").unwrap_or_default(), parameters.take("after"));
+        let prefix = parameters.take("prefix").unwrap_or_default();
+        let after = parameters.take("after");
         let range = KeyRange { prefix, after, limit: parameters.limit(KEYS_BY_DEFAULT, KeyRange::LIMIT_MAX)? };
         parameters.finish()?;
         range.check().map_err(LayerError::Invalid)?;
         let database = &self.group.database;
+        // One key beyond the limit shows whether there is another page.
         let mut keys =
             from_store(database.store().list(database.group(), 0, &range.first(), range.limit + 1)).await?.rows;
         keys.retain(|key| key.starts_with(&range.prefix));
@@ -102,13 +103,13 @@ impl Inspector {
     async fn state(&self, mut parameters: Parameters) -> Result<Value, LayerError> {
         let key = parameters.key()?;
         parameters.finish()?;
-        let (database, owners) = (&self.group.database, &self.group.address.shards);
+        let GroupContext { database, address, .. } = &*self.group;
         let record =
             from_store(database.store().read(database.group(), &[Lookup::State(key.clone())])).await?.pop().flatten();
         let mut shown = json!({
             "key": key,
-            "shard": owners.shard_of(&key),
-            "owner": owners.owner(&key).map(|owner| owner.to_string()),
+            "shard": address.shards.shard_of(&key),
+            "owner": address.shards.owner(&key).map(|owner| owner.to_string()),
             "is_stored": record.is_some(),
             "revision": Record::revision_of(record.as_deref().unwrap_or_default()),
             "state": null,
@@ -134,10 +135,8 @@ impl Layer for Inspector {
     }
 
     fn metrics(&self) -> Vec<(Definition, f64)> {
-        let (totals, busiest) = {
-            let activity = self.group.monitor.activity();
-            (activity.totals, activity.rates().keys.first().map_or(0.0, |(_, rate)| *rate))
-        };
+        let totals = self.group.monitor.activity().totals;
+        let busiest = self.group.monitor.activity().rates().keys.first().map_or(0.0, |(_, rate)| *rate);
         let waiting = self.group.scheduler.lock().waiting();
         vec![
             (REQUESTS, totals.requests as f64),
@@ -150,10 +149,7 @@ impl Layer for Inspector {
     }
 
     async fn status(&self) -> Value {
-        let (backlog, is_counted) = match self.backlog.backlog(&self.group).await {
-            Backlog::Counted(count) => (count, true),
-            Backlog::AtLeast(count) => (count, false),
-        };
+        let backlog = self.backlog.backlog(&self.group).await;
         let rates = self.group.monitor.activity().rates().clone();
         let Rates { requests, messages, runs, commits, run_time, commit_time, keys } = rates;
         let in_ms = |time: Option<Duration>| time.map(|time| 1_000.0 * time.as_secs_f64());
@@ -168,8 +164,8 @@ impl Layer for Inspector {
             "commits_per_second": commits,
             "handler_ms": in_ms(run_time),
             "commit_ms": in_ms(commit_time),
-            "backlog": backlog,
-            "is_backlog_counted": is_counted,
+            "backlog": backlog.count,
+            "is_backlog_counted": backlog.is_complete,
             "failing": self.failing(),
             "lag_ms": millis(self.group.scheduler.lag()),
             "busiest_keys": Vec::from_iter(keys.into_iter().map(key)),
@@ -182,8 +178,8 @@ impl Layer for Inspector {
             (false, "keys") => self.keys(parameters).await,
             (false, "state") => self.state(parameters).await,
             (false, "messages") => messages::list(&self.group, parameters).await,
-            (true, "retry") => messages::mend(&self.group, parameters, Remedy::Retry).await,
-            (true, "drop") => messages::mend(&self.group, parameters, Remedy::Drop).await,
+            (true, "retry") => messages::change(&self.group, parameters, Remedy::Retry).await,
+            (true, "drop") => messages::change(&self.group, parameters, Remedy::Drop).await,
             _ => Err(LayerError::NotFound(
                 "durable state has GET keys, state and messages, and POST retry and drop".into(),
             )),

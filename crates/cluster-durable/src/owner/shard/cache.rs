@@ -1,11 +1,14 @@
-//! The states that were used last, within a bound on memory. Any of them can be evicted at any time, because the
-//! journal keeps what the store does not have yet.
+//! An LRU cache of the states of all of a group's shards, bounded in bytes.
+//!
+//! Any entry can be evicted at any time, because the journal keeps what the store does not have yet. But an entry must
+//! never be outdated: `put` always replaces or removes the former one, and `get` ignores an entry from another *term*,
+//! which is one node's ownership of a shard under one fencing token.
 
 use hashlink::LruCache;
 
 use crate::encoding::record::StoredState;
 
-/// The table's node and slot, and the allocator's share.
+/// The bytes that an entry takes for the table's node and slot, and in the allocator.
 const ENTRY_OVERHEAD: usize = 160;
 
 pub(crate) struct Cache {
@@ -42,7 +45,7 @@ impl Cache {
 
     pub(crate) fn put(&mut self, token: u64, key: &str, record: StoredState) {
         let entry = Entry { token, record };
-        // One that can never fit must not evict the others.
+        // An entry that can never fit must not evict the others.
         let former = if entry.weight(key) > self.bytes_max {
             self.entries.remove(key)
         } else {

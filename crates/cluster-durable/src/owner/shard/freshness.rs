@@ -1,5 +1,8 @@
-//! Judges whether the store's answer is current. A replica or a former primary could bring back an old state, miss an id,
-//! or return a message that has been applied.
+//! A read-your-writes check on the store's answers.
+//!
+//! A replica or a former primary could bring back an old state, miss an id, or return a message that has been applied.
+//! So an answer carries the shard's *head*: its fencing token and the number of its last committed turn. The answer is
+//! current only if that head has this owner's token, and every commit that was acknowledged before the read began.
 
 use crate::store::Head;
 
@@ -8,7 +11,7 @@ use crate::store::Head;
 pub(crate) struct KnownHead {
     pub(crate) shard: u32,
     pub(crate) token: u64,
-    /// That of the last commit that was acknowledged. The journal has all later ones.
+    /// The last turn whose commit was acknowledged. The journal has all later turns.
     pub(crate) sequence: u64,
 }
 
@@ -17,7 +20,7 @@ pub(crate) enum Freshness {
     Current,
     /// The server lacks the fence or a commit.
     Stale,
-    /// It has a later owner, as it does for a moment after each fail-over of a node.
+    /// The server knows a later owner, as happens for a moment after each fail-over of a node.
     Superseded,
 }
 

@@ -1,7 +1,10 @@
-//! What one term of a shard has done that the store may not have yet. This is the pure core.
+//! A shard's write buffer: what its owner has done in this *term* (under one fencing token) that the store may lack.
 //!
-//! Turns are numbered. A commit takes all staged turns, and moves the shard's head in the store from the last committed
-//! number to theirs. It applies only if the head is as expected, so sending it twice is harmless.
+//! Turns are numbered, and are *staged* in the next commit while at most one other is in flight. A commit moves the
+//! shard's *head* in the store from the last committed number to that of its last turn. That is a compare-and-set, so
+//! sending a commit twice is harmless. A change must stay readable here until the store has confirmed it.
+//!
+//! This file does no I/O and reads no clock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,12 +18,13 @@ use crate::entity::erased::StateChange;
 use crate::store::{Commit, Head, Message, Position};
 use crate::wire::Attempt;
 
-/// Leaves room below 2<sup>53</sup>, up to which JavaScript reads a revision exactly.
+/// This bound keeps turns well below 2<sup>53</sup>, up to which JavaScript reads a revision exactly.
 const TURNS_AFTER_MAX: u64 = 1 << 52;
 
 /// Why a term cannot go on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Conflict {
+    /// The store has the token of a later owner.
     Fenced,
     /// The store has lost commits that it had acknowledged.
     WentBack,
@@ -30,28 +34,24 @@ pub(crate) enum Conflict {
 pub(crate) struct Journal {
     staged: Commit,
     in_flight: Option<Arc<Commit>>,
-    /// By key, with the turn that has asked for it.
+    /// Unchanged states that requests wait for, by key. Each stays until the turn with this number is committed.
     pinned: BTreeMap<String, (u64, StoredState)>,
     /// The latest expiry of a repeat that names this term.
     repeats_expire: u64,
-    /// Its turns have higher numbers.
+    /// All turns of this term have higher numbers than this.
     turns_after: u64,
 }
 
 impl Journal {
-    /// Turns go on from the wall clock in microseconds, so no revision recurs after the store was restored from a backup.
+    /// Turns go on from the wall clock in microseconds, so no revision recurs after the store was restored from a
+    /// backup.
     pub(crate) fn new(shard: u32, head: Head, unix_ms: u64) -> Self {
         let turns_after = unix_ms.saturating_mul(1_000).min(TURNS_AFTER_MAX);
-        Self {
-            staged: Commit::after(shard, head),
-            in_flight: None,
-            pinned: BTreeMap::new(),
-            repeats_expire: 0,
-            turns_after,
-        }
+        let staged = Commit::after(shard, head);
+        Self { staged, in_flight: None, pinned: BTreeMap::new(), repeats_expire: 0, turns_after }
     }
 
-    /// A key's record, if it is newer than the store's may be, or is kept.
+    /// A key's state, if it has an uncommitted change or is pinned.
     pub(crate) fn state(&self, key: &str) -> Option<StoredState> {
         let changed = self.staged.states.get(key).or_else(|| self.in_flight.as_ref()?.states.get(key));
         changed.cloned().map(StoredState::from).or_else(|| Some(self.pinned.get(key)?.1.clone()))
@@ -83,7 +83,7 @@ impl Journal {
         self.staged.head.sequence > self.staged.expected
     }
 
-    /// Returns the number of the turn.
+    /// Merges a turn's effects into the next commit, and returns the number of the turn.
     pub(crate) fn stage(&mut self, key: &str, effects: Effects) -> u64 {
         let staged = &mut self.staged;
         staged.head.sequence = staged.head.sequence.max(self.turns_after) + 1;
@@ -108,6 +108,7 @@ impl Journal {
                 MessageKind::Timer => numbered(TIMER),
                 MessageKind::NamedTimer(name) => message_id::named(&name, staged.head.token, turn),
             };
+            // The sending group's id keeps the messages of different groups apart.
             id.extend(forward.iter().flat_map(|forward| forward.from.to_be_bytes()));
             let position = Position { shard, due, id: message_id::with_trace(id, effects.trace) };
             let message = |version| Message { position, key, failures: 0, body: record(version, value) };
@@ -120,7 +121,7 @@ impl Journal {
             }
         }
         if let Some(mut postponed) = effects.postponed {
-            // A store may insert before it deletes.
+            // A store may insert before it deletes, so the new row must not have the position of the consumed one.
             postponed.position.due += u64::from(effects.consumed.as_ref() == Some(&postponed.position));
             staged.sent.push(postponed);
         }
@@ -146,19 +147,21 @@ impl Journal {
             return Err(Conflict::WentBack);
         }
         self.in_flight = None;
-        // No later change of such a key can have been committed before this.
+        // A pin cannot hide a newer state, because a later change leaves the journal no earlier than the pin.
         self.pinned.retain(|_, (turn, _)| *turn > head.sequence);
         Ok(head.sequence)
     }
 }
 
-/// The store withdraws before it adds, so the earlier turns of the same commit are taken care of here.
+/// Stages a withdrawal. The store withdraws before it adds, so what earlier turns of the same commit have added must be
+/// removed here.
 fn withdraw(staged: &mut Commit, key: &str, withdrawal: Withdrawal) {
     match withdrawal {
         Withdrawal::Timer(name) => {
             staged.sent.retain(|message| !message.position.id.starts_with(&name));
             staged.cancelled.insert((key.to_owned(), name));
         }
+        // The turn deletes this message's row through `Effects::consumed`.
         Withdrawal::Message(_) => {}
         Withdrawal::All => {
             staged.sent.retain(|message| message.key != key);

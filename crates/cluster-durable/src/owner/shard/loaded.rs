@@ -1,4 +1,8 @@
-//! A shard from its fence to the end of its term, and the replies that wait for its commits.
+//! A shard that this node has loaded: its journal, its locks, and the turns that wait for its commits.
+//!
+//! A `LoadedShard` lasts for one *term*, from the fence that stores its token until it closes, and never reopens. The
+//! journal and the waiters share one lock, and the waiters stay sorted by turn. A waiter must hear of success only
+//! after the store has confirmed its turn. Closing refuses all waiters that are left.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,10 +25,10 @@ use crate::store::{Commit, Head};
 use crate::sync::lock;
 use crate::wire::Refusal;
 
-/// A quarter of what one caller may have in flight to a shard.
+/// Reads that wait for a change may take a quarter of the calls that one caller may have in flight to a shard.
 const WATCHERS_MAX: usize = 1_024;
 
-/// A shard, from its fence until this node loses it.
+/// Identifies one ownership of a shard, from its fence until this node loses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Term {
     pub(crate) shard: u32,
@@ -33,16 +37,19 @@ pub(crate) struct Term {
 
 pub(crate) struct LoadedShard {
     pub(crate) lease: Shard,
+    /// The head at the start of the term.
     first: Head,
+    /// The last turn that the store has confirmed.
     committed: AtomicU64,
     since: Instant,
-    /// `None` once it has closed.
+    /// The state is `None` once the shard has closed.
     state: Mutex<Option<State>>,
     /// Ends all work that has not been staged.
     pub(crate) stopping: CancellationToken,
-    /// Those that run, or wait for their commit.
+    /// Tracks the messages that run, or wait for their commit.
     pub(crate) messages: TaskTracker,
     pub(crate) keys: KeyLocks,
+    /// These locks serialize the attempts that have the same request id.
     pub(crate) ids: KeyLocks,
     pub(crate) watchers: Semaphore,
 }
@@ -114,13 +121,10 @@ impl LoadedShard {
         }
     }
 
+    /// Fails if the shard has closed, or while its commit keeps failing.
     pub(crate) fn check_commits(&self) -> Result<(), Refusal> {
-        lock(&self.state)
-            .as_ref()
-            .ok_or_else(Refusal::shard_moved)?
-            .failure
-            .clone()
-            .map_or(Ok(()), |reason| Err(Refusal::Again(reason)))
+        let failure = lock(&self.state).as_ref().ok_or_else(Refusal::shard_moved)?.failure.clone();
+        failure.map_or(Ok(()), |reason| Err(Refusal::Again(reason)))
     }
 
     pub(crate) fn known(&self) -> KnownHead {
@@ -132,6 +136,7 @@ impl LoadedShard {
         self.lease.term().is_valid()
     }
 
+    /// The shard's clock, by which receipts expire. The clock counts the milliseconds in which the shard was served.
     pub(crate) fn clock(&self) -> u64 {
         self.first.clock + millis(self.since.elapsed())
     }
@@ -165,15 +170,14 @@ impl LoadedShard {
         if turn <= self.committed.load(Ordering::Relaxed) {
             let _ = sender.send(Ok(()));
         } else {
-            waiting.insert(
-                waiting.partition_point(|waiter| waiter.turn <= turn),
-                Waiter { turn, outcome: sender, permit },
-            );
+            let index = waiting.partition_point(|waiter| waiter.turn <= turn);
+            waiting.insert(index, Waiter { turn, outcome: sender, permit });
         }
         Ok(Staged { is_first: false, outcome })
     }
 
-    /// Returns the commit, and its size in bytes and turns. One that only stores the clock has no weight, and does not count.
+    /// Returns the commit with its size in bytes and turns, or `None` if the shard has closed. A turn that only stores
+    /// the clock has no weight, and does not count.
     pub(crate) fn begin_commit(&self) -> Option<(Arc<Commit>, Size)> {
         let mut state = lock(&self.state);
         let State { journal, waiting, .. } = state.as_mut()?;
@@ -181,7 +185,7 @@ impl LoadedShard {
         Some((journal.begin_commit(self.clock()), Size { items: weights.clone().count(), weight: weights.sum() }))
     }
 
-    /// Returns whether more has been staged meanwhile.
+    /// Answers the turns that are now committed, and returns whether more have been staged meanwhile.
     pub(crate) fn end_commit(&self, stored: Head) -> Result<bool, Conflict> {
         let Some(State { journal, waiting, failure, .. }) = &mut *lock(&self.state) else { return Ok(false) };
         let committed = journal.end_commit(stored)?;
@@ -194,7 +198,7 @@ impl LoadedShard {
         Ok(!waiting.is_empty())
     }
 
-    /// Drops all that the store has not confirmed. The next term's fence keeps it from landing later.
+    /// Drops the unconfirmed turns and reloads the shard. The next term's fence keeps them from landing later.
     pub(crate) fn fail(&self, problem: &str, refusal: &Refusal) {
         self.close(refusal);
         self.lease.reload(problem);

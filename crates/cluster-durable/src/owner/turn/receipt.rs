@@ -1,25 +1,33 @@
-//! The body of a receipt. An erasure empties it.
+//! A *receipt* is the idempotency record under a request's id, which gives a repeat the outcome of the first attempt.
+//!
+//! Its body has the first 8 bytes of the request's BLAKE3 hash, a tag, and the reply or the reason. Erasing the key
+//! empties the body. Released programs read receipts, so this layout cannot change.
 
 use bytes::Bytes;
 
 use crate::wire::Refusal;
 
-/// What is kept under an id: a digest of the request, and its outcome. `None` if that outcome is not final.
+const REPLY: u8 = 0;
+const REJECTED: u8 = 1;
+const FAILED: u8 = 2;
+
+/// Returns `None` if the outcome is not final, so that a repeat runs again.
 pub(crate) fn body(request: &[u8], outcome: &Result<Bytes, Refusal>) -> Option<Bytes> {
     let (tag, rest) = match outcome {
-        Ok(reply) => (0, &reply[..]),
-        Err(Refusal::Rejected(reason)) => (1, reason.as_bytes()),
-        Err(Refusal::Failed(reason)) => (2, reason.as_bytes()),
+        Ok(reply) => (REPLY, &reply[..]),
+        Err(Refusal::Rejected(reason)) => (REJECTED, reason.as_bytes()),
+        Err(Refusal::Failed(reason)) => (FAILED, reason.as_bytes()),
         Err(_) => return None,
     };
     Some([&blake3::hash(request).as_bytes()[..8], &[tag], rest].concat().into())
 }
 
+/// Gives `Refusal::IdReused` if the receipt belongs to another request, or has been emptied.
 pub(crate) fn outcome_in(receipt: &Bytes, request: &[u8]) -> Result<Bytes, Refusal> {
     match receipt.strip_prefix(&blake3::hash(request).as_bytes()[..8]) {
-        Some([0, reply @ ..]) => Ok(receipt.slice_ref(reply)),
-        Some([1, reason @ ..]) => Err(Refusal::Rejected(String::from_utf8_lossy(reason).into_owned())),
-        Some([2, reason @ ..]) => Err(Refusal::Failed(String::from_utf8_lossy(reason).into_owned())),
+        Some([REPLY, reply @ ..]) => Ok(receipt.slice_ref(reply)),
+        Some([REJECTED, reason @ ..]) => Err(Refusal::Rejected(String::from_utf8_lossy(reason).into_owned())),
+        Some([FAILED, reason @ ..]) => Err(Refusal::Failed(String::from_utf8_lossy(reason).into_owned())),
         _ => Err(Refusal::IdReused),
     }
 }

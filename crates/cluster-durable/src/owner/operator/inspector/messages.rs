@@ -1,4 +1,8 @@
-//! Lists a group's messages with the errors that their owners know, and has an owner mend one.
+//! The operator's routes for messages: a listing with keyset pagination, and the retry or drop of one message.
+//!
+//! The messages come from the store. Their last errors are only in their owners' memory, and are added if those answer.
+//! A change is optimistic: it names the position at which the message was seen, and starts over if that has moved. An
+//! error may say that nothing has changed only if that is certain.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,35 +23,39 @@ use crate::store::{Message, Selected, Selection};
 use crate::wire::Refusal;
 use crate::wire::extension::{Extension, Mend, Mended, Remedy};
 
-const BY_DEFAULT: u32 = 20;
+const LIMIT_BY_DEFAULT: u32 = 20;
 
-/// The longest messages then take about 6 MiB.
+/// A full page of the longest messages takes about 6 MiB.
 const LIMIT_MAX: u32 = 100;
 
 /// A listing does not wait for a shard that has no owner.
 const ERRORS_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// For the key's turn and the store, beside the handler's time. The admin interface waits a little longer than the sum.
+/// A change gets this long for the key's lock and the store, beside the handler's time. The admin interface waits a
+/// little longer than the sum.
 const SLACK: Duration = Duration::from_secs(20);
 const HANDLER_TIME_MAX: Duration = Duration::from_secs(40);
 
 /// A message moves whenever it fails, which may happen between its listing and its owner's turn.
-const LOOKS_MAX: usize = 4;
+const ATTEMPTS_MAX: usize = 4;
 
 async fn select(group: &GroupContext, selection: &Selection) -> Result<Selected, LayerError> {
     from_store(group.database.store().messages(group.database.group(), selection)).await
 }
 
 pub(super) async fn list(group: &GroupContext, mut parameters: Parameters) -> Result<Value, LayerError> {
-    let (key, id, only) =
-        (parameters.optional_key()?, parameters.optional_id()?, parameters.choice("only", &["failing", "due"])?);
-    let (after, limit) = (parameters.cursor()?, parameters.limit(BY_DEFAULT, LIMIT_MAX)?);
+    let key = parameters.optional_key()?;
+    let id = parameters.optional_id()?;
+    let only = parameters.choice("only", &["failing", "due"])?;
+    let after = parameters.cursor()?;
+    let limit = parameters.limit(LIMIT_BY_DEFAULT, LIMIT_MAX)?;
     parameters.finish()?;
     let selection = Selection {
         shards: Vec::from_iter(key.iter().map(|key| group.address.shards.shard_of(key))),
         due_by: (only == Some("due")).then(|| group.database.now().latest()),
         only_failing: only == Some("failing"),
         wants_count: after.is_none(),
+        // One message beyond the limit shows whether there is another page.
         limit: limit + 1,
         key,
         id,
@@ -62,7 +70,8 @@ pub(super) async fn list(group: &GroupContext, mut parameters: Parameters) -> Re
 }
 
 async fn show(group: &GroupContext, messages: &[Message]) -> Vec<Value> {
-    let (errors, now) = (errors(group, messages).await, group.database.now());
+    let errors = last_errors(group, messages).await;
+    let now = group.database.now();
     let show = |message: &Message| {
         let Message { position, key, failures, body } = message;
         let mut shown = json!({
@@ -80,8 +89,8 @@ async fn show(group: &GroupContext, messages: &[Message]) -> Vec<Value> {
     messages.iter().map(show).collect()
 }
 
-/// By id, as far as the owners know them and answer.
-async fn errors(group: &GroupContext, messages: &[Message]) -> BTreeMap<Bytes, String> {
+/// The last errors by message id, as far as the owners know them and answer in time.
+async fn last_errors(group: &GroupContext, messages: &[Message]) -> BTreeMap<Bytes, String> {
     let mut by_shard = BTreeMap::<u32, Vec<(String, Bytes)>>::new();
     for Message { position, key, .. } in messages.iter().filter(|message| message.failures > 0) {
         by_shard.entry(position.shard).or_default().push((key.clone(), position.id.clone()));
@@ -94,22 +103,21 @@ async fn errors(group: &GroupContext, messages: &[Message]) -> BTreeMap<Bytes, S
     join_all(Vec::from_iter(by_shard.into_iter().map(ask))).await.into_iter().flatten().flatten().collect()
 }
 
-pub(super) async fn mend(
+/// Has the key's owner retry or drop a message, and returns the message as it was before.
+pub(super) async fn change(
     group: &GroupContext,
     mut parameters: Parameters,
     remedy: Remedy,
 ) -> Result<Value, LayerError> {
-    let (key, id) = (parameters.key()?, parameters.id()?);
+    let key = parameters.key()?;
+    let id = parameters.id()?;
     parameters.finish()?;
     let shards = vec![group.address.shards.shard_of(&key)];
     let selection = Selection { key: Some(key), id: Some(id), shards, limit: 1, ..Selection::default() };
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let found = select(group, &selection).await?.messages;
-        let Some(message) = found.first() else {
-            return Err(LayerError::NotFound(
-                "the key has no such message: it may have been applied or dropped".into(),
-            ));
-        };
+        let gone = || LayerError::NotFound("the key has no such message: it may have been applied or dropped".into());
+        let message = found.first().ok_or_else(gone)?;
         if remedy == Remedy::Retry && message.failures == 0 {
             return Err(LayerError::Conflict(
                 "the message has not failed, and runs by itself when its turn comes".into(),
@@ -127,18 +135,14 @@ pub(super) async fn mend(
     Err(LayerError::Unavailable("the message keeps moving: try again".into()))
 }
 
-async fn ask_owner(
-    group: &GroupContext,
-    Message { position, key, .. }: &Message,
-    remedy: Remedy,
-) -> Result<Mended, LayerError> {
+async fn ask_owner(group: &GroupContext, message: &Message, remedy: Remedy) -> Result<Mended, LayerError> {
+    let Message { position, key, .. } = message;
     let timeout = SLACK + group.address.entity.message_timeout.min(HANDLER_TIME_MAX);
     let mend = Mend { key: key.clone(), due: position.due, id: position.id.clone(), remedy };
     let unchanged = |reason| LayerError::Unavailable(format!("nothing has changed, so try again: {reason}"));
     let unknown =
         |reason| LayerError::Unavailable(format!("it may have been done, so list the key's messages: {reason}"));
-    let answer = group.address.ask(position.shard, Extension::Mend(mend), timeout).await;
-    match answer {
+    match group.address.ask(position.shard, Extension::Mend(mend), timeout).await {
         Ok(Ok(outcome)) => format::decode("the outcome", &outcome).map_err(unknown),
         Ok(Err(Refusal::Failed(_))) => Err(LayerError::Conflict("the key's owner has 0.5.0: upgrade it".into())),
         Ok(Err(Refusal::Unknown(reason))) => Err(unknown(reason)),

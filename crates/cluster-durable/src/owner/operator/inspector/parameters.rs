@@ -1,4 +1,7 @@
-//! Reads the parameters of a route, and refuses those that are left.
+//! Parses the parameters of an operator's route.
+//!
+//! A route takes each parameter that it knows, and must call `finish` before it acts. That call refuses whatever is
+//! left, so a misspelt filter is an error and does not widen the selection.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +10,11 @@ use cluster_manager::layers::LayerError;
 
 use crate::encoding::format;
 
+type Parsed<T> = Result<T, LayerError>;
+
 pub(super) struct Parameters {
     given: BTreeMap<String, String>,
+    /// The names that the route has asked for, which the error of `finish` lists.
     known: Vec<&'static str>,
 }
 
@@ -16,7 +22,7 @@ fn missing(name: &str) -> LayerError {
     LayerError::Invalid(format!("the parameter `{name}` is missing"))
 }
 
-/// Where the next page of messages begins.
+/// Encodes where the next page of messages begins. `Parameters::cursor` decodes it.
 pub(super) fn cursor(due: u64, id: &[u8]) -> String {
     format!("{due}.{}", hex::encode(id))
 }
@@ -31,60 +37,50 @@ impl Parameters {
         self.given.remove(name)
     }
 
-    fn parse<T>(
-        &mut self,
-        name: &'static str,
-        form: &str,
-        parse: impl FnOnce(&str) -> Option<T>,
-    ) -> Result<Option<T>, LayerError> {
+    fn parse<T>(&mut self, name: &'static str, form: &str, parse: impl FnOnce(&str) -> Option<T>) -> Parsed<Option<T>> {
         let invalid = || LayerError::Invalid(format!("`{name}` must be {form}"));
         self.take(name).map(|text| parse(&text).ok_or_else(invalid)).transpose()
     }
 
-    pub(super) fn optional_key(&mut self) -> Result<Option<String>, LayerError> {
+    pub(super) fn optional_key(&mut self) -> Parsed<Option<String>> {
         let key = self.take("key");
         key.iter().try_for_each(|key| format::check_len("the key", key)).map_err(LayerError::Invalid)?;
         Ok(key)
     }
 
-    pub(super) fn key(&mut self) -> Result<String, LayerError> {
+    pub(super) fn key(&mut self) -> Parsed<String> {
         self.optional_key()?.ok_or_else(|| missing("key"))
     }
 
-    pub(super) fn optional_id(&mut self) -> Result<Option<Bytes>, LayerError> {
+    pub(super) fn optional_id(&mut self) -> Parsed<Option<Bytes>> {
         self.parse("id", "the hexadecimal id of a listed message", |text| hex::decode(text).ok().map(Bytes::from))
     }
 
-    pub(super) fn id(&mut self) -> Result<Bytes, LayerError> {
+    pub(super) fn id(&mut self) -> Parsed<Bytes> {
         self.optional_id()?.ok_or_else(|| missing("id"))
     }
 
-    pub(super) fn limit(&mut self, default: u32, most: u32) -> Result<u32, LayerError> {
+    pub(super) fn limit(&mut self, default: u32, most: u32) -> Parsed<u32> {
         let in_range = |text: &str| text.parse().ok().filter(|limit| (1..=most).contains(limit));
         Ok(self.parse("limit", &format!("1 to {most}"), in_range)?.unwrap_or(default))
     }
 
-    pub(super) fn cursor(&mut self) -> Result<Option<(u64, Bytes)>, LayerError> {
+    pub(super) fn cursor(&mut self) -> Parsed<Option<(u64, Bytes)>> {
         self.parse("after", "the `next` of the last page", |text| {
             let (due, id) = text.split_once('.')?;
+            // The time must fit the signed integers of SQL.
             Some((due.parse::<i64>().ok()?.try_into().ok()?, hex::decode(id).ok()?.into()))
         })
     }
 
-    /// One of these words.
-    pub(super) fn choice(
-        &mut self,
-        name: &'static str,
-        reason: &[&'static str],
-    ) -> Result<Option<&'static str>, LayerError> {
-        self.parse(name, &reason.join(" or "), |text| reason.iter().copied().find(|word| *word == text))
+    /// Takes a parameter whose value must be one of the `choices`.
+    pub(super) fn choice(&mut self, name: &'static str, choices: &[&'static str]) -> Parsed<Option<&'static str>> {
+        self.parse(name, &choices.join(" or "), |text| choices.iter().copied().find(|word| *word == text))
     }
 
-    pub(super) fn finish(self) -> Result<(), LayerError> {
+    pub(super) fn finish(self) -> Parsed<()> {
         let Some(unknown) = self.given.into_keys().next() else { return Ok(()) };
-        Err(LayerError::Invalid(format!(
-            "{unknown:?} is no parameter: this route has group, {}",
-            self.known.join(", ")
-        )))
+        let known = self.known.join(", ");
+        Err(LayerError::Invalid(format!("{unknown:?} is no parameter: this route has group, {known}")))
     }
 }
