@@ -1,4 +1,8 @@
-//! Reads the messages that the scheduler asks for, one call at a time and at the set rate.
+//! Reads the messages that the scheduler asks for, one call at a time and at the rate `messages_per_second`.
+//!
+//! The rate limit is a leaky bucket that is charged after each call, for the rows that it has returned. The size of a
+//! call adapts to how the store answers. The scheduler must hear the outcome of each read before it is asked for the
+//! next.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +17,7 @@ use crate::owner::shard::freshness::KnownHead;
 use crate::owner::shard::loaded::Term;
 use crate::store::calls::pause_after;
 
-/// A message may take 64 KiB.
+/// The rows of the first call and of the largest. Both are small, because a message may take 64 KiB.
 const ROWS_FIRST: usize = 128;
 const ROWS_MAX: usize = 512;
 
@@ -24,26 +28,28 @@ pub(crate) async fn run(group: Arc<GroupContext>) {
     let rate = group.settings.messages_per_second;
     let database = &group.database;
     let mut sizer = BatchSizer::new(ROWS_FIRST, ROWS_MAX);
-    // When the rate allows the next read.
-    let mut paid_off = Instant::now();
+    let mut next_read_at = Instant::now();
     let mut failures = 0;
     loop {
-        // New messages must have their turn several times a second.
+        // A call takes an eighth of a second's rows at most, so that new messages have their turn several times a
+        // second.
         let read = group.scheduler.next_read(sizer.limit().min(rate as usize / 8).max(1), || database.time()).await;
         let known = read.terms().map(|term| known_head(&group, term));
-        let (began, answers) = (Instant::now(), database.answers());
+        let began = Instant::now();
+        let answers = database.answers();
         match database.due(&Vec::from_iter(known), &read.scans).await {
             Ok(pages) => {
                 let rows: usize = pages.iter().flatten().map(|page| page.messages.len()).sum();
                 let size = read.size(rows);
-                let (now, is_cut) = (Instant::now(), pages.iter().flatten().any(|page| page.stop.is_some()));
+                let now = Instant::now();
+                let is_cut = pages.iter().flatten().any(|page| page.stop.is_some());
                 let has_more = group.scheduler.update(|scheduler| {
                     scheduler.handle_pages(read, pages, now);
                     scheduler.wants_read(now)
                 });
                 sizer.handle_success(size, now - began, is_cut || has_more);
-                paid_off +=
-                    began.saturating_duration_since(paid_off + CREDIT_MAX) + Duration::from_secs(rows as u64) / rate;
+                let expired_credit = began.saturating_duration_since(next_read_at + CREDIT_MAX);
+                next_read_at += expired_credit + Duration::from_secs(rows as u64) / rate;
                 failures = 0;
             }
             Err(problem) => {
@@ -54,22 +60,23 @@ pub(crate) async fn run(group: Arc<GroupContext>) {
                     report_unreadable(&group, unreadable, &problem).await;
                 }
                 failures += 1;
-                paid_off = paid_off.max(Instant::now() + pause_after(failures));
+                next_read_at = next_read_at.max(Instant::now() + pause_after(failures));
             }
         }
         // A timer would round even a short wait up to its next tick.
-        if paid_off > Instant::now() {
-            sleep_until(paid_off).await;
+        if next_read_at > Instant::now() {
+            sleep_until(next_read_at).await;
         }
     }
 }
 
-/// If the term has just ended, nobody takes its page, so any sequence will do.
+/// The last commit that a page must reflect. Nobody takes the page of a term that has ended, so any sequence will do.
 fn known_head(group: &GroupContext, term: Term) -> KnownHead {
     let ended = KnownHead { shard: term.shard, token: term.token, sequence: 0 };
     group.shards.get(term).map_or(ended, |shard| shard.known())
 }
 
+/// Shows an unreadable message in health. If the store can still tell its key, the scans go on past the message.
 async fn report_unreadable(group: &GroupContext, unreadable: Unreadable, problem: &str) {
     let whose = match unreadable {
         Unreadable::Key(key) => format!("for the key {key:?}"),

@@ -1,6 +1,10 @@
-//! Asks a store which shards have messages that are due, once for all groups that a node serves from it.
+//! Polls a store for the first due message of each shard, in one call for all groups that a node serves from it.
 //!
-//! That finds timers, and the messages whose hint was lost. It also tells the store's clock, and how late messages are.
+//! Polling finds timers, and the messages whose sender's notice was lost. It also tells the store's clock, and how late
+//! messages are (the *lag*). A poll usually begins where the scheduler has read everything. Now and then it *looks
+//! back*, from the start of each shard, to find rows that became visible late and the oldest message.
+//!
+//! The poller holds its groups weakly, also during a call, so that it keeps none alive.
 
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -12,15 +16,14 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::owner::context::GroupContext;
 use crate::owner::database::clock_sync::ClockSync;
 use crate::owner::health::monitor::Problem;
-use crate::owner::scheduler::Time;
 use crate::owner::shard::loaded::Term;
 use crate::store::{Now, Position, Store};
 use crate::sync::lock;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// The time between two polls that begin at the start of each shard. Deleted rows may fill that part of the store's index,
-/// so it grows until those polls take a five-hundredth of the time.
+/// The bounds of the interval between two looks back. Deleted rows may fill the start of the store's index, so the
+/// interval grows until looking back takes a five-hundredth of the time.
 const LOOK_BACK_MIN: Duration = Duration::from_secs(2);
 const LOOK_BACK_MAX: Duration = Duration::from_secs(600);
 const LOOK_BACK_SHARE: u32 = 500;
@@ -28,6 +31,7 @@ const LOOK_BACK_SHARE: u32 = 500;
 /// Health shows messages that are later than this.
 const LATE: Duration = Duration::from_secs(30);
 
+/// The handle that the groups of one store share. Dropping it ends the loop.
 pub(crate) struct Poller {
     poll_loop: Arc<PollLoop>,
     _task: DropGuard,
@@ -39,7 +43,7 @@ struct PollLoop {
 }
 
 /// One group's part of a poll.
-struct Asked {
+struct GroupPoll {
     group: Weak<GroupContext>,
     shards: Vec<(Term, Position)>,
 }
@@ -48,8 +52,9 @@ struct Asked {
 struct LookBack {
     at: Instant,
     interval: Duration,
-    /// The time of the last poll, unless that has failed or looked back.
-    usual: Option<Duration>,
+    /// How long the last poll took, unless it has failed or looked back. A look back is measured against this, and
+    /// waits until there is one.
+    baseline: Option<Duration>,
 }
 
 impl Poller {
@@ -81,10 +86,10 @@ impl Poller {
 
 impl PollLoop {
     async fn run(&self) {
-        let mut look_back = LookBack { at: Instant::now(), interval: LOOK_BACK_MIN, usual: None };
+        let mut look_back = LookBack { at: Instant::now(), interval: LOOK_BACK_MIN, baseline: None };
         loop {
             let began = Instant::now();
-            let looks_back = look_back.usual.is_some() && began >= look_back.at;
+            let looks_back = look_back.baseline.is_some() && began >= look_back.at;
             if let Some(has_succeeded) = self.poll(looks_back).await {
                 look_back.handle_poll(looks_back, began.elapsed(), has_succeeded);
             }
@@ -95,9 +100,10 @@ impl PollLoop {
     /// Returns whether the call has succeeded. A node without shards makes none.
     async fn poll(&self, looks_back: bool) -> Option<bool> {
         let groups = Vec::from_iter(lock(&self.groups).iter().filter_map(Weak::upgrade));
+        // The highest latency gives the most careful estimate of which commits have become visible.
         let began = groups.iter().map(|group| group.database.time()).max_by_key(|time| time.latency)?;
         let mut after = Vec::new();
-        let mut asked = Vec::new();
+        let mut parts = Vec::new();
         for group in groups {
             let shards = group.scheduler.update(|scheduler| scheduler.poll_from(began));
             let start = |from: &Position| if looks_back { Position::before(from.shard, 0) } else { from.clone() };
@@ -105,19 +111,30 @@ impl PollLoop {
             if shards.is_empty() {
                 set_lag(&group, Duration::ZERO);
             }
-            asked.push(Asked { group: Arc::downgrade(&group), shards });
+            parts.push(GroupPoll { group: Arc::downgrade(&group), shards });
         }
         if after.is_empty() {
             return None;
         }
         let polled = self.clock.poll(&after, began.now).await;
+        // The answer has one entry for each shard, in the order of `after`.
         let mut first = polled.as_ref().map_or(&[][..], |polled| &polled.first);
-        for Asked { group, shards } in asked {
+        for GroupPoll { group, shards } in parts {
             let own = first.split_off(..shards.len()).unwrap_or_default();
             let Some(group) = group.upgrade() else { continue };
             group.database.note("read messages", began.instant, polled.as_ref().err());
             match &polled {
-                Ok(polled) => hand_over(&group, &shards, own, began, looks_back, polled.hindrance.as_deref()),
+                Ok(polled) => {
+                    group.scheduler.update(|scheduler| {
+                        for ((term, from), first) in shards.iter().zip(own) {
+                            scheduler.handle_poll(*term, from, first.as_ref(), began);
+                        }
+                    });
+                    if let Some(hindrance) = &polled.hindrance {
+                        group.monitor.report(Problem::StoreHindered, hindrance);
+                    }
+                    report_lag(&group, own, began.now, looks_back);
+                }
                 Err(_) => {
                     group.scheduler.update(|scheduler| scheduler.handle_poll_failure());
                     // A message may have become due at any time since the last poll.
@@ -129,35 +146,19 @@ impl PollLoop {
     }
 }
 
-fn hand_over(
-    group: &GroupContext,
-    shards: &[(Term, Position)],
-    first: &[Option<(Position, String)>],
-    began: Time,
-    looks_back: bool,
-    hindrance: Option<&str>,
-) {
-    group.scheduler.update(|scheduler| {
-        shards
-            .iter()
-            .zip(first)
-            .for_each(|((term, from), first)| scheduler.handle_poll(*term, from, first.as_ref(), began));
-    });
-    let monitor = &group.monitor;
-    if let Some(hindrance) = hindrance {
-        monitor.report(Problem::StoreHindered, hindrance);
-    }
-    let (lag, key) =
-        first.iter().flatten().map(|(at, key)| (lateness(at, began.now), &**key)).max().unwrap_or_default();
-    // Only a look back sees the oldest message.
+/// Shows in the metrics, and if need be in health, how late the first messages of a group's shards are.
+fn report_lag(group: &GroupContext, first: &[Option<(Position, String)>], now: Now, looks_back: bool) {
+    let lateness = |at: &Position| Duration::from_millis(now.of(at).saturating_sub(at.due));
+    let (lag, key) = first.iter().flatten().map(|(at, key)| (lateness(at), &**key)).max().unwrap_or_default();
+    // Only a look back sees the oldest message, so no other poll may lower the lag.
     set_lag(group, if looks_back { lag } else { lag.max(group.scheduler.polled_lag()) });
     if lag > LATE {
-        let advice = match monitor.activity().is_store_slow() {
+        let advice = match group.monitor.activity().is_store_slow() {
             true => "the store's commits are slow, so mend that first",
             false => "if that does not fall, look for a slow handler, or raise messages_at_once or messages_per_second",
         };
         let problem = format!("a message for the key {key:?} is {} s late: {advice}", lag.as_secs());
-        monitor.report(Problem::MessagesLate, &problem);
+        group.monitor.report(Problem::MessagesLate, &problem);
     }
 }
 
@@ -167,18 +168,14 @@ fn set_lag(group: &GroupContext, polled: Duration) {
     group.monitor.count(|stats| stats.message_lag = lag);
 }
 
-fn lateness(position: &Position, now: Now) -> Duration {
-    Duration::from_millis(now.of(position).saturating_sub(position.due))
-}
-
 impl LookBack {
     fn handle_poll(&mut self, has_looked_back: bool, took: Duration, has_succeeded: bool) {
         if has_looked_back {
-            let extra = took.saturating_sub(self.usual.unwrap_or_default());
-            // One slow call may be chance.
+            let extra = took.saturating_sub(self.baseline.unwrap_or_default());
+            // One slow call may be chance, so the interval doubles at most.
             self.interval = (LOOK_BACK_SHARE * extra).clamp(LOOK_BACK_MIN, LOOK_BACK_MAX.min(2 * self.interval));
             self.at = Instant::now() + self.interval;
         }
-        self.usual = (has_succeeded && !has_looked_back).then_some(took);
+        self.baseline = (has_succeeded && !has_looked_back).then_some(took);
     }
 }
