@@ -1,8 +1,14 @@
-//! Decides which messages to read from the store, and which to run. It is pure: `owner` makes the calls and runs the handlers.
+//! Decides which messages to read from the store, and which to run. The scheduler is a sans-I/O state machine: the
+//! loops in `owner::messages` ask it for work (`next_*`), do that work, and report back (`handle_*`).
 //!
-//! Each shard is scanned by two `cursors`, and what they find goes into the `mailbox` of its key. A key with more messages
-//! than its mailbox holds is left out of the scans, and read by itself whenever the mailbox is empty. Keys with a message wait
-//! for one of the `places`, and run one message at a time. `docs/dev/durable.md` has the reasons.
+//! Each shard is scanned by two `cursors`, and what they find goes into the `mailbox` of its key. A key with more
+//! messages than its mailbox holds is left out of the scans, and read by itself whenever the mailbox is empty. A key
+//! with a message waits for one of the `run_slots`. A message is *staged* once its run has ended, and *settled* once
+//! the store has the outcome. A *term* is this node's ownership of one shard, and events of a closed term only free
+//! resources.
+//!
+//! A key runs one message at a time. At most one read is in flight, and it may return rows that have been deleted since
+//! it began, so the scheduler forgets no settled or withdrawn message until that read has ended.
 
 mod cursors;
 mod failures;
@@ -34,10 +40,10 @@ pub(crate) use failures::{Failure, Failures};
 use mailbox::Memory;
 use run_slots::{RunSlots, Slot};
 use shard_mailboxes::{Resources, ShardMailboxes};
-use sources::{Kind, ROWS_MIN, Source, Sources};
+use sources::{Batch, Kind, ROWS_MIN, Source, Sources};
 use withdrawals::Scope;
 
-/// The most keys that one call leaves out. The messages of others are read and dropped.
+/// The most overflowed keys that one call leaves out. The messages of further keys are read and dropped.
 const SKIPPED_MAX: usize = 256;
 
 /// Who had a shard in its last term.
@@ -51,14 +57,15 @@ pub(crate) enum Predecessor {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CrashCheck {
     None,
-    /// Commit a mark before it runs.
+    /// Mark the message as running, and commit that before its handler starts.
     Mark,
-    /// It has a mark of a run that has not ended.
+    /// The message has the mark of a run that has never ended, so it is postponed without a run.
     Postpone {
         crashes: u32,
     },
 }
 
+/// A reading of all clocks, since the scheduler reads none itself.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Time {
     pub(crate) instant: Instant,
@@ -68,12 +75,13 @@ pub(crate) struct Time {
 }
 
 impl Time {
-    /// A message is dated before its commit. Those up to this time have most likely become visible.
+    /// The due time up to which messages have most likely become visible. A message is dated before its commit, for
+    /// which this allows a second and four calls.
     fn settled(self) -> u64 {
         self.now.earliest().saturating_sub(1_000 + 4 * millis(self.latency))
     }
 
-    /// By then, a commit has been answered or given up.
+    /// The due time up to which every message's commit has been answered or given up, which takes ten seconds at most.
     fn certain(self) -> u64 {
         self.now.earliest().saturating_sub(10_000).min(self.settled())
     }
@@ -83,8 +91,7 @@ impl Time {
 #[derive(Debug)]
 pub(crate) struct Read {
     pub(crate) scans: Scans,
-    kind: Kind,
-    /// One for each scan.
+    /// The cursor or key behind each scan, in the same order.
     sources: Vec<Source>,
     began: Time,
 }
@@ -94,7 +101,7 @@ impl Read {
         self.sources.iter().map(|source| source.term)
     }
 
-    /// Its size if it has returned this many rows. An empty page has used its share of the limit too.
+    /// The size of the call if it has returned this many rows. An empty page has used its share of the limit too.
     pub(crate) fn size(&self, rows: usize) -> Size {
         Size { weight: rows.max(ROWS_MIN * self.sources.len()), items: rows.max(self.sources.len()) }
     }
@@ -122,6 +129,7 @@ pub(crate) struct Ticket {
     pub(crate) term: Term,
     key: Arc<str>,
     id: Bytes,
+    /// The bytes of the memory budget that the message holds.
     weight: usize,
     slot: Slot,
 }
@@ -132,17 +140,23 @@ struct Started {
     is_withdrawn: bool,
 }
 
+/// What the scheduler may forget once the read in flight has ended.
+#[derive(Default)]
+struct Deferred {
+    settled: Vec<Ticket>,
+    /// The last turn of each commit that has withdrawn messages.
+    commits: Vec<(Term, u64)>,
+}
+
 pub(crate) struct Scheduler {
     shards: BTreeMap<u32, ShardMailboxes>,
-    /// By key. They outlast their post, because a move lets them end while requests go on.
+    /// The started message of each key. An entry outlasts the shard's mailboxes, because a planned move lets the
+    /// message end while requests, which may withdraw it, go on.
     started: BTreeMap<(Term, Arc<str>), Started>,
     resources: Resources,
     failures: Failures,
     is_draining: bool,
-    /// The messages that have been committed while a read runs, which may still return them.
-    ended: Option<Vec<Ticket>>,
-    /// Likewise, the last turns of the commits that have withdrawn messages.
-    committed: Vec<(Term, u64)>,
+    read_in_flight: Option<Deferred>,
 }
 
 impl Scheduler {
@@ -155,20 +169,19 @@ impl Scheduler {
             resources,
             failures: Failures::default(),
             is_draining: false,
-            ended: None,
-            committed: Vec::new(),
+            read_in_flight: None,
         }
     }
 
-    pub(crate) fn open(&mut self, term: Term, follows: Predecessor, time: Time) {
-        let post = ShardMailboxes::open(term, follows, time, &mut self.resources);
-        assert!(self.shards.insert(term.shard, post).is_none(), "the terms of a shard follow each other");
+    pub(crate) fn open(&mut self, term: Term, predecessor: Predecessor, time: Time) {
+        let mailboxes = ShardMailboxes::open(term, predecessor, time, &mut self.resources);
+        assert!(self.shards.insert(term.shard, mailboxes).is_none(), "the terms of a shard follow each other");
     }
 
     /// Starts no further message of this term.
     pub(crate) fn close(&mut self, term: Term) {
-        if self.post(term).is_some() {
-            self.shards.remove(&term.shard).expect("it was found").close(&mut self.resources);
+        if self.shard(term).is_some() {
+            self.shards.remove(&term.shard).expect("the term is open").close(&mut self.resources);
             self.failures.close(term.shard);
         }
     }
@@ -178,13 +191,14 @@ impl Scheduler {
         self.is_draining = true;
     }
 
-    fn post(&mut self, term: Term) -> Option<(&mut ShardMailboxes, &mut Resources)> {
-        Some((self.shards.get_mut(&term.shard).filter(|post| post.term() == term)?, &mut self.resources))
+    /// The mailboxes of a term that is still open, with the resources that their methods need.
+    fn shard(&mut self, term: Term) -> Option<(&mut ShardMailboxes, &mut Resources)> {
+        Some((self.shards.get_mut(&term.shard).filter(|mailboxes| mailboxes.term == term)?, &mut self.resources))
     }
 
     pub(crate) fn handle_hint(&mut self, hint: Hint) {
-        if let Some(post) = self.shards.get_mut(&hint.shard) {
-            post.handle_hint(hint, &mut self.resources);
+        if let Some(mailboxes) = self.shards.get_mut(&hint.shard) {
+            mailboxes.handle_hint(hint, &mut self.resources);
         }
     }
 
@@ -195,18 +209,18 @@ impl Scheduler {
                 started.is_withdrawn |= scope.covers(&started.id);
             }
             self.failures.withdraw(term.shard, key, &scope);
-            if let Some((post, _)) = self.post(term) {
-                post.withdraw(key, turn, scope);
+            if let Some((mailboxes, _)) = self.shard(term) {
+                mailboxes.withdraw(key, turn, scope);
             }
         }
     }
 
     /// The store has all withdrawals up to this turn.
     pub(crate) fn handle_commit(&mut self, term: Term, turn: u64) {
-        if self.ended.is_some() {
-            self.committed.push((term, turn));
-        } else if let Some((post, _)) = self.post(term) {
-            post.withdrawals.release(turn);
+        if let Some(deferred) = &mut self.read_in_flight {
+            deferred.commits.push((term, turn));
+        } else if let Some((mailboxes, _)) = self.shard(term) {
+            mailboxes.withdrawals.release(turn);
         }
     }
 
@@ -216,19 +230,19 @@ impl Scheduler {
 
     /// For each shard, the position before which it has no unknown message.
     pub(crate) fn poll_from(&mut self, time: Time) -> Vec<(Term, Position)> {
-        self.shards.values_mut().map(|post| (post.term(), post.poll_from(time))).collect()
+        self.shards.values_mut().map(|mailboxes| (mailboxes.term, mailboxes.poll_from(time))).collect()
     }
 
-    /// Takes the first message that is due behind `from`, or in the whole shard.
+    /// `first` is the first message that is due after `from`, or in the whole shard if the poll has looked back.
     pub(crate) fn handle_poll(&mut self, term: Term, from: &Position, first: Option<&(Position, String)>, began: Time) {
-        if let Some((post, resources)) = self.post(term) {
-            post.handle_poll(from, first, began, resources);
+        if let Some((mailboxes, resources)) = self.shard(term) {
+            mailboxes.handle_poll(from, first, began, resources);
         }
     }
 
     /// One bad row can fail a poll, so each shard has to look for itself.
     pub(crate) fn handle_poll_failure(&mut self) {
-        self.shards.values_mut().for_each(|post| post.want_all(&mut self.resources));
+        self.shards.values_mut().for_each(|mailboxes| mailboxes.queue_cursor_reads(&mut self.resources));
     }
 
     /// The next call, of about this many rows at most. Its outcome must be handled before another is made.
@@ -237,19 +251,20 @@ impl Scheduler {
             return None;
         }
         let Resources { sources, memory, is_by_key, .. } = &mut self.resources;
-        let (kind, sources, limit) =
-            sources.take(time.instant, rows, *is_by_key, |kind| memory.has_room_to_read(kind))?;
+        let Batch { kind, sources, limit } =
+            sources.take(time.instant, rows, *is_by_key, |kind| memory.allows_read(kind))?;
+        // The back cursor must skip nothing, so it reads only as far as commits have become visible.
         let now = if kind == Kind::Back { Now::at(time.settled()) } else { time.now };
         let mut scans = Scans { now, ..Scans::default() };
         for source in &sources {
-            let post = self.shards.get_mut(&source.term.shard).expect("a closed term has no sources");
-            post.plan(kind, source, limit, time, self.resources.is_by_key, &mut scans);
+            let mailboxes = self.shards.get_mut(&source.term.shard).expect("a closed term has no sources");
+            mailboxes.plan(source, limit, time, self.resources.is_by_key, &mut scans);
             if kind != Kind::Key {
-                scans.skipped.extend(post.overflowed().take(SKIPPED_MAX - scans.skipped.len()).map(str::to_owned));
+                scans.skipped.extend(mailboxes.overflowed().take(SKIPPED_MAX - scans.skipped.len()).map(str::to_owned));
             }
         }
-        self.ended = Some(Vec::new());
-        Some(Read { scans, kind, sources, began: time })
+        self.read_in_flight = Some(Deferred::default());
+        Some(Read { scans, sources, began: time })
     }
 
     /// A page that is out of date is `None`.
@@ -257,29 +272,29 @@ impl Scheduler {
         if Bug::RedeliversMessages.is_planted() {
             self.end_read();
         }
-        let Read { scans, kind, sources, began } = read;
+        let Read { scans, sources, began } = read;
         for ((source, scan), page) in sources.into_iter().zip(&scans.scans).zip(pages) {
-            let Some((post, resources)) = self.post(source.term) else { continue };
+            let Some((mailboxes, resources)) = self.shard(source.term) else { continue };
             match page {
                 Some(page) => {
                     resources.is_by_key = page.is_by_key;
-                    post.handle_page(kind, &source, scan, page, Time { instant: now, ..began }, resources);
+                    mailboxes.handle_page(&source, scan, page, Time { instant: now, ..began }, resources);
                 }
-                None => resources.sources.defer(kind, source, now),
+                None => resources.sources.defer(source, now),
             }
         }
         self.end_read();
     }
 
-    /// `answers` counts the calls that the store has answered.
+    /// `answers` counts the calls that the store has answered, which tells a bad row from an outage.
     pub(crate) fn handle_read_failure(&mut self, read: Read, answers: u64, now: Instant) -> Option<Unreadable> {
         self.end_read();
         let mut unreadable = None;
         for (source, scan) in read.sources.into_iter().zip(read.scans.scans) {
-            let Some((post, resources)) = self.post(source.term) else { continue };
-            post.handle_failure(read.kind);
+            let Some((mailboxes, resources)) = self.shard(source.term) else { continue };
+            mailboxes.handle_failure(source.kind);
             let culprit = source.key.clone().map_or(Unreadable::After(source.term, scan.after), Unreadable::Key);
-            if resources.sources.repeat(read.kind, source, answers, now) {
+            if resources.sources.retry(source, answers, now) {
                 unreadable = Some(culprit);
             }
         }
@@ -288,23 +303,24 @@ impl Scheduler {
 
     /// Lets the scans pass a message that cannot be read. Its key waits for it.
     pub(crate) fn handle_unreadable(&mut self, term: Term, after: &Position, (position, key): (Position, String)) {
-        if let Some((post, resources)) = self.post(term) {
-            post.handle_unreadable(after, position, &key, resources);
+        if let Some((mailboxes, resources)) = self.shard(term) {
+            mailboxes.handle_unreadable(after, position, &key, resources);
         }
     }
 
     fn end_read(&mut self) {
-        for ticket in self.ended.take().unwrap_or_default() {
+        let Some(deferred) = self.read_in_flight.take() else { return };
+        for ticket in deferred.settled {
             self.forget(&ticket);
         }
-        for (term, turn) in std::mem::take(&mut self.committed) {
+        for (term, turn) in deferred.commits {
             self.handle_commit(term, turn);
         }
     }
 
     fn forget(&mut self, ticket: &Ticket) {
-        if let Some((post, _)) = self.post(ticket.term) {
-            post.forget(&ticket.id);
+        if let Some((mailboxes, _)) = self.shard(ticket.term) {
+            mailboxes.forget(&ticket.id);
         }
     }
 
@@ -316,7 +332,7 @@ impl Scheduler {
     /// When [`next_read`](Self::next_read) has something, unless another event comes first.
     pub(crate) fn next_read_at(&self, now: Instant) -> Option<Instant> {
         let Resources { sources, memory, .. } = &self.resources;
-        sources.next_at(now, |kind| !self.is_draining && memory.has_room_to_read(kind))
+        sources.next_at(now, |kind| !self.is_draining && memory.allows_read(kind))
     }
 
     pub(crate) fn next_run(&mut self, now: Instant) -> Option<Run> {
@@ -324,12 +340,12 @@ impl Scheduler {
             return None;
         }
         let ((shard, key), slot) = self.resources.slots.take(now)?;
-        let post = self.shards.get_mut(&shard).expect("the keys of a closed term have left the line");
-        let (message, weight) = post.start(&key, &mut self.resources);
-        let ticket = Ticket { term: post.term(), key, id: message.position.id.clone(), weight, slot };
-        let started = Started { id: ticket.id.clone(), is_withdrawn: post.withdrawals.take(&ticket.id) };
+        let mailboxes = self.shards.get_mut(&shard).expect("the keys of a closed term wait for no slot");
+        let (message, weight) = mailboxes.start(&key, &mut self.resources);
+        let ticket = Ticket { term: mailboxes.term, key, id: message.position.id.clone(), weight, slot };
+        let started = Started { id: ticket.id.clone(), is_withdrawn: mailboxes.withdrawals.take(&ticket.id) };
         self.started.insert((ticket.term, Arc::clone(&ticket.key)), started);
-        Some(Run { crash_check: post.crash_check(&message, now), message, ticket })
+        Some(Run { crash_check: mailboxes.crash_check(&message, now), message, ticket })
     }
 
     /// When [`next_run`](Self::next_run) has something, unless another event comes first.
@@ -341,8 +357,8 @@ impl Scheduler {
     pub(crate) fn handle_staged(&mut self, ticket: &Ticket, now: Instant) {
         self.resources.slots.release(ticket.slot);
         self.started.remove(&(ticket.term, Arc::clone(&ticket.key)));
-        if let Some((post, resources)) = self.post(ticket.term) {
-            post.handle_staged(&ticket.key, now, resources);
+        if let Some((mailboxes, resources)) = self.shard(ticket.term) {
+            mailboxes.handle_staged(&ticket.key, now, resources);
         }
     }
 
@@ -350,7 +366,7 @@ impl Scheduler {
     pub(crate) fn handle_outcome(&mut self, term: Term, message: &Message, failure: Option<Failure>) {
         let name = (term.shard, message.key.clone(), message.position.id.clone());
         match failure {
-            Some(failure) if self.post(term).is_some() => self.failures.add(name, failure),
+            Some(failure) if self.shard(term).is_some() => self.failures.add(name, failure),
             _ => self.failures.remove(&name),
         }
     }
@@ -368,11 +384,11 @@ impl Scheduler {
     /// The store has the outcome, or the term is over.
     pub(crate) fn handle_settled(&mut self, ticket: Ticket) {
         self.resources.memory.release(ticket.weight);
-        if let Some((post, resources)) = self.post(ticket.term) {
-            post.handle_settled(&ticket.key, resources);
+        if let Some((mailboxes, resources)) = self.shard(ticket.term) {
+            mailboxes.handle_settled(&ticket.key, resources);
         }
-        match &mut self.ended {
-            Some(ended) => ended.push(ticket),
+        match &mut self.read_in_flight {
+            Some(deferred) => deferred.settled.push(ticket),
             None => self.forget(&ticket),
         }
     }

@@ -1,7 +1,18 @@
-//! The two places from which a shard's messages are read.
+//! The two cursors with which a shard's messages are paged through, in the order of their due times (keyset
+//! pagination).
 //!
-//! The *front* finds what is new, and jumps ahead if it cannot keep up. The *back* skips nothing, and stays behind the time
-//! at which commits have settled. So it finds a backlog, and also the rows that became visible after the front had passed.
+//! ```text
+//! due time ──▶   all seen   │   backlog, late commits   │   new messages
+//!                         back                        front
+//! ```
+//!
+//! A message is dated before its commit, so a row can appear at a position that a scan has passed. The *front* cursor
+//! gives low latency: it finds what is new, and jumps ahead if it cannot keep up. The *back* cursor gives completeness:
+//! it finds a backlog, and the rows that the front has missed. A *hint* is a sender's notice of the due times that it
+//! has committed.
+//!
+//! The back cursor skips nothing, and advances only through the time in which commits have settled (`Time::settled`).
+//! Rewinding is always safe, because the caller drops the messages that it knows.
 
 use super::Time;
 use crate::store::Position;
@@ -10,19 +21,21 @@ use crate::wire::extension::Hint;
 #[derive(Debug)]
 pub(super) struct Cursors {
     front: Position,
-    /// Whether its last read has not come to the end.
+    /// Whether the front's last read has failed or was cut short, so that the next one may jump ahead.
     is_front_behind: bool,
     back: Position,
-    /// The earliest message that has been hinted at since the front's last read began.
-    hinted: Option<u64>,
-    /// The latest one since the front came to the end. Its sender's clock may be ahead.
-    heard: u64,
+    /// The earliest due time in the hints since the front's last read began.
+    earliest_hint: Option<u64>,
+    /// The latest due time in the hints since the front reached the end, or 0. The front reads at least that far,
+    /// because the sender's clock may be ahead.
+    latest_hint: u64,
 }
 
 impl Cursors {
     pub(super) fn new(shard: u32, time: Time) -> Self {
-        let (front, back) = (Position::before(shard, time.settled()), Position::before(shard, 0));
-        Self { front, is_front_behind: false, back, hinted: None, heard: 0 }
+        let front = Position::before(shard, time.settled());
+        let back = Position::before(shard, 0);
+        Self { front, is_front_behind: false, back, earliest_hint: None, latest_hint: 0 }
     }
 
     fn before(&self, due: u64) -> Position {
@@ -33,8 +46,8 @@ impl Cursors {
         &self.back
     }
 
-    pub(super) const fn heard(&self) -> u64 {
-        self.heard
+    pub(super) const fn latest_hint(&self) -> u64 {
+        self.latest_hint
     }
 
     /// From this time on, a key may have a message that is not known, and that its others must not overtake.
@@ -43,8 +56,8 @@ impl Cursors {
     }
 
     pub(super) fn handle_hint(&mut self, hint: Hint) {
-        self.hinted = Some(self.hinted.unwrap_or(u64::MAX).min(hint.earliest));
-        self.heard = self.heard.max(hint.latest);
+        self.earliest_hint = Some(self.earliest_hint.unwrap_or(u64::MAX).min(hint.earliest));
+        self.latest_hint = self.latest_hint.max(hint.latest);
     }
 
     pub(super) fn rewind_back(&mut self, due: u64) {
@@ -68,54 +81,59 @@ impl Cursors {
         }
     }
 
-    /// No message lies between `from` and `due`.
+    /// Records that no message lies between `from` and `due`. The news is stale if the cursor has left `from` since.
     pub(super) fn advance_back(&mut self, from: &Position, due: u64) {
         if self.back == *from && due > from.due {
             self.back = self.before(due);
         }
     }
 
+    /// Returns where the front's next read begins. A front that is behind leaves the settled messages to the back
+    /// cursor.
     pub(super) fn plan_front(&mut self, time: Time) -> Position {
         let floor = if self.is_front_behind { self.before(time.settled()) } else { self.before(0) };
-        self.front = [&self.front, &self.back, &floor].into_iter().max().expect("there are three").clone();
-        if let Some(due) = self.hinted.take() {
+        self.front = (&self.front).max(&self.back).max(&floor).clone();
+        if let Some(due) = self.earliest_hint.take() {
             self.rewind(due);
         }
         self.front.clone()
     }
 
-    /// Returns whether there is more to read.
+    /// Moves the front past a page, and returns whether there is more to read. `stop` is where the page was cut short,
+    /// and `last` is its last message.
     pub(super) fn handle_front(&mut self, stop: Option<Position>, last: Option<Position>, began: Time) -> bool {
         self.is_front_behind = stop.is_some();
         if let Some(stop) = stop {
             self.front = stop;
             return true;
         }
-        // Beyond the slower clock, it has passed messages that were not due yet.
+        // Timers and plain messages have different clocks. Beyond the slower one, the scan has passed rows that were
+        // not due yet.
         self.front = last.unwrap_or_else(|| self.front.clone()).min(self.before(began.now.earliest()));
-        if self.hinted.is_none() {
-            self.heard = 0;
+        if self.earliest_hint.is_none() {
+            self.latest_hint = 0;
         }
-        self.hinted.is_some()
+        self.earliest_hint.is_some()
     }
 
     pub(super) const fn handle_front_failure(&mut self) {
         self.is_front_behind = true;
     }
 
-    /// Returns whether there is more to read.
+    /// Moves the back cursor past a page that began at `from`, and returns whether there is more to read.
     pub(super) fn handle_back(&mut self, from: &Position, stop: Option<Position>, began: Time) -> bool {
         let Some(stop) = stop else {
             self.advance_back(from, began.settled() + 1);
             return false;
         };
+        // A cursor that has been moved during the read keeps its new position.
         if self.back == *from {
             self.back = stop;
         }
         true
     }
 
-    /// Whichever cursor stands at `from` moves behind a row.
+    /// Moves whichever cursor stands at `from` past a row that cannot be read.
     pub(super) fn step_over(&mut self, from: &Position, row: &Position) {
         for cursor in [&mut self.front, &mut self.back] {
             if cursor == from {

@@ -1,4 +1,7 @@
-//! The messages whose last run has failed. The store has no place for the error, so a new owner learns it at the next attempt.
+//! The messages whose last run has failed, with their errors, for operators and the metrics.
+//!
+//! The table is bounded and only informs: no retry depends on it. The store does not keep errors, so a new owner learns
+//! each one at the message's next attempt.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,38 +15,40 @@ use super::withdrawals::Scope;
 const COUNT_MAX: usize = 10_000;
 const ERROR_LEN_MAX: usize = 300;
 
-/// One whose next attempt is this much overdue has been deleted by hand, or waits in a backlog, which shows by itself.
+/// A failure is forgotten when its next attempt is this much overdue. The message has then been deleted by hand, or
+/// waits in a backlog, which the polls report.
 const GRACE: Duration = Duration::from_secs(120);
 
 /// A message's shard, key and id.
-type Name = (u32, String, Bytes);
+type MessageName = (u32, String, Bytes);
 
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) at: Instant,
-    /// How long before that the message was first due.
+    /// How long before `at` the message was first due.
     pub(crate) age: Duration,
-    /// By then its next attempt should have ended.
+    /// When the next attempt should have ended.
     pub(crate) next_by: Instant,
     pub(crate) error: String,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Failures(BTreeMap<Name, Failure>);
+pub(crate) struct Failures(BTreeMap<MessageName, Failure>);
 
 impl Failures {
-    pub(super) fn add(&mut self, name: Name, failure: Failure) {
+    pub(super) fn add(&mut self, name: MessageName, failure: Failure) {
         if self.0.len() < COUNT_MAX || self.0.contains_key(&name) {
             self.0.insert(name, Failure { error: failure.error.chars().take(ERROR_LEN_MAX).collect(), ..failure });
         }
     }
 
-    pub(super) fn remove(&mut self, name: &Name) {
+    pub(super) fn remove(&mut self, name: &MessageName) {
         self.0.remove(name);
     }
 
     pub(super) fn withdraw(&mut self, shard: u32, key: &str, scope: &Scope) {
         if !self.0.is_empty() {
+            // Appending a zero byte gives the next possible key.
             let of_key = (shard, key.to_owned(), Bytes::new())..(shard, format!("{key}\0"), Bytes::new());
             self.remove_within(of_key, scope);
         }
@@ -54,7 +59,7 @@ impl Failures {
         self.remove_within(start(shard)..start(shard + 1), &Scope::All);
     }
 
-    fn remove_within(&mut self, range: Range<Name>, scope: &Scope) {
+    fn remove_within(&mut self, range: Range<MessageName>, scope: &Scope) {
         let names = self.0.range(range).map(|(name, _)| name).filter(|(.., id)| scope.covers(id));
         Vec::from_iter(names.cloned()).iter().for_each(|name| self.remove(name));
     }
@@ -67,12 +72,12 @@ impl Failures {
         self.0.len()
     }
 
-    /// How long ago the oldest was first due.
+    /// How long ago the oldest failing message was first due.
     pub(crate) fn lag(&self, now: Instant) -> Duration {
         self.0.values().map(|failure| failure.age + (now - failure.at)).max().unwrap_or_default()
     }
 
-    pub(crate) fn error(&self, name: &Name) -> Option<String> {
+    pub(crate) fn error(&self, name: &MessageName) -> Option<String> {
         Some(self.0.get(name)?.error.clone())
     }
 }

@@ -1,4 +1,7 @@
-//! The scheduler behind its lock, and the signals for the two loops that follow it.
+//! The scheduler behind its lock, with the signals that wake the loop that reads messages and the loop that runs them.
+//!
+//! This is a monitor. A change that may allow a read or a run must send the signal, as `update` does. Each signal has
+//! one waiter, and `Notify` keeps a permit for it, so no wake-up is lost between unlocking and waiting.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -11,16 +14,20 @@ use crate::sync::lock;
 
 pub(crate) struct SchedulerHandle {
     scheduler: Mutex<Scheduler>,
-    /// That of the oldest message that the polls have found.
+    /// How late the oldest message is that the polls have found.
     polled_lag: Mutex<Duration>,
     may_read: Notify,
     may_run: Notify,
 }
 
-async fn wait(signal: &Notify, until: Option<Instant>) {
-    match until {
-        Some(until) => drop(timeout_at(until, signal.notified()).await),
-        None => signal.notified().await,
+/// Repeats an attempt after each signal until it succeeds. A failed attempt may name a time to try again without one.
+async fn wait_for<T>(signal: &Notify, attempt: impl Fn() -> Result<T, Option<Instant>>) -> T {
+    loop {
+        match attempt() {
+            Ok(work) => return work,
+            Err(Some(next_at)) => drop(timeout_at(next_at, signal.notified()).await),
+            Err(None) => signal.notified().await,
+        }
     }
 }
 
@@ -30,7 +37,7 @@ impl SchedulerHandle {
         Self { scheduler, polled_lag: Mutex::default(), may_read: Notify::new(), may_run: Notify::new() }
     }
 
-    /// For what lets no message be read or run.
+    /// Wakes neither loop, so a change that may allow a read or a run must use [`update`](Self::update).
     pub(crate) fn lock(&self) -> MutexGuard<'_, Scheduler> {
         lock(&self.scheduler)
     }
@@ -39,7 +46,7 @@ impl SchedulerHandle {
         *lock(&self.polled_lag)
     }
 
-    /// No poll finds a message while it waits after a failure, so the metric adds those.
+    /// How late the oldest message is. No poll finds a message while it waits after a failure, so failures count too.
     pub(crate) fn lag(&self) -> Duration {
         let now = Instant::now();
         self.polled_lag().max(self.lock().failures(now).lag(now))
@@ -57,32 +64,22 @@ impl SchedulerHandle {
     }
 
     pub(crate) async fn next_read(&self, rows: usize, time: impl Fn() -> Time) -> Read {
-        loop {
+        let attempt = || {
             let time = time();
-            let next_at = {
-                let mut scheduler = lock(&self.scheduler);
-                if let Some(read) = scheduler.next_read(rows, time) {
-                    return read;
-                }
-                scheduler.next_read_at(time.instant)
-            };
-            wait(&self.may_read, next_at).await;
-        }
+            let mut scheduler = self.lock();
+            scheduler.next_read(rows, time).ok_or_else(|| scheduler.next_read_at(time.instant))
+        };
+        wait_for(&self.may_read, attempt).await
     }
 
     pub(crate) async fn next_run(&self) -> Run {
-        // Thousands may be ready at once.
+        // Thousands of messages may be ready at once, and other tasks must run in between.
         tokio::task::coop::consume_budget().await;
-        loop {
-            let next_at = {
-                let mut scheduler = lock(&self.scheduler);
-                if let Some(run) = scheduler.next_run(Instant::now()) {
-                    return run;
-                }
-                scheduler.next_run_at()
-            };
-            wait(&self.may_run, next_at).await;
-        }
+        let attempt = || {
+            let mut scheduler = self.lock();
+            scheduler.next_run(Instant::now()).ok_or_else(|| scheduler.next_run_at())
+        };
+        wait_for(&self.may_run, attempt).await
     }
 
     pub(crate) fn handle_staged(&self, ticket: &Ticket) {

@@ -1,4 +1,10 @@
-//! The messages of one key that are in memory, and the bound on those of all keys.
+//! The bounded mailbox of one key, and the memory budget that the mailboxes of a group share.
+//!
+//! An empty mailbox always accepts a message, so every key makes progress. Further messages are *prefetched* within an
+//! adaptive *window* of bytes. What does not fit stays in the store as the key's *overflow*.
+//!
+//! Every byte that is added to `Memory` must be taken off again: by `Mailbox::remove` while the message waits, and by
+//! `Memory::release` once it has started.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,12 +18,12 @@ use crate::store::{Message, Position};
 
 const MEMORY_MAX: usize = 32 * 1024 * 1024;
 
-/// The rest is kept for first attempts at small messages that are new.
+/// A backlog may take this much. The last quarter is kept for first attempts at new messages of up to `SMALL` bytes.
 const BACKLOG_MAX: usize = MEMORY_MAX / 4 * 3;
 const SMALL: usize = 4 * 1024;
 
-/// For messages that wait behind another of their key. Keys that have not shown to be quick get only half.
-const FURTHER_MAX: usize = MEMORY_MAX / 2;
+/// The budget for prefetched messages. Keys whose window has not grown may fill only half of it.
+const PREFETCH_MAX: usize = MEMORY_MAX / 2;
 
 /// What the tables and the allocator add.
 const MESSAGE_OVERHEAD: usize = 320;
@@ -30,9 +36,10 @@ const QUICK: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Memory {
-    /// With those that run, or wait for their commit.
+    /// The bytes of all messages, including those that run or wait for their commit.
     messages: usize,
-    further: usize,
+    /// The part of `messages` that was prefetched and still waits.
+    prefetched: usize,
     mailboxes: usize,
 }
 
@@ -41,17 +48,18 @@ impl Memory {
         self.messages + self.mailboxes
     }
 
-    pub(super) const fn has_room_to_read(&self, kind: Kind) -> bool {
+    pub(super) const fn allows_read(&self, kind: Kind) -> bool {
         match kind {
+            // The front cursor, which finds new messages, is limited for each message by `allows_mailbox_for`.
             Kind::Front => true,
             Kind::Back => self.total() < BACKLOG_MAX,
-            // Mailboxes that wait for their read could never make room.
+            // Mailboxes do not count here, since they could fill the budget while they all wait for this read.
             Kind::Key => self.messages < BACKLOG_MAX,
         }
     }
 
-    /// Whether a message that the front has found gets a mailbox. Otherwise the back finds it again.
-    pub(super) fn has_room_for_new(&self, message: &Message) -> bool {
+    /// Whether a new message gets a mailbox at once. Otherwise the back cursor finds it again.
+    pub(super) fn allows_mailbox_for(&self, message: &Message) -> bool {
         let is_light = message.failures == 0 && weight(message) <= SMALL;
         self.total() < if is_light { MEMORY_MAX } else { BACKLOG_MAX }
     }
@@ -68,38 +76,40 @@ const fn weight(message: &Message) -> usize {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
     Idle,
-    /// It waits for a place.
+    /// The key waits for a run slot.
     Ready(Arrival),
     Running,
 }
 
-/// The messages that a mailbox had no room for.
+/// The range of a key's messages that were left in the store.
 #[derive(Debug, Clone)]
-pub(super) struct Rest {
+pub(super) struct Overflow {
     pub(super) after: Position,
-    /// The last one that a scan has seen.
+    /// The last message of the range that a scan has seen. More may follow.
     pub(super) last: Position,
 }
 
 #[derive(Debug)]
 struct Waiting {
     message: Message,
-    is_further: bool,
+    is_prefetched: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct Mailbox {
     pub(super) phase: Phase,
-    pub(super) rest: Option<Rest>,
-    /// Whether a read of the rest has been asked for.
-    pub(super) is_wanted: bool,
-    /// In the order of their positions.
+    pub(super) overflow: Option<Overflow>,
+    /// Whether a read of the overflow is queued or in flight.
+    pub(super) is_read_queued: bool,
+    /// The messages that have not started, in the order of their positions.
     waiting: VecDeque<Waiting>,
     bytes: usize,
-    /// Those that run, or wait for their commit.
+    /// How many messages run, or wait for their commit.
     unsettled: usize,
     window: usize,
+    /// When the mailbox last went from empty to holding a message.
     filled_at: Instant,
+    /// The size of the last message offered, as an estimate for the next ones.
     last_weight: usize,
 }
 
@@ -108,8 +118,8 @@ impl Mailbox {
         memory.mailboxes += MAILBOX_OVERHEAD + key.len();
         Self {
             phase: Phase::Idle,
-            rest: None,
-            is_wanted: false,
+            overflow: None,
+            is_read_queued: false,
             waiting: VecDeque::with_capacity(1),
             bytes: 0,
             unsettled: 0,
@@ -122,30 +132,31 @@ impl Mailbox {
     pub(super) fn remove(self, key: &str, memory: &mut Memory) {
         memory.mailboxes -= MAILBOX_OVERHEAD + key.len();
         memory.messages -= self.bytes;
-        memory.further -= self.waiting.iter().filter(|it| it.is_further).map(|it| weight(&it.message)).sum::<usize>();
+        let prefetched = self.waiting.iter().filter(|waiting| waiting.is_prefetched);
+        memory.prefetched -= prefetched.map(|waiting| weight(&waiting.message)).sum::<usize>();
     }
 
     pub(super) fn first(&self) -> Option<&Message> {
         self.waiting.front().map(|waiting| &waiting.message)
     }
 
-    /// Those of the messages that wait.
+    /// The ids of the messages that wait.
     pub(super) fn ids(&self) -> impl Iterator<Item = &Bytes> {
         self.waiting.iter().map(|waiting| &waiting.message.position.id)
     }
 
-    /// Whether the store has the outcome of all that it has held.
+    /// Whether the store has the outcome of every message that the mailbox has held.
     pub(super) fn is_settled(&self) -> bool {
         self.waiting.is_empty() && self.unsettled == 0
     }
 
-    /// How many messages to read for it.
-    pub(super) fn appetite(&self) -> usize {
+    /// About how many messages fill the window.
+    pub(super) fn rows_to_read(&self) -> usize {
         (self.window / self.last_weight).max(1)
     }
 
-    /// Gives the message back if there is no room. A store that cannot read by key reads the whole shard for the rest, so its
-    /// mailboxes hold as much as they may.
+    /// Gives the message back if it does not fit. A store that cannot read by key scans the whole shard for an
+    /// overflow, so its mailboxes get the largest window.
     pub(super) fn push(
         &mut self,
         message: Message,
@@ -155,38 +166,40 @@ impl Mailbox {
     ) -> Result<(), Message> {
         let weight = weight(&message);
         self.last_weight = weight;
-        let is_further = !self.waiting.is_empty();
+        let is_prefetched = !self.waiting.is_empty();
         let window = if is_by_key { self.window } else { WINDOW_MAX };
-        let further_max = if self.window > WINDOW_MIN { FURTHER_MAX } else { FURTHER_MAX / 2 };
-        if is_further && (self.bytes + weight > window || memory.further + weight > further_max) {
+        let prefetch_max = if self.window > WINDOW_MIN { PREFETCH_MAX } else { PREFETCH_MAX / 2 };
+        if is_prefetched && (self.bytes + weight > window || memory.prefetched + weight > prefetch_max) {
             return Err(message);
         }
-        if is_further {
-            memory.further += weight;
+        if is_prefetched {
+            memory.prefetched += weight;
         } else {
             self.filled_at = now;
         }
         memory.messages += weight;
         self.bytes += weight;
         let index = self.waiting.partition_point(|waiting| waiting.message.position < message.position);
-        self.waiting.insert(index, Waiting { message, is_further });
+        self.waiting.insert(index, Waiting { message, is_prefetched });
         Ok(())
     }
 
     /// Returns the first message, and the memory that it keeps until it has settled.
     pub(super) fn start(&mut self, memory: &mut Memory) -> (Message, usize) {
-        let Waiting { message, is_further } = self.waiting.pop_front().expect("a key is ready only with a message");
+        let Waiting { message, is_prefetched } = self.waiting.pop_front().expect("a key is ready only with a message");
         let weight = weight(&message);
         self.bytes -= weight;
-        memory.further -= if is_further { weight } else { 0 };
+        memory.prefetched -= if is_prefetched { weight } else { 0 };
         self.phase = Phase::Running;
         self.unsettled += 1;
         (message, weight)
     }
 
+    /// Ends a run. If the key now has to wait for a read, its window grows or shrinks by how quickly the mailbox
+    /// drained.
     pub(super) fn handle_staged(&mut self, now: Instant) {
         self.phase = Phase::Idle;
-        if self.waiting.is_empty() && self.rest.is_some() {
+        if self.waiting.is_empty() && self.overflow.is_some() {
             let window = if now - self.filled_at < QUICK { 4 * self.window } else { self.window / 2 };
             self.window = window.clamp(WINDOW_MIN, WINDOW_MAX);
             self.waiting.shrink_to(1);

@@ -1,7 +1,21 @@
-//! What becomes of a message whose run has failed, or has never ended.
+//! Rewrites the row of a message whose run has failed or has never ended: exponential backoff with jitter, and
+//! detection of poison messages.
 //!
-//! A run that ends its process leaves no trace. So a new owner *marks* a message as running, and commits that, before it
-//! runs one that its predecessor may have died of. Whoever finds the mark knows that the run has not ended.
+//! A run that ends its process leaves no trace. So a new owner *marks* a message as running, and commits that, before
+//! it runs one that its predecessor may have died of. Whoever finds the mark knows that the run has not ended.
+//!
+//! The retry state replaces the 64-bit revision in the message's record, which nothing else reads. These bits are
+//! stored, so their layout must not change:
+//!
+//! | Bits     | Field     | Meaning                                                                  |
+//! |----------|-----------|--------------------------------------------------------------------------|
+//! | 63 to 62 | tag       | `01` is unmarked, `10` is paused after a crash, and `11` is running.     |
+//! | 61 to 40 | waits     | The failures in which the message could not be given to its handler.     |
+//! | 39 to 32 | crashes   | The marked runs in a row that have not ended, including the current one. |
+//! | 31 to 0  | first due | When the message was first due, in seconds since 1970.                   |
+//!
+//! The numbers saturate. A sender's revision is below 2<sup>53</sup>, so the tag `00` means that there is no retry
+//! state.
 
 use std::time::Duration;
 
@@ -20,20 +34,20 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(60);
 const CRASH_PAUSE_MIN: Duration = Duration::from_secs(10);
 const CRASH_PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// A mark replaces the revision in the message's record, which is below 2<sup>53</sup> and which nobody reads.
+/// The bits of the tag, followed by its values.
+const TAG_MASK: u64 = 3 << 62;
 const RUNNING: u64 = 3 << 62;
 const PAUSED: u64 = 2 << 62;
 const UNMARKED: u64 = 1 << 62;
 
-/// With any of these three, the next 22 bits count the failures that were no attempts of the handler. Then 8 count the
-/// crashes, and 32 have the second in which a message that has failed was first due.
+/// The largest value of each field is also its mask.
 const WAITS_MAX: u64 = (1 << 22) - 1;
 const WAITS_SHIFT: u32 = 40;
 const CRASHES_MAX: u32 = 255;
 const CRASHES_SHIFT: u32 = 32;
 const FIRST_DUE_MAX: u64 = (1 << 32) - 1;
 
-/// Each counts the marked runs in a row that have not ended.
+/// The tag of a message that is suspected of crashes, with the count of its marked runs in a row that have not ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mark {
     Running(u32),
@@ -44,7 +58,7 @@ impl Mark {
     pub(crate) fn of(message: &Message) -> Option<Self> {
         let revision = Record::revision_of(&message.body);
         let crashes = (revision >> CRASHES_SHIFT) as u32 & CRASHES_MAX;
-        match revision & RUNNING {
+        match revision & TAG_MASK {
             RUNNING => Some(Self::Running(crashes)),
             PAUSED => Some(Self::Paused(crashes)),
             _ => None,
@@ -57,56 +71,58 @@ fn waits(message: &Message) -> u64 {
     if revision < UNMARKED { 0 } else { revision >> WAITS_SHIFT & WAITS_MAX }
 }
 
-/// In milliseconds since 1970. Each failure moves its position.
+/// When the message was first due, in milliseconds since 1970. Its position tells that only until it has failed.
 pub(crate) fn first_due(message: &Message) -> u64 {
     let revision = Record::revision_of(&message.body);
     if revision < UNMARKED || message.failures == 0 { message.position.due } else { 1_000 * (revision & FIRST_DUE_MAX) }
 }
 
-/// What its handler is told, counted from 1.
+/// The number of the attempt that the handler is told, counted from 1. Waits are no attempts.
 pub(crate) fn attempt(message: &Message) -> u32 {
     message.failures.saturating_sub(waits(message) as u32).saturating_add(1)
 }
 
-fn with_mark(message: &Message, mark: u64, crashes: u32) -> Message {
-    with_counts(message, mark | u64::from(crashes.min(CRASHES_MAX)) << CRASHES_SHIFT, waits(message))
-}
-
-fn with_counts(message: &Message, mark: u64, waits: u64) -> Message {
-    let revision = mark | waits.min(WAITS_MAX) << WAITS_SHIFT | FIRST_DUE_MAX.min(first_due(message) / 1_000);
+/// Copies a message with a new retry state. A damaged record stays as it is.
+fn with_state(message: &Message, tag: u64, crashes: u32, waits: u64) -> Message {
+    let counts = waits.min(WAITS_MAX) << WAITS_SHIFT | u64::from(crashes.min(CRASHES_MAX)) << CRASHES_SHIFT;
+    let revision = tag | counts | FIRST_DUE_MAX.min(first_due(message) / 1_000);
     let body = Record::read(&message.body).map(|record| Record { revision, ..record }.to_bytes());
     Message { body: body.unwrap_or_else(|_damaged| message.body.clone()), ..message.clone() }
 }
 
-/// The message as it is stored while it runs. A commit cannot replace a row in place, so it moves by a millisecond: a plain
-/// message stays ahead of its successors, and a timer does not become early.
+/// The message as it is stored while it runs. A commit cannot overwrite a row, so the row moves by a millisecond: a
+/// plain message stays ahead of its successors, and a timer does not become early.
 pub(crate) fn marked(message: &Message) -> Message {
     let runs = match Mark::of(message) {
         Some(Mark::Paused(crashes)) => crashes.saturating_add(1),
-        // A reload has cut it short.
+        // This process has reloaded the shard during the run, which is no crash.
         Some(Mark::Running(runs)) => runs,
         None => 1,
     };
-    let mut marked = with_mark(message, RUNNING, runs);
+    let mut marked = with_state(message, RUNNING, runs, waits(message));
     let due = message.position.due;
     marked.position.due = if message.position.is_plain() && due > 0 { due - 1 } else { due + 1 };
     marked
 }
 
-/// For a message that this node could not give to its handler, as one of a newer program.
+/// Postpones a message that this node could not give to its handler, such as one from a newer program.
 pub(crate) fn after_wait(message: &Message, now: Now) -> Message {
-    after_failure(&with_counts(message, UNMARKED, waits(message) + 1), now)
+    after_failure(&with_state(message, UNMARKED, 0, waits(message) + 1), now)
 }
 
+/// Postpones a message whose run has ended, which clears its crashes. The jitter takes up to a fifth off the pause, so
+/// that `PAUSE_MAX` holds.
 pub(crate) fn after_failure(message: &Message, now: Now) -> Message {
     let pause = Doubling::new(PAUSE_MIN, PAUSE_MAX).nth(message.failures);
-    postponed(with_mark(message, UNMARKED, 0), now, pause.mul_f64(1.0 - jitter(message) / 5.0))
+    postponed(with_state(message, UNMARKED, 0, waits(message)), now, pause.mul_f64(1.0 - jitter(message) / 5.0))
 }
 
-/// The wide jitter parts a message that ends its process from those that only ran beside it.
+/// Postpones a message whose run has never ended. The jitter adds up to half of the pause, which separates a poison
+/// message from those that only ran beside it.
 pub(crate) fn after_crash(message: &Message, crashes: u32, now: Now) -> Message {
+    // The clamp only keeps the power from overflowing.
     let pause = CRASH_PAUSE_MAX.min(CRASH_PAUSE_MIN * 3_u32.pow(crashes.clamp(1, 8) - 1));
-    postponed(with_mark(message, PAUSED, crashes), now, pause.mul_f64(1.0 + jitter(message) / 2.0))
+    postponed(with_state(message, PAUSED, crashes, waits(message)), now, pause.mul_f64(1.0 + jitter(message) / 2.0))
 }
 
 fn postponed(mut message: Message, now: Now, pause: Duration) -> Message {
@@ -117,7 +133,7 @@ fn postponed(mut message: Message, now: Now, pause: Duration) -> Message {
     message
 }
 
-/// From 0 to 1.
+/// A fraction from 0 to 1 that depends only on the message's id and its count of failures.
 fn jitter(message: &Message) -> f64 {
     let hash = blake3::hash(&message.position.id);
     Seed::new(u64::from_be_bytes(*hash.as_bytes().first_chunk().expect("it has 32 bytes")))

@@ -1,7 +1,8 @@
-//! The right to run a message.
+//! Limits how many messages run at once. A running message holds a *slot*, which must be released exactly once.
 //!
-//! Half of the places go to the ready keys in turn. The other half is reserved for first attempts, newest first, and opens
-//! gradually within one timeout. So however many handlers hang, a place for a new message is free again and again.
+//! Half of the slots are *common*, and go to the ready keys in the order of their arrival. The other half is *reserved*
+//! for first attempts, newest first, behind a token bucket that hands them out over one message timeout. So however
+//! many handlers hang, a slot for a new message becomes free again and again.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::owner::admission::fair_queue::{Arrival, FairQueue};
 use crate::planted::Bug;
 use crate::store::Message;
 
-/// This many reserved places can be taken at once.
+/// This many reserved slots can be taken at once.
 const BURST_MAX: usize = 128;
 
 #[derive(Debug, Clone, Copy)]
@@ -23,32 +24,32 @@ pub(super) enum Slot {
 #[derive(Debug)]
 pub(super) struct RunSlots<T> {
     ready: FairQueue<T>,
-    /// The free ones.
-    common: usize,
-    reserved: usize,
-    /// How many of the reserved ones could be taken at `counted_at`.
-    credit: f64,
-    credit_max: f64,
-    credit_per_second: f64,
-    counted_at: Instant,
+    free_common: usize,
+    free_reserved: usize,
+    /// The content of the token bucket at `refilled_at`. A reserved slot costs one token, which its release gives back.
+    tokens: f64,
+    tokens_max: f64,
+    tokens_per_second: f64,
+    refilled_at: Instant,
 }
 
 impl<T> RunSlots<T> {
     pub(super) fn new(count: usize, timeout: Duration, now: Instant) -> Self {
         let reserved = if Bug::BacklogTakesAllPlaces.is_planted() { 0 } else { count / 2 };
-        let credit = reserved.min(BURST_MAX) as f64;
+        let tokens = reserved.min(BURST_MAX) as f64;
         Self {
             ready: FairQueue::default(),
-            common: count - reserved,
-            reserved,
-            credit,
-            credit_max: credit,
-            credit_per_second: reserved as f64 / timeout.as_secs_f64().clamp(0.001, 3_600.0),
-            counted_at: now,
+            free_common: count - reserved,
+            free_reserved: reserved,
+            tokens,
+            tokens_max: tokens,
+            // The clamp keeps the rate finite and the waits bounded, whatever the timeout is.
+            tokens_per_second: reserved as f64 / timeout.as_secs_f64().clamp(0.001, 3_600.0),
+            refilled_at: now,
         }
     }
 
-    /// `first` is the key's first message.
+    /// Queues a key, ranked by the due time of its `first` message. A retry has rank 0, which gets no reserved slot.
     pub(super) fn join(&mut self, key: T, first: &Message) -> Arrival {
         self.ready.push(if first.failures == 0 { first.position.due + 1 } else { 0 }, key)
     }
@@ -58,38 +59,38 @@ impl<T> RunSlots<T> {
     }
 
     fn is_reserve_wanted(&self) -> bool {
-        self.reserved > 0 && self.ready.highest_rank().is_some_and(|rank| rank > 0)
+        self.free_reserved > 0 && self.ready.highest_rank().is_some_and(|rank| rank > 0)
     }
 
     pub(super) fn take(&mut self, now: Instant) -> Option<(T, Slot)> {
-        if self.common > 0 {
+        if self.free_common > 0 {
             let key = self.ready.pop_oldest()?;
-            self.common -= 1;
+            self.free_common -= 1;
             return Some((key, Slot::Common));
         }
-        let earned = now.saturating_duration_since(self.counted_at).as_secs_f64() * self.credit_per_second;
-        self.credit = self.credit_max.min(self.credit + earned);
-        self.counted_at = now;
-        if !self.is_reserve_wanted() || self.credit < 1.0 {
+        let earned = now.saturating_duration_since(self.refilled_at).as_secs_f64() * self.tokens_per_second;
+        self.tokens = self.tokens_max.min(self.tokens + earned);
+        self.refilled_at = now;
+        if !self.is_reserve_wanted() || self.tokens < 1.0 {
             return None;
         }
-        self.reserved -= 1;
-        self.credit -= 1.0;
+        self.free_reserved -= 1;
+        self.tokens -= 1.0;
         Some((self.ready.pop_highest()?, Slot::Reserved))
     }
 
-    /// When the next reserved place opens, if a key waits for that.
+    /// When the next reserved slot opens, if a key waits for that. An extra millisecond makes up for rounding.
     pub(super) fn next_at(&self) -> Option<Instant> {
-        let wait = || Duration::from_secs_f64((1.0 - self.credit).max(0.0) / self.credit_per_second);
-        self.is_reserve_wanted().then(|| self.counted_at + wait() + Duration::from_millis(1))
+        let wait = || Duration::from_secs_f64((1.0 - self.tokens).max(0.0) / self.tokens_per_second);
+        self.is_reserve_wanted().then(|| self.refilled_at + wait() + Duration::from_millis(1))
     }
 
     pub(super) fn release(&mut self, slot: Slot) {
         match slot {
-            Slot::Common => self.common += 1,
+            Slot::Common => self.free_common += 1,
             Slot::Reserved => {
-                self.reserved += 1;
-                self.credit = self.credit_max.min(self.credit + 1.0);
+                self.free_reserved += 1;
+                self.tokens = self.tokens_max.min(self.tokens + 1.0);
             }
         }
     }

@@ -1,4 +1,14 @@
-//! The messages of one shard: it sorts what the reads find into mailboxes, and moves each mailbox on.
+//! The actor mailboxes of one shard: sorts the messages that reads find by key, and queues each key for a run or a
+//! read.
+//!
+//! - The *front* cursor scans for new messages and may jump ahead. The *back* cursor follows it and skips nothing.
+//! - A key's *overflow* is the range of its messages that were left in the store, usually because its mailbox was full.
+//!   The cursors skip such a key, and a *key read* fetches the overflow once the mailbox has drained.
+//! - A *straggler* is a message that became visible after the back cursor had passed its position.
+//! - A message is *settled* once the store has the outcome of its run.
+//!
+//! Reads overlap, so `known_ids` keeps a message from running twice. A key with an overflow accepts no message, so that
+//! none overtakes an earlier one. Whatever fills or drains a mailbox must end with `advance_key`, or the key stalls.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -8,7 +18,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::cursors::Cursors;
-use super::mailbox::{Mailbox, Memory, Phase, Rest};
+use super::mailbox::{Mailbox, Memory, Overflow, Phase};
 use super::retries::Mark;
 use super::run_slots::RunSlots;
 use super::sources::{Kind, Source, Sources};
@@ -17,61 +27,63 @@ use super::{CrashCheck, Predecessor, Term, Time};
 use crate::store::{Message, Page, Position, Scan, Scans};
 use crate::wire::extension::Hint;
 
-/// A message that has ended its process was running, so it is among the first that the next owner starts. For this
-/// long, a key handles only one of those that it has inherited in each commit.
-const SUSPICION_TIME: Duration = Duration::from_secs(3);
+/// For this long after a takeover, inherited messages are marked before they run. A message that has ended its process
+/// was running, so it is among the first that the next owner starts.
+const CRASH_CHECK_PERIOD: Duration = Duration::from_secs(3);
 
-/// How often the back passes the messages that are known once more.
-const PASS_INTERVAL: Duration = Duration::from_secs(60);
-const PASS_INTERVAL_WITHOUT_SKIPPING: Duration = Duration::from_secs(600);
+/// How often the back cursor rescans the known messages. That costs more on a store that cannot skip keys.
+const RESCAN_INTERVAL: Duration = Duration::from_secs(60);
+const RESCAN_INTERVAL_WITHOUT_SKIPPING: Duration = Duration::from_secs(600);
+
+const HAS_MAILBOX: &str = "a key keeps its mailbox while it has a message, an overflow or a queued read";
 
 /// What the shards of a node have in common.
 #[derive(Debug)]
 pub(super) struct Resources {
-    /// A key waits for them with its shard.
+    /// The slots, and the keys that wait for one, each with its shard.
     pub(super) slots: RunSlots<(u32, Arc<str>)>,
     pub(super) sources: Sources,
     pub(super) memory: Memory,
-    /// What the store's last page has said of it.
+    /// Whether the store can read and skip single keys, according to its last page.
     pub(super) is_by_key: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct ShardMailboxes {
-    term: Term,
-    follows: Predecessor,
+    pub(super) term: Term,
+    predecessor: Predecessor,
     opened: Time,
     cursors: Cursors,
-    /// Whether a read of the front and of the back has been asked for.
-    is_wanted: [bool; 2],
+    /// Whether a read of each cursor is queued or in flight, indexed by `Kind::Front` and `Kind::Back`.
+    is_read_queued: [bool; 2],
     mailboxes: BTreeMap<Arc<str>, Mailbox>,
-    /// The keys whose mailboxes have a rest.
+    /// An index of the keys whose mailboxes have an overflow.
     overflowed: BTreeSet<Arc<str>>,
     /// The ids of the messages that are in a mailbox or unsettled. A mark moves a row, so positions would not do.
-    taken: HashSet<Bytes>,
+    known_ids: HashSet<Bytes>,
     pub(super) withdrawals: Withdrawals,
-    /// The first message of the shard, if the last poll has found it behind the back.
+    /// The last message that a poll has found in the range that the back cursor has passed.
     straggler: Option<Position>,
-    passed_at: Instant,
+    rescanned_at: Instant,
 }
 
 impl ShardMailboxes {
-    pub(super) fn open(term: Term, follows: Predecessor, time: Time, resources: &mut Resources) -> Self {
-        let mut post = Self {
+    pub(super) fn open(term: Term, predecessor: Predecessor, time: Time, resources: &mut Resources) -> Self {
+        let mut shard = Self {
             term,
-            follows,
+            predecessor,
             opened: time,
             cursors: Cursors::new(term.shard, time),
-            is_wanted: [false; 2],
+            is_read_queued: [false; 2],
             mailboxes: BTreeMap::new(),
             overflowed: BTreeSet::new(),
-            taken: HashSet::new(),
+            known_ids: HashSet::new(),
             withdrawals: Withdrawals::default(),
             straggler: None,
-            passed_at: time.instant,
+            rescanned_at: time.instant,
         };
-        post.want_all(resources);
-        post
+        shard.queue_cursor_reads(resources);
+        shard
     }
 
     pub(super) fn close(self, resources: &mut Resources) {
@@ -84,33 +96,29 @@ impl ShardMailboxes {
         }
     }
 
-    pub(super) const fn term(&self) -> Term {
-        self.term
-    }
-
-    /// Those that have been read, and whose outcome the store does not have yet.
+    /// Counts the messages that have been read, and whose outcome the store does not have yet.
     pub(super) fn messages(&self) -> usize {
-        self.taken.len()
+        self.known_ids.len()
     }
 
     pub(super) fn overflowed(&self) -> impl Iterator<Item = &str> {
         self.overflowed.iter().map(|key| &**key)
     }
 
-    fn want(&mut self, cursor: Kind, resources: &mut Resources) {
-        if !std::mem::replace(&mut self.is_wanted[cursor as usize], true) {
+    fn queue_read(&mut self, cursor: Kind, resources: &mut Resources) {
+        if !std::mem::replace(&mut self.is_read_queued[cursor as usize], true) {
             resources.sources.push(cursor, self.term, None);
         }
     }
 
-    pub(super) fn want_all(&mut self, resources: &mut Resources) {
-        self.want(Kind::Front, resources);
-        self.want(Kind::Back, resources);
+    pub(super) fn queue_cursor_reads(&mut self, resources: &mut Resources) {
+        self.queue_read(Kind::Front, resources);
+        self.queue_read(Kind::Back, resources);
     }
 
     pub(super) fn handle_hint(&mut self, hint: Hint, resources: &mut Resources) {
         self.cursors.handle_hint(hint);
-        self.want(Kind::Front, resources);
+        self.queue_read(Kind::Front, resources);
     }
 
     pub(super) fn withdraw(&mut self, key: &str, turn: u64, scope: Scope) {
@@ -123,6 +131,7 @@ impl ShardMailboxes {
         self.cursors.back().clone()
     }
 
+    /// `from` is where the back cursor stood when the poll began, and `first` is the first due message, with its key.
     pub(super) fn handle_poll(
         &mut self,
         from: &Position,
@@ -132,63 +141,59 @@ impl ShardMailboxes {
     ) {
         let settled = began.settled();
         let Some((position, key)) = first else { return self.cursors.advance_back(from, settled) };
+        // Only a poll that began at the start of the shard can find a message here.
         if position <= from {
             self.handle_straggler(position, key);
-            self.pass_again(position, began.instant, resources.is_by_key);
+            self.rescan_if_due(position, began.instant, resources.is_by_key);
         }
         self.cursors.advance_back(from, position.due.min(settled));
-        self.want(Kind::Front, resources);
+        self.queue_read(Kind::Front, resources);
         if position.due <= settled {
-            self.want(Kind::Back, resources);
+            self.queue_read(Kind::Back, resources);
         }
     }
 
-    /// Most are known, or have just been applied. One that stays has become visible after the back had passed.
+    /// Makes a later read cover a straggler. Most messages before the back cursor are known or have just been applied,
+    /// so only an unknown one that two polls have found counts.
     fn handle_straggler(&mut self, position: &Position, key: &str) {
         let has_stayed = self.straggler.replace(position.clone()).as_ref() == Some(position);
-        if !has_stayed || self.taken.contains(&position.id) {
+        if !has_stayed || self.known_ids.contains(&position.id) {
             return;
         }
-        match self.mailboxes.get_mut(key).and_then(|mailbox| mailbox.rest.as_mut()) {
-            Some(rest) => rest.after = Position::before(position.shard, position.due).min(rest.after.clone()),
+        match self.mailboxes.get_mut(key).and_then(|mailbox| mailbox.overflow.as_mut()) {
+            Some(Overflow { after, .. }) => *after = Position::before(position.shard, position.due).min(after.clone()),
             None => self.cursors.rewind_back(position.due),
         }
     }
 
-    /// A known message that stays first would hide a straggler from every poll.
-    fn pass_again(&mut self, first: &Position, now: Instant, is_by_key: bool) {
-        if now - self.passed_at >= if is_by_key { PASS_INTERVAL } else { PASS_INTERVAL_WITHOUT_SKIPPING } {
-            self.passed_at = now;
+    /// Rewinds the back cursor now and then, because a known message that stays first hides stragglers from every poll.
+    fn rescan_if_due(&mut self, first: &Position, now: Instant, is_by_key: bool) {
+        let interval = if is_by_key { RESCAN_INTERVAL } else { RESCAN_INTERVAL_WITHOUT_SKIPPING };
+        if now - self.rescanned_at >= interval {
+            self.rescanned_at = now;
             self.cursors.rewind_back(first.due);
         }
     }
 
     /// Adds the scan of a source to a call.
-    pub(super) fn plan(
-        &mut self,
-        kind: Kind,
-        source: &Source,
-        limit: usize,
-        time: Time,
-        is_by_key: bool,
-        call: &mut Scans,
-    ) {
+    pub(super) fn plan(&mut self, source: &Source, limit: usize, time: Time, is_by_key: bool, call: &mut Scans) {
         let mut scan = Scan { limit: limit as u32, key: source.key.as_deref().map(str::to_owned), ..Scan::default() };
-        scan.after = match kind {
+        scan.after = match source.kind {
             Kind::Front => self.cursors.plan_front(time),
             Kind::Back => self.cursors.back().clone(),
             Kind::Key => Position::before(self.term.shard, self.cursors.unsure_from(time)),
         };
-        if kind == Kind::Front {
-            call.now.plain = call.now.plain.max(self.cursors.heard());
+        if source.kind == Kind::Front {
+            call.now.plain = call.now.plain.max(self.cursors.latest_hint());
         }
         match source.key.as_ref().map(|key| &self.mailboxes[key]) {
+            // A cursor also asks for the earlier messages of the keys that it finds, to detect a gap.
             None => scan.earlier_from = Some(self.cursors.unsure_from(time)),
-            // The read of a neighbour has brought its rest.
-            Some(Mailbox { rest: None, .. }) => scan.limit = 1,
-            Some(mailbox @ Mailbox { rest: Some(rest), .. }) => {
-                scan.after = rest.after.clone();
-                scan.limit = if is_by_key { limit.min(mailbox.appetite()) } else { limit } as u32;
+            // The read of another key has brought this key's overflow too, so the smallest scan will do.
+            Some(Mailbox { overflow: None, .. }) => scan.limit = 1,
+            Some(mailbox @ Mailbox { overflow: Some(overflow), .. }) => {
+                scan.after = overflow.after.clone();
+                scan.limit = if is_by_key { limit.min(mailbox.rows_to_read()) } else { limit } as u32;
             }
         }
         call.scans.push(scan);
@@ -200,6 +205,8 @@ impl ShardMailboxes {
         }
     }
 
+    /// Moves the cursors past an unreadable message, and makes it part of its key's overflow, so that only that key
+    /// waits.
     pub(super) fn handle_unreadable(
         &mut self,
         after: &Position,
@@ -209,89 +216,108 @@ impl ShardMailboxes {
     ) {
         self.cursors.step_over(after, &position);
         let key = self.mailbox_for(key, self.opened.instant, resources);
-        // The front may have jumped over earlier ones.
-        self.overflow(&key, &Position::before(self.term.shard, 0), position);
-        self.move_on(&key, resources);
+        // The overflow begins at the shard's start, because the front may have jumped over earlier messages of the key.
+        self.leave_in_store(&key, &Position::before(self.term.shard, 0), position);
+        self.advance_key(&key, resources);
     }
 
-    /// `time` has the clocks at the read's start.
+    /// Takes the answer to one scan. `time.now` has the clocks at the read's start.
     pub(super) fn handle_page(
         &mut self,
-        kind: Kind,
         source: &Source,
         scan: &Scan,
-        page: Page,
+        mut page: Page,
         time: Time,
         resources: &mut Resources,
     ) {
-        let Page { messages, stop, is_by_key, earlier } = page;
-        let last = messages.last().map(|message| message.position.clone());
-        // For each key of the page, the rest that this read goes on with.
+        let last = page.messages.last().map(|message| message.position.clone());
+        for (key, resumed) in self.deliver_page(source, scan, &mut page, time, resources) {
+            self.update_overflow(&key, resumed, &page, time);
+            self.advance_key(&key, resources);
+        }
+        let has_more = match source.kind {
+            Kind::Front => self.cursors.handle_front(page.stop, last, time),
+            Kind::Back => self.cursors.handle_back(&scan.after, page.stop, time),
+            Kind::Key => return,
+        };
+        self.is_read_queued[source.kind as usize] = has_more;
+        if has_more {
+            resources.sources.requeue(source);
+        }
+    }
+
+    /// Moves the messages of a page into mailboxes. Returns the keys that it has touched, each with the overflow that
+    /// this read has resumed.
+    fn deliver_page(
+        &mut self,
+        source: &Source,
+        scan: &Scan,
+        page: &mut Page,
+        time: Time,
+        resources: &mut Resources,
+    ) -> BTreeMap<Arc<str>, Option<Overflow>> {
         let mut touched = BTreeMap::new();
         if let Some(key) = &source.key {
-            self.mailboxes.get_mut(key).expect("it waits for this read").is_wanted = false;
-            touched.insert(Arc::clone(key), self.resume(key, &scan.after));
+            self.mailboxes.get_mut(key).expect(HAS_MAILBOX).is_read_queued = false;
+            touched.insert(Arc::clone(key), self.take_overflow(key, &scan.after));
         }
-        let mut before = scan.after.clone();
+        let mut previous = scan.after.clone();
         let mut left_to_back = BTreeSet::new();
-        for message in messages {
-            let after = std::mem::replace(&mut before, message.position.clone());
-            let is_left_to_back = kind != Kind::Back
-                && !self.mailboxes.contains_key(&*message.key)
-                && (kind == Kind::Key
-                    || left_to_back.contains(&message.key)
-                    || !resources.memory.has_room_for_new(&message));
-            if is_left_to_back {
+        for message in std::mem::take(&mut page.messages) {
+            let after = std::mem::replace(&mut previous, message.position.clone());
+            let may_open_mailbox = match source.kind {
+                // Once a message is left to the back cursor, the later ones of its key must be left too.
+                Kind::Front => !left_to_back.contains(&message.key) && resources.memory.allows_mailbox_for(&message),
+                Kind::Back => true,
+                // A store that cannot read by key returns other keys too, whose earlier messages may be unknown.
+                Kind::Key => false,
+            };
+            if !may_open_mailbox && !self.mailboxes.contains_key(&*message.key) {
                 left_to_back.insert(message.key);
                 continue;
             }
-            if self.taken.contains(&message.position.id) || !time.now.lets_run(&message) {
+            if self.known_ids.contains(&message.position.id) || !time.now.lets_run(&message) {
                 continue;
             }
             let key = self.mailbox_for(&message.key, time.instant, resources);
             if !touched.contains_key(&key) {
-                let resumed = if kind == Kind::Key { self.resume(&key, &scan.after) } else { None };
+                let resumed = if source.kind == Kind::Key { self.take_overflow(&key, &scan.after) } else { None };
                 touched.insert(Arc::clone(&key), resumed);
-                if let Some(from) =
-                    scan.earlier_from.filter(|_| earlier.get(&*key).is_some_and(|ids| self.lacks_any(ids)))
-                {
-                    self.overflow(&key, &Position::before(self.term.shard, from), message.position.clone());
+                let would_overtake = page.earlier.get(&*key).is_some_and(|ids| self.has_unknown(ids));
+                if would_overtake && let Some(from) = scan.earlier_from {
+                    self.leave_in_store(&key, &Position::before(self.term.shard, from), message.position.clone());
                 }
             }
             self.deliver(&key, &after, message, time.instant, resources);
         }
-        for (key, resumed) in touched {
-            if let Some(Rest { after, last }) = resumed {
-                // Without reading by key, scans skip nothing, and so have seen the last one.
-                let has_overflowed = self.overflowed.contains(&key);
-                match &stop {
-                    Some(stop) if is_by_key || last > *stop => self.overflow(&key, stop.max(&after), last),
-                    _ if has_overflowed => self.overflow(&key, &last.clone(), last),
-                    _ => {}
-                }
+        touched
+    }
+
+    /// Records what is left of a key's overflow after a page.
+    fn update_overflow(&mut self, key: &Arc<str>, resumed: Option<Overflow>, page: &Page, time: Time) {
+        if let Some(Overflow { after, last }) = resumed {
+            match &page.stop {
+                // The page was cut short. If the store cannot skip keys, the cursors have seen every message, so the
+                // overflow is known to end at `last`.
+                Some(stop) if page.is_by_key || last > *stop => self.leave_in_store(key, stop.max(&after), last),
+                // The mailbox has filled up again, and its new overflow must reach as far as the old one.
+                _ if self.overflowed.contains(key) => self.leave_in_store(key, &last.clone(), last),
+                _ => {}
             }
-            // The scans skip the key from now on, so only its own next read can find what is not visible yet.
-            if is_by_key && let Some(rest) = &mut self.mailboxes.get_mut(&key).expect("it was made").rest {
-                rest.after = Position::before(self.term.shard, time.certain()).min(rest.after.clone());
-            }
-            self.move_on(&key, resources);
         }
-        let has_more = match kind {
-            Kind::Front => self.cursors.handle_front(stop, last, time),
-            Kind::Back => self.cursors.handle_back(&scan.after, stop, time),
-            Kind::Key => return,
-        };
-        self.is_wanted[kind as usize] = has_more;
-        if has_more {
-            resources.sources.go_on(kind, source);
+        // The scans skip the key from now on, so only its own next read can find what is not visible yet.
+        let overflow = &mut self.mailboxes.get_mut(key).expect(HAS_MAILBOX).overflow;
+        if let Some(Overflow { after, .. }) = overflow.as_mut().filter(|_| page.is_by_key) {
+            *after = Position::before(self.term.shard, time.certain()).min(after.clone());
         }
     }
 
-    fn lacks_any(&self, ids: &[Bytes]) -> bool {
-        ids.len() >= Page::EARLIER_MAX || ids.iter().any(|id| !self.taken.contains(id))
+    /// Whether a key's earlier messages may include one that has not been read. A full list may have been cut short.
+    fn has_unknown(&self, ids: &[Bytes]) -> bool {
+        ids.len() >= Page::EARLIER_MAX || ids.iter().any(|id| !self.known_ids.contains(id))
     }
 
-    /// Returns the key as the mailbox has it.
+    /// Opens the key's mailbox if it has none, and returns the shared copy of the key.
     fn mailbox_for(&mut self, key: &str, now: Instant, resources: &mut Resources) -> Arc<str> {
         if let Some((key, _)) = self.mailboxes.get_key_value(key) {
             return Arc::clone(key);
@@ -301,65 +327,68 @@ impl ShardMailboxes {
         key
     }
 
-    /// Takes a key's rest if a read from this position misses none of it.
-    fn resume(&mut self, key: &str, from: &Position) -> Option<Rest> {
-        let rest = self.mailboxes.get_mut(key)?.rest.take_if(|rest| rest.after >= *from)?;
+    /// Takes a key's overflow if a read from this position misses none of it.
+    fn take_overflow(&mut self, key: &str, from: &Position) -> Option<Overflow> {
+        let overflow = self.mailboxes.get_mut(key)?.overflow.take_if(|overflow| overflow.after >= *from)?;
         self.overflowed.remove(key);
-        Some(rest)
+        Some(overflow)
     }
 
-    /// `after` is the position that the read has passed just before the message.
+    /// Puts a message into its mailbox or its overflow. `after` is the position that the read has passed just before
+    /// it.
     fn deliver(&mut self, key: &Arc<str>, after: &Position, message: Message, now: Instant, resources: &mut Resources) {
-        let mailbox = self.mailboxes.get_mut(key).expect("it was made");
+        let mailbox = self.mailboxes.get_mut(key).expect(HAS_MAILBOX);
+        let Resources { memory, is_by_key, .. } = resources;
         let id = message.position.id.clone();
-        let refused = match self.withdrawals.judge(key, &id) {
+        let pushed = match self.withdrawals.status(key, &id) {
             Status::Withdrawn => return,
-            Status::Valid if mailbox.rest.is_none() => {
-                mailbox.push(message, resources.is_by_key, now, &mut resources.memory)
-            }
+            Status::Valid if mailbox.overflow.is_none() => mailbox.push(message, *is_by_key, now, memory),
             Status::Valid | Status::Uncertain => Err(message),
         };
-        match refused {
-            Ok(()) => drop(self.taken.insert(id)),
-            Err(message) => self.overflow(key, after, message.position),
+        match pushed {
+            Ok(()) => drop(self.known_ids.insert(id)),
+            Err(message) => self.leave_in_store(key, after, message.position),
         }
     }
 
     /// Leaves a key's messages between two positions in the store, and with them all later ones.
-    fn overflow(&mut self, key: &Arc<str>, after: &Position, last: Position) {
-        let mailbox = self.mailboxes.get_mut(key).expect("it was made");
-        let rest = mailbox.rest.get_or_insert_with(|| Rest { after: after.clone(), last: last.clone() });
-        if last <= rest.after && *after < rest.after {
-            rest.after.clone_from(after);
+    fn leave_in_store(&mut self, key: &Arc<str>, after: &Position, last: Position) {
+        let mailbox = self.mailboxes.get_mut(key).expect(HAS_MAILBOX);
+        let overflow = mailbox.overflow.get_or_insert_with(|| Overflow { after: after.clone(), last: last.clone() });
+        // Only a range that lies wholly before the overflow moves its start.
+        if last <= overflow.after && *after < overflow.after {
+            overflow.after.clone_from(after);
         }
-        rest.last = last.max(rest.last.clone());
+        overflow.last = last.max(overflow.last.clone());
         self.overflowed.insert(Arc::clone(key));
     }
 
-    /// Lets a key wait for a place or for a read, or removes its mailbox.
-    fn move_on(&mut self, key: &Arc<str>, resources: &mut Resources) {
-        let mailbox = self.mailboxes.get_mut(key).expect("it has something");
+    /// Queues a key for a run slot or for a read of its overflow, or removes its mailbox if nothing is left.
+    fn advance_key(&mut self, key: &Arc<str>, resources: &mut Resources) {
+        let mailbox = self.mailboxes.get_mut(key).expect(HAS_MAILBOX);
         if let (Phase::Idle, Some(first)) = (mailbox.phase, mailbox.first()) {
             mailbox.phase = Phase::Ready(resources.slots.join((self.term.shard, Arc::clone(key)), first));
-        } else if mailbox.is_settled() && !mailbox.is_wanted {
-            // Only now, so that the read returns nothing twice.
-            if mailbox.rest.is_some() {
-                mailbox.is_wanted = true;
+        } else if mailbox.is_settled() && !mailbox.is_read_queued {
+            // The read has waited until all of the key's messages have settled, so that it returns none of them again.
+            if mailbox.overflow.is_some() {
+                mailbox.is_read_queued = true;
                 resources.sources.push(Kind::Key, self.term, Some(Arc::clone(key)));
             } else {
-                self.mailboxes.remove(key).expect("it was found").remove(key, &mut resources.memory);
+                self.mailboxes.remove(key).expect(HAS_MAILBOX).remove(key, &mut resources.memory);
             }
         }
     }
 
+    /// Takes the key's first message, with the bytes that it holds until it has settled.
     pub(super) fn start(&mut self, key: &str, resources: &mut Resources) -> (Message, usize) {
-        self.mailboxes.get_mut(key).expect("it is ready").start(&mut resources.memory)
+        self.mailboxes.get_mut(key).expect(HAS_MAILBOX).start(&mut resources.memory)
     }
 
+    /// Decides how to guard against a message that may have ended the process of the shard's last owner.
     pub(super) fn crash_check(&self, message: &Message, now: Instant) -> CrashCheck {
         let Time { instant, now: clocks, latency } = self.opened;
-        let may_have_died = self.follows == Predecessor::Other;
-        let is_inherited = message.position.due <= clocks.latest() && now < instant + SUSPICION_TIME + 4 * latency;
+        let may_have_died = self.predecessor == Predecessor::Other;
+        let is_inherited = message.position.due <= clocks.latest() && now < instant + CRASH_CHECK_PERIOD + 4 * latency;
         match Mark::of(message) {
             Some(Mark::Running(crashes)) if may_have_died => CrashCheck::Postpone { crashes },
             Some(Mark::Running(_) | Mark::Paused(_)) => CrashCheck::Mark,
@@ -369,19 +398,21 @@ impl ShardMailboxes {
     }
 
     pub(super) fn handle_staged(&mut self, key: &Arc<str>, now: Instant, resources: &mut Resources) {
-        self.mailboxes.get_mut(key).expect("it runs").handle_staged(now);
-        self.move_on(key, resources);
+        self.mailboxes.get_mut(key).expect(HAS_MAILBOX).handle_staged(now);
+        self.advance_key(key, resources);
     }
 
     pub(super) fn handle_settled(&mut self, key: &Arc<str>, resources: &mut Resources) {
-        self.mailboxes.get_mut(key).expect("it is unsettled").handle_settled();
-        self.move_on(key, resources);
+        self.mailboxes.get_mut(key).expect(HAS_MAILBOX).handle_settled();
+        self.advance_key(key, resources);
     }
 
+    /// Forgets a settled message, which no read in flight can return.
     pub(super) fn forget(&mut self, id: &Bytes) {
-        self.taken.remove(id);
-        if self.taken.is_empty() {
-            self.taken.shrink_to(16);
+        self.known_ids.remove(id);
+        if self.known_ids.is_empty() {
+            // An idle shard does not keep the table that a burst has grown.
+            self.known_ids.shrink_to(16);
         }
     }
 }

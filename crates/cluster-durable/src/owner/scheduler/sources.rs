@@ -1,7 +1,13 @@
-//! The cursors and keys that wait to be read. The three kinds take turns, so none can hold up the others.
+//! Queues the reads that the scheduler wants, and batches them into calls to the store.
 //!
-//! A source whose read has failed is read with fewer others and fewer rows each time, down to the row at fault. A back
-//! cursor that *searches* like this has every other turn, because the messages that its front has jumped over wait for it.
+//! A *source* is what one scan reads: one of a shard's two cursors, or a single key. Each kind has a queue, and the
+//! queues are served by weighted round robin, so none can starve the others.
+//!
+//! One unreadable row fails a whole call, and is isolated as in a bisection: from a source's second failure on, each
+//! failure quarters the rows of its next call. Back cursors that *search* like this have a queue of their own with
+//! every other turn, because the messages that their fronts have jumped over wait for them.
+//!
+//! A call has only sources of one kind and with the same count of failures, so a bad row does not fail fresh sources.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,10 +21,10 @@ use super::Term;
 /// A call has only as many sources as get this many rows each.
 pub(super) const ROWS_MIN: usize = 8;
 
-/// By then, a read of 512 rows has become one of a single row.
-const STRIKES_TO_BLAME: u32 = 6;
+/// After this many failures, a read of 512 rows has shrunk to a single row.
+const FAILURES_UNTIL_UNREADABLE: u32 = 6;
 
-/// After an answer that was out of date, and at first after a blame.
+/// The pause after an answer that was out of date. For an unreadable source, it doubles up to `PAUSE_MAX`.
 const PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
@@ -27,116 +33,135 @@ const CANDIDATES_MAX: usize = 1_024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
+    /// The cursor that finds a shard's new messages, and may jump ahead.
     Front,
+    /// The cursor that follows the front and skips nothing.
     Back,
+    /// The messages of one key that were left in the store.
     Key,
 }
 
-/// The queues are those of the three kinds, and this one.
+/// The index of the queue of searching back cursors. The other queues are indexed by `Kind`.
 const SEARCHES: usize = 3;
-const KINDS: [Kind; 4] = [Kind::Front, Kind::Back, Kind::Key, Kind::Back];
+/// The order in which the queues are served.
 const TURNS: [usize; 6] = [Kind::Front as usize, SEARCHES, Kind::Back as usize, SEARCHES, Kind::Key as usize, SEARCHES];
 
-/// A search keeps its size for this many pages, which cover the read that has failed.
-const PAGES_TO_CLEAR: u32 = 4;
+/// A search keeps its size for this many pages, since four quarters cover the read that has failed.
+const SEARCH_PAGES: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct Source {
+    pub(super) kind: Kind,
     pub(super) term: Term,
+    /// The key, if the kind is `Kind::Key`.
     pub(super) key: Option<Arc<str>>,
-    /// Its failed reads in a row, without those in an outage.
-    strikes: u32,
-    /// The store's count of answers at the last of them.
+    /// How many reads of the source have failed, not counting those in an outage.
+    failures: u32,
+    /// How many calls the store had answered at the last failure.
     answers: u64,
-    /// Those that it has read since.
+    /// How many pages the source has read since the last failure.
     pages: u32,
+}
+
+/// The sources of one call.
+pub(super) struct Batch {
+    pub(super) kind: Kind,
+    pub(super) sources: Vec<Source>,
+    /// The most rows for each source.
+    pub(super) limit: usize,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Sources {
     queues: [VecDeque<Source>; 4],
-    /// With the time at which each comes back.
-    resting: Vec<(Instant, Kind, Source)>,
+    /// The sources that pause, each with the time at which it rejoins its queue.
+    delayed: Vec<(Instant, Source)>,
+    /// The index in `TURNS` that was served last.
     turn: usize,
 }
 
 impl Sources {
     pub(super) fn push(&mut self, kind: Kind, term: Term, key: Option<Arc<str>>) {
-        self.enqueue(kind, Source { term, key, strikes: 0, answers: 0, pages: 0 });
+        self.enqueue(Source { kind, term, key, failures: 0, answers: 0, pages: 0 });
     }
 
-    fn enqueue(&mut self, kind: Kind, source: Source) {
-        let is_search = kind == Kind::Back && source.strikes > 0;
-        self.queues[if is_search { SEARCHES } else { kind as usize }].push_back(source);
+    fn enqueue(&mut self, source: Source) {
+        let is_search = source.kind == Kind::Back && source.failures > 0;
+        self.queues[if is_search { SEARCHES } else { source.kind as usize }].push_back(source);
     }
 
-    /// For a cursor whose page was cut short.
-    pub(super) fn go_on(&mut self, kind: Kind, source: &Source) {
-        let Source { term, strikes, answers, pages, .. } = *source;
-        let is_searching = kind == Kind::Back && strikes > 1 && pages + 1 < PAGES_TO_CLEAR;
+    /// Queues a cursor that has more to read. Unless the cursor still searches, its failures are forgotten.
+    pub(super) fn requeue(&mut self, source: &Source) {
+        let is_searching = source.kind == Kind::Back && source.failures > 1 && source.pages + 1 < SEARCH_PAGES;
         if is_searching {
-            self.enqueue(kind, Source { term, key: None, strikes, answers, pages: pages + 1 });
+            self.enqueue(Source { key: None, pages: source.pages + 1, ..*source });
         } else {
-            self.push(kind, term, None);
+            self.push(source.kind, source.term, None);
         }
     }
 
     pub(super) fn remove(&mut self, term: Term) {
         self.queues.iter_mut().for_each(|queue| queue.retain(|source| source.term != term));
-        self.resting.retain(|(_, _, source)| source.term != term);
+        self.delayed.retain(|(_, source)| source.term != term);
     }
 
-    pub(super) fn defer(&mut self, kind: Kind, source: Source, now: Instant) {
-        self.resting.push((now + PAUSE, kind, source));
+    /// Reads a source again after a pause, because its page was out of date.
+    pub(super) fn defer(&mut self, source: Source, now: Instant) {
+        self.delayed.push((now + PAUSE, source));
     }
 
-    /// Returns whether the source itself is to blame.
-    pub(super) fn repeat(&mut self, kind: Kind, mut source: Source, answers: u64, now: Instant) -> bool {
-        source.strikes += u32::from(answers > source.answers);
-        (source.answers, source.pages) = (answers, 0);
-        let Some(beyond) = source.strikes.checked_sub(STRIKES_TO_BLAME) else {
-            self.enqueue(kind, source);
+    /// Queues a source whose read has failed. Returns whether the source now counts as unreadable.
+    pub(super) fn retry(&mut self, mut source: Source, answers: u64, now: Instant) -> bool {
+        // If the store has answered no call since the last failure, an outage is the likelier cause.
+        source.failures += u32::from(answers > source.answers);
+        source.answers = answers;
+        source.pages = 0;
+        let Some(beyond) = source.failures.checked_sub(FAILURES_UNTIL_UNREADABLE) else {
+            self.enqueue(source);
             return false;
         };
-        self.resting.push((now + Doubling::new(PAUSE, PAUSE_MAX).nth(beyond), kind, source));
+        self.delayed.push((now + Doubling::new(PAUSE, PAUSE_MAX).nth(beyond), source));
         true
     }
 
+    /// When [`take`](Self::take) has a batch, unless another event comes first.
     pub(super) fn next_at(&self, now: Instant, may_read: impl Fn(Kind) -> bool) -> Option<Instant> {
-        if KINDS.into_iter().zip(&self.queues).any(|(kind, queue)| may_read(kind) && !queue.is_empty()) {
+        if self.queues.iter().filter_map(VecDeque::front).any(|source| may_read(source.kind)) {
             return Some(now);
         }
-        self.resting.iter().filter(|(_, kind, _)| may_read(*kind)).map(|(at, ..)| *at).min()
+        self.delayed.iter().filter(|(_, source)| may_read(source.kind)).map(|(at, _)| *at).min()
     }
 
-    /// Returns the sources of one call, and the most rows for each.
+    /// Takes the sources of the next call, which share `rows`. A store that cannot read by key would return the same
+    /// rows for two keys of a shard, so `may_repeat_shards` is false for it.
     pub(super) fn take(
         &mut self,
         now: Instant,
         rows: usize,
         may_repeat_shards: bool,
         may_read: impl Fn(Kind) -> bool,
-    ) -> Option<(Kind, Vec<Source>, usize)> {
-        for (_, kind, source) in Vec::from_iter(self.resting.extract_if(.., |(at, ..)| *at <= now)) {
-            self.enqueue(kind, source);
+    ) -> Option<Batch> {
+        for (_, source) in Vec::from_iter(self.delayed.extract_if(.., |(at, _)| *at <= now)) {
+            self.enqueue(source);
         }
         let mut in_turn = (1..=TURNS.len()).map(|step| (self.turn + step) % TURNS.len());
-        self.turn = in_turn.find(|turn| may_read(KINDS[TURNS[*turn]]) && !self.queues[TURNS[*turn]].is_empty())?;
-        let (kind, queue) = (KINDS[TURNS[self.turn]], &mut self.queues[TURNS[self.turn]]);
-        let strikes = queue.front()?.strikes;
-        let rows = (rows >> (2 * strikes.saturating_sub(1)).min(16)).max(1);
+        self.turn = in_turn.find(|turn| self.queues[TURNS[*turn]].front().is_some_and(|first| may_read(first.kind)))?;
+        let queue = &mut self.queues[TURNS[self.turn]];
+        let Source { kind, failures, .. } = *queue.front()?;
+        // Two bits for each failure quarter the rows. The cap keeps the shift from overflowing.
+        let rows = (rows >> (2 * failures.saturating_sub(1)).min(16)).max(1);
         let count = (rows / ROWS_MIN).max(1);
-        let (mut taken, mut passed) = (Vec::new(), Vec::new());
+        let mut taken = Vec::new();
+        let mut skipped = Vec::new();
         let mut shards = BTreeSet::new();
         while taken.len() < count
-            && passed.len() < CANDIDATES_MAX
+            && skipped.len() < CANDIDATES_MAX
             && let Some(source) = queue.pop_front()
         {
-            let fits = source.strikes == strikes && (shards.insert(source.term.shard) || may_repeat_shards);
-            if fits { taken.push(source) } else { passed.push(source) }
+            let fits = source.failures == failures && (shards.insert(source.term.shard) || may_repeat_shards);
+            if fits { taken.push(source) } else { skipped.push(source) }
         }
-        passed.into_iter().rev().for_each(|source| queue.push_front(source));
-        let limit = rows / taken.len();
-        Some((kind, taken, limit))
+        skipped.into_iter().rev().for_each(|source| queue.push_front(source));
+        Some(Batch { kind, limit: rows / taken.len(), sources: taken })
     }
 }

@@ -1,4 +1,8 @@
 //! Keeps messages from running that a turn has cancelled or erased, although a read has found them or still may.
+//!
+//! A *turn* is one run of a key's handler, numbered within its shard. The rows that it withdraws stay in the store
+//! until its commit, so each withdrawal leaves a tombstone here. A tombstone must stay until no read can return those
+//! rows.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -21,16 +25,16 @@ pub(super) enum Scope {
 pub(super) enum Status {
     Valid,
     Withdrawn,
-    /// Its key is being erased, and only a later read can tell whether the message came before that.
+    /// The key is being erased, and only a later read can tell whether the message came before that.
     Uncertain,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Withdrawals {
-    /// By key, with their turns. Each stays until no read can return its messages.
-    pending: BTreeMap<String, Vec<(u64, Scope)>>,
+    /// The withdrawals of each key, with the numbers of their turns.
+    tombstones: BTreeMap<String, Vec<(u64, Scope)>>,
     /// The ids of withdrawn messages that are in a mailbox.
-    void: HashSet<Bytes>,
+    withdrawn_ids: HashSet<Bytes>,
 }
 
 impl Scope {
@@ -54,20 +58,20 @@ impl Scope {
 impl Withdrawals {
     /// `waiting` are the ids in the key's mailbox, which were all in the store before this turn.
     pub(super) fn add<'a>(&mut self, key: &str, turn: u64, scope: Scope, waiting: impl Iterator<Item = &'a Bytes>) {
-        self.void.extend(waiting.filter(|id| scope.covers(id)).cloned());
-        self.pending.entry(key.to_owned()).or_default().push((turn, scope));
+        self.withdrawn_ids.extend(waiting.filter(|id| scope.covers(id)).cloned());
+        self.tombstones.entry(key.to_owned()).or_default().push((turn, scope));
     }
 
-    /// The store has all turns up to this one, and no earlier read is under way.
+    /// Drops the tombstones up to a turn that the store has. No read from before that commit may be in flight.
     pub(super) fn release(&mut self, committed: u64) {
-        self.pending.retain(|_, of_key| {
+        self.tombstones.retain(|_, of_key| {
             of_key.retain(|(turn, _)| *turn > committed);
             !of_key.is_empty()
         });
     }
 
-    pub(super) fn judge(&self, key: &str, id: &[u8]) -> Status {
-        match self.pending.get(key).into_iter().flatten().find(|(_, scope)| scope.covers(id)) {
+    pub(super) fn status(&self, key: &str, id: &[u8]) -> Status {
+        match self.tombstones.get(key).into_iter().flatten().find(|(_, scope)| scope.covers(id)) {
             None => Status::Valid,
             Some((_, Scope::Before(_) | Scope::Only(_))) => Status::Withdrawn,
             Some((_, Scope::All)) => Status::Uncertain,
@@ -76,6 +80,6 @@ impl Withdrawals {
 
     /// A message leaves its mailbox. Returns whether it has been withdrawn.
     pub(super) fn take(&mut self, id: &[u8]) -> bool {
-        self.void.remove(id)
+        self.withdrawn_ids.remove(id)
     }
 }
