@@ -1,8 +1,12 @@
-//! The store as the arbiter of a node's groups.
+//! The store as the *arbiter* of a node's groups: leases and discovery through a membership table, without voters.
 //!
-//! The `heart` makes one call to the store at a time, for all groups. What it asks and concludes is decided without I/O, by
-//! the `registration` and its parts. `paths` follows membership, `joining` dials the servers that the rows name, and the
-//! `notice` tells health. Each group sees all this through `group`.
+//! Each process has a *row* in the store, and renews it with *heartbeats*, which also claim and release shards. Commits
+//! are fenced, so a wrong decision about a lease costs only time. Three kinds of modules share one `context`:
+//!
+//! - `registration` decides without I/O what a heartbeat asks and what follows from its answer. Its parts are
+//!   `admission`, `claims`, `peers` and `sides`.
+//! - `heartbeat_loop` calls the store, `probing` follows membership, and `joining` dials the servers in the rows.
+//! - `group` and `health` show the result to the shards and to the operator.
 
 mod admission;
 mod claims;
@@ -14,6 +18,7 @@ mod heartbeat_loop;
 mod joining;
 mod paths;
 mod peers;
+mod probing;
 mod registration;
 mod sides;
 mod timing;
@@ -30,7 +35,7 @@ pub(crate) use context::ArbiterContext;
 use group::GroupArbiter;
 use heartbeat_loop::HeartbeatLoop;
 
-/// Fails unless the store can be an arbiter, and this user may use it so. It changes nothing.
+/// Fails unless the store can be an arbiter, and grants this user the rights for that. Nothing is changed.
 pub(crate) async fn check(store: &dyn Store) -> io::Result<()> {
     store.arbitrate(&Heartbeat::default()).await.map(drop)
 }
@@ -51,9 +56,9 @@ pub(crate) fn add_group(
         cluster.spawner().spawn(Box::pin(host.delay_shutdown(async move {
             tokio::select! {
                 biased;
-                () = paths::follow(&context, events) => {}
+                () = probing::follow(&context, events) => {}
                 () = heartbeats.run() => {}
-                () = paths::probe(&context) => {}
+                () = probing::probe(&context) => {}
                 () = joining::run(&context) => {}
             }
         })));

@@ -1,22 +1,15 @@
-//! Whether this process may serve, judged by the rows and by whom it reaches. It does no I/O.
+//! Decides without I/O whether this process may serve, from the store's rows and from the paths to their processes.
 //!
-//! A process waits until it reaches all servers of its cluster, and is then one of them. It gives way once it has been on
-//! the losing side of a partition for P. Since those that wait have no say, shards do not go back and forth.
+//! A new row *waits* until its process reaches all servers of its cluster, and is then admitted as a *server*. A row is
+//! *late* once it has missed three heartbeats. Only servers that are not late have a say in a partition. So the side
+//! that has lost cannot win later by growing, and shards do not go back and forth.
 
 use std::collections::BTreeSet;
 
 use super::description::Description;
+use super::paths::{Path, Paths};
 use super::peers::{Peer, Peers};
 use super::sides::{self, are_apart};
-
-/// What membership and the links know of the way to a process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Path {
-    Works,
-    Broken,
-    /// It is no member here.
-    Unknown,
-}
 
 pub(super) enum Admission<'a> {
     Admitted,
@@ -31,9 +24,10 @@ pub(super) enum Admission<'a> {
 /// The rows from one process's point of view.
 pub(super) struct View<'a> {
     pub(super) own: &'a Description,
+    /// The store's revision at which this process's row was created. A lower one means an older row.
     pub(super) since: u64,
     pub(super) peers: &'a Peers,
-    pub(super) path: &'a dyn Fn(&Description) -> Path,
+    pub(super) paths: &'a Paths,
 }
 
 impl<'a> View<'a> {
@@ -49,7 +43,7 @@ impl<'a> View<'a> {
 
     pub(super) fn admission(&self) -> Admission<'a> {
         let is_apart =
-            |peer: &&Peer| (self.path)(&peer.description) != Path::Works || are_apart(self.own, &peer.description);
+            |peer: &&Peer| self.paths.to(&peer.description) != Path::Works || are_apart(self.own, &peer.description);
         let apart = Vec::from_iter(self.live_servers().filter(is_apart));
         if !apart.is_empty() {
             return Admission::Apart(apart);
@@ -60,29 +54,32 @@ impl<'a> View<'a> {
         if let Some(server) = self.own_cluster().find(|peer| peer.description.is_server) {
             return Admission::Orphaned(server);
         }
-        let has_elder = self.own_cluster().any(|peer| peer.since < self.since && !peer.is_late);
-        if has_elder { Admission::Behind } else { Admission::Admitted }
+        let has_older_peer = self.own_cluster().any(|peer| peer.since < self.since && !peer.is_late);
+        if has_older_peer { Admission::Behind } else { Admission::Admitted }
     }
 
-    /// What a server says in its row. A newcomer that is still dialling is not worth a change.
+    /// The lives of the processes that this server lists as unreached in its row.
     pub(super) fn unreached(&self) -> BTreeSet<u64> {
-        let is_unreached = |peer: &&Peer| match (self.path)(&peer.description) {
+        let is_unreached = |peer: &&Peer| match self.paths.to(&peer.description) {
             Path::Works => false,
             Path::Broken => true,
+            // A newcomer that is still dialling is not worth a change of the row.
             Path::Unknown => peer.description.is_server,
         };
         self.own_cluster().filter(|peer| !peer.is_late).filter(is_unreached).map(|peer| peer.description.life).collect()
     }
 
+    /// Whether this server must give way, so that the remaining servers all reach each other.
     pub(super) fn is_on_losing_side(&self) -> bool {
         let mut servers = Vec::from_iter(self.live_servers().map(|peer| (peer.since, &peer.description)));
         servers.sort_by_key(|(since, _)| *since);
-        let place = servers.partition_point(|(since, _)| *since < self.since);
-        servers.insert(place, (self.since, self.own));
-        !sides::choose(&Vec::from_iter(servers.into_iter().map(|(_, description)| description)))[place]
+        let own_index = servers.partition_point(|(since, _)| *since < self.since);
+        servers.insert(own_index, (self.since, self.own));
+        !sides::choose(&Vec::from_iter(servers.into_iter().map(|(_, description)| description)))[own_index]
     }
 
-    /// The oldest other process that has a group, unless this one has it and is older. Its cluster keeps the group.
+    /// The oldest other process that has a group, unless this process has the group and is older. If two clusters want
+    /// one group, the first user's cluster keeps it.
     pub(super) fn first_user(&self, group: u32) -> Option<&'a Peer> {
         let is_ahead = |peer: &&Peer| peer.since < self.since || !self.own.groups.contains(&group);
         let users = self.peers.running().filter(|peer| peer.description.groups.contains(&group));

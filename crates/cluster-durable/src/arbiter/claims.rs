@@ -1,74 +1,81 @@
-//! The shards that this process asks for or has, and what the store has yet to hear of them. It does no I/O.
+//! Tracks without I/O which shards this process wants or holds, and so what the next heartbeat claims and releases.
+//!
+//! A *claim* asks the store for a shard's lease, and is retried with exponential back-off. A *succession* is a planned
+//! move of a shard to this process.
+//!
+//! A claim may succeed although its answer is lost. So every shard that was ever claimed is released once it is out of
+//! use, and its entry stays until the store has confirmed the release.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_manager::failure::backoff::Doubling;
+use cluster_manager::shards::Session;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// The pause after a first refusal. It doubles, until the claim only goes along with the heartbeats.
+/// The pause after a claim's first refusal. At half an interval, the claim only goes along with regular heartbeats.
 const PAUSE_MIN: Duration = Duration::from_millis(8);
 
-/// The most claims in one call, and the most releases. It must end well before the terms do.
+/// The most claims in one heartbeat, and the most releases. The call must end well before the leases expire.
 const BATCH_MAX: usize = 1_024;
 
 /// A group's id, and a shard.
 pub(super) type Key = (u32, u32);
 
-/// `T` is what a claim that succeeds is answered with.
-pub(super) struct Claims<T>(BTreeMap<Key, Entry<T>>);
+/// The answer to a claim that has succeeded.
+pub(super) struct Lease {
+    pub(super) session: Arc<Session>,
+    pub(super) token: u64,
+}
 
-struct Entry<T> {
-    state: ClaimState<T>,
+#[derive(Default)]
+pub(super) struct Claims(BTreeMap<Key, Entry>);
+
+struct Entry {
+    phase: Phase,
     /// Whether the store may name this process as the owner.
     may_be_owner: bool,
-    /// While there are any, the shard is not released between two terms.
+    /// The number of successions under way, during which the shard is not released between two terms.
     successions: u32,
     /// The token of an owner that has handed the shard over.
     after: Option<u64>,
 }
 
-enum ClaimState<T> {
-    Nothing,
-    Waiting { answer: oneshot::Sender<T>, retry_at: Instant, pause: Duration },
+enum Phase {
+    Idle,
+    Waiting { answer: oneshot::Sender<Lease>, retry_at: Instant, pause: Duration },
     Holding,
 }
 
-impl<T> Entry<T> {
+impl Entry {
     const fn is_in_use(&self) -> bool {
-        !matches!(self.state, ClaimState::Nothing) || self.successions > 0
+        !matches!(self.phase, Phase::Idle) || self.successions > 0
     }
 
     fn retry(&mut self, now: Instant) {
-        if let ClaimState::Waiting { retry_at, pause, .. } = &mut self.state {
-            (*retry_at, *pause) = (now, Duration::ZERO);
+        if let Phase::Waiting { retry_at, pause, .. } = &mut self.phase {
+            *retry_at = now;
+            *pause = Duration::ZERO;
         }
     }
 }
 
-impl<T> Claims<T> {
-    pub(super) const fn new() -> Self {
-        Self(BTreeMap::new())
+impl Claims {
+    fn entry(&mut self, key: Key) -> &mut Entry {
+        self.0.entry(key).or_insert(Entry { phase: Phase::Idle, may_be_owner: false, successions: 0, after: None })
     }
 
-    fn entry(&mut self, key: Key) -> &mut Entry<T> {
-        self.0.entry(key).or_insert(Entry {
-            state: ClaimState::Nothing,
-            may_be_owner: false,
-            successions: 0,
-            after: None,
-        })
-    }
-
-    pub(super) fn claim(&mut self, now: Instant, key: Key) -> oneshot::Receiver<T> {
+    pub(super) fn claim(&mut self, now: Instant, key: Key) -> oneshot::Receiver<Lease> {
         let (answer, granted) = oneshot::channel();
-        self.entry(key).state = ClaimState::Waiting { answer, retry_at: now, pause: Duration::ZERO };
+        self.entry(key).phase = Phase::Waiting { answer, retry_at: now, pause: Duration::ZERO };
         granted
     }
 
     /// Ends a claim, or the term that it has brought.
     pub(super) fn withdraw(&mut self, key: Key) {
-        self.entry(key).state = ClaimState::Nothing;
+        self.entry(key).phase = Phase::Idle;
     }
 
     pub(super) fn begin_succession(&mut self, key: Key) {
@@ -79,18 +86,19 @@ impl<T> Claims<T> {
         self.entry(key).successions -= 1;
     }
 
+    /// Lets the claim replace the owner that has this token, without waiting for its release.
     pub(super) fn take_over(&mut self, now: Instant, key: Key, token: u64) {
         let entry = self.entry(key);
         entry.after = Some(token);
         entry.retry(now);
     }
 
-    /// A row has gone, so its shards are free.
+    /// Makes all claims due, as when a deleted row has freed its shards.
     pub(super) fn retry_all(&mut self, now: Instant) {
         self.0.values_mut().for_each(|entry| entry.retry(now));
     }
 
-    /// The store knows no claim of a new row.
+    /// A new row owns no shard, so nothing is left to release.
     pub(super) fn handle_new_row(&mut self) {
         self.0.values_mut().for_each(|entry| entry.may_be_owner = false);
     }
@@ -99,21 +107,22 @@ impl<T> Claims<T> {
         !self.0.values().any(Entry::is_in_use)
     }
 
+    /// The shards that the next heartbeat releases.
     pub(super) fn released(&self) -> impl Iterator<Item = Key> {
         let released = self.0.iter().filter(|(_, entry)| entry.may_be_owner && !entry.is_in_use());
         released.map(|(key, _)| *key).take(BATCH_MAX)
     }
 
-    /// The claims to send, with the tokens that they follow.
+    /// Marks the due claims as sent, and returns each with the token of the owner that has handed its shard over.
     pub(super) fn send_due(&mut self, now: Instant, may_claim: impl Fn(Key) -> bool) -> Vec<(Key, Option<u64>)> {
-        let due = self.0.iter().filter_map(|(key, entry)| match entry.state {
-            ClaimState::Waiting { retry_at, pause, .. } if retry_at <= now && may_claim(*key) => {
-                Some((!pause.is_zero(), retry_at, *key))
+        let mut due = Vec::from_iter(self.0.iter().filter_map(|(key, entry)| match entry.phase {
+            Phase::Waiting { retry_at, pause, .. } if retry_at <= now && may_claim(*key) => {
+                let was_refused = !pause.is_zero();
+                Some((was_refused, retry_at, *key))
             }
             _ => None,
-        });
-        // Those that have not been refused go first, and then the others in turns.
-        let mut due = Vec::from_iter(due);
+        }));
+        // New claims go first, and refused claims take turns behind them.
         due.sort_unstable();
         let send = |(_, _, key)| {
             let entry = self.entry(key);
@@ -125,8 +134,8 @@ impl<T> Claims<T> {
 
     /// When a claim is next worth a call of its own.
     pub(super) fn next_retry(&self, interval: Duration, may_claim: impl Fn(Key) -> bool) -> Option<Instant> {
-        let retries = self.0.iter().filter(|(key, _)| may_claim(**key)).filter_map(|(_, entry)| match entry.state {
-            ClaimState::Waiting { retry_at, pause, .. } if pause < interval / 2 => Some(retry_at),
+        let retries = self.0.iter().filter(|(key, _)| may_claim(**key)).filter_map(|(_, entry)| match entry.phase {
+            Phase::Waiting { retry_at, pause, .. } if pause < interval / 2 => Some(retry_at),
             _ => None,
         });
         retries.min()
@@ -139,25 +148,23 @@ impl<T> Claims<T> {
         }
     }
 
-    pub(super) fn handle_grant(&mut self, key: Key, grant: T) {
+    pub(super) fn handle_grant(&mut self, key: Key, lease: Lease) {
         let entry = self.entry(key);
         entry.after = None;
-        entry.state = match std::mem::replace(&mut entry.state, ClaimState::Nothing) {
-            ClaimState::Waiting { answer, .. } => {
-                answer.send(grant).map_or(ClaimState::Nothing, |()| ClaimState::Holding)
-            }
+        entry.phase = match std::mem::replace(&mut entry.phase, Phase::Idle) {
+            Phase::Waiting { answer, .. } => answer.send(lease).map_or(Phase::Idle, |()| Phase::Holding),
             other => other,
         };
     }
 
-    /// `after` is as it was sent.
+    /// Backs off, unless the shard was handed over during the call. `after` is the token that the claim was sent with.
     pub(super) fn handle_refusal(&mut self, now: Instant, key: Key, after: Option<u64>, interval: Duration) {
         let entry = self.entry(key);
         let was_handed_over_meanwhile = entry.after != after;
-        if let ClaimState::Waiting { retry_at, pause, .. } = &mut entry.state
+        if let Phase::Waiting { retry_at, pause, .. } = &mut entry.phase
             && !was_handed_over_meanwhile
         {
-            *pause = (2 * *pause).max(PAUSE_MIN).min(interval / 2);
+            *pause = Doubling::new(PAUSE_MIN, interval / 2).after(*pause);
             *retry_at = now + *pause;
         }
     }

@@ -1,6 +1,10 @@
-//! What the arbiter's loops and the groups of a node share.
+//! The state that the arbiter's loops and a node's groups share. A node has one context for each handle of a store.
+//!
+//! All mutable state is behind one mutex, which is never held across an await. A change that the store should hear of
+//! goes through `update`, which wakes the heartbeat loop.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,6 +16,7 @@ use tokio::time::Instant;
 
 use super::description::Description;
 use super::health::HealthReport;
+use super::paths::Suspicion;
 use super::registration::Registration;
 use super::timing::Timing;
 use crate::encoding::format::millis;
@@ -22,58 +27,54 @@ pub(crate) struct ArbiterContext {
     pub(super) node: NodeId,
     pub(super) host: ArbiterHost,
     pub(super) timing: Timing,
+    /// Whether the loops have been spawned.
     pub(super) has_started: AtomicBool,
     state: Mutex<State>,
-    /// Each wakes one loop.
+    /// Wakes the heartbeat loop.
     pub(super) has_work: Notify,
-    pub(super) has_doubts: Notify,
+    /// Wakes the loop that probes.
+    pub(super) has_suspects: Notify,
+    /// Wakes the loop that joins.
     pub(super) has_seeds: Notify,
 }
 
 pub(super) struct State {
-    /// It answers a claim with the session and the token of the term.
-    pub(super) registration: Registration<(Arc<Session>, u64)>,
-    /// The terms of the present row.
+    pub(super) registration: Registration,
+    /// Renews and ends all terms of the present row together.
     pub(super) session: Arc<Session>,
-    /// By their ids.
+    /// The groups by their ids in the store.
     pub(super) groups: BTreeMap<u32, GroupStatus>,
-    pub(super) doubts: Doubts,
+    /// The members to which a link has failed.
+    pub(super) suspects: BTreeMap<NodeId, Suspicion>,
+    /// The addresses through which this node should join.
     pub(super) seeds: Vec<SocketAddr>,
     /// Why the last attempt to join has failed.
     pub(super) join_failure: Option<String>,
-    /// Why the last heartbeat has.
+    /// Why the last heartbeat has failed.
     pub(super) store_failure: Option<String>,
     pub(super) health: HealthReport,
-}
-
-/// The members to which a link has failed.
-pub(super) type Doubts = BTreeMap<NodeId, Doubt>;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Doubt {
-    Raised,
-    /// A probe has failed too.
-    Confirmed,
 }
 
 /// What a group was last told.
 pub(super) struct GroupStatus {
     pub(super) name: String,
-    /// Why this node may not serve it.
+    /// Why this node may not serve the group.
     pub(super) refusal: Option<String>,
+    /// The members that may have the group's shards; `None` for all that say so.
     pub(super) servers: Option<BTreeSet<NodeId>>,
+    /// Wakes the group's server.
     pub(super) changed: Arc<Notify>,
 }
 
 impl ArbiterContext {
     pub(crate) fn new(cluster: &Cluster, host: ArbiterHost, handle: u32) -> Self {
         let timing = Timing { budget: cluster.config().swim.budget.total() };
-        let second = cluster.member(cluster.node().as_str()).and_then(|own| own.also_at);
+        let also_at = cluster.member(cluster.node().as_str()).and_then(|own| own.also_at);
         let description = Description {
             name: cluster.node().to_string(),
             life: cluster.life().get(),
             handle,
-            addresses: [cluster.advertised_addr()].iter().chain(&second).map(ToString::to_string).collect(),
+            addresses: [cluster.advertised_addr()].iter().chain(&also_at).map(ToString::to_string).collect(),
             cluster: cluster.cluster_name().to_string(),
             pause_budget_ms: millis(timing.budget),
             ..Description::default()
@@ -82,7 +83,7 @@ impl ArbiterContext {
             registration: Registration::new(Instant::now(), description, timing),
             session: Arc::new(host.session()),
             groups: BTreeMap::new(),
-            doubts: Doubts::new(),
+            suspects: BTreeMap::new(),
             seeds: Vec::new(),
             join_failure: None,
             store_failure: None,
@@ -96,7 +97,7 @@ impl ArbiterContext {
             has_started: AtomicBool::new(false),
             state: Mutex::new(state),
             has_work: Notify::new(),
-            has_doubts: Notify::new(),
+            has_suspects: Notify::new(),
             has_seeds: Notify::new(),
         }
     }
@@ -110,5 +111,11 @@ impl ArbiterContext {
         let result = change(&mut self.state());
         self.has_work.notify_one();
         result
+    }
+}
+
+impl fmt::Debug for ArbiterContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ArbiterContext").field("node", &self.node).finish_non_exhaustive()
     }
 }

@@ -1,4 +1,7 @@
-//! What a process says of itself in its row.
+//! What a process says of itself in the body of its row in the store.
+//!
+//! The body is MessagePack with the names of the fields, and other releases read it. So a field may be added if its
+//! default suits older rows, but no field may be renamed.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -8,24 +11,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::encoding::format;
 
-/// Stored as MessagePack with the names of its fields, so later versions can add some.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Description {
     pub(super) name: String,
+    /// The id of this run of the process, as membership knows it.
     pub(super) life: u64,
     /// A process has a row for each handle of a store, since it cannot tell whether two lead to one database.
     pub(super) handle: u32,
     pub(super) addresses: Vec<String>,
     pub(super) cluster: String,
-    /// The fingerprints of the tokens that it accepts, which let nobody join.
+    /// The fingerprints of the join tokens that the process accepts. A fingerprint lets nobody join.
     pub(super) tokens: Vec<String>,
     pub(super) pause_budget_ms: u64,
-    /// Whether it was admitted. A row never goes back: the process takes a new one.
+    /// Whether the process was admitted. A row never goes back to waiting: the process takes a new row instead.
     pub(super) is_server: bool,
-    /// Those whose shards it may claim.
+    /// The ids of the groups whose shards the process may claim.
     pub(super) groups: BTreeSet<u32>,
-    /// The lives of the processes that it cannot reach.
+    /// The lives of the processes that this process cannot reach.
     pub(super) unreached: BTreeSet<u64>,
 }
 
@@ -34,11 +37,12 @@ impl Description {
         format::encode("it", self, usize::MAX).expect("it is made of text and numbers")
     }
 
-    /// One that cannot be read belongs to no cluster, and has no groups.
+    /// A body that cannot be read describes a process of no cluster, without groups.
     pub(super) fn decode(body: &[u8]) -> Self {
         format::decode("it", body).unwrap_or_default()
     }
 
+    /// Whether the two processes could join each other. One common token suffices, as during a rotation.
     pub(super) fn is_same_cluster(&self, other: &Self) -> bool {
         let has_only_certificates = self.tokens.is_empty() || other.tokens.is_empty();
         let shares_a_token = self.tokens.iter().any(|token| other.tokens.contains(token));

@@ -1,7 +1,9 @@
-//! The arbiter as the shards of one group see it.
+//! Implements the `Arbiter` trait, through which the shards of one group claim their leases from the store.
+//!
+//! Nothing here calls the store. Each method reads or changes the shared state, and the heartbeat loop acts on that.
+//! Claims and successions are undone by drop guards, so a cancelled future leaves no shard claimed.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 
 use cluster_manager::NodeId;
@@ -10,24 +12,27 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::claims::Key;
+use super::claims::{Key, Lease};
 use super::context::{ArbiterContext, GroupStatus};
 use super::health::{Cause, why_silent};
 use crate::store::Group;
 
+#[derive(Debug)]
 pub(super) struct GroupArbiter {
     context: Arc<ArbiterContext>,
     group: u32,
     changed: Arc<Notify>,
 }
 
-/// Lives from a claim to the end of its term.
-struct Hold {
+/// Lives from a claim to the end of its term, and then releases the shard.
+#[derive(Debug)]
+struct ClaimGuard {
     context: Arc<ArbiterContext>,
     key: Key,
 }
 
-struct Successor {
+/// Lives while a shard moves to this node from the owner that has `token`.
+struct SuccessionGuard {
     context: Arc<ArbiterContext>,
     key: Key,
     token: u64,
@@ -55,9 +60,9 @@ impl GroupArbiter {
 impl Arbiter for GroupArbiter {
     fn claim(&self, shard: u32) -> BoxFuture<'_, Option<Grant>> {
         Box::pin(async move {
-            let hold = Hold { context: Arc::clone(&self.context), key: (self.group, shard) };
+            let hold = ClaimGuard { context: Arc::clone(&self.context), key: (self.group, shard) };
             let granted = self.context.update(|state| state.registration.claims.claim(Instant::now(), hold.key));
-            let (session, token) = tokio::select! {
+            let Lease { session, token } = tokio::select! {
                 biased;
                 () = self.context.host.stopped() => return None,
                 granted = granted => granted.ok()?,
@@ -69,7 +74,7 @@ impl Arbiter for GroupArbiter {
     fn precedence(&self, shard: u32, token: u64) -> Box<dyn Succession> {
         let key = (self.group, shard);
         self.context.state().registration.claims.begin_succession(key);
-        Box::new(Successor { context: Arc::clone(&self.context), key, token })
+        Box::new(SuccessionGuard { context: Arc::clone(&self.context), key, token })
     }
 
     fn access(&self) -> Access {
@@ -90,7 +95,7 @@ impl Arbiter for GroupArbiter {
     }
 }
 
-impl Succession for Successor {
+impl Succession for SuccessionGuard {
     fn secure(&self) -> BoxFuture<'_, ()> {
         // The claim need not wait for the owner's release, so others have little time to come between.
         self.context.update(|state| state.registration.claims.take_over(Instant::now(), self.key, self.token));
@@ -98,26 +103,14 @@ impl Succession for Successor {
     }
 }
 
-impl Drop for Successor {
+impl Drop for SuccessionGuard {
     fn drop(&mut self) {
         self.context.update(|state| state.registration.claims.end_succession(self.key));
     }
 }
 
-impl Drop for Hold {
+impl Drop for ClaimGuard {
     fn drop(&mut self) {
         self.context.update(|state| state.registration.claims.withdraw(self.key));
-    }
-}
-
-impl fmt::Debug for GroupArbiter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GroupArbiter").field("group", &self.group).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for Hold {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Hold").field(&self.key).finish()
     }
 }

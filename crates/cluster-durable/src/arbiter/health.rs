@@ -1,4 +1,7 @@
-//! Tells health and the log why this node does not serve.
+//! Words the arbiter's problems, and shows them in health and in the log.
+//!
+//! An *obstacle* keeps this node from serving, and makes it unready. An *outsider* is another process that cannot reach
+//! this node, and is only a warning. Users' alerts name the kinds, which `docs/replicas.md` lists, so they must stay.
 
 use std::time::Duration;
 
@@ -15,17 +18,19 @@ const APART: ProblemKind = ProblemKind::new("durable_nodes_apart");
 const GROUP_SHARED: ProblemKind = ProblemKind::new("durable_group_shared");
 const OTHER_ARBITER: ProblemKind = ProblemKind::new("durable_other_arbiter");
 
+/// Why this node does not serve, as the operator reads it.
 pub(super) struct Cause {
     kind: ProblemKind,
     pub(super) text: String,
 }
 
+/// Says why the terms have expired. If no heartbeat has failed, none was sent in time.
 pub(super) fn why_silent(failure: Option<&str>) -> String {
     let failure = failure.unwrap_or("the process was paused");
     format!("the store has not renewed this node's terms, so it serves no shard: {failure}")
 }
 
-fn place(description: &Description) -> String {
+fn name_and_address(description: &Description) -> String {
     format!("{} at {}", description.name, description.addresses.first().map_or("no address", String::as_str))
 }
 
@@ -43,30 +48,26 @@ impl Cause {
         Self { kind: STORE_LOST, text: why_silent(failure) }
     }
 
-    pub(super) fn of(obstacle: &Obstacle, group: &str, join_failure: Option<&str>) -> Self {
+    pub(super) fn of(obstacle: &Obstacle<'_>, group: &str, join_failure: Option<&str>) -> Self {
         let (kind, text) = match obstacle {
             Obstacle::Starting => return Self::starting(group),
-            Obstacle::Orphaned(peer) => (
-                AWAITED,
-                format!("this node waits until the heartbeat of {} has stood still for long enough", place(peer)),
-            ),
+            Obstacle::Orphaned(peer) => {
+                let server = name_and_address(peer);
+                (AWAITED, format!("this node waits until the heartbeat of {server} has stood still for long enough"))
+            }
             Obstacle::Apart(servers) => {
                 let more = if servers.len() > 1 { format!(" and {} more", servers.len() - 1) } else { String::new() };
+                let unreached = name_and_address(&servers[0].description) + &more;
                 let failure = join_failure.map(|failure| format!("; {failure}")).unwrap_or_default();
-                let (server, advice) = (place(&servers[0]), how_to_connect(&servers[0]));
-                (
-                    APART,
-                    format!(
-                        "this node stays out, because it reaches the store but not {server}{more}: {advice}{failure}"
-                    ),
-                )
+                let advice = how_to_connect(&servers[0].description) + &failure;
+                (APART, format!("this node stays out, because it reaches the store but not {unreached}: {advice}"))
             }
             Obstacle::OtherCluster(peer) => (
                 GROUP_SHARED,
                 format!(
                     "this node stays out of the group {group:?}, because {} has another token or cluster name, and was there \
                      first: give this cluster a database or a `schema` of its own, or stop that one and restart this node",
-                    place(peer)
+                    name_and_address(peer)
                 ),
             ),
             Obstacle::Voters => (
@@ -84,16 +85,17 @@ impl Cause {
 pub(super) struct HealthReport {
     cluster: WeakCluster,
     node: NodeId,
-    /// Every start meets obstacles for a moment, which are not worth a line.
+    /// An obstacle is logged only once it has lasted this long, because every start meets some for a moment.
     log_after: Duration,
-    obstacle: Option<Shown>,
+    obstacle: Option<ShownObstacle>,
     outsider: ProblemSlot,
 }
 
-struct Shown {
+struct ShownObstacle {
     kind: ProblemKind,
     slot: ProblemSlot,
     since: Instant,
+    /// The text that the log has got last.
     logged: Option<String>,
 }
 
@@ -108,7 +110,7 @@ impl HealthReport {
         }
     }
 
-    /// Keeps the node unready while there is one.
+    /// Keeps the node unready while there is a cause.
     pub(super) fn show_obstacle(&mut self, cause: Option<Cause>) {
         let Some((Cause { kind, text }, cluster)) = cause.zip(self.cluster.upgrade()) else {
             if self.obstacle.take().is_some_and(|shown| shown.logged.is_some()) {
@@ -117,25 +119,24 @@ impl HealthReport {
             }
             return;
         };
-        // It is dropped last, so that no probe finds the node ready in between.
+        // The former problem is dropped last, so that no probe finds the node ready in between.
         let _former = self.obstacle.take_if(|shown| shown.kind != kind);
-        let new = || Shown { kind, slot: cluster.problem_slot(kind), since: Instant::now(), logged: None };
+        let new = || ShownObstacle { kind, slot: cluster.problem_slot(kind), since: Instant::now(), logged: None };
         let shown = self.obstacle.get_or_insert_with(new);
         shown.slot.set(Severity::Unready, &*text);
         if shown.since.elapsed() >= self.log_after && shown.logged.as_ref() != Some(&text) {
+            // Users' log filters name this target, so it does not follow the module's path.
             tracing::warn!(target: "cluster_durable::arbiter::notice", node = %self.node, kind = kind.as_str(), problem = text, "this node serves no durable state");
             shown.logged = Some(text);
         }
     }
 
-    /// A process that stays out is no member here, so no tool would find it.
+    /// Warns on an outsider's behalf. An outsider is no member here, so no tool would find its own health.
     pub(super) fn show_outsider(&self, outsider: Option<&Description>, own: &Description) {
         let Some(outsider) = outsider else { return self.outsider.clear() };
-        let text = format!(
-            "{} stays out, because it reaches the store but not this node: {}",
-            place(outsider),
-            how_to_connect(own)
-        );
+        let outsider = name_and_address(outsider);
+        let advice = how_to_connect(own);
+        let text = format!("{outsider} stays out, because it reaches the store but not this node: {advice}");
         self.outsider.set(Severity::Warning, text);
     }
 }

@@ -1,10 +1,17 @@
-//! Sends a node's heartbeats, one at a time, and passes on what follows from the answers.
+//! Renews a node's leases: sends its heartbeats to the store, and passes on what follows from the answers.
+//!
+//! A *heartbeat* renews the node's row, and claims and releases shards for all groups. Its answer is a *ruling*. The
+//! `Registration` decides what both mean, and this loop adds the I/O, the timers and the back-off.
+//!
+//! Only one heartbeat is in flight at a time. The *terms*, this node's leases, count from the sending of the last one
+//! that succeeded, so they expire before another node may evict the row.
 
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::pool::in_words;
 use cluster_manager::shards::{RenewalStart, ShardHost};
 use cluster_manager::types::State as MemberState;
@@ -12,6 +19,7 @@ use cluster_manager::{Cluster, NodeId};
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::claims::Lease;
 use super::context::{ArbiterContext, State};
 use super::description::Description;
 use super::health::Cause;
@@ -23,8 +31,8 @@ use crate::store::{Heartbeat, Ruling, Store};
 /// Users' log filters name this target, so it does not follow the module's path.
 const LOG_TARGET: &str = "cluster_durable::arbiter::heart";
 
-/// A shutdown waits this long for the store. Without it, the others evict the row when they hear that the node has left.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
+/// A shutdown waits this long for the store. If the row stays, the others evict it on hearing that the node has left.
+const DEREGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A generated name never returns. So a failed member is forgotten this many pause budgets after its row has gone.
 const BUDGETS_TO_FORGET: u32 = 10;
@@ -32,53 +40,53 @@ const BUDGETS_TO_FORGET: u32 = 10;
 pub(super) struct HeartbeatLoop {
     context: Arc<ArbiterContext>,
     store: Arc<dyn Store>,
-    /// That of any group.
+    /// The first group's host, which tells when the node shuts down.
     host: Arc<ShardHost>,
-    /// When the last heartbeat failed, and the pause after it.
-    outage: Option<(Instant, Duration)>,
-    /// Unless a heartbeat renews them.
+    /// `None` unless the last heartbeat has failed.
+    retry: Option<Retry>,
+    /// When the terms expire, unless a heartbeat renews them.
     terms_end: Instant,
+    /// When to read the fingerprints of the join tokens again, which change when a token is rotated.
     tokens_due: Instant,
-    /// With the time at which each is forgotten.
+    /// The processes whose rows have gone, each with the time at which membership should forget it.
     departed: VecDeque<(Instant, Description)>,
+}
+
+#[derive(Clone, Copy)]
+struct Retry {
+    at: Instant,
+    pause: Duration,
 }
 
 impl HeartbeatLoop {
     pub(super) fn new(context: Arc<ArbiterContext>, store: Arc<dyn Store>, host: Arc<ShardHost>) -> Self {
         let now = Instant::now();
-        Self { context, store, host, outage: None, terms_end: now, tokens_due: now, departed: VecDeque::new() }
+        Self { context, store, host, retry: None, terms_end: now, tokens_due: now, departed: VecDeque::new() }
     }
 
     /// Runs until a shutdown has moved all shards.
     pub(super) async fn run(mut self) {
         while self.until_due().await {
-            self.tidy().await;
+            self.maintain().await;
             if self.beat().await.is_none() {
                 break;
             }
         }
-        let farewell = {
-            let state = self.context.state();
-            state.session.end();
-            state.registration.farewell()
-        };
-        if let Err(error) = bounded_by(FAREWELL_TIMEOUT, self.store.arbitrate(&farewell)).await {
+        self.context.state().session.end();
+        let last = self.context.state().registration.deregistration();
+        if let Err(error) = bounded_by(DEREGISTRATION_TIMEOUT, self.store.arbitrate(&last)).await {
             tracing::warn!(target: LOG_TARGET, node = %self.context.node, problem = in_words(&error), "this node's row stays in the store");
         }
     }
 
-    /// Returns false if the node is done instead.
+    /// Waits until a heartbeat is due. Returns false instead once the node shuts down and has no shard left.
     async fn until_due(&self) -> bool {
         loop {
             let is_draining = self.host.draining().now_or_never().is_some();
-            let (due, is_idle) = {
-                let registration = &self.context.state().registration;
-                let due = self.outage.map_or_else(|| registration.next_heartbeat(), |(since, pause)| since + pause);
-                (due, registration.claims.is_idle())
-            };
-            if is_idle && is_draining {
+            if is_draining && self.context.state().registration.claims.is_idle() {
                 return false;
             }
+            let due = self.retry.map_or_else(|| self.context.state().registration.next_heartbeat(), |retry| retry.at);
             // A timer would add a millisecond to each move.
             if due <= Instant::now() {
                 return true;
@@ -87,36 +95,35 @@ impl HeartbeatLoop {
                 biased;
                 () = self.host.draining(), if !is_draining => {}
                 () = sleep_until(due) => return true,
-                () = self.context.has_work.notified() => self.take_news(),
-                never = self.show_lapse() => never,
+                () = self.context.has_work.notified() => self.refresh(),
+                never = self.watch_expiry() => never,
             }
         }
     }
 
-    /// Follows membership between two heartbeats, so that the shards of a process that has ended are claimed with its eviction.
-    fn take_news(&self) {
+    /// Reconciles between two heartbeats, so that one heartbeat can both evict an ended process and claim its shards.
+    fn refresh(&self) {
         if let Some(cluster) = self.context.cluster.upgrade() {
-            self.conclude(&cluster, &mut self.context.state());
+            self.reconcile(&cluster, &mut self.context.state());
         }
     }
 
-    /// Terms run out in the middle of a call or a pause, and readiness must not wait for its end.
-    async fn show_lapse<T>(&self) -> T {
+    /// Makes the node unready if its terms expire in the middle of a call or a pause. Never returns.
+    async fn watch_expiry<T>(&self) -> T {
         sleep_until(self.terms_end).await;
         loop {
-            let has_lapsed = !self.context.state().session.is_valid();
-            if has_lapsed {
-                self.take_news();
+            let has_expired = !self.context.state().session.is_valid();
+            if has_expired {
+                self.refresh();
             }
             sleep(self.context.timing.short_interval()).await;
         }
     }
 
-    /// What needs no store, and is seldom due.
-    async fn tidy(&mut self) {
+    /// Refreshes the tokens' fingerprints and forgets departed members, when either is due.
+    async fn maintain(&mut self) {
         let Some(cluster) = self.context.cluster.upgrade() else { return };
         let now = Instant::now();
-        // They change when a token is rotated.
         if now >= self.tokens_due {
             self.tokens_due = now + self.context.timing.budget;
             let tokens = cluster.health().await.tokens;
@@ -127,48 +134,48 @@ impl HeartbeatLoop {
             let is_failed = |it: &cluster_manager::MemberInfo| it.life.get() == life && it.state == MemberState::Failed;
             let has_row = self.context.state().registration.peers.running().any(|peer| peer.description.life == life);
             if let Some(member) = cluster.member(&name).filter(|member| is_failed(member) && !has_row) {
-                // It may just have come back.
+                // Forgetting fails if the member has just come back, and then it should stay.
                 let _ = cluster.forget(&member.node).await;
             }
         }
     }
 
-    /// `None` if the node is gone.
+    /// Sends one heartbeat and handles its outcome. Returns `None` if the node is gone.
     async fn beat(&mut self) -> Option<()> {
-        let (heartbeat, start) = {
-            let (cluster, state) = (self.context.cluster.upgrade()?, &mut *self.context.state());
-            let paths = Paths::now(&cluster, &state.doubts);
-            (state.registration.heartbeat(Instant::now(), &|process| paths.to(process)), state.session.begin_renewal())
-        };
-        let call = async { self.store.arbitrate(&heartbeat).await.and_then(|ruling| checked(&heartbeat, ruling)) };
+        let context = Arc::clone(&self.context);
+        let paths = Paths::now(&context.cluster.upgrade()?, &context.state().suspects);
+        let heartbeat = context.state().registration.heartbeat(Instant::now(), &paths);
+        let start = context.state().session.begin_renewal();
+        let call = async { self.store.arbitrate(&heartbeat).await.and_then(|ruling| validate(&heartbeat, ruling)) };
         let sent = Instant::now();
         let outcome = tokio::select! {
             biased;
             outcome = bounded_by(self.context.timing.call_timeout(), call) => outcome,
-            never = self.show_lapse() => never,
+            never = self.watch_expiry() => never,
         };
         if outcome.is_ok() {
             self.terms_end = sent + self.context.timing.budget;
         }
-        let (context, cluster) = (Arc::clone(&self.context), self.context.cluster.upgrade()?);
+        let cluster = context.cluster.upgrade()?;
         let state = &mut *context.state();
         match outcome {
-            Ok(ruling) => self.handle_ruling(state, (&heartbeat, &ruling), start),
+            Ok(ruling) => self.handle_ruling(state, &heartbeat, &ruling, start),
             Err(error) => self.handle_failure(state, &error),
         }
-        self.conclude(&cluster, state);
+        self.reconcile(&cluster, state);
         Some(())
     }
 
-    fn handle_ruling(&mut self, state: &mut State, (sent, ruling): (&Heartbeat, &Ruling), start: RenewalStart) {
-        let (now, session) = (Instant::now(), Arc::clone(&state.session));
-        self.outage = None;
+    fn handle_ruling(&mut self, state: &mut State, sent: &Heartbeat, ruling: &Ruling, start: RenewalStart) {
+        let now = Instant::now();
+        self.retry = None;
         state.store_failure = None;
-        // Before a term can begin. If the row turns out to be lost, all terms end below.
+        // The session is renewed before a grant can begin a term. If the row turns out to be lost, all terms end below.
         if ruling.previous.is_some() {
-            session.renew(start);
+            state.session.renew(start);
         }
-        match state.registration.handle_ruling(now, (sent, ruling), |token| (Arc::clone(&session), token)) {
+        let grant = |token| Lease { session: Arc::clone(&state.session), token };
+        match state.registration.handle_ruling(now, sent, ruling, grant) {
             Ok(gone) => {
                 let due = now + BUDGETS_TO_FORGET * self.context.timing.budget;
                 for description in gone {
@@ -176,15 +183,15 @@ impl HeartbeatLoop {
                     self.departed.push_back((due, description));
                 }
             }
-            Err(loss) => self.begin_anew(state, loss),
+            Err(loss) => self.replace_row(state, loss),
         }
     }
 
     fn handle_failure(&mut self, state: &mut State, error: &io::Error) {
-        let timing = self.context.timing;
-        // The first failure may be that of one connection.
-        let longer = |(_, pause): (Instant, Duration)| (2 * pause).min(timing.interval());
-        self.outage = Some((Instant::now(), self.outage.map_or(timing.least_interval(), longer)));
+        // The first pause is short, because only one connection may have failed.
+        let backoff = Doubling::new(self.context.timing.least_interval(), self.context.timing.interval());
+        let pause = backoff.after(self.retry.map_or(Duration::ZERO, |retry| retry.pause));
+        self.retry = Some(Retry { at: Instant::now() + pause, pause });
         state.registration.handle_failure();
         let problem = in_words(error);
         if state.store_failure.replace(problem.clone()).is_none() {
@@ -192,7 +199,7 @@ impl HeartbeatLoop {
         }
     }
 
-    fn begin_anew(&self, state: &mut State, loss: Loss) {
+    fn replace_row(&self, state: &mut State, loss: Loss) {
         let cause = match loss {
             Loss::Evicted => "the other nodes have evicted it, because its heartbeat stood still",
             Loss::StoreWentBack => "the store has lost its last heartbeats",
@@ -201,21 +208,22 @@ impl HeartbeatLoop {
         };
         tracing::warn!(target: LOG_TARGET, node = %self.context.node, cause, "this node gives up all its shards, and applies anew");
         std::mem::replace(&mut state.session, Arc::new(self.context.host.session())).end();
-        state.registration.begin_anew(Instant::now());
+        state.registration.replace_row(Instant::now());
     }
 
     /// Decides what the row should say, and tells the groups, health and the loop that joins.
-    fn conclude(&self, cluster: &Cluster, state: &mut State) {
-        let (now, paths) = (Instant::now(), Paths::now(cluster, &state.doubts));
-        let path = |process: &Description| paths.to(process);
-        let are_rows_current = self.outage.is_none() && state.session.is_valid();
-        if are_rows_current && let Err(loss) = state.registration.decide(now, &path) {
-            self.begin_anew(state, loss);
+    fn reconcile(&self, cluster: &Cluster, state: &mut State) {
+        let now = Instant::now();
+        let paths = Paths::now(cluster, &state.suspects);
+        let are_rows_current = self.retry.is_none() && state.session.is_valid();
+        if are_rows_current && let Err(loss) = state.registration.decide(now, &paths) {
+            self.replace_row(state, loss);
         }
+        // A new row's session is invalid until the first answer, which is no fault of the store.
         let is_silent = state.store_failure.is_some() || !state.registration.is_new();
         let mut cause = (is_silent && !state.session.is_valid()).then(|| Cause::silent(state.store_failure.as_deref()));
         for (id, group) in &mut state.groups {
-            let obstacle = state.registration.obstacle(*id, &path);
+            let obstacle = state.registration.obstacle(*id, &paths);
             let refusal = obstacle.map(|obstacle| Cause::of(&obstacle, &group.name, state.join_failure.as_deref()));
             let has_access_changed = group.refusal.is_some() != refusal.is_some();
             group.refusal = refusal.as_ref().map(|cause| cause.text.clone());
@@ -228,15 +236,17 @@ impl HeartbeatLoop {
             }
         }
         state.health.show_obstacle(cause);
-        state.health.show_outsider(state.registration.outsider(now, &path), &state.registration.description);
-        state.seeds = if are_rows_current { state.registration.seeds(&path) } else { Vec::new() };
+        state.health.show_outsider(state.registration.outsider(now, &paths), &state.registration.description);
+        state.seeds = if are_rows_current { state.registration.seeds(&paths) } else { Vec::new() };
         if !state.seeds.is_empty() {
             self.context.has_seeds.notify_one();
         }
     }
 }
 
-fn checked(sent: &Heartbeat, ruling: Ruling) -> io::Result<Ruling> {
+/// Turns a ruling that does not fit its heartbeat into an error, since the store may be a user's own.
+fn validate(sent: &Heartbeat, ruling: Ruling) -> io::Result<Ruling> {
+    // The row was evicted, so the store has done nothing else.
     if ruling.previous.is_none() && !sent.is_new {
         return Ok(ruling);
     }

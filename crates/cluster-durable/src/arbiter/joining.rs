@@ -1,8 +1,12 @@
-//! Joins the cluster through the servers that the rows name, for as long as this process waits for them.
+//! Discovery: joins the cluster through the servers that the store's rows name, while this process waits for them.
+//!
+//! The heartbeat loop chooses those addresses, the *seeds*. This loop dials them with exponential back-off, and starts
+//! again at once when a new seed appears.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::{JoinError, SeedOutcome};
 use tokio::time::sleep;
 
@@ -17,7 +21,7 @@ pub(super) async fn run(context: &ArbiterContext) {
             context.has_seeds.notified().await;
             continue;
         }
-        pause = (2 * pause).clamp(context.timing.short_interval(), context.timing.budget / 2);
+        pause = Doubling::new(context.timing.short_interval(), context.timing.budget / 2).after(pause);
         if note_free_ports(context, &seeds) {
             // A dial would keep the node unready while it fails.
             context.state().seeds.clear();
@@ -31,12 +35,12 @@ pub(super) async fn run(context: &ArbiterContext) {
         tokio::select! {
             biased;
             () = attempt => {}
-            () = other_seed(context, &seeds) => {}
+            () = until_new_seed(context, &seeds) => {}
         }
     }
 }
 
-/// Returns why it has failed.
+/// Makes one attempt, and returns the reason if all seeds have failed.
 async fn join(context: &ArbiterContext, seeds: &[SocketAddr]) -> Option<String> {
     let joined = context.cluster.upgrade()?.join(seeds.iter().copied()).await;
     let Err(JoinError::AllFailed { report }) = joined else { return None };
@@ -46,8 +50,8 @@ async fn join(context: &ArbiterContext, seeds: &[SocketAddr]) -> Option<String> 
     })
 }
 
-/// A process that was killed during development should not hold up the next. A dial would take seconds to tell.
-/// Returns whether it has found one.
+/// Marks the servers on loopback whose ports are free as ended, and returns whether there was one. A process that was
+/// killed during development should not hold up the next, and a dial would take seconds to fail.
 fn note_free_ports(context: &ArbiterContext, seeds: &[SocketAddr]) -> bool {
     let mut has_found = false;
     for seed in seeds.iter().filter(|seed| seed.ip().is_loopback() && UdpSocket::bind(seed).is_ok()) {
@@ -59,7 +63,7 @@ fn note_free_ports(context: &ArbiterContext, seeds: &[SocketAddr]) -> bool {
     has_found
 }
 
-async fn other_seed(context: &ArbiterContext, known: &[SocketAddr]) {
+async fn until_new_seed(context: &ArbiterContext, known: &[SocketAddr]) {
     while context.state().seeds.iter().all(|seed| known.contains(seed)) {
         context.has_seeds.notified().await;
     }

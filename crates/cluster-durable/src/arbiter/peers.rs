@@ -1,4 +1,10 @@
-//! The rows of the other processes, and for how long each heartbeat has stood still. It does no I/O.
+//! A heartbeat failure detector over the other processes' rows in the store. It does no I/O.
+//!
+//! A row's *beat* is a counter that each heartbeat raises, and its *silence* is the time for which that has stood
+//! still. A row is *late* after three missed heartbeats, and is *evicted*, which deletes it, after a pause budget of
+//! silence.
+//!
+//! Silence counts only while the store answers this node, so an outage of the store evicts nobody.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,16 +28,18 @@ pub(super) const ANY_BEAT: u64 = i64::MAX as u64;
 pub(super) struct Peers {
     timing: Timing,
     by_id: BTreeMap<u64, Peer>,
-    revision: Option<u64>,
+    /// The store's revision of these rows. The store sends the rows again only if it has another revision.
+    pub(super) revision: Option<u64>,
     last_answer: Option<Instant>,
 }
 
 pub(super) struct Peer {
+    /// The revision at which the row was created. A lower one means an older row.
     pub(super) since: u64,
     pub(super) description: Description,
-    /// Whether its beat was seen to rise. In a copy of a database, none does.
+    /// Whether the row's beat was seen to rise. In a copy of a database, no copied beat does.
     pub(super) has_beaten: bool,
-    /// Whether its process is known to have ended.
+    /// Whether the row's process is known to have ended.
     pub(super) has_ended: bool,
     pub(super) is_late: bool,
     pub(super) first_seen: Instant,
@@ -44,10 +52,7 @@ impl Peers {
         Self { timing, by_id: BTreeMap::new(), revision: None, last_answer: None }
     }
 
-    pub(super) const fn revision(&self) -> Option<u64> {
-        self.revision
-    }
-
+    /// The peers that are not known to have ended, including the late ones.
     pub(super) fn running(&self) -> impl Iterator<Item = &Peer> + Clone {
         self.by_id.values().filter(|peer| !peer.has_ended)
     }
@@ -60,7 +65,7 @@ impl Peers {
     pub(super) fn handle_ruling(&mut self, now: Instant, own_id: u64, ruling: &Ruling) -> Vec<Description> {
         let waited = self.last_answer.replace(now).map_or(Duration::ZERO, |last| now - last);
         // While the store did not answer this node, the others may not have reached it either.
-        let watched = if Bug::EvictsAfterOutage.is_planted() { waited } else { waited.min(2 * self.timing.interval()) };
+        let counted = if Bug::EvictsAfterOutage.is_planted() { waited } else { waited.min(2 * self.timing.interval()) };
         self.revision = Some(ruling.revision);
         let mut gone = Vec::new();
         if let Some(rows) = &ruling.rows {
@@ -68,34 +73,35 @@ impl Peers {
             gone.extend(deleted.map(|(_, peer)| peer.description.clone()));
             self.by_id.retain(|id, _| rows.contains_key(id));
             for (id, row) in rows.iter().filter(|(id, _)| **id != own_id) {
-                self.by_id.entry(*id).or_insert_with(|| Peer::new(now, row.since)).description =
-                    Description::decode(&row.body);
+                let peer = self.by_id.entry(*id).or_insert_with(|| Peer::new(now, row.since));
+                peer.description = Description::decode(&row.body);
             }
         }
         for (id, beat) in &ruling.beats {
             let Some(peer) = self.by_id.get_mut(id) else { continue };
             let former = peer.beat.replace(*beat);
             peer.has_beaten |= former.is_some_and(|former| former < *beat);
-            peer.silence = if former == Some(*beat) { peer.silence + watched } else { Duration::ZERO };
+            peer.silence = if former == Some(*beat) { peer.silence + counted } else { Duration::ZERO };
             peer.is_late = peer.silence >= self.timing.late();
         }
         gone
     }
 
-    /// Once one row is late, all are watched: its neighbours may have gone with it.
+    /// The ids of the rows whose beats the next heartbeat reads. Once one row is late, all are watched, because the
+    /// late process's neighbours in the ring may have gone with it.
     pub(super) fn watched(&self, own_id: u64, is_in_doubt: impl Fn(&Peer) -> bool) -> Vec<u64> {
         let is_any_late = self.by_id.values().any(|peer| peer.is_late);
         let ring = self.by_id.range(own_id..).chain(self.by_id.range(..own_id)).enumerate();
-        ring.filter(|(place, (_, peer))| *place < WATCHED || is_any_late || is_in_doubt(peer))
-            .map(|(_, (id, _))| *id)
-            .collect()
+        let watched = ring.filter(|(distance, (_, peer))| *distance < WATCHED || is_any_late || is_in_doubt(peer));
+        watched.map(|(_, (id, _))| *id).collect()
     }
 
-    /// With the last beat that each may have.
+    /// The ids of the rows to evict, each with the last beat that it may have. The store spares a row that has beaten
+    /// since.
     pub(super) fn to_evict(&self) -> BTreeMap<u64, u64> {
         let last_beat = |peer: &Peer| {
-            let budget =
-                Duration::from_millis(peer.description.pause_budget_ms).min(BUDGET_MAX).max(self.timing.budget);
+            let stated = Duration::from_millis(peer.description.pause_budget_ms);
+            let budget = stated.min(BUDGET_MAX).max(self.timing.budget);
             if peer.has_ended { Some(ANY_BEAT) } else { peer.beat.filter(|_| peer.silence >= budget) }
         };
         self.by_id.iter().filter_map(|(id, peer)| Some((*id, last_beat(peer)?))).collect()

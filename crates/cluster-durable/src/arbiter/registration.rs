@@ -1,43 +1,53 @@
-//! This process's row: what it says, what each heartbeat asks, and what follows from the answer. It does no I/O.
+//! The state machine of this process's *row* in the store's membership table. It does no I/O.
+//!
+//! Each round has three steps: `heartbeat` makes the call, `handle_ruling` takes the store's answer, and `decide` works
+//! out what the row should say next. A row first waits, and is then admitted as a *server* of its groups. It never goes
+//! back: after a `Loss`, the process abandons the row and takes a new one.
+//!
+//! A shard is claimed only once the store has confirmed that the row lists its group, so the others see every claimant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use tokio::time::Instant;
 
-use super::admission::{Admission, Path, View};
-use super::claims::{Claims, Key};
+use super::admission::{Admission, View};
+use super::claims::{Claims, Lease};
 use super::description::Description;
+use super::paths::{Path, Paths};
 use super::peers::{ANY_BEAT, Peer, Peers};
 use super::timing::Timing;
 use crate::planted::Bug;
 use crate::store::{Arbiter, Claim, Group, Heartbeat, Ruling};
 
-pub(super) struct Registration<T> {
+pub(super) struct Registration {
     timing: Timing,
     /// What the row should say.
     pub(super) description: Description,
     row: Row,
     /// Earlier rows of this process that may still be there.
     abandoned: BTreeSet<u64>,
-    groups: BTreeMap<u32, Served>,
+    groups: BTreeMap<u32, ServedGroup>,
     pub(super) peers: Peers,
-    pub(super) claims: Claims<T>,
+    pub(super) claims: Claims,
+    /// The highest fencing token so far. New tokens must exceed it, even if the store was restored.
     token_floor: u64,
     last_sent: Instant,
-    /// Until then, the rows are expected to change.
+    /// Until this time, heartbeats are more frequent, because the rows are expected to change.
     hurries_until: Instant,
 }
 
 struct Row {
-    /// How many this process has had before.
+    /// How many rows this process has had before.
     number: u64,
     id: u64,
+    /// The number of heartbeats that were sent for the row.
     beat: u64,
     /// What the store has confirmed.
     stored: Option<ConfirmedRow>,
-    /// Whether it may have a body that it has not confirmed.
+    /// Whether a body was sent and not confirmed, so that the store may have either version.
     is_body_in_doubt: bool,
+    /// Since when this server has been on the losing side of a partition.
     losing_since: Option<Instant>,
 }
 
@@ -47,13 +57,22 @@ struct ConfirmedRow {
     description: Description,
 }
 
-struct Served {
+struct ServedGroup {
     group: Group,
-    /// `None` until the store has been asked.
-    arbiter: Option<Option<Arbiter>>,
-    /// A process of another cluster that has the group. It stays if that one was seen running, since its successor may be
-    /// about to start.
+    arbiter: Recorded,
+    /// A process of another cluster that has the group. If it was seen running, it is remembered after its row has
+    /// gone, since its successor may be about to start.
     foreign: Option<ForeignNode>,
+}
+
+/// Which arbiter the store has recorded for a group.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Recorded {
+    /// The store has not been asked yet.
+    Unknown,
+    /// The group has no arbiter, so the next heartbeat adopts it for the store.
+    Vacant,
+    Is(Arbiter),
 }
 
 struct ForeignNode {
@@ -71,17 +90,18 @@ pub(super) enum Loss {
 }
 
 /// Why a process may not serve a group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Obstacle {
+pub(super) enum Obstacle<'a> {
     Starting,
     /// The rows of servers that seem to have ended, such as this one, have yet to be evicted.
-    Orphaned(Description),
-    Apart(Vec<Description>),
-    OtherCluster(Description),
+    Orphaned(&'a Description),
+    /// These servers and this process do not reach each other.
+    Apart(Vec<&'a Peer>),
+    /// This process of another cluster had the group first.
+    OtherCluster(&'a Description),
     Voters,
 }
 
-impl<T> Registration<T> {
+impl Registration {
     pub(super) fn new(now: Instant, description: Description, timing: Timing) -> Self {
         Self {
             timing,
@@ -90,7 +110,7 @@ impl<T> Registration<T> {
             abandoned: BTreeSet::new(),
             groups: BTreeMap::new(),
             peers: Peers::new(timing),
-            claims: Claims::new(),
+            claims: Claims::default(),
             token_floor: 0,
             last_sent: now,
             hurries_until: now + timing.interval(),
@@ -98,16 +118,17 @@ impl<T> Registration<T> {
     }
 
     pub(super) fn add(&mut self, group: Group) {
-        self.groups.entry(group.id).or_insert(Served { group, arbiter: None, foreign: None });
+        self.groups.entry(group.id).or_insert(ServedGroup { group, arbiter: Recorded::Unknown, foreign: None });
     }
 
+    /// Sends heartbeats more often for one interval.
     pub(super) fn hurry(&mut self, now: Instant) {
         self.hurries_until = now + self.timing.interval();
     }
 
-    fn view<'a>(&'a self, path: &'a dyn Fn(&Description) -> Path) -> Option<View<'a>> {
+    fn view<'a>(&'a self, paths: &'a Paths) -> Option<View<'a>> {
         let stored = self.row.stored.as_ref()?;
-        Some(View { own: &self.description, since: stored.since, peers: &self.peers, path })
+        Some(View { own: &self.description, since: stored.since, peers: &self.peers, paths })
     }
 
     /// Whether the store has yet to confirm the row.
@@ -115,52 +136,50 @@ impl<T> Registration<T> {
         self.row.stored.is_none()
     }
 
-    fn may_claim(&self, group: u32) -> bool {
-        self.row.may_claim(group)
-    }
-
-    pub(super) fn heartbeat(&mut self, now: Instant, path: &dyn Fn(&Description) -> Path) -> Heartbeat {
+    /// Makes the next heartbeat, and records it as sent.
+    pub(super) fn heartbeat(&mut self, now: Instant, paths: &Paths) -> Heartbeat {
         let row = &self.row;
         let due = self.claims.send_due(now, |(group, _)| row.may_claim(group));
         let group = |id: u32| self.groups[&id].group;
-        let has_claims = |served: &Served| due.iter().any(|((group, _), _)| *group == served.group.id);
-        let asked = self.groups.values().filter(|it| it.arbiter != Some(Some(Arbiter::Store)) || has_claims(it));
-        let is_free = |it: &&Served| it.arbiter == Some(None) || Bug::IgnoresVoters.is_planted();
+        let has_claims = |served: &ServedGroup| due.iter().any(|((group, _), _)| *group == served.group.id);
+        let asked = self.groups.values().filter(|it| it.arbiter != Recorded::Is(Arbiter::Store) || has_claims(it));
+        let is_free = |it: &&ServedGroup| it.arbiter == Recorded::Vacant || Bug::IgnoresVoters.is_planted();
+        // The beat of a peer is always read if the peer is unreached, or competes for a group from another cluster.
         let is_in_doubt = |peer: &Peer| match peer.description.is_same_cluster(&self.description) {
-            true => path(&peer.description) != Path::Works,
+            true => paths.to(&peer.description) != Path::Works,
             false => peer.description.groups.iter().any(|group| self.groups.contains_key(group)),
         };
         let mut evicted = self.peers.to_evict();
         evicted.extend(self.abandoned.iter().map(|id| (*id, ANY_BEAT)));
-        let has_news = self.has_news();
+        let must_send_body = self.must_send_body();
         let heartbeat = Heartbeat {
             id: row.id,
             is_new: row.stored.is_none(),
             name: self.description.name.clone(),
             beat: row.beat + 1,
-            body: has_news.then(|| self.description.encode()),
+            body: must_send_body.then(|| self.description.encode()),
             released: self.claims.released().map(|(id, shard)| (group(id), shard)).collect(),
             adopted: self.groups.values().filter(is_free).map(|served| served.group).collect(),
             evicted,
             claimed: due.iter().map(|&((id, shard), after)| Claim { group: group(id), shard, after }).collect(),
             token_floor: self.token_floor,
             asked: asked.map(|served| served.group).collect(),
-            revision: self.peers.revision().filter(|_| row.stored.is_some()),
+            revision: self.peers.revision.filter(|_| row.stored.is_some()),
             watched: self.peers.watched(row.id, is_in_doubt),
         };
         self.row.beat += 1;
-        self.row.is_body_in_doubt = has_news;
+        self.row.is_body_in_doubt = must_send_body;
         self.last_sent = now;
         heartbeat
     }
 
-    /// Deletes the row, which frees all its shards.
-    pub(super) fn farewell(&self) -> Heartbeat {
+    /// The last heartbeat, which deletes the row and so frees all its shards.
+    pub(super) fn deregistration(&self) -> Heartbeat {
         let evicted = self.abandoned.iter().chain([&self.row.id]).map(|id| (*id, ANY_BEAT)).collect();
         Heartbeat { id: self.row.id, beat: self.row.beat + 1, evicted, ..Heartbeat::default() }
     }
 
-    fn has_news(&self) -> bool {
+    fn must_send_body(&self) -> bool {
         self.row.is_body_in_doubt
             || self.row.stored.as_ref().is_none_or(|stored| stored.description != self.description)
     }
@@ -169,11 +188,12 @@ impl<T> Registration<T> {
     pub(super) fn handle_ruling(
         &mut self,
         now: Instant,
-        (sent, ruling): (&Heartbeat, &Ruling),
-        grant: impl Fn(u64) -> T,
+        sent: &Heartbeat,
+        ruling: &Ruling,
+        grant: impl Fn(u64) -> Lease,
     ) -> Result<Vec<Description>, Loss> {
         let previous = ruling.previous.ok_or(Loss::Evicted)?;
-        // Its owners of shards are out of date too, and would wait for releases that nobody sends.
+        // A store that has lost heartbeats also has outdated owners, whose releases nobody would send again.
         if self.row.stored.as_ref().is_some_and(|stored| previous < stored.beat) {
             return Err(Loss::StoreWentBack);
         }
@@ -184,7 +204,8 @@ impl<T> Registration<T> {
         let gone = self.peers.handle_ruling(now, sent.id, ruling);
         self.note_predecessors(sent.is_new);
         for (group, arbiter) in sent.asked.iter().zip(&ruling.arbiters) {
-            self.groups.entry(group.id).and_modify(|served| served.arbiter = Some(*arbiter));
+            let recorded = arbiter.map_or(Recorded::Vacant, Recorded::Is);
+            self.groups.entry(group.id).and_modify(|served| served.arbiter = recorded);
         }
         sent.released.iter().for_each(|(group, shard)| self.claims.handle_release((group.id, *shard)));
         for (claim, token) in sent.claimed.iter().zip(&ruling.tokens) {
@@ -203,23 +224,22 @@ impl<T> Registration<T> {
         Ok(gone)
     }
 
-    /// Earlier rows of this process are over. So is that of a process whose name and port this one has got. That is
-    /// believed only at the start, because hosts behind different NATs could share both.
+    /// Marks this process's earlier rows as ended, and the row of a process whose name and address it has got. The
+    /// latter is believed only at the start, because hosts behind different NATs could share both.
     fn note_predecessors(&mut self, is_new: bool) {
-        let (own, is_start) = (&self.description, is_new && self.row.number == 0);
+        let own = &self.description;
+        let is_start = is_new && self.row.number == 0;
         self.peers.handle_end(|Peer { description, .. }| {
-            let has_same_place = description.addresses == own.addresses && description.is_same_cluster(own);
-            let is_over = if description.life == own.life {
-                description.handle == own.handle
-            } else {
-                is_start && has_same_place
-            };
-            description.name == own.name && is_over
+            let has_same_address = description.addresses == own.addresses && description.is_same_cluster(own);
+            let is_earlier_row = description.life == own.life && description.handle == own.handle;
+            let is_earlier_process = description.life != own.life && is_start && has_same_address;
+            description.name == own.name && (is_earlier_row || is_earlier_process)
         });
     }
 
     /// Takes the kernel's word that nobody listens at an address on loopback, and returns whether a row ends by that.
-    /// It holds only for the first row, so that two containers with a loopback each cannot take turns.
+    /// Only a process's first row does this, so that two containers with a loopback each cannot evict each other in
+    /// turns.
     pub(super) fn handle_free_port(&mut self, address: SocketAddr) -> bool {
         let has_ended =
             |peer: &Peer| self.row.number == 0 && !peer.has_beaten && peer.description.seeds().eq([address]);
@@ -228,26 +248,27 @@ impl<T> Registration<T> {
         is_news
     }
 
+    /// A heartbeat has failed. Without current rows, no time counts towards losing a partition.
     pub(super) const fn handle_failure(&mut self) {
         self.row.losing_since = None;
     }
 
     /// Takes a new row, which waits like that of a newcomer.
-    pub(super) fn begin_anew(&mut self, now: Instant) {
+    pub(super) fn replace_row(&mut self, now: Instant) {
         self.abandoned.insert(self.row.id);
         self.row = Row::new(&self.description, self.row.number + 1);
         self.description.is_server = false;
         self.description.groups.clear();
         self.description.unreached.clear();
         self.claims.handle_new_row();
-        self.groups.values_mut().for_each(|served| served.arbiter = None);
+        self.groups.values_mut().for_each(|served| served.arbiter = Recorded::Unknown);
         self.hurry(now);
     }
 
     /// Decides what the row should say. Call it only while the rows are current.
-    pub(super) fn decide(&mut self, now: Instant, path: &dyn Fn(&Description) -> Path) -> Result<(), Loss> {
+    pub(super) fn decide(&mut self, now: Instant, paths: &Paths) -> Result<(), Loss> {
         let Some(stored) = &self.row.stored else { return Ok(()) };
-        let view = View { own: &stored.description, since: stored.since, peers: &self.peers, path };
+        let view = View { own: &stored.description, since: stored.since, peers: &self.peers, paths };
         self.groups.values_mut().for_each(|served| served.look_for_foreign_node(&view));
         let usable = self.groups.values().filter(|served| served.obstacle().is_none());
         let usable = BTreeSet::from_iter(usable.map(|served| served.group.id));
@@ -267,76 +288,68 @@ impl<T> Registration<T> {
         Ok(())
     }
 
+    /// When the next heartbeat is due, which may be in the past.
     pub(super) fn next_heartbeat(&self) -> Instant {
-        let is_unasked = self.groups.values().any(|served| served.arbiter.is_none());
-        let has_work = self.has_news() || is_unasked || self.claims.released().next().is_some();
+        let is_unasked = self.groups.values().any(|served| served.arbiter == Recorded::Unknown);
+        let has_work = self.must_send_body() || is_unasked || self.claims.released().next().is_some();
         if has_work {
             return self.last_sent;
         }
-        let is_adopting = self.groups.values().any(|served| served.arbiter == Some(None));
+        let is_adopting = self.groups.values().any(|served| served.arbiter == Recorded::Vacant);
         let is_hurried = self.last_sent < self.hurries_until || self.peers.is_eviction_near();
         let interval = if is_hurried { self.timing.short_interval() } else { self.timing.interval() };
         let is_evicting = !self.peers.to_evict().is_empty();
         let pause = if is_adopting || is_evicting { self.timing.least_interval() } else { interval };
-        let retry = self.claims.next_retry(self.timing.interval(), |(group, _): Key| self.may_claim(group));
+        let retry = self.claims.next_retry(self.timing.interval(), |(group, _)| self.row.may_claim(group));
         retry.into_iter().fold(self.last_sent + pause, Instant::min)
     }
 
-    pub(super) fn obstacle(&self, group: u32, path: &dyn Fn(&Description) -> Path) -> Option<Obstacle> {
-        if self.may_claim(group) {
+    pub(super) fn obstacle<'a>(&'a self, group: u32, paths: &'a Paths) -> Option<Obstacle<'a>> {
+        if self.row.may_claim(group) {
             return None;
         }
-        let of_group = self.groups[&group].obstacle().filter(|obstacle| *obstacle != Obstacle::Starting);
-        let admission = self.view(path).filter(|_| !self.description.is_server).map(|view| view.admission());
+        let of_group = self.groups[&group].obstacle().filter(|obstacle| !matches!(obstacle, Obstacle::Starting));
+        let admission = self.view(paths).filter(|_| !self.description.is_server).map(|view| view.admission());
         Some(of_group.unwrap_or_else(|| match admission {
-            // Until one is seen running, a crash is likelier than a firewall.
+            // Until one of the servers is seen running, a crash is likelier than a firewall.
             Some(Admission::Apart(peers)) if !peers.iter().any(|peer| peer.has_beaten) => {
-                Obstacle::Orphaned(peers[0].description.clone())
+                Obstacle::Orphaned(&peers[0].description)
             }
-            Some(Admission::Apart(peers)) => {
-                Obstacle::Apart(peers.iter().map(|peer| peer.description.clone()).collect())
-            }
-            Some(Admission::Orphaned(peer)) => Obstacle::Orphaned(peer.description.clone()),
+            Some(Admission::Apart(peers)) => Obstacle::Apart(peers),
+            Some(Admission::Orphaned(peer)) => Obstacle::Orphaned(&peer.description),
             _ => Obstacle::Starting,
         }))
     }
 
     /// The names of the processes that may claim a group's shards.
     pub(super) fn servers(&self, group: u32) -> impl Iterator<Item = &str> {
-        let others =
-            self.peers.running().map(|peer| &peer.description).filter(|it| it.is_same_cluster(&self.description));
+        let peers = self.peers.running().map(|peer| &peer.description);
         let own = self.row.stored.as_ref().map(|stored| &stored.description);
-        others
-            .chain(own)
-            .filter(move |description| description.groups.contains(&group))
-            .map(|description| description.name.as_str())
+        let cluster = peers.filter(|peer| peer.is_same_cluster(&self.description)).chain(own);
+        cluster.filter(move |process| process.groups.contains(&group)).map(|process| process.name.as_str())
     }
 
-    /// A process that has waited for P, and has no path to this one.
-    pub(super) fn outsider<'a>(
-        &'a self,
-        now: Instant,
-        path: &'a dyn Fn(&Description) -> Path,
-    ) -> Option<&'a Description> {
+    /// A process that has waited for a pause budget, and has no path to this server.
+    pub(super) fn outsider<'a>(&'a self, now: Instant, paths: &'a Paths) -> Option<&'a Description> {
         let has_waited = |peer: &&Peer| !peer.description.is_server && now - peer.first_seen >= self.timing.budget;
-        let mut waiting = self.view(path).filter(|_| self.description.is_server)?.own_cluster().filter(has_waited);
-        waiting.find(|peer| !peer.is_late && path(&peer.description) != Path::Works).map(|peer| &peer.description)
+        let mut waiting = self.view(paths).filter(|_| self.description.is_server)?.own_cluster().filter(has_waited);
+        waiting.find(|peer| !peer.is_late && paths.to(&peer.description) != Path::Works).map(|peer| &peer.description)
     }
 
     /// Where a process that waits finds the servers that membership has not brought it.
-    pub(super) fn seeds(&self, path: &dyn Fn(&Description) -> Path) -> Vec<SocketAddr> {
-        let admission = self.view(path).filter(|_| !self.description.is_server).map(|view| view.admission());
+    pub(super) fn seeds(&self, paths: &Paths) -> Vec<SocketAddr> {
+        let admission = self.view(paths).filter(|_| !self.description.is_server).map(|view| view.admission());
         let Some(Admission::Apart(servers)) = admission else { return Vec::new() };
-        let unreached = servers.into_iter().filter(|peer| path(&peer.description) != Path::Works);
+        let unreached = servers.into_iter().filter(|peer| paths.to(&peer.description) != Path::Works);
         unreached.flat_map(|peer| peer.description.seeds()).collect()
     }
 }
 
 impl Row {
     fn new(description: &Description, number: u64) -> Self {
-        let hash = blake3::hash(
-            format!("{number} {} {} {}", description.handle, description.life, description.name).as_bytes(),
-        );
+        let Description { handle, life, name, .. } = description;
+        let hash = blake3::hash(format!("{number} {handle} {life} {name}").as_bytes());
+        // The id has 63 bits, because SQL's integers are signed.
         let id = u64::from_be_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes")) >> 1;
         Self { number, id, beat: 0, stored: None, is_body_in_doubt: false, losing_since: None }
     }
@@ -354,7 +367,7 @@ impl Row {
     }
 }
 
-impl Served {
+impl ServedGroup {
     fn look_for_foreign_node(&mut self, view: &View<'_>) {
         match view.first_user(self.group.id) {
             Some(user) if user.description.is_same_cluster(view.own) => self.foreign = None,
@@ -366,14 +379,12 @@ impl Served {
         }
     }
 
-    fn obstacle(&self) -> Option<Obstacle> {
+    fn obstacle(&self) -> Option<Obstacle<'_>> {
         match (&self.foreign, self.arbiter) {
-            (_, Some(Some(Arbiter::Voters))) => Some(Obstacle::Voters),
-            (Some(ForeignNode { description, was_running: true }), _) => {
-                Some(Obstacle::OtherCluster(description.clone()))
-            }
-            (Some(ForeignNode { description, .. }), _) => Some(Obstacle::Orphaned(description.clone())),
-            (None, Some(Some(Arbiter::Store))) => None,
+            (_, Recorded::Is(Arbiter::Voters)) => Some(Obstacle::Voters),
+            (Some(ForeignNode { description, was_running: true }), _) => Some(Obstacle::OtherCluster(description)),
+            (Some(ForeignNode { description, .. }), _) => Some(Obstacle::Orphaned(description)),
+            (None, Recorded::Is(Arbiter::Store)) => None,
             (None, _) => Some(Obstacle::Starting),
         }
     }

@@ -1,14 +1,17 @@
-//! Which servers go on when they cannot all reach each other. Every node computes the same from the same rows.
+//! Chooses which servers go on when they cannot all reach each other: a greedy search for a maximal clique.
+//!
+//! Each server's row lists the processes that it cannot reach. The choice must depend on nothing but the rows, so that
+//! every node, of any release, computes the same.
 
 use super::description::Description;
 
-/// Whether either says that it cannot reach the other.
+/// Whether either process says that it cannot reach the other.
 pub(super) fn are_apart(a: &Description, b: &Description) -> bool {
     a.unreached.contains(&b.life) || b.unreached.contains(&a.life)
 }
 
-/// Takes the servers from the oldest to the youngest, and returns whether each goes on. Those that do all reach each other.
-/// The one with the most broken paths gives way first, and among equals the youngest.
+/// Takes the servers from the oldest to the youngest, and returns whether each goes on. The server with the most broken
+/// paths gives way first, and among equals the youngest.
 pub(super) fn choose(servers: &[&Description]) -> Vec<bool> {
     let count = servers.len();
     let mut stays = vec![true; count];
@@ -22,7 +25,7 @@ pub(super) fn choose(servers: &[&Description]) -> Vec<bool> {
         stays[worst] = false;
         apart[worst].iter().for_each(|other| broken[*other] -= 1);
     }
-    // All that one could not reach may have given way after it.
+    // A server is taken back if all the servers that it cannot reach have given way after it.
     for server in 0..count {
         stays[server] = apart[server].iter().all(|other| !stays[*other]);
     }
@@ -33,7 +36,7 @@ pub(super) fn choose(servers: &[&Description]) -> Vec<bool> {
 mod tests {
     use super::*;
 
-    /// Of each pair, only the first names the second.
+    /// The servers that go on. Of each pair in `cuts`, only the first lists the second as unreached.
     fn chosen(count: u64, cuts: &[(u64, u64)]) -> Vec<u64> {
         let unreached = |life| cuts.iter().filter(|(from, _)| *from == life).map(|(_, to)| *to).collect();
         let all = Vec::from_iter((0..count).map(|life| Description {

@@ -1,4 +1,6 @@
-//! The arbiter's times, as shares of the pause budget P.
+//! The arbiter's times, as shares of the *pause budget*: the longest pause of a process that the cluster tolerates.
+//!
+//! `docs/replicas.md` calls that budget P, and promises times that follow from these shares.
 
 use std::time::Duration;
 
@@ -9,17 +11,17 @@ pub(super) struct Timing {
 }
 
 impl Timing {
-    /// Between two heartbeats at rest.
+    /// The time between two heartbeats at rest.
     pub(super) fn interval(self) -> Duration {
         self.budget / 12
     }
 
-    /// Between two heartbeats while a change is expected.
+    /// The time between two heartbeats while a change is expected.
     pub(super) fn short_interval(self) -> Duration {
         self.interval() / 4
     }
 
-    /// Between two heartbeats while one has work that the last could not do.
+    /// The time between two heartbeats while the last has left work undone.
     pub(super) fn least_interval(self) -> Duration {
         self.interval() / 32
     }
@@ -29,7 +31,7 @@ impl Timing {
         3 * self.interval()
     }
 
-    /// That of one call. A second one can then still renew the terms.
+    /// The timeout of one heartbeat. At half the budget, a second heartbeat can still renew the terms.
     pub(super) fn call_timeout(self) -> Duration {
         (self.budget / 2).clamp(Duration::from_secs(2), Duration::from_secs(5))
     }

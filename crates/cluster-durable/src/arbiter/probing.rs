@@ -1,0 +1,84 @@
+//! Failure detection for the arbiter: follows membership's events, and probes the members whose links have failed.
+//!
+//! Membership overlooks a single broken path, since other members probe on this node's behalf. But requests are not
+//! relayed, so a failed link makes its member a *suspect*, and a direct probe settles the matter.
+//!
+//! Only proof that a process has ended may mark its row for eviction here. A silent process may still reach the store.
+
+use cluster_manager::cluster::Events;
+use cluster_manager::types::{Claim, Delivery, EventKind, Finding};
+use cluster_manager::{Channel, Cluster, MessageError, NodeId, PeerError, Request};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::context::ArbiterContext;
+use super::paths::Suspicion;
+use super::peers::Peer;
+use crate::planted::Bug;
+
+/// This reserved channel takes no requests, so every member refuses a probe at once, and thereby answers it.
+const PROBE: Channel = Channel(u16::MAX - 1);
+
+/// Never returns, because that would cancel the heartbeat loop before it has deleted the row.
+pub(super) async fn follow(context: &ArbiterContext, mut events: Events) {
+    while let Some(delivery) = events.recv().await {
+        let Delivery::Event { event, .. } = delivery else { continue };
+        match &event.kind {
+            EventKind::Failed(member, evidence)
+                if evidence.finding == Some(Finding::ProcessEnded) || Bug::TrustsSilence.is_planted() =>
+            {
+                handle_end(context, &member.claim);
+            }
+            EventKind::Left(member) | EventKind::Away(member) => handle_end(context, &member.claim),
+            EventKind::Joined(_) | EventKind::Alive(_) => {
+                context.update(|state| state.registration.hurry(Instant::now()))
+            }
+            EventKind::LinkDown { node, .. } | EventKind::BreakerOpen(node) => {
+                context.state().suspects.entry(node.clone()).or_insert(Suspicion::Raised);
+                context.has_suspects.notify_one();
+            }
+            _ => {}
+        }
+    }
+    std::future::pending().await
+}
+
+fn handle_end(context: &ArbiterContext, Claim { node, life, .. }: &Claim) {
+    let has_ended = |peer: &Peer| peer.description.life == life.get() && peer.description.name == node.as_str();
+    context.update(|state| state.registration.peers.handle_end(has_ended));
+}
+
+/// Probes all suspects once in each interval. Like `follow`, it never returns.
+pub(super) async fn probe(context: &ArbiterContext) {
+    loop {
+        let Some(cluster) = context.cluster.upgrade() else { return std::future::pending().await };
+        let suspects = prune_suspects(context, &cluster);
+        let probe = async |node: &NodeId| {
+            let outcome = cluster.call(node, Request::new(PROBE, "", context.timing.late())).await;
+            matches!(outcome, Ok(_) | Err(MessageError::Peer(PeerError::Refused { .. })))
+        };
+        let outcomes = join_all(suspects.iter().map(probe)).await;
+        drop(cluster);
+        for (node, was_reached) in suspects.iter().zip(outcomes) {
+            if was_reached {
+                context.state().suspects.remove(node);
+            } else {
+                context.state().suspects.insert(node.clone(), Suspicion::Confirmed);
+            }
+        }
+        if suspects.is_empty() {
+            context.has_suspects.notified().await;
+        }
+        // The pause also gives membership time to explain a link that has just ended.
+        sleep(context.timing.interval()).await;
+    }
+}
+
+/// Drops the suspects that have no row, or that membership itself has given up, and returns the others.
+fn prune_suspects(context: &ArbiterContext, cluster: &Cluster) -> Vec<NodeId> {
+    let state = &mut *context.state();
+    let has_row = |node: &NodeId| state.registration.peers.running().any(|peer| peer.description.name == node.as_str());
+    let is_live = |node: &NodeId| cluster.member(node.as_str()).is_some_and(|member| member.state.is_live());
+    state.suspects.retain(|node, _| has_row(node) && is_live(node));
+    state.suspects.keys().cloned().collect()
+}
