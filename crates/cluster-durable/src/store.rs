@@ -1,4 +1,8 @@
 //! Where the state is kept. Most programs need only [`connect`]; the rest is for those who bring another database.
+//!
+//! For each [`Group`], a [`Store`] holds the states of its keys, a [`Receipt`] for each recent request, the pending
+//! [`Message`]s, and a [`Head`] for each shard. A [`Commit`] is a compare-and-set on that head, whose fencing token
+//! keeps out the shard's former owners. The store never interprets a body.
 
 pub(crate) mod calls;
 mod conformance;
@@ -63,25 +67,25 @@ pub async fn connect_with(url: &str, options: Options) -> Result<Arc<dyn Store>,
 #[cfg_attr(not(any(feature = "postgres", feature = "sqlite")), expect(clippy::unused_async))]
 #[cfg_attr(not(feature = "postgres"), expect(unused_variables, reason = "a file needs no options"))]
 pub(crate) async fn connect_sql(url: &str, options: Options) -> Result<Arc<dyn sql::Sql>, DurableError> {
-    let url = unquoted(url.trim());
+    let url = unquoted(url);
     let invalid = |text: &str| Err(StoreErrorKind::Invalid.with(text));
-    let is_postgres = is_postgres(url);
     let connected = match url.strip_prefix("sqlite:") {
         #[cfg(feature = "sqlite")]
         Some(path) => sqlite::connect(path.strip_prefix("//").unwrap_or(path)).await,
         #[cfg(not(feature = "sqlite"))]
         Some(_) => invalid("build cluster-durable with its feature `sqlite`"),
         #[cfg(feature = "postgres")]
-        None if is_postgres => postgres::connect(url, options).await,
+        None if is_postgres(url) => postgres::connect(url, options).await,
         #[cfg(not(feature = "postgres"))]
-        None if is_postgres => invalid("build cluster-durable with its feature `postgres`"),
+        None if is_postgres(url) => invalid("build cluster-durable with its feature `postgres`"),
         None => invalid("its URL must be `postgres://USER:PASSWORD@HOST/DATABASE` or `sqlite:PATH`"),
     };
     connected.map_err(|error| DurableError::Store(error.into()))
 }
 
-/// Docker's `--env-file` leaves the quotes in a value.
+/// Removes the spaces and quotes around a URL. Docker's `--env-file` leaves the quotes in a value.
 pub(crate) fn unquoted(url: &str) -> &str {
+    let url = url.trim();
     ['"', '\''].into_iter().find_map(|quote| url.strip_prefix(quote)?.strip_suffix(quote)).map_or(url, str::trim)
 }
 
@@ -93,19 +97,19 @@ fn is_postgres(url: &str) -> bool {
 #[cfg(feature = "node")]
 pub(crate) enum Place {
     File(String),
-    /// With its hosts on other machines.
+    /// A database server, with those of its hosts that are on other machines.
     Server(Vec<String>),
 }
 
 #[cfg(feature = "node")]
 pub(crate) fn is_blank(url: &str) -> bool {
-    unquoted(url.trim()).is_empty()
+    unquoted(url).is_empty()
 }
 
-/// Takes a URL that [`connect`] would accept.
+/// Tells a file from a server, given a URL that [`connect`] would accept.
 #[cfg(feature = "node")]
 pub(crate) fn place_of(url: &str) -> Place {
-    let url = unquoted(url.trim());
+    let url = unquoted(url);
     match url.strip_prefix("sqlite:") {
         Some(path) => Place::File(sqlite::path_of(path.strip_prefix("//").unwrap_or(path)).to_owned()),
         #[cfg(feature = "postgres")]
@@ -115,7 +119,7 @@ pub(crate) fn place_of(url: &str) -> Place {
     }
 }
 
-/// Whether it begins like libpq's `host=db user=app`.
+/// Whether the text begins like libpq's `host=db user=app`.
 fn has_keywords(url: &str) -> bool {
     url.split_once('=').is_some_and(|(word, _)| word.trim_end().chars().all(|c| c.is_ascii_lowercase() || c == '_'))
 }
@@ -226,7 +230,7 @@ impl<T> Proven<T> {
 /// A group in a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Group {
-    /// Chosen by the store.
+    /// The number that the store has chosen for the group.
     pub id: u32,
     /// The number of its shards.
     pub shards: u32,
@@ -257,7 +261,7 @@ pub enum Lookup {
 /// The answer to a [`Lookup`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
-    /// It has no row.
+    /// The store has no such row.
     Nothing,
     /// The row's body.
     Body(Bytes),
@@ -280,11 +284,11 @@ pub struct Commit {
     pub shard: u32,
     /// The sequence that its head must have.
     pub expected: u64,
-    /// Its head afterwards. It must have this token already.
+    /// The shard's head afterwards. The stored head must have this token already.
     pub head: Head,
-    /// By key, which may hold any character. `None` deletes the state.
+    /// The new states by their key, which may hold any character. `None` deletes the state.
     pub states: BTreeMap<String, Option<Bytes>>,
-    /// By an id that the group does not have yet.
+    /// The new receipts, each under an id that the group does not have yet.
     pub receipts: BTreeMap<Bytes, Receipt>,
     /// New messages, for any shard of the group.
     pub sent: Vec<Message>,
@@ -308,13 +312,13 @@ impl Commit {
         Self { shard, expected: head.sequence, head, ..Self::default() }
     }
 
-    /// The keys whose messages are deleted, each with what the ids of those begin with.
+    /// The keys whose messages are deleted, each with the prefix of those messages' ids.
     pub(crate) fn withdrawn(&self) -> impl Iterator<Item = (&str, &[u8])> {
         let erased = self.erased.iter().map(|key| (&**key, &[][..]));
         erased.chain(self.cancelled.iter().map(|(key, prefix)| (&**key, &prefix[..])))
     }
 
-    /// All new ones, with their groups.
+    /// All new messages, each with its receiver's group.
     pub(crate) fn messages(&self, own: Group) -> impl Iterator<Item = (Group, &Message)> {
         let forwarded = self.forwarded.iter().map(|(group, message)| (*group, message));
         self.sent.iter().map(move |message| (own, message)).chain(forwarded)
@@ -324,7 +328,7 @@ impl Commit {
 /// The proof that a request was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Receipt {
-    /// On its shard's [clock](Head::clock).
+    /// The time after which the receipt may be deleted, on its shard's [clock](Head::clock).
     pub expires: u64,
     /// Holds the reply.
     pub body: Bytes,
@@ -335,9 +339,9 @@ pub struct Receipt {
 pub struct Position {
     /// The receiver's shard.
     pub shard: u32,
-    /// In milliseconds since 1970.
+    /// The time at which the message is due, in milliseconds since 1970.
     pub due: u64,
-    /// Compared byte by byte.
+    /// The message's id. Ids are compared byte by byte.
     pub id: Bytes,
 }
 
@@ -348,7 +352,7 @@ impl Position {
         self.id.first() == Some(&crate::encoding::message_id::PLAIN_MESSAGE)
     }
 
-    /// What lies before all messages of a shard that are due at this time or later.
+    /// The position before all messages of a shard that are due at this time or later.
     pub(crate) fn before(shard: u32, due: u64) -> Self {
         Self { shard, due, id: Bytes::new() }
     }

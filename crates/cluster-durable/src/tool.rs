@@ -1,4 +1,8 @@
-//! The program `cluster-durable`, which works on a store while no node does. `docs/durable-data.md` has its runbooks.
+//! The program `cluster-durable`, which lists, exports, imports and removes groups while no node serves them.
+//!
+//! This file has the command line and the steps of each command. An export takes no lock: it checks before and after
+//! that the group stands still. A command may be interrupted at any point, and no node then sees half a group.
+//! `docs/durable-data.md` has the runbooks.
 
 mod archive;
 mod file;
@@ -19,7 +23,7 @@ use cluster_manager::shards::SHARDS_MAX;
 use crate::store::Options;
 use archive::Archive;
 use file::{Reader, Writer};
-use group::{Counts, Header, Stored};
+use group::{Counts, GroupRow, Header};
 use progress::Progress;
 use rows::Table;
 
@@ -72,21 +76,21 @@ struct Source {
     beside_others: bool,
 }
 
-fn failed(words: impl Into<String>) -> io::Error {
-    io::Error::other(words.into())
+fn failed(text: impl Into<String>) -> io::Error {
+    io::Error::other(text.into())
 }
 
 fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| failed(format!("{}: {error}", path.display()))
 }
 
-/// Standard output may be the export.
+/// Writes to standard error, since standard output may be the export.
 #[expect(clippy::print_stderr, reason = "this is a program for people")]
 fn say(line: &str) {
     eprintln!("{line}");
 }
 
-/// It exits with 1 if it has failed, and with 2 if it was not understood.
+/// Runs the program, which exits with 1 if it has failed, and with 2 if it was not understood.
 #[must_use]
 pub fn main() -> ExitCode {
     let Cli { store, command } = Cli::parse();
@@ -108,10 +112,7 @@ async fn run(url: &str, command: Command) -> io::Result<()> {
     match command {
         Command::Groups => list(&Archive::existing(url).await?).await,
         Command::Export { source, file } => export(&Archive::existing(url).await?, &source, &file).await,
-        Command::Import { file, shards } => {
-            let (reader, header) = Reader::open(open(&file)?).map_err(at(&file))?;
-            import(&Archive::connect(url, Options::default()).await?, (reader, &file), header, shards).await
-        }
+        Command::Import { file, shards } => import(url, &file, shards).await,
         Command::Remove { source, yes } => remove(&Archive::existing(url).await?, &source, yes).await,
     }
 }
@@ -121,7 +122,7 @@ async fn list(archive: &Archive) -> io::Result<()> {
     if groups.is_empty() {
         say("the store has no group");
     }
-    for Stored { name, id, shards, .. } in groups {
+    for GroupRow { name, id, shards, .. } in groups {
         let counts = archive.count(id).await?;
         writeln!(io::stdout(), "{name}: {shards} shards, {counts}")?;
     }
@@ -139,7 +140,7 @@ fn open(path: &Path) -> io::Result<Box<dyn Read>> {
     Ok(Box::new(BufReader::new(File::open(path).map_err(at(path))?)))
 }
 
-/// Only its owner can read it.
+/// Creates a new file that only its owner can read.
 fn create(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     #[cfg(unix)]
@@ -156,19 +157,19 @@ async fn export(archive: &Archive, source: &Source, path: &Path) -> io::Result<(
         if io::stdout().is_terminal() {
             return Err(failed("an export is no text: name a file, or pipe it to a program"));
         }
-        write_group(archive, (source, &group), io::stdout().lock()).await?
+        write_group(archive, source, &group, io::stdout().lock()).await?
     } else {
         let file = create(path)?;
-        let written = write_group(archive, (source, &group), &file).await;
-        // One that a signal leaves behind lacks its end, so no import takes it.
+        let written = write_group(archive, source, &group, &file).await;
+        // A file that a signal leaves behind lacks its end, so no import takes it.
         written.and_then(|counts| file.sync_all().map(|()| counts)).inspect_err(|_| drop(fs::remove_file(path)))?
     };
     say(&format!("exported {}: {counts}", group.name));
     Ok(())
 }
 
-async fn write_group(archive: &Archive, (source, group): (&Source, &Stored), output: impl Write) -> io::Result<Counts> {
-    let shards = quiescence::wait_for_rest(archive, group, source.beside_others).await?;
+async fn write_group(archive: &Archive, source: &Source, group: &GroupRow, output: impl Write) -> io::Result<Counts> {
+    let shards = quiescence::check_unserved(archive, group, source.beside_others).await?;
     let counts = archive.count(group.id).await?;
     let header = Header::new(group, &shards, counts);
     let mut writer = Writer::create(BufWriter::new(output), &header)?;
@@ -193,12 +194,10 @@ async fn write_group(archive: &Archive, (source, group): (&Source, &Stored), out
     writer.finish().map(|()| counts)
 }
 
-async fn import(
-    archive: &Archive,
-    (mut reader, path): (Reader<impl Read>, &Path),
-    header: Header,
-    shards: Option<u32>,
-) -> io::Result<()> {
+async fn import(url: &str, path: &Path, shards: Option<u32>) -> io::Result<()> {
+    // The file is checked first, so that a wrong one creates no store.
+    let (mut reader, header) = Reader::open(open(path)?).map_err(at(path))?;
+    let archive = Archive::connect(url, Options::default()).await?;
     let header = Header { shards: shards.unwrap_or(header.shards), ..header };
     let Header { name, counts, .. } = &header;
     if archive.groups().await?.iter().any(|group| group.name == *name) {
@@ -216,8 +215,8 @@ async fn import(
         archive.publish(id, &header).await
     };
     if let Err(error) = imported.await {
-        // If this fails too, the next import does it.
-        let _ = async { archive.abandon_import(name, Some(id)).await.and(archive.sweep().await) }.await;
+        // If the clean-up fails too, the next import finishes it.
+        let _ = archive.abandon_import(name, Some(id)).await.and(archive.sweep().await);
         return Err(error);
     }
     say(&format!("imported {name} into {} shards: {counts}", header.shards));
@@ -234,7 +233,7 @@ async fn remove(archive: &Archive, source: &Source, is_confirmed: bool) -> io::R
     if !is_confirmed {
         return Err(failed(format!("the group {:?} has {counts}: add --yes to delete them for good", group.name)));
     }
-    quiescence::wait_for_rest(archive, &group, source.beside_others).await?;
+    quiescence::check_unserved(archive, &group, source.beside_others).await?;
     archive.hide(group.id).await?;
     archive.sweep().await?;
     say(&format!("removed {}: {counts}", group.name));

@@ -1,4 +1,6 @@
-//! What holds for every call to a store.
+//! The timeout, the back-off and the checks that every call to a store shares.
+//!
+//! A store may be the user's own code. So a call that hangs, panics or returns too few rows becomes an ordinary error.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -12,7 +14,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
 const BACKOFF: Doubling = Doubling::new(Duration::from_millis(8), Duration::from_millis(250));
 
-/// The pause after this many failed calls in a row. The first may have met a broken connection.
+/// The pause after this many failed calls in a row. The first failure has no pause, since it may be only a broken
+/// connection.
 pub(crate) fn pause_after(failures: u32) -> Duration {
     failures.checked_sub(2).map_or(Duration::ZERO, |doublings| BACKOFF.nth(doublings))
 }

@@ -1,4 +1,7 @@
-//! What every store must do.
+//! The contract tests of [`Store`], which the built-in stores pass and users run on their own.
+//!
+//! Each case works in a group of its own, and each assertion names its rule. A store that has passed a released check
+//! must go on passing it, so a new rule may concern only what a store opts into.
 
 mod arbitration;
 mod services;
@@ -15,7 +18,7 @@ use crate::encoding::format::{KEY_LEN_MAX, VALUE_LEN_MAX};
 pub use arbitration::check_arbitration;
 pub use services::check_services;
 
-/// More than a float holds exactly.
+/// A token that a store would round if it kept numbers as floats.
 const TOKEN: u64 = (1 << 62) + 1;
 
 /// Tests a store against the rules of [`Store`]. Give it an empty database: it leaves groups there whose names begin
@@ -29,7 +32,7 @@ const TOKEN: u64 = (1 << 62) + 1;
 pub async fn check_conformance(store: &dyn Store) -> io::Result<()> {
     let opened = try_join_all((1..=4).map(|shards| store.open("conformance '\"é", shards, shards.into()))).await?;
     assert!(opened.iter().all(|group| *group == opened[0]), "a group is created once, and stays as it is");
-    // They use the same keys and ids, so groups that are not kept apart fail too.
+    // The cases use the same keys and ids, so groups that are not kept apart fail too.
     Case::new(store, "fences").await?.fences().await?;
     Case::new(store, "states").await?.states().await?;
     Case::new(store, "receipts").await?.receipts().await?;
@@ -258,7 +261,8 @@ impl<'a> Case<'a> {
     /// Each commit writes its sequence into a state, and replaces a message with one that is due then.
     async fn proofs_in_races(&self) -> io::Result<()> {
         let Self { store, group } = *self;
-        let (lookups, starts) = ([Lookup::State("k".into())], scans(&[scan(start_of(0), 9)], 99));
+        let lookups = [Lookup::State("k".into())];
+        let starts = scans(&[scan(start_of(0), 9)], 99);
         for expected in 0..30 {
             let mut next = Commit { sent: vec![message(0, expected + 1, 1)], ..commit(0, expected) };
             next.consumed.extend((expected > 0).then(|| message(0, expected, 1).position));

@@ -53,7 +53,7 @@ impl StoreErrorKind {
         StoreError { kind: self, text: text.into(), code: None }
     }
 
-    /// Whether it can pass without a change of the settings or the database's contents.
+    /// Whether the error can pass without a change of the settings or the database's contents.
     #[must_use]
     pub const fn is_transient(self) -> bool {
         matches!(self, Self::Unreachable | Self::Unavailable | Self::ReadOnly | Self::Other)
@@ -61,7 +61,7 @@ impl StoreErrorKind {
 }
 
 impl StoreError {
-    /// Looks for one in an error and its causes.
+    /// Looks for a `StoreError` in an error and its causes.
     #[must_use]
     pub fn find<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Self> {
         std::iter::successors(Some(error), |error| (*error).source()).find_map(|error| {
@@ -69,7 +69,7 @@ impl StoreError {
         })
     }
 
-    /// What it is about.
+    /// What the error is about.
     #[must_use]
     pub const fn kind(&self) -> StoreErrorKind {
         self.kind
@@ -81,11 +81,13 @@ impl StoreError {
         self.code.as_deref()
     }
 
+    /// Puts the name of the store or the schema before the text.
     #[cfg(any(feature = "postgres", feature = "sqlite"))]
-    pub(super) fn at(self, place: &str) -> Self {
-        Self { text: format!("{place}: {}", self.text), ..self }
+    pub(super) fn at(self, context: &str) -> Self {
+        Self { text: format!("{context}: {}", self.text), ..self }
     }
 
+    /// Appends what the operator can do.
     #[cfg(any(feature = "postgres", feature = "sqlite"))]
     pub(super) fn advising(self, advice: &str) -> Self {
         Self { text: format!("{}; {advice}", self.text), ..self }

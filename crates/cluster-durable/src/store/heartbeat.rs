@@ -1,4 +1,8 @@
-//! What a node and its store say to each other when the store is the arbiter.
+//! The request and the answer of [`Store::arbitrate`](super::Store::arbitrate), by which a store grants leases.
+//!
+//! Each node has a row whose *beat* counts its heartbeats. A shard belongs to the node that has claimed it for as long
+//! as that row exists, so evicting a row frees all its shards. The store expires nothing by itself: the nodes watch
+//! each other's beats.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +20,7 @@ pub enum Arbiter {
 
 /// All that one node asks of its store at a time. The store does it in one transaction, in the order of these fields.
 ///
-/// It does nothing if the node has no row and is not new, or if the row has this beat or a later one already.
+/// The store does nothing if the node has no row and is not new, or if the row has this beat or a later one already.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Heartbeat {
@@ -26,9 +30,9 @@ pub struct Heartbeat {
     pub is_new: bool,
     /// The node's name, for operators who read the table.
     pub name: String,
-    /// Replaces the row's.
+    /// The row's new beat.
     pub beat: u64,
-    /// Replaces the row's, if there is one.
+    /// The row's new body, if it is to change.
     pub body: Option<Bytes>,
     /// The shards to free, if this node has them.
     pub released: Vec<(Group, u32)>,
@@ -48,9 +52,9 @@ pub struct Heartbeat {
     pub watched: Vec<u64>,
 }
 
-/// It succeeds if the store is the group's arbiter, and the shard is free, is the claimant's, or belongs to a node
-/// without a row. From then on, the store refuses to [fence](super::Store::fence) the shard with a higher token than its
-/// head's, unless that is the claim's.
+/// A request for a shard, which succeeds if the store is the group's arbiter, and the shard is free, is the claimant's,
+/// or belongs to a node without a row. From then on, the store refuses to [fence](super::Store::fence) the shard with a
+/// higher token than its head's, unless that is the claim's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Claim {
@@ -58,7 +62,7 @@ pub struct Claim {
     pub group: Group,
     /// The shard.
     pub shard: u32,
-    /// It also succeeds if the shard's last claim got this token, because that owner has handed it over.
+    /// The claim also succeeds if the shard's last claim got this token, because that owner has handed it over.
     pub after: Option<u64>,
 }
 
@@ -70,7 +74,7 @@ pub struct Ruling {
     pub previous: Option<u64>,
     /// A token for each claim that has succeeded. A store may refuse any claim that would have to wait for a lock.
     pub tokens: Vec<Option<u64>>,
-    /// That of each group that was asked about. It is the voters if the store is not, and a head has a token.
+    /// The arbiter of each group that was asked about. It is the voters if the store is not, and a head has a token.
     pub arbiters: Vec<Option<Arbiter>>,
     /// Rises to at least the store's clock in microseconds whenever a row is deleted or gets a body.
     pub revision: u64,

@@ -1,17 +1,19 @@
-//! Decides which migrations a database needs, from what is in it. Each migration only adds, and can be run again.
+//! Decides which schema migrations a database needs, from its catalog. This file does no I/O.
+//!
+//! Each migration only adds, and can be run again. So a lost routine is repaired by repeating its migration. A lost
+//! table of data is an error instead, because an empty one in its place would hide the loss.
 
 use std::collections::BTreeSet;
 
 use super::{StoreError, StoreErrorKind};
 
-/// It holds nothing of the users, so it can be made again.
+/// The table that records the migrations. It holds no data of users, so it can be made again.
 const RECORD: &str = "durable_migrations";
 
 const TO_RESTORE: &str = "restore a whole backup; to begin empty instead, drop all views, tables and routines whose names begin with `durable_`";
 
-#[derive(Debug, PartialEq, Eq)]
 pub(super) struct Migration {
-    /// Begins with its number.
+    /// The file's name, which begins with the migration's number.
     pub(super) file: &'static str,
     pub(super) sql: &'static str,
 }
@@ -29,20 +31,17 @@ impl Migration {
         self.created("CREATE TABLE IF NOT EXISTS ")
     }
 
-    /// Its tables, and then its routines and views.
+    /// The names of the migration's tables, and then of its routines and views.
     pub(super) fn objects(&self) -> impl Iterator<Item = &'static str> {
-        self.tables()
-            .chain(self.created("CREATE OR REPLACE FUNCTION "))
-            .chain(self.created("CREATE OR REPLACE PROCEDURE "))
-            .chain(self.created("CREATE OR REPLACE VIEW "))
+        let prefixes = ["CREATE OR REPLACE FUNCTION ", "CREATE OR REPLACE PROCEDURE ", "CREATE OR REPLACE VIEW "];
+        self.tables().chain(prefixes.into_iter().flat_map(|prefix| self.created(prefix)))
     }
 }
 
 /// The names of a database's tables and routines, and the rows of their [`query`](Self::query).
-#[derive(Debug, Default)]
-pub(super) struct Found(pub(super) BTreeSet<String>);
+pub(super) struct Catalog(pub(super) BTreeSet<String>);
 
-impl Found {
+impl Catalog {
     fn has(&self, fact: &str) -> bool {
         self.0.contains(fact)
     }
@@ -68,7 +67,7 @@ impl Found {
         parts.join(" UNION ALL ")
     }
 
-    /// Those that are new to the database, or whose routines it has lost.
+    /// The migrations that are new to the database, or whose routines it has lost.
     pub(super) fn pending<'a>(&self, all: &'a [Migration]) -> Result<Vec<&'a Migration>, StoreError> {
         self.check(all).map_err(|why| StoreErrorKind::Schema.with(why))?;
         let is_whole =
@@ -76,7 +75,7 @@ impl Found {
         Ok(all.iter().filter(|migration| !is_whole(migration)).collect())
     }
 
-    /// 0.5.0 has made the first, and recorded only its format.
+    /// Whether the migration is recorded as done. 0.5.0 ran the first one, and recorded only the format.
     fn records(&self, migration: &Migration) -> bool {
         match migration.number() {
             1 => self.has("format 1"),
@@ -84,6 +83,7 @@ impl Found {
         }
     }
 
+    /// Refuses a newer format, and what a partial restore leaves behind.
     fn check(&self, all: &[Migration]) -> Result<(), String> {
         if let Some(format) =
             self.0.iter().filter_map(|fact| fact.strip_prefix("format ")).find(|format| *format != "1")

@@ -1,18 +1,21 @@
-//! Lets an erasure find a key's receipts, whose ids are hashes. A *pointer* is a further row of the receipts' table. So it needs
-//! no index that a migration would have to build, and nodes of any version let it expire.
+//! A secondary index from a key to its receipts, which an erasure needs because the receipts' ids are hashes.
+//!
+//! Each entry, a *pointer*, is a further row of the receipts' table. So no migration has to build an index, and nodes
+//! of any version let pointers expire. A pointer's id is 255, the key's hash (16 bytes), the commit's sequence (8), and
+//! the receipt's id. These bytes are stored, and PostgreSQL's `durable_blank` reads them, so they cannot change.
 
 use super::{Bytes, Commit};
 
 /// No id of a request begins with this.
 const POINTER: u8 = 255;
 
-/// What all pointers of a key begin with.
+/// The length of the prefix that all pointers of a key share.
 pub(super) const PREFIX_LEN: usize = 17;
 
-/// What precedes the receipt's id.
+/// The length of all that precedes the receipt's id.
 pub(super) const HEAD_LEN: usize = PREFIX_LEN + 8;
 
-/// The key's pointers of earlier commits lie before this.
+/// The start of the key's pointers in this commit. Its pointers of earlier commits sort before that.
 pub(super) fn head(commit: &Commit, key: &str) -> Bytes {
     let hash = blake3::hash(key.as_bytes());
     let head = [&[POINTER], &hash.as_bytes()[..PREFIX_LEN - 1], &commit.head.sequence.to_be_bytes()].concat();

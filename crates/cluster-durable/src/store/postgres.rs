@@ -1,5 +1,8 @@
-//! PostgreSQL. Each call but an operator's is one unnamed `CALL` in one round trip, so it also passes a pooler in transaction mode, and one
-//! that balances reads sends it to the primary. The procedures are in `migrations/postgres`.
+//! The store on PostgreSQL: a small pool of connections, which call the stored procedures in `migrations/postgres`.
+//!
+//! Each call but an operator's is one unnamed `CALL` in one round trip, and leaves no state in the session. So it
+//! passes a pooler in transaction mode, and a pooler that balances reads sends it to the primary. Each procedure
+//! commits by itself, so a client that is stopped holds no lock.
 
 mod answers;
 mod arguments;
@@ -46,12 +49,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 struct Postgres {
     pool: Pool<Connector>,
     quota: Quota,
-    /// One at a time, so that operators leave the other connections to commits.
+    /// Admits one transaction of operators at a time, so that they leave the other connections to commits.
     scans: Semaphore,
     inspection: Mutex<Inspection>,
-    /// Begins each error.
+    /// The store's name, with which each error begins.
     name: String,
-    /// The one that the URL selects. Otherwise the user's `search_path` decides.
+    /// The schema that the URL selects. Otherwise the user's `search_path` decides.
     schema: Option<Schema>,
     /// Where `psql` would read the URL in another way, which may explain a failed start.
     warnings: Vec<String>,
@@ -60,7 +63,8 @@ struct Postgres {
     abandoned: Mutex<Vec<Canceller>>,
 }
 
-/// Closes its connection unless it is taken out. After a call that got no answer, the next would wait behind it.
+/// A connection during a call. Dropping the guard closes the connection, unless [`Self::end`] has returned it to the
+/// pool. After a call that got no answer, the next would wait behind it.
 struct InUse<'a> {
     store: &'a Postgres,
     connection: Option<Object<Connector>>,
@@ -80,14 +84,10 @@ impl InUse<'_> {
 
     fn end<T>(mut self, outcome: Result<T, StoreError>) -> Result<T, StoreError> {
         match &outcome {
-            Ok(_) => drop(self.connection.take()),
-            // The other connections may lead to the same server.
-            Err(error) if error.kind() == StoreErrorKind::ReadOnly => {
-                self.store.reconnect();
-                self.close();
-            }
-            Err(error) if errors::leaves_session_usable(error) => drop(self.connection.take()),
-            Err(_) => self.close(),
+            // The drop retires the other connections too, since they may lead to the same server.
+            Err(error) if error.kind() == StoreErrorKind::ReadOnly => {}
+            Err(error) if !errors::leaves_session_usable(error) => self.close(),
+            _ => drop(self.connection.take()),
         }
         outcome.map_err(|error| error.at(&self.store.name))
     }
@@ -108,7 +108,8 @@ pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Sql>,
     let mut target = Target::parse(url, &|name| std::env::var(name).ok()).map_err(wrong)?;
     target.password.callback = options.password;
     let name = format!("PostgreSQL at {}", target.hosts());
-    let (schema, warnings) = (target.schema.take(), std::mem::take(&mut target.warnings));
+    let schema = target.schema.take();
+    let warnings = std::mem::take(&mut target.warnings);
     for warning in &warnings {
         tracing::warn!(store = name, warning, "psql would read the store's URL differently");
     }
@@ -133,7 +134,7 @@ pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Sql>,
     Ok(Arc::new(store))
 }
 
-/// With their ports. None if the URL is wrong.
+/// The URL's hosts on other machines, with their ports. The list is empty if the URL is wrong.
 #[cfg(feature = "node")]
 pub(super) fn remote_hosts(url: &str) -> Vec<String> {
     let target = Target::parse(url, &|name| std::env::var(name).ok());
@@ -179,17 +180,18 @@ impl Postgres {
         self.call_now(procedure, arguments, outputs).await
     }
 
-    /// Passes NULL for the procedure's last `outputs` parameters.
+    /// Calls a procedure without queueing behind ordinary calls, and passes NULL for the procedure's last `outputs`
+    /// parameters.
     async fn call_now(&self, procedure: &str, mut arguments: Arguments<'_>, outputs: usize) -> Result<Row, StoreError> {
-        let mut places = Vec::from_iter((1..=arguments.0.len()).map(|number| format!("${number}")));
+        let mut slots = Vec::from_iter((1..=arguments.0.len()).map(|number| format!("${number}")));
         let mut qualifier = String::new();
         if let Some(schema) = &self.schema {
             // The procedures find their tables by the path, and a pooler would pass a session's path to other clients.
-            places[0] = format!("CASE WHEN set_config('search_path', ${}, true) <> '' THEN $1 END", places.len() + 1);
+            slots[0] = format!("CASE WHEN set_config('search_path', ${}, true) <> '' THEN $1 END", slots.len() + 1);
             arguments = arguments.with(schema.to_string(), Type::TEXT);
             qualifier = format!("{schema}.");
         }
-        let statement = format!("CALL {qualifier}{procedure}({}{})", places.join(", "), ", NULL".repeat(outputs));
+        let statement = format!("CALL {qualifier}{procedure}({}{})", slots.join(", "), ", NULL".repeat(outputs));
         let typed = Vec::from_iter(arguments.0.iter().map(|(value, kind)| (&**value as _, kind.clone())));
         let in_use = self.connection().await?;
         let rows = in_use.client().query_typed(&statement, &typed).await.map_err(describe);
@@ -270,13 +272,11 @@ impl Store for Postgres {
         if inspects {
             inspection.handle_findings(Instant::now(), column(&row, "_has_index")?, column(&row, "_oldest")?);
         }
+        let hindrance = inspection.hindrance().or_else(|| self.quota.hindrance());
         Ok(Polled {
             first: answers::first(&row, after)?,
             clock: Some(column::<i64>(&row, "_clock")? as u64),
-            hindrance: inspection
-                .hindrance()
-                .or_else(|| self.quota.hindrance())
-                .map(|it| format!("{}: {it}", self.name)),
+            hindrance: hindrance.map(|text| format!("{}: {text}", self.name)),
         })
     }
 

@@ -1,4 +1,8 @@
-//! How an owner reads the messages that are due.
+//! The queries by which an owner reads the messages that are due, with keyset pagination.
+//!
+//! A *poll* asks which shards have work, and reads no body. A *scan* reads a *page* of one shard or one key. A page
+//! that ends before the last due message must say where it has stopped, or the owner takes the rest to be empty. This
+//! file also has the paging that SQLite and the simulated store share, and the fall-backs on [`Store::due`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -39,7 +43,7 @@ impl Now {
         self.timers.min(self.plain)
     }
 
-    /// Only its failure makes a plain message wait.
+    /// Whether the message may run now. A plain message waits for its time only after it has failed.
     pub(crate) fn lets_run(self, message: &Message) -> bool {
         (message.position.is_plain() && message.failures == 0) || message.position.due <= self.of(&message.position)
     }
@@ -49,7 +53,7 @@ impl Now {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Scans {
-    /// Each has one [`Page`] in the answer.
+    /// Each scan has one [`Page`] in the answer.
     pub scans: Vec<Scan>,
     /// Only messages that are due count.
     pub now: Now,
@@ -61,7 +65,7 @@ pub struct Scans {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Scan {
-    /// It begins behind this.
+    /// The scan begins behind this position.
     pub after: Position,
     /// The most messages to return. It is at least 1.
     pub limit: u32,
@@ -75,7 +79,7 @@ pub struct Scan {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Page {
-    /// In the order of their positions.
+    /// The messages, in the order of their positions.
     pub messages: Vec<Message>,
     /// The last position that was looked at, if the scan has stopped at its limit, or after skipping many messages.
     pub stop: Option<Position>,
@@ -118,15 +122,20 @@ impl Scans {
     }
 }
 
+/// The position and the key of a message, as a store's cursor yields them.
+#[cfg(any(feature = "sqlite", feature = "sim"))]
+type ScanRow<E> = Result<(Position, String), E>;
+
 #[cfg(any(feature = "sqlite", feature = "sim"))]
 impl Scans {
-    /// Makes a page from the positions and keys behind a scan's start. `earlier` finds the ids for a key and a time.
+    /// Makes a page from the positions and keys behind a scan's start. `earlier` finds a key's earlier ids from a
+    /// position on.
     pub(crate) fn page<E>(
         &self,
         scan: &Scan,
-        rows: impl Iterator<Item = Result<(Position, String), E>>,
+        rows: impl Iterator<Item = ScanRow<E>>,
         mut read: impl FnMut(Position, String) -> Result<Message, E>,
-        mut earlier: impl FnMut(&str, u64) -> Result<Vec<Bytes>, E>,
+        mut earlier: impl FnMut(&str, Position) -> Result<Vec<Bytes>, E>,
     ) -> Result<Page, E> {
         let mut page = Page { is_by_key: true, ..Page::default() };
         for (seen, row) in (1..).zip(rows) {
@@ -141,16 +150,24 @@ impl Scans {
         }
         let Some(from) = scan.earlier_from else { return Ok(page) };
         for key in BTreeSet::from_iter(page.messages.iter().map(|message| &message.key)) {
-            let ids = earlier(key, from)?;
+            let ids = earlier(key, Position::before(scan.after.shard, from))?;
             if !ids.is_empty() {
                 page.earlier.insert(key.clone(), ids);
             }
         }
         Ok(page)
     }
+
+    /// Picks an entry of [`Page::earlier`] from the rows of one key, which are in order.
+    pub(super) fn earlier_ids<E>(&self, scan: &Scan, rows: impl Iterator<Item = ScanRow<E>>) -> Result<Vec<Bytes>, E> {
+        let earlier = rows.take_while(|row| !row.as_ref().is_ok_and(|(at, _)| *at > scan.after));
+        let due = earlier.filter(|row| !row.as_ref().is_ok_and(|(at, _)| at.due > self.now.of(at)));
+        due.take(Page::EARLIER_MAX).map(|row| Ok(row?.0.id)).collect()
+    }
 }
 
-/// Sorts the answer of [`Store::due`], and returns the messages of each position. Those are of different shards.
+/// Sorts the answer of [`Store::due`], and returns the messages of each position. The positions are of different
+/// shards.
 async fn due_by_shard(
     store: &(impl Store + ?Sized),
     group: Group,
@@ -167,7 +184,7 @@ async fn due_by_shard(
     Ok(after.iter().map(|at| by_shard.remove(&at.shard).unwrap_or_default()).collect())
 }
 
-/// For a store that has only the required methods.
+/// Scans a store that has only the required methods.
 pub(super) async fn scan_with_due(store: &(impl Store + ?Sized), group: Group, scans: &Scans) -> io::Result<Vec<Page>> {
     let limit = scans.scans.iter().map(|scan| scan.limit).max().unwrap_or(1);
     let after = scans.scans.iter().map(|scan| scan.after.clone()).collect();
@@ -178,7 +195,7 @@ pub(super) async fn scan_with_due(store: &(impl Store + ?Sized), group: Group, s
     Ok(due_by_shard(store, group, after, scans.now, limit).await?.into_iter().map(page).collect())
 }
 
-/// For a store that has only the required methods.
+/// Polls a store that has only the required methods.
 pub(super) async fn poll_with_due(
     store: &(impl Store + ?Sized),
     after: &[(Group, Position)],

@@ -1,4 +1,6 @@
-//! How an operator's commands read messages, whether they are due or not.
+//! The query by which an operator's commands read messages, whether they are due or not.
+//!
+//! Pages follow each other by keyset pagination on the time and the id. `sql.rs` runs the query on real databases.
 
 use super::{Bytes, Message};
 
@@ -6,21 +8,21 @@ use super::{Bytes, Message};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Selection {
-    /// They are for this key.
+    /// The messages are for this key.
     pub key: Option<String>,
-    /// They have this id.
+    /// The messages have this id.
     pub id: Option<Bytes>,
-    /// They are in one of these shards, unless this is empty.
+    /// The messages are in one of these shards, unless this is empty.
     pub shards: Vec<u32>,
-    /// They are due by this time.
+    /// The messages are due by this time.
     pub due_by: Option<u64>,
-    /// They have failed.
+    /// The messages have failed.
     pub only_failing: bool,
-    /// Those up to this time and id are counted, but not returned.
+    /// Messages up to this time and id are counted, but not returned.
     pub after: Option<(u64, Bytes)>,
-    /// The most to return.
+    /// The most messages to return.
     pub limit: u32,
-    /// Whether to count them.
+    /// Whether to count the messages.
     pub wants_count: bool,
 }
 
@@ -28,7 +30,7 @@ pub struct Selection {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Selected {
-    /// The first ones, in the order of their times and then of their ids.
+    /// The first messages, in the order of their times and then of their ids.
     pub messages: Vec<Message>,
     /// How many there are in all, if that was wanted.
     pub count: Option<u64>,
@@ -44,10 +46,10 @@ impl Selection {
                 && self.due_by.is_none_or(|time| position.due <= time)
                 && (!self.only_failing || *failures > 0)
         };
-        let place = |message: &Message| Some((message.position.due, message.position.id.clone()));
+        let cursor = |message: &Message| Some((message.position.due, message.position.id.clone()));
         let mut selected = Vec::from_iter(all.filter(is_selected));
-        selected.sort_by_key(|message| place(message));
-        let later = selected.iter().filter(|message| place(message) > self.after);
+        selected.sort_by_key(|message| cursor(message));
+        let later = selected.iter().filter(|message| cursor(message) > self.after);
         Selected {
             messages: later.take(self.limit as usize).map(|message| (*message).clone()).collect(),
             count: self.wants_count.then_some(selected.len() as u64),

@@ -1,4 +1,7 @@
-//! The store of simulated worlds.
+//! The store of simulated worlds: tables in memory, behind the test kit's [`SimStore`], which adds delays and faults.
+//!
+//! A write goes to the primary. A read may reach a stale server, and reports the [`Volume`] of its rows, from which its
+//! duration follows. All collections are ordered, so that a seed always gives the same run.
 
 mod arbiter;
 
@@ -16,30 +19,30 @@ use super::{
 };
 use arbiter::{Nodes, Owner};
 
-/// Earlier than any simulated world.
+/// The store's clock until its first poll, which is earlier than that of any simulated world.
 const CLOCK_BEFORE_POLL_MS: u64 = 1_600_000_000_000;
 
 /// The data of a simulated store: a [`SimStore<Tables>`] is a [`Store`]. A clone is a backup.
 #[derive(Debug, Clone, Default)]
 pub struct Tables {
-    groups: Vec<Rows>,
+    groups: Vec<GroupRows>,
     nodes: Nodes,
     /// The store's clock is set by that of the first node that polls it.
     epoch: Arc<OnceLock<(Instant, u64)>>,
 }
 
 #[derive(Debug, Clone, Default)]
-struct Rows {
+struct GroupRows {
     name: String,
     origin: u64,
     version: u32,
     heads: Vec<Head>,
-    /// Empty unless the store is the arbiter.
+    /// The owner of each shard. The list is empty unless the store is the arbiter.
     owners: Vec<Owner>,
     states: BTreeMap<String, Bytes>,
-    /// With their shards.
+    /// The receipts by their ids, each with its shard.
     receipts: BTreeMap<Bytes, (u32, Receipt)>,
-    /// Of the receipts that an erasure has to find.
+    /// The keys of the receipts that an erasure has to find.
     receipt_keys: BTreeMap<Bytes, String>,
     messages: BTreeMap<Position, Message>,
     by_key: BTreeSet<(String, Position)>,
@@ -99,16 +102,21 @@ impl Tables {
         unix_ms * 1_000 + elapsed as u64
     }
 
-    fn rows(&self, group: Group) -> io::Result<&Rows> {
+    fn rows(&self, group: Group) -> io::Result<&GroupRows> {
         self.groups.get(group.id as usize).ok_or_else(group_is_gone)
     }
 
+    fn rows_mut(&mut self, group: Group) -> io::Result<&mut GroupRows> {
+        self.groups.get_mut(group.id as usize).ok_or_else(group_is_gone)
+    }
+
     fn open(&mut self, name: String, shards: u32, origin: u64) -> Group {
-        let index = self.groups.iter().position(|rows| rows.name == name).unwrap_or(self.groups.len());
-        if index == self.groups.len() {
-            self.groups.push(Rows { name, origin, heads: vec![Head::default(); shards as usize], ..Rows::default() });
+        if let Some((group, _version)) = self.find(&name) {
+            return group;
         }
-        self.groups[index].group(index)
+        let heads = vec![Head::default(); shards as usize];
+        self.groups.push(GroupRows { name, origin, heads, ..GroupRows::default() });
+        Group { id: self.groups.len() as u32 - 1, shards, origin }
     }
 
     fn find(&self, name: &str) -> Option<(Group, u32)> {
@@ -134,7 +142,7 @@ impl Tables {
     }
 }
 
-impl Rows {
+impl GroupRows {
     const fn group(&self, index: usize) -> Group {
         Group { id: index as u32, shards: self.heads.len() as u32, origin: self.origin }
     }
@@ -159,7 +167,7 @@ impl Rows {
         shards.map(|shard| self.heads[shard as usize]).collect()
     }
 
-    /// Leaves out the new messages. Returns whether it applies.
+    /// Applies a commit except for its new messages, which may be for other groups. Returns whether the head matched.
     fn apply(&mut self, commit: &Commit) -> bool {
         let head = &mut self.heads[commit.shard as usize];
         if head.token != commit.head.token || head.sequence != commit.expected {
@@ -220,11 +228,7 @@ impl Rows {
             None => Box::new(self.in_shard(&scan.after, now)),
         };
         let read = |at, key: String| self.check_readable(&key).map(|()| self.messages[&at].clone());
-        let earlier = |key: &str, from| {
-            let all = self.of_key(key, Position::before(scan.after.shard, from), now).map(|(at, _)| at);
-            let due = all.take_while(|at| *at <= scan.after).filter(|at| at.due <= now.of(at));
-            Ok(due.take(Page::EARLIER_MAX).map(|at| at.id).collect())
-        };
+        let earlier = |key: &str, from| scans.earlier_ids(scan, self.of_key(key, from, now).map(Ok));
         scans.page(scan, rows.map(Ok), read, earlier)
     }
 
@@ -240,25 +244,15 @@ impl Rows {
     }
 }
 
-/// Those of the rows that a commit writes, without its head.
-fn lengths(commit: &Commit) -> impl Iterator<Item = usize> {
+/// The lengths of the rows that a commit writes, without its head.
+fn lengths(group: Group, commit: &Commit) -> impl Iterator<Item = usize> {
     let states = commit.states.values().map(|state| state.as_ref().map_or(0, Bytes::len));
     let receipts = commit.receipts.values().map(|receipt| receipt.body.len());
-    let sent =
-        commit.sent.iter().chain(commit.forwarded.iter().map(|(_, message)| message)).map(|message| message.body.len());
+    let sent = commit.messages(group).map(|(_, message)| message.body.len());
     states.chain(receipts).chain(sent).chain(commit.consumed.iter().map(|_| 0))
 }
 
-async fn query<T: Send + 'static>(
-    store: &SimStore<Tables>,
-    group: Group,
-    run: impl FnOnce(&mut Rows) -> T + Send + 'static,
-) -> io::Result<T> {
-    let found = store.query(move |tables| tables.groups.get_mut(group.id as usize).map(run)).await?;
-    found.ok_or_else(group_is_gone)
-}
-
-/// It may reach a stale server.
+/// Runs a read, which may reach a stale server, and says which server has answered.
 async fn read<T: Send + 'static>(
     store: &SimStore<Tables>,
     run: impl FnOnce(&Tables) -> io::Result<(T, Volume)> + Send + 'static,
@@ -283,7 +277,8 @@ impl Store for SimStore<Tables> {
     }
 
     async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head> {
-        let fence = move |rows: &mut Rows| {
+        let fence = move |tables: &mut Tables| {
+            let rows = tables.rows_mut(group)?;
             let before = rows.heads[shard as usize];
             if token > before.token && rows.owners.get(shard as usize).is_some_and(|owner| owner.token != token) {
                 return Err(io::Error::other(
@@ -294,7 +289,7 @@ impl Store for SimStore<Tables> {
             rows.heads[shard as usize].token = before.token.max(token);
             Ok(before)
         };
-        query(self, group, fence).await?
+        self.query(fence).await?
     }
 
     async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
@@ -308,7 +303,8 @@ impl Store for SimStore<Tables> {
         lookups: &[Lookup],
         len_max: usize,
     ) -> io::Result<Proven<Found>> {
-        let (shards, lookups) = (shards.to_vec(), lookups.to_vec());
+        let shards = shards.to_vec();
+        let lookups = lookups.to_vec();
         let find = move |tables: &Tables| {
             let rows = tables.rows(group)?;
             let found = lookups.iter().map(|lookup| rows.read(lookup, len_max)).collect::<io::Result<Vec<_>>>()?;
@@ -319,7 +315,7 @@ impl Store for SimStore<Tables> {
     }
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
-        let written = Volume::of(commits.iter().flat_map(|commit| lengths(commit)));
+        let written = Volume::of(commits.iter().flat_map(|commit| lengths(group, commit)));
         let commits = commits.to_vec();
         self.query_sized(written, move |tables| tables.commit(group, &commits)).await?
     }
@@ -354,16 +350,15 @@ impl Store for SimStore<Tables> {
                 .iter()
                 .map(|(group, at)| Ok(tables.rows(*group)?.in_shard(at, now).find(|(at, _)| at.due <= now.of(at))));
             let first = first.collect::<io::Result<_>>()?;
-            let (since, unix_ms) = *tables.epoch.get_or_init(|| epoch);
-            let clock = Some(unix_ms + since.elapsed().as_millis() as u64);
-            Ok((Polled { first, clock, hindrance: None }, Volume::default()))
+            tables.epoch.get_or_init(|| epoch);
+            Ok((Polled { first, clock: Some(tables.clock_us() / 1_000), hindrance: None }, Volume::default()))
         };
         Ok(read(self, find).await?.0)
     }
 
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {
         let shards = shards.to_vec();
-        query(self, group, move |rows| rows.expire(&shards, limit)).await
+        self.query(move |tables| Ok(tables.rows_mut(group)?.expire(&shards, limit))).await?
     }
 
     async fn find(&self, name: &str) -> io::Result<Option<(Group, u32)>> {

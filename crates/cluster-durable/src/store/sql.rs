@@ -1,4 +1,7 @@
-//! The statements that only operators cause. They are rare, so PostgreSQL and SQLite share their text, and need no migration.
+//! A small query builder for the statements that only operators cause, and the listing of messages that uses it.
+//!
+//! These statements are rare, so they are sent as text and need no migration. A text must be valid on both PostgreSQL
+//! and SQLite, unless it asks for the [`Dialect`]. Keys, ids and names are always bound as values.
 
 use std::io;
 
@@ -21,21 +24,22 @@ pub(crate) enum Value {
     Number(u64),
     Text(String),
     Blob(Bytes),
-    /// It is text on SQLite, and bytes on PostgreSQL. Either returns it as a `Blob`.
+    /// A key is text on SQLite, and bytes on PostgreSQL. Either returns it as a `Blob`.
     Key(Bytes),
 }
 
-/// Its text has a `?` for each value, and no other.
+/// A statement whose text has a `?` for each value, and no other `?`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Statement {
     pub(crate) text: String,
     pub(crate) values: Vec<Value>,
 }
 
-/// Its columns are numbers or blobs, and none is NULL.
+/// A row of a result. Its columns are numbers or blobs, and none is NULL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Row(pub(crate) Vec<Value>);
 
+/// A store that also runs statements.
 #[async_trait]
 pub(crate) trait Sql: Store {
     fn dialect(&self) -> Dialect;
@@ -133,7 +137,7 @@ async fn page(store: &impl Sql, group: Group, selection: &Selection) -> io::Resu
     Ok(rows.into_iter().map(message).collect())
 }
 
-/// What PostgreSQL may choose. Its statistics know nothing of a sudden backlog.
+/// The plans that PostgreSQL may choose. Its statistics know nothing of a sudden backlog.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Plan {
     Any,
@@ -151,7 +155,8 @@ async fn read(store: &impl Sql, plan: Plan, statement: Statement) -> io::Result<
     Ok(store.transact(Access::Read, statements).await?.pop().unwrap_or_default())
 }
 
-/// No index is kept for this, so it scans the group's messages unless it names a key, or shards and a time.
+/// No index is kept for operators, so this statement scans the group's messages unless it names a key, or shards and a
+/// time.
 fn select(columns: &str, group: Group, selection: &Selection) -> Statement {
     let Selection { key, id, shards, due_by, only_failing, .. } = selection.clone();
     let mut source =

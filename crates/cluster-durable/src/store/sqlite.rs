@@ -1,4 +1,8 @@
-//! A file that the processes of one machine share. Its one write lock cannot be taken from a stopped process.
+//! The store on SQLite: a file in WAL mode, which the processes of one machine share.
+//!
+//! Each call is one transaction on a blocking thread, so a read sees its rows and their heads in one snapshot. A write
+//! takes the file's one lock at its start, so it cannot fail halfway to upgrade a read lock. That lock cannot be taken
+//! from a stopped process.
 
 mod arbiter;
 mod commits;
@@ -14,7 +18,7 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, Result,
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::migrations::{self, Migration};
+use super::migrations::{Catalog, Migration};
 use super::sql::{self, Access, Dialect, Sql, Statement};
 use super::{
     Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Page, Polled, Position, Proven, Ruling, Scans,
@@ -40,6 +44,7 @@ struct Sqlite {
     scanner: Session,
 }
 
+/// A connection, which runs one transaction at a time.
 struct Session {
     connection: Arc<Mutex<Connection>>,
     behavior: TransactionBehavior,
@@ -126,7 +131,8 @@ impl Session {
         run: impl FnOnce(&Connection) -> Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let mut connection = Arc::clone(&self.connection).lock_owned().await;
-        let (behavior, files) = (self.behavior, Arc::clone(&self.files));
+        let behavior = self.behavior;
+        let files = Arc::clone(&self.files);
         let ended = spawn_blocking(move || {
             let transaction = connection.transaction_with_behavior(behavior).map_err(describe)?;
             let result = run(&transaction).map_err(describe)?;
@@ -141,12 +147,12 @@ fn migrate(db: &mut Connection, path: &str) -> Result<(), StoreError> {
     let transaction = db.transaction_with_behavior(TransactionBehavior::Immediate).map_err(describe)?;
     let texts =
         |query: &str| transaction.prepare(query)?.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>>>();
-    // A query, because the connection's copy of the schema may be older than another process's tables.
-    let mut found = migrations::Found(
-        texts("SELECT name FROM sqlite_schema WHERE name LIKE 'durable%'").map_err(describe)?.into_iter().collect(),
-    );
-    found.0.extend(texts(&found.query()).map_err(describe)?);
-    let pending = found.pending(&MIGRATIONS)?;
+    // The names come from a query, because the connection's copy of the schema may be older than another process's
+    // tables.
+    let names = texts("SELECT name FROM sqlite_schema WHERE name LIKE 'durable%'").map_err(describe)?;
+    let mut catalog = Catalog(names.into_iter().collect());
+    catalog.0.extend(texts(&catalog.query()).map_err(describe)?);
+    let pending = catalog.pending(&MIGRATIONS)?;
     pending.iter().try_for_each(|migration| transaction.execute_batch(migration.sql)).map_err(describe)?;
     transaction.commit().map_err(describe)?;
     for migration in pending {
@@ -163,9 +169,7 @@ fn number(row: &Row<'_>, column: usize) -> Result<u64> {
 fn open_group(db: &Connection, name: &str, shards: u32, origin: u64) -> Result<Group> {
     let row = (name, shards, origin as i64);
     let is_new = db.execute("INSERT OR IGNORE INTO durable_groups VALUES (NULL, ?, ?, ?)", row)? > 0;
-    let group = db.query_row("SELECT id, shards, origin FROM durable_groups WHERE name = ?", [name], |row| {
-        Ok(Group { id: row.get(0)?, shards: row.get(1)?, origin: number(row, 2)? })
-    })?;
+    let (group, _version) = find_group(db, name)?;
     if is_new {
         let mut insert = db.prepare("INSERT INTO durable_shards VALUES (?, ?, 0, 0, 0)")?;
         for shard in 0..shards {
@@ -201,18 +205,12 @@ fn read(db: &Connection, group: Group, lookup: &Lookup, len_max: usize) -> Resul
         Ok(if len > len_max { Found::Length(len) } else { Found::Body(blob(row, 1)?) })
     };
     let len_max = i64::try_from(len_max).unwrap_or(i64::MAX);
-    let row = match lookup {
-        Lookup::State(key) => db
-            .prepare_cached(
-                "SELECT length(body), iif(length(body) > ?, NULL, body) FROM durable_states WHERE group_id = ? AND key = ?",
-            )?
-            .query_row((len_max, group.id, key), found),
-        Lookup::Receipt(id) => db
-            .prepare_cached(
-                "SELECT length(body), iif(length(body) > ?, NULL, body) FROM durable_receipts WHERE group_id = ? AND id = ?",
-            )?
-            .query_row((len_max, group.id, &id[..]), found),
+    let (source, name): (_, &dyn rusqlite::ToSql) = match lookup {
+        Lookup::State(key) => ("durable_states WHERE group_id = ? AND key = ?", key),
+        Lookup::Receipt(id) => ("durable_receipts WHERE group_id = ? AND id = ?", &&id[..]),
     };
+    let select = format!("SELECT length(body), iif(length(body) > ?, NULL, body) FROM {source}");
+    let row = db.prepare_cached(&select)?.query_row((len_max, group.id, name), found);
     Ok(row.optional()?.unwrap_or(Found::Nothing))
 }
 
@@ -221,13 +219,13 @@ fn clock() -> Option<u64> {
     SystemTime::now().duration_since(UNIX_EPOCH).ok().map(|since| since.as_millis() as u64)
 }
 
-fn find_group(db: &Connection, name: &str) -> Result<Option<(Group, u32)>> {
+fn find_group(db: &Connection, name: &str) -> Result<(Group, u32)> {
     let query =
         "SELECT id, shards, origin, (SELECT coalesce(max(version), 1) FROM durable_versions WHERE group_id = id)
         FROM durable_groups WHERE name = ?";
     let row =
         |row: &Row<'_>| Ok((Group { id: row.get(0)?, shards: row.get(1)?, origin: number(row, 2)? }, row.get(3)?));
-    db.query_row(query, [name], row).optional()
+    db.query_row(query, [name], row)
 }
 
 fn list(db: &Connection, group: Group, from: &str, limit: u32) -> Result<Vec<String>> {
@@ -287,7 +285,8 @@ impl Store for Sqlite {
         lookups: &[Lookup],
         len_max: usize,
     ) -> io::Result<Proven<Found>> {
-        let (shards, lookups) = (shards.to_vec(), lookups.to_vec());
+        let shards = shards.to_vec();
+        let lookups = lookups.to_vec();
         let find = move |db: &Connection| {
             let rows = lookups.iter().map(|lookup| read(db, group, lookup, len_max)).collect::<Result<_>>()?;
             Ok(Proven::new(rows, heads(db, group, shards.into_iter())?))
@@ -331,7 +330,7 @@ impl Store for Sqlite {
 
     async fn find(&self, name: &str) -> io::Result<Option<(Group, u32)>> {
         let name = name.to_owned();
-        self.reader.transact(move |db| find_group(db, &name)).await
+        self.reader.transact(move |db| find_group(db, &name).optional()).await
     }
 
     async fn list(&self, group: Group, shard: u32, from: &str, limit: u32) -> io::Result<Proven<String>> {

@@ -12,13 +12,13 @@ use std::time::Duration;
 use cluster_manager::pool::in_words;
 
 use super::failed;
-use super::group::{Counts, Header, ShardRow, Stored};
+use super::group::{Counts, GroupRow, Header, ShardRow};
 use super::rows::Table;
 use crate::store::calls::bounded_by;
 use crate::store::sql::{Access, Dialect, Row, Sql, Statement, Value};
 use crate::store::{self, Head, Options, StoreError, StoreErrorKind};
 
-/// PostgreSQL counts or deletes all rows of a table in one statement.
+/// The timeout is long, because PostgreSQL counts or deletes all rows of a table in one statement.
 const TIMEOUT: Duration = Duration::from_secs(1_800);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -26,12 +26,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const PAGE_ROWS_MAX: u32 = 2_000;
 const PAGE_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
-/// Keeps each hold of SQLite's write lock short.
+/// The most rows that one statement deletes, which keeps each hold of SQLite's write lock short.
 const DELETED_MAX: u32 = 5_000;
 
-/// How many an import chooses from.
+/// How many origins an import chooses from.
 const ORIGINS: u64 = 1 << 20;
 
+/// The first character of a hidden group's name.
 const HIDDEN: char = '\u{1}';
 const REMOVED: &str = "\u{1}removed ";
 
@@ -44,7 +45,7 @@ fn importing(name: &str) -> String {
     format!("{HIDDEN}importing {name}")
 }
 
-/// A node refuses a store in which a group has no row of a shard.
+/// Gives a hidden group the shard -1, because a node refuses a store in which a group has no row of a shard.
 fn placeholder(name: &str) -> Statement {
     Statement::new(
         "INSERT INTO durable_shards SELECT id, -1, 0, 0, 0 FROM durable_groups WHERE name = ?",
@@ -57,20 +58,17 @@ impl Archive {
         store::connect_sql(url, options).await.map(Self).map_err(|error| failed(in_words(&error)))
     }
 
-    /// A misspelt path or schema must not become an empty store.
+    /// Connects without creating anything. A misspelt path or schema must not become an empty store.
     pub(super) async fn existing(url: &str) -> io::Result<Self> {
-        let url = store::unquoted(url.trim());
+        let url = store::unquoted(url);
         let would_create = url.starts_with("sqlite:") && !url.contains('?');
         let url = if would_create { format!("{url}?mode=rw") } else { url.to_owned() };
         let Self(sql) = Self::connect(&url, Options::default().lazy()).await?;
         let probe = sql.transact(Access::Read, vec![Statement::new("SELECT 1 FROM durable_format", [])]);
         bounded_by(CONNECT_TIMEOUT, probe).await.map_err(|error| {
-            match StoreError::find(&error).map(StoreError::kind) {
-                Some(StoreErrorKind::Schema) => {
-                    failed(format!("{}: no node has used this database or schema", in_words(&error)))
-                }
-                _ => error,
-            }
+            let lacks_tables = StoreError::find(&error).is_some_and(|cause| cause.kind() == StoreErrorKind::Schema);
+            let advice = "no node has used this database or schema";
+            if lacks_tables { failed(format!("{}: {advice}", in_words(&error))) } else { error }
         })?;
         // This migrates the tables of an earlier version.
         bounded_by(TIMEOUT, sql.find("")).await?;
@@ -80,7 +78,7 @@ impl Archive {
     /// Returns the rows of the last statement.
     async fn run(&self, access: Access, mut statements: Vec<Statement>) -> io::Result<Vec<Row>> {
         if self.0.dialect() == Dialect::Postgres {
-            // It makes commits synchronous, and pages use their index whatever the statistics say.
+            // `durable_begin` makes commits synchronous, and pages use their index whatever the statistics say.
             statements.insert(0, Statement::new("SELECT 1 FROM durable_begin()", []));
         }
         Ok(bounded_by(TIMEOUT, self.0.transact(access, statements)).await?.pop().unwrap_or_default())
@@ -94,10 +92,10 @@ impl Archive {
         self.run(Access::Write, statements).await
     }
 
-    async fn with_hidden(&self) -> io::Result<impl Iterator<Item = Stored>> {
+    async fn with_hidden(&self) -> io::Result<impl Iterator<Item = GroupRow>> {
         let select = "SELECT name, id, shards, origin, (SELECT coalesce(max(version), 1) FROM durable_versions WHERE group_id = id)
             FROM durable_groups ORDER BY name";
-        Ok(self.query(Statement::new(select, [])).await?.into_iter().map(|row| Stored {
+        Ok(self.query(Statement::new(select, [])).await?.into_iter().map(|row| GroupRow {
             name: row.text(0),
             id: row.number(1) as u32,
             shards: row.number(2) as u32,
@@ -106,11 +104,11 @@ impl Archive {
         }))
     }
 
-    pub(super) async fn groups(&self) -> io::Result<Vec<Stored>> {
+    pub(super) async fn groups(&self) -> io::Result<Vec<GroupRow>> {
         Ok(self.with_hidden().await?.filter(|group| !group.name.starts_with(HIDDEN)).collect())
     }
 
-    pub(super) async fn find(&self, name: &str) -> io::Result<Stored> {
+    pub(super) async fn find(&self, name: &str) -> io::Result<GroupRow> {
         let groups = self.groups().await?;
         groups.iter().find(|group| group.name == name).cloned().ok_or_else(|| {
             let known = Vec::from_iter(groups.iter().map(|group| &group.name));
@@ -118,7 +116,7 @@ impl Archive {
         })
     }
 
-    /// In the order of their numbers.
+    /// The group's shards, in the order of their numbers.
     pub(super) async fn shards(&self, group: u32) -> io::Result<Vec<ShardRow>> {
         let select = "SELECT s.token, sequence, clock, CASE WHEN o.token IS NULL THEN 0 ELSE 1 END, coalesce(beat, 0)
             FROM durable_shards s LEFT JOIN durable_owners o USING (group_id, shard) LEFT JOIN durable_nodes n ON n.id = o.node
@@ -171,13 +169,14 @@ impl Archive {
         rows.await?.first().map(|row| row.number(0) as u32).ok_or_else(|| failed("the new group is not there"))
     }
 
-    /// Without an id, it is whichever import of that name is under way.
+    /// Leaves an import's rows to the sweep. Without an id, this ends whichever import of that name is under way.
     pub(super) async fn abandon_import(&self, name: &str, id: Option<u32>) -> io::Result<()> {
         let only = id.map(|id| format!("AND id = {id}")).unwrap_or_default();
         let rename = format!("UPDATE durable_groups SET name = ? || id WHERE name = ? {only}");
         self.write(vec![Statement::new(&rename, [REMOVED.into(), Value::Text(importing(name))])]).await.map(drop)
     }
 
+    /// Gives an imported group its name and its shards in one transaction.
     pub(super) async fn publish(&self, id: u32, header: &Header) -> io::Result<()> {
         let Header { name, shards, version, token, sequence, clock, .. } = header;
         // Each statement after the first does nothing unless that has renamed the group.
@@ -206,7 +205,7 @@ impl Archive {
         Ok(())
     }
 
-    /// From then on no node can commit to the group, or send to it.
+    /// Marks a group as removed. From then on no node can commit to the group, or send to it.
     pub(super) async fn hide(&self, id: u32) -> io::Result<()> {
         let name = format!("{REMOVED}{id}");
         let delete = |table| Statement::new(&format!("DELETE FROM {table} WHERE group_id = ?"), [id.into()]);
@@ -218,7 +217,7 @@ impl Archive {
 
     /// Deletes the rows of all groups that were removed, or whose import was abandoned.
     pub(super) async fn sweep(&self) -> io::Result<()> {
-        for Stored { id, .. } in self.with_hidden().await?.filter(|group| group.name.starts_with(REMOVED)) {
+        for GroupRow { id, .. } in self.with_hidden().await?.filter(|group| group.name.starts_with(REMOVED)) {
             for table in Table::ALL.map(Table::name) {
                 let of_group = format!("FROM {table} WHERE group_id = {id}");
                 let delete = match self.0.dialect() {

@@ -1,4 +1,8 @@
-//! The file of an export. `docs/dev/durable.md` has its bytes.
+//! Writes and reads the file of an export, as a stream of frames with a length prefix.
+//!
+//! The first frame is the header, each further one is a page of rows, and an empty page ends the file. Each frame ends
+//! with a checksum of all frames so far, so none can be changed, lost or moved unnoticed. The format is released, and
+//! `docs/dev/durable.md` has its bytes.
 
 use std::io::{self, Read, Write};
 
@@ -13,29 +17,24 @@ use super::rows::Item;
 const MAGIC: &[u8] = b"cluster-durable export ";
 const FORMAT: &[u8] = b"1\n";
 
-/// Twice the longest page.
+/// The longest frame that is accepted, which is twice the longest page.
 const FRAME_LEN_MAX: usize = 16 * 1024 * 1024;
 const CHECK_LEN: usize = 8;
 
-/// Each frame ends with a check of all frames so far, so none can be changed, lost or moved unnoticed.
-#[derive(Default)]
-struct Chain(blake3::Hasher);
-
-impl Chain {
-    fn check_after(&mut self, frame: &[u8]) -> [u8; CHECK_LEN] {
-        *self.0.update(frame).finalize().as_bytes().first_chunk().expect("a hash has 32 bytes")
-    }
+/// Adds a frame to the running hash, and returns the checksum of all frames so far.
+fn checksum_after(chain: &mut blake3::Hasher, frame: &[u8]) -> [u8; CHECK_LEN] {
+    *chain.update(frame).finalize().as_bytes().first_chunk().expect("a hash has 32 bytes")
 }
 
 pub(super) struct Writer<W> {
     output: W,
-    chain: Chain,
+    chain: blake3::Hasher,
 }
 
 impl<W: Write> Writer<W> {
     pub(super) fn create(mut output: W, header: &Header) -> io::Result<Self> {
         output.write_all(&[MAGIC, FORMAT].concat())?;
-        let mut writer = Self { output, chain: Chain::default() };
+        let mut writer = Self { output, chain: blake3::Hasher::default() };
         writer.frame(header).map(|()| writer)
     }
 
@@ -44,12 +43,12 @@ impl<W: Write> Writer<W> {
         if frame.len() > FRAME_LEN_MAX {
             return Err(failed("a row is longer than any that a node writes: repair or delete it"));
         }
-        let parts = [&(frame.len() as u32).to_be_bytes()[..], &frame, &self.chain.check_after(&frame)];
+        let parts = [&(frame.len() as u32).to_be_bytes()[..], &frame, &checksum_after(&mut self.chain, &frame)];
         let written = parts.iter().try_for_each(|part| self.output.write_all(part));
         written.map_err(|error| failed(format!("the export cannot be written: {error}")))
     }
 
-    /// They are not empty.
+    /// Writes a page. An empty one marks the end of the file.
     pub(super) fn write(&mut self, items: &[Item]) -> io::Result<()> {
         self.frame(items)
     }
@@ -62,7 +61,7 @@ impl<W: Write> Writer<W> {
 
 pub(super) struct Reader<R> {
     input: R,
-    chain: Chain,
+    chain: blake3::Hasher,
 }
 
 fn damaged() -> io::Error {
@@ -79,7 +78,7 @@ impl<R: Read> Reader<R> {
             Some(_) => return Err(damaged()),
             None => return Err(failed("it is no export of cluster-durable; if it is compressed, unpack it first")),
         }
-        let mut reader = Self { input, chain: Chain::default() };
+        let mut reader = Self { input, chain: blake3::Hasher::default() };
         let header: Header = reader.frame()?;
         if (1..=SHARDS_MAX).contains(&header.shards) { Ok((reader, header)) } else { Err(damaged()) }
     }
@@ -92,19 +91,20 @@ impl<R: Read> Reader<R> {
     }
 
     fn frame<T: DeserializeOwned>(&mut self) -> io::Result<T> {
-        let (mut len, mut check) = ([0; 4], [0; CHECK_LEN]);
+        let mut len = [0; 4];
         self.fill(&mut len)?;
         let len = Some(u32::from_be_bytes(len) as usize).filter(|len| *len <= FRAME_LEN_MAX).ok_or_else(damaged)?;
         let mut frame = vec![0; len];
         self.fill(&mut frame)?;
+        let mut check = [0; CHECK_LEN];
         self.fill(&mut check)?;
-        if check != self.chain.check_after(&frame) {
+        if check != checksum_after(&mut self.chain, &frame) {
             return Err(damaged());
         }
         postcard::from_bytes(&frame).map_err(|_malformed| damaged())
     }
 
-    /// `None` at the end of a whole file.
+    /// Returns the next page, or `None` at the end of a whole file.
     pub(super) fn read(&mut self) -> io::Result<Option<Vec<Item>>> {
         let items: Vec<Item> = self.frame()?;
         if items.is_empty() && self.input.read(&mut [0])? > 0 {
@@ -149,7 +149,7 @@ mod tests {
         Ok((header, pages.concat()))
     }
 
-    /// As `docs/dev/durable.md` describes it.
+    /// Builds the file as `docs/dev/durable.md` describes it.
     fn by_hand() -> Vec<u8> {
         let frames: [&[u8]; 3] = [
             b"\x01g\x04\x05\x06\x01\x07\x08\x09\x01\x02\x03",
@@ -176,10 +176,10 @@ mod tests {
     #[test]
     fn any_cut_changed_or_added_byte_is_noticed() {
         let whole = by_hand();
-        for place in 0..whole.len() {
+        for offset in 0..whole.len() {
             let mut changed = whole.clone();
-            changed[place] ^= 1;
-            assert!(read(&whole[..place]).is_err() && read(&changed).is_err(), "at {place}");
+            changed[offset] ^= 1;
+            assert!(read(&whole[..offset]).is_err() && read(&changed).is_err(), "at {offset}");
         }
         assert!(read(&whole.repeat(2)).unwrap_err().to_string().contains("after its end"));
     }

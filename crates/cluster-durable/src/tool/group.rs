@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::store::Head;
 
 #[derive(Debug, Clone)]
-pub(super) struct Stored {
+pub(super) struct GroupRow {
     pub(super) name: String,
     pub(super) id: u32,
     pub(super) shards: u32,
@@ -19,7 +19,7 @@ pub(super) struct Stored {
 pub(super) struct ShardRow {
     pub(super) head: Head,
     pub(super) is_store_arbiter: bool,
-    /// That of its owner's last heartbeat, or 0.
+    /// The beat of the owner's last heartbeat, or 0.
     pub(super) beat: u64,
 }
 
@@ -48,6 +48,7 @@ impl fmt::Display for Counts {
     }
 }
 
+/// The first frame of an export. The order of these fields, and of those of [`Counts`], is part of the file's format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Header {
     pub(super) name: String,
@@ -55,7 +56,8 @@ pub(super) struct Header {
     pub(super) origin: u64,
     pub(super) version: u32,
     pub(super) is_store_arbiter: bool,
-    /// These three are the highest of any shard. All new shards begin there, so that no revision or id recurs.
+    /// The token, the sequence and the clock are the highest of any shard. All new shards begin there, so that no
+    /// revision or id recurs.
     pub(super) token: u64,
     pub(super) sequence: u64,
     pub(super) clock: u64,
@@ -63,7 +65,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    pub(super) fn new(group: &Stored, shards: &[ShardRow], counts: Counts) -> Self {
+    pub(super) fn new(group: &GroupRow, shards: &[ShardRow], counts: Counts) -> Self {
         let highest = |part: fn(&ShardRow) -> u64| shards.iter().map(part).max().unwrap_or(0);
         Self {
             name: group.name.clone(),

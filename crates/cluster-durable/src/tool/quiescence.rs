@@ -1,4 +1,7 @@
-//! Finds out whether nodes serve a store's groups. Voters leave no sign of that there, so it may have to watch for commits.
+//! Checks that no node serves a group, before it is exported or removed.
+//!
+//! Voters leave no lease in the store. But even an idle owner commits now and then, so the check watches the shards'
+//! heads and their owners' beats for that long. It cannot see a node that is paused or cut off.
 
 use std::io;
 use std::time::Duration;
@@ -6,15 +9,20 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::archive::Archive;
-use super::group::{ShardRow, Stored};
+use super::group::{GroupRow, ShardRow};
 use super::{failed, say};
 use crate::owner::commit::sweeper::INTERVAL as SWEEP_INTERVAL;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 const MARGIN: Duration = Duration::from_secs(2);
 
-/// Returns the group's shards. Unless it may run beside others, no group may be served, since any could send to it.
-pub(super) async fn wait_for_rest(archive: &Archive, group: &Stored, beside_others: bool) -> io::Result<Vec<ShardRow>> {
+/// Returns the group's shards, or fails if it is served. Without `beside_others`, no group may be served, since any
+/// could send to it.
+pub(super) async fn check_unserved(
+    archive: &Archive,
+    group: &GroupRow,
+    beside_others: bool,
+) -> io::Result<Vec<ShardRow>> {
     let all = archive.groups().await?;
     let mut watched = Vec::new();
     for other in all.iter().filter(|other| !beside_others || other.id == group.id) {
@@ -23,13 +31,14 @@ pub(super) async fn wait_for_rest(archive: &Archive, group: &Stored, beside_othe
             watched.push((other, shards));
         }
     }
+    if watched.is_empty() {
+        return archive.shards(group.id).await;
+    }
     // The idle groups of a node take turns to commit.
     let span = SWEEP_INTERVAL * all.len() as u32 + MARGIN;
     let until = Instant::now() + span;
-    if !watched.is_empty() {
-        say(&format!("watching for up to {span:?} whether a node uses the store"));
-    }
-    while !watched.is_empty() && Instant::now() < until {
+    say(&format!("watching for up to {span:?} whether a node uses the store"));
+    while Instant::now() < until {
         sleep(LOOK_INTERVAL).await;
         for (other, before) in &watched {
             if archive.shards(other.id).await? != *before {
@@ -37,20 +46,16 @@ pub(super) async fn wait_for_rest(archive: &Archive, group: &Stored, beside_othe
             }
         }
     }
-    if !watched.is_empty() {
-        say(
-            "no node has used it meanwhile; one that is only paused or cut off would not show, so make sure that all have ended",
-        );
-    }
+    say(
+        "no node has used it meanwhile; one that is only paused or cut off would not show, so make sure that all have ended",
+    );
     archive.shards(group.id).await
 }
 
-fn in_use(served: &Stored, wanted: &Stored) -> io::Error {
-    let (name, own) = (&served.name, &wanted.name);
-    if served.id == wanted.id {
-        return failed(format!("the group {name:?} is being served: stop its nodes first"));
+fn in_use(served: &GroupRow, wanted: &GroupRow) -> io::Error {
+    let mut text = format!("the group {:?} is being served: stop its nodes first", served.name);
+    if served.id != wanted.id {
+        text += &format!(", or add --beside-others if it never sends to {:?}", wanted.name);
     }
-    failed(format!(
-        "the group {name:?} is being served: stop its nodes first, or add --beside-others if it never sends to {own:?}"
-    ))
+    failed(text)
 }

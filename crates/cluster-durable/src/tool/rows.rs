@@ -1,4 +1,7 @@
-//! The rows of a group's three large tables, as they leave one store and enter another.
+//! Converts between the rows of a group's three large tables and the items of an export.
+//!
+//! An [`Item`] names neither its group nor its shard, so an import can change the number of shards. The order of its
+//! variants and fields is part of the file's format. Tables are read by keyset pagination on their primary keys.
 
 use bytes::Bytes;
 use cluster_manager::shards::shard_of;
@@ -36,7 +39,7 @@ impl Table {
         }
     }
 
-    /// Without the group. Those of the primary key come first.
+    /// The table's columns without the group. The columns of the primary key come first.
     pub(super) const fn columns(self) -> &'static str {
         match self {
             Self::States => "key, body",
@@ -45,7 +48,7 @@ impl Table {
         }
     }
 
-    /// The group's rows behind one, in the order of the primary key.
+    /// Selects the group's rows behind `after`, in the order of the primary key.
     pub(super) fn select(self, dialect: Dialect, columns: &str, group: u32, after: Option<&Row>) -> Statement {
         // `+ 0` rules out the index by expiry, with which each page would sort all rows.
         let plus = if (self, dialect) == (Self::Receipts, Dialect::Postgres) { "+ 0" } else { "" };
@@ -65,7 +68,7 @@ impl Table {
         select.then(order, [])
     }
 
-    /// Takes a row with all its [columns](Self::columns).
+    /// Converts a row with all its [columns](Self::columns).
     pub(super) fn item(self, row: &Row, shards: &[ShardRow]) -> Item {
         match self {
             Self::States => Item::State { key: row.blob(0), body: row.blob(1) },
@@ -74,15 +77,15 @@ impl Table {
                 Item::Receipt { id: row.blob(0), remaining_ms: row.number(2).saturating_sub(clock), body: row.blob(3) }
             }
             Self::Messages => {
-                let (due, failures) = (row.number(1), row.number(4) as u32);
-                Item::Message { key: row.blob(3), due, id: row.blob(2), failures, body: row.blob(5) }
+                let failures = row.number(4) as u32;
+                Item::Message { key: row.blob(3), due: row.number(1), id: row.blob(2), failures, body: row.blob(5) }
             }
         }
     }
 }
 
 impl Item {
-    /// Its table, and the values of its [columns](Table::columns).
+    /// The item's table, and the values of its [columns](Table::columns).
     fn into_row(self, &Header { shards, clock, .. }: &Header) -> (Table, Vec<Value>) {
         match self {
             Self::State { key, body } => (Table::States, vec![Value::Key(key), body.into()]),

@@ -53,8 +53,8 @@ impl World {
         }
         let later = self.rows.range(scan.after.clone()..).skip_while(|(at, _)| **at == scan.after);
         let rows = later.filter(|(_, row)| scan.key.as_ref().is_none_or(|key| *key == row.key));
-        let earlier = |key: &str, from| {
-            let rows = self.rows.range(..=&scan.after).filter(|(at, row)| at.due >= from && row.key == key);
+        let earlier = |key: &str, from: Position| {
+            let rows = self.rows.range(..=&scan.after).filter(|(at, row)| at.due >= from.due && row.key == key);
             Ok::<_, Infallible>(rows.take(Page::EARLIER_MAX).map(|(at, _)| at.id.clone()).collect())
         };
         let rows =

@@ -14,7 +14,8 @@ use crate::store::{Bytes, Commit, Group, Lookup, Message, Receipt, Selection, St
 /// # Panics
 /// The store breaks a rule, which the message names.
 pub async fn check_services(store: &dyn Store) -> io::Result<()> {
-    let (one, other) = (Case::new(store, "services").await?, Case::new(store, "other services").await?);
+    let one = Case::new(store, "services").await?;
+    let other = Case::new(store, "other services").await?;
     lists(&one, &other).await?;
     versions(&Case::new(store, "versions").await?).await?;
     forwarding(&Case::new(store, "sender").await?, &Case::new(store, "receiver").await?).await?;
@@ -45,7 +46,7 @@ async fn selections(case: &Case<'_>) -> io::Result<()> {
     let all = [message(2, 5, 0), message(1, 6, 1), Message { key: "l".into(), ..message(2, 6, 2) }, message(0, 7, 3)];
     case.commit(&[&Commit { sent: all.to_vec(), ..commit(0, 0) }]).await?;
     let any = || Selection { limit: 9, wants_count: true, ..Selection::default() };
-    for (selection, places, count) in [
+    for (selection, indexes, count) in [
         (any(), &[0, 1, 2, 3][..], Some(4)),
         (Selection { key: Some(all[0].key.clone()), ..any() }, &[0, 1, 3], Some(3)),
         (Selection { id: Some(all[2].position.id.clone()), ..any() }, &[2], Some(1)),
@@ -55,7 +56,7 @@ async fn selections(case: &Case<'_>) -> io::Result<()> {
         (Selection { limit: 2, wants_count: false, ..any() }, &[0, 1], None),
     ] {
         let found = case.store.messages(case.group, &selection).await?;
-        let meant = Vec::from_iter(places.iter().map(|place| all[*place].clone()));
+        let meant = Vec::from_iter(indexes.iter().map(|index| all[*index].clone()));
         assert_eq!((found.messages, found.count), (meant, count), "a group's messages are listed as by {selection:?}");
     }
     Ok(())

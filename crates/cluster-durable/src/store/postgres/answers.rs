@@ -1,4 +1,7 @@
-//! What the procedures return.
+//! Decodes what the procedures in `migrations/postgres` return.
+//!
+//! A procedure returns one row, whose columns are its `INOUT` parameters. So a list of rows comes as parallel arrays,
+//! one for each field, which this file zips together again.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +15,7 @@ pub(super) fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T, 
     row.try_get(name).map_err(describe)
 }
 
-/// An aggregate of no rows is NULL.
+/// The elements of an array. An aggregate of no rows is NULL.
 fn list<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<impl Iterator<Item = T>, StoreError> {
     Ok(column::<Option<Vec<T>>>(row, name)?.unwrap_or_default().into_iter())
 }
@@ -43,28 +46,25 @@ pub(super) fn found(row: &Row) -> Result<Vec<Found>, StoreError> {
     Ok(rows.collect())
 }
 
-/// The times, ids and keys of messages, each with its place in the call. The column `places` counts those from 1.
-fn headers(row: &Row, places: &str) -> Result<impl Iterator<Item = (usize, u64, Bytes, String)>, StoreError> {
+/// The times, ids and keys of messages, each with its index in the call. The column `indexes` counts those from 1.
+fn headers(row: &Row, indexes: &str) -> Result<impl Iterator<Item = (usize, u64, Bytes, String)>, StoreError> {
     let all =
-        list::<i32>(row, places)?.zip(list::<i64>(row, "_dues")?).zip(list(row, "_ids")?.zip(list(row, "_keys")?));
-    Ok(all.map(|((place, due), (id, key))| {
-        (place as usize - 1, due as u64, Bytes::copy_from_slice(id), String::from_utf8_lossy(key).into_owned())
+        list::<i32>(row, indexes)?.zip(list::<i64>(row, "_dues")?).zip(list(row, "_ids")?.zip(list(row, "_keys")?));
+    Ok(all.map(|((index, due), (id, key))| {
+        (index as usize - 1, due as u64, Bytes::copy_from_slice(id), String::from_utf8_lossy(key).into_owned())
     }))
 }
 
 pub(super) fn pages(row: &Row, scans: &Scans) -> Result<Vec<Page>, StoreError> {
     let mut pages = vec![Page { is_by_key: column(row, "_is_by_key")?, ..Page::default() }; scans.scans.len()];
-    let contents = list::<i32>(row, "_kinds")?.zip(list::<i32>(row, "_failures")?.zip(list(row, "_bodies")?));
-    for ((place, due, id, key), (kind, (failures, body))) in headers(row, "_scans")?.zip(contents) {
-        let (page, shard) = (&mut pages[place], scans.scans[place].after.shard);
-        let position = Position { shard, due, id };
+    let bodies = list(row, "_bodies")?.map(Bytes::copy_from_slice);
+    let contents = list::<i32>(row, "_kinds")?.zip(list::<i32>(row, "_failures")?.zip(bodies));
+    for ((index, due, id, key), (kind, (failures, body))) in headers(row, "_scans")?.zip(contents) {
+        let page = &mut pages[index];
+        let position = Position { shard: scans.scans[index].after.shard, due, id };
+        // A row is a message (0), the position at which the scan has stopped (1), or an earlier message of a key.
         match kind {
-            0 => page.messages.push(Message {
-                position,
-                key,
-                failures: failures as u32,
-                body: Bytes::copy_from_slice(body),
-            }),
+            0 => page.messages.push(Message { position, key, failures: failures as u32, body }),
             1 => page.stop = Some(position),
             _ => page.earlier.entry(key).or_default().push(position.id),
         }
@@ -93,7 +93,7 @@ pub(super) fn ruling(row: &Row) -> Result<Ruling, StoreError> {
         tokens: list(row, "_tokens")?.map(optional).collect(),
         arbiters: list(row, "_arbiters")?.map(arbiter).collect(),
         revision: optional(column(row, "_revision")?).unwrap_or(0),
-        // They include the node's own, unless it has just left.
+        // No rows means that none were sent, since they include the node's own unless it has just left.
         rows: (!rows.is_empty()).then_some(rows),
         beats: numbers("_ids")?.zip(numbers("_beats")?).collect(),
     })
@@ -101,8 +101,8 @@ pub(super) fn ruling(row: &Row) -> Result<Ruling, StoreError> {
 
 pub(super) fn first(row: &Row, after: &[(Group, Position)]) -> Result<Vec<Option<(Position, String)>>, StoreError> {
     let mut first = vec![None; after.len()];
-    for (place, due, id, key) in headers(row, "_found")? {
-        first[place] = Some((Position { shard: after[place].1.shard, due, id }, key));
+    for (index, due, id, key) in headers(row, "_found")? {
+        first[index] = Some((Position { shard: after[index].1.shard, due, id }, key));
     }
     Ok(first)
 }

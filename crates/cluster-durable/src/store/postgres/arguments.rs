@@ -1,4 +1,7 @@
-//! What the procedures are called with.
+//! Encodes the arguments of the procedures in `migrations/postgres`.
+//!
+//! A list of rows goes as parallel arrays, one for each field, so that a whole batch is one call. Arguments are passed
+//! by position: each `of_` function must keep the order of its procedure's parameters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,9 +43,7 @@ impl<'a> Arguments<'a> {
     pub(super) fn byteas(self, values: impl Iterator<Item = impl Into<Option<&'a [u8]>>>) -> Self {
         self.with(Vec::from_iter(values.map(Into::into)), Type::BYTEA_ARRAY)
     }
-}
 
-impl<'a> Arguments<'a> {
     fn positions(self, positions: impl Iterator<Item = &'a Position> + Clone) -> Self {
         self.ints(positions.clone().map(|at| at.shard))
             .bigints(positions.clone().map(|at| at.due))
@@ -137,9 +138,7 @@ pub(super) fn of_commits(group: Group, commits: &[Arc<Commit>]) -> Arguments<'_>
         .with(Vec::from_iter(withdrawn.into_iter().map(|(.., pointers)| pointers)), Type::BYTEA_ARRAY)
         .ints(sent_of.into_iter())
         .ints(sent_groups.iter().map(|group| group.id))
-        .ints(sent.iter().map(|message| message.position.shard))
-        .bigints(sent.iter().map(|message| message.position.due))
-        .byteas(sent.iter().map(|message| &message.position.id[..]))
+        .positions(sent.iter().map(|message| &message.position))
         .byteas(sent.iter().map(|message| message.key.as_bytes()))
         .ints(sent.iter().map(|message| message.failures))
         .byteas(sent.iter().map(|message| &message.body[..]))

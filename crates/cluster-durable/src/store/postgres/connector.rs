@@ -1,15 +1,18 @@
-//! Opens connections to the primary, which never report a commit as done before the synchronous standbys have it.
+//! Opens the pool's connections: dials all hosts at once, logs in, and chooses the newest primary.
 //!
-//! If `statement_timeout` or an operator cancels the wait for a standby, PostgreSQL only warns, and then reports success.
-//! The connection ends at that warning, so the call fails and is repeated.
+//! No connection may report a commit as done before the synchronous standbys have it. If `statement_timeout` or an
+//! operator cancels the wait for a standby, PostgreSQL only warns, and then reports success. So [`drive`] ends the
+//! connection at that warning, and the call fails and is repeated.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::pool::in_words;
 use deadpool::managed::{Manager, Metrics, RecycleError, RecycleResult};
+use futures_util::TryFutureExt as _;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use rustls::RootCertStore;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -28,28 +31,27 @@ use super::target::Target;
 use crate::store::{StoreError, StoreErrorKind};
 use crate::sync::lock;
 
-/// The first with `vacuum_truncate` and `plan_cache_mode`.
+/// The first version of PostgreSQL with `vacuum_truncate` and `plan_cache_mode`.
 const VERSION_MIN: u32 = 12;
 
-/// The warning has no code of its own, and its text is translated.
+/// The server's routine that warns of a cancelled wait. The warning has no code of its own, and its text is translated.
 const STANDBY_WAIT: &str = "SyncRepWaitForLSN";
 
 /// How long the other hosts may still take after one has refused.
 const AFTER_REFUSAL: Duration = Duration::from_secs(4);
 
-/// How much longer than the first that accepts writes they may take. That one may be a former primary.
+/// How much longer the other hosts may take than the first that accepts writes, which may be a former primary.
 const AFTER_SUCCESS: Duration = Duration::from_millis(250);
 
 const CANCEL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The pause before a refused password is tried again doubles between these.
-const LOGIN_PAUSE_MIN: Duration = Duration::from_millis(500);
-const LOGIN_PAUSE_MAX: Duration = Duration::from_secs(8);
+/// The pauses before a refused password is tried again.
+const LOGIN_BACKOFF: Doubling = Doubling::new(Duration::from_millis(500), Duration::from_secs(8));
 
 pub(super) struct Connector {
     target: Target,
     system_roots: Arc<RootCertStore>,
-    /// Connections of an earlier one are not used again.
+    /// Connections of an earlier generation are not used again.
     generation: AtomicU64,
     refused: Mutex<Option<Refused>>,
 }
@@ -61,6 +63,16 @@ struct Refused {
     at: Instant,
     pause: Duration,
 }
+
+/// What the client presents to one host.
+#[derive(Clone, Copy)]
+struct Login<'a> {
+    password: Option<&'a [u8]>,
+    tls: &'a MakeRustlsConnect,
+}
+
+/// Orders the servers that accept writes: by the timeline, which each promotion raises, and then by the URL's order.
+type Rank = (u32, usize);
 
 pub(super) struct Connection {
     pub(super) client: Client,
@@ -90,14 +102,10 @@ impl Manager for Connector {
 
     async fn create(&self) -> Result<Connection, StoreError> {
         let passwords = self.target.password.current(&self.target.servers, &self.target.common).await?;
-        let repeated = lock(&self.refused).as_ref().filter(|last| last.passwords == passwords).map(|last| {
-            if last.at.elapsed() < last.pause {
-                Err(last.error.clone())
-            } else {
-                Ok(LOGIN_PAUSE_MAX.min(2 * last.pause))
-            }
-        });
-        let pause = repeated.unwrap_or(Ok(LOGIN_PAUSE_MIN))?;
+        let pause = match lock(&self.refused).as_ref().filter(|last| last.passwords == passwords) {
+            Some(last) if last.at.elapsed() < last.pause => return Err(last.error.clone()),
+            last => LOGIN_BACKOFF.after(last.map_or(Duration::ZERO, |last| last.pause)),
+        };
         let outcome = self.find_primary(&passwords).await;
         let refusal = outcome.as_ref().err().filter(|error| error.kind() == StoreErrorKind::Login);
         *lock(&self.refused) =
@@ -129,7 +137,8 @@ impl Connector {
     }
 
     async fn tls(&self) -> Result<MakeRustlsConnect, StoreError> {
-        let (tls, roots) = (self.target.tls.clone(), Arc::clone(&self.system_roots));
+        let tls = self.target.tls.clone();
+        let roots = Arc::clone(&self.system_roots);
         let config = blocking(move || tls.config(roots)).await?;
         config.map(MakeRustlsConnect::new).map_err(|why| StoreErrorKind::Invalid.with(why))
     }
@@ -140,7 +149,7 @@ impl Connector {
         let began = Instant::now();
         let mut attempts = FuturesUnordered::new();
         for (index, password) in passwords.iter().enumerate() {
-            attempts.push(self.candidate(index, password.as_deref(), &tls));
+            attempts.push(self.candidate(index, Login { password: password.as_deref(), tls: &tls }));
         }
         let mut candidates = Vec::new();
         let mut errors = Vec::new();
@@ -169,40 +178,25 @@ impl Connector {
         newest.ok_or_else(|| most_telling(errors))
     }
 
-    /// A connection to a server that accepts writes, and its rank: the timeline, which each promotion raises, and then its
-    /// place in the URL.
-    async fn candidate(
-        &self,
-        index: usize,
-        password: Option<&[u8]>,
-        tls: &MakeRustlsConnect,
-    ) -> Result<((u32, usize), Connection), StoreError> {
+    /// Connects to the host with this index in the URL, if it accepts writes.
+    async fn candidate(&self, index: usize, login: Login<'_>) -> Result<(Rank, Connection), StoreError> {
         let Target { servers, prefers_last, .. } = &self.target;
-        let connection = self.first_writable(&servers[index], password, tls).await?;
+        let connection = self.first_writable(&servers[index], login).await?;
         let mut timeline = None;
         if servers.len() > 1 {
             // Not every provider allows the question.
             let file = texts(&connection.client, None, "SELECT pg_walfile_name(pg_current_wal_lsn())").await;
             timeline = file.ok().and_then(|file| u32::from_str_radix(file.first()?.get(..8)?, 16).ok());
         }
-        let place = if *prefers_last { index } else { servers.len() - index };
-        Ok(((timeline.unwrap_or(0), place), connection))
+        let preference = if *prefers_last { index } else { servers.len() - index };
+        Ok(((timeline.unwrap_or(0), preference), connection))
     }
 
-    /// A name may stand for the primary and its standbys.
-    async fn first_writable(
-        &self,
-        server: &Server,
-        password: Option<&[u8]>,
-        tls: &MakeRustlsConnect,
-    ) -> Result<Connection, StoreError> {
+    /// Tries the host's addresses in turn, since a name may stand for the primary and its standbys.
+    async fn first_writable(&self, server: &Server, login: Login<'_>) -> Result<Connection, StoreError> {
         let mut errors = Vec::new();
         for server in resolve(server).await? {
-            let checked = async {
-                let connection = self.log_in(&server, password, tls).await?;
-                check_server(&connection.client).await.map(|()| connection)
-            };
-            match checked.await {
+            match self.log_in(&server, login).and_then(check_server).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) if is_wrong_password(&error) => return Err(error),
                 Err(error) => errors.push(error),
@@ -211,26 +205,22 @@ impl Connector {
         Err(most_telling(errors))
     }
 
-    async fn log_in(
-        &self,
-        server: &Server,
-        password: Option<&[u8]>,
-        tls: &MakeRustlsConnect,
-    ) -> Result<Connection, StoreError> {
+    /// Dials with each TLS mode that `sslmode` allows, and adds advice to a failure.
+    async fn log_in(&self, server: &Server, login: Login<'_>) -> Result<Connection, StoreError> {
         let (first, fallback) = self.target.tls.attempts(server).split_first().expect("there is at least one");
-        let mut error = match self.dial(server, password, *first, tls).await {
+        let mut error = match self.dial(server, *first, login).await {
             Ok(connection) => return Ok(connection),
             Err(error) => error,
         };
-        let may_be_about_tls = error.kind() == StoreErrorKind::Tls || is_refused_by_rule(&error);
-        if let ([mode], true) = (fallback, may_be_about_tls) {
-            match self.dial(server, password, *mode, tls).await {
+        let may_be_about_tls = |error: &StoreError| error.kind() == StoreErrorKind::Tls || is_refused_by_rule(error);
+        if let Some(mode) = fallback.first().filter(|_| may_be_about_tls(&error)) {
+            match self.dial(server, *mode, login).await {
                 Ok(connection) => return Ok(connection),
-                Err(second) if second.kind() == StoreErrorKind::Tls || is_refused_by_rule(&second) => {}
+                Err(second) if may_be_about_tls(&second) => {}
                 Err(second) => error = second,
             }
         }
-        if password.is_none() && error.kind() == StoreErrorKind::Login && error.code().is_none() {
+        if login.password.is_none() && error.kind() == StoreErrorKind::Login && error.code().is_none() {
             return Err(error.advising(&self.target.password.advice_if_missing()));
         }
         match self.target.password.advice_if_wrong().filter(|_| is_wrong_password(&error)) {
@@ -240,25 +230,19 @@ impl Connector {
     }
 
     #[expect(clippy::disallowed_methods, reason = "the connection aborts the task when it is dropped")]
-    async fn dial(
-        &self,
-        server: &Server,
-        password: Option<&[u8]>,
-        mode: SslMode,
-        tls: &MakeRustlsConnect,
-    ) -> Result<Connection, StoreError> {
+    async fn dial(&self, server: &Server, mode: SslMode, login: Login<'_>) -> Result<Connection, StoreError> {
         let mut config = self.target.common.clone();
         config.host(&server.host).port(server.port).ssl_mode(mode);
         if let Some(address) = server.address {
             config.hostaddr(address);
         }
-        if let Some(password) = password {
+        if let Some(password) = login.password {
             config.password(password);
         }
         let generation = self.generation.load(Ordering::Relaxed);
-        let (client, connection) = config.connect(tls.clone()).await.map_err(describe)?;
+        let (client, connection) = config.connect(login.tls.clone()).await.map_err(describe)?;
         let _driver = AbortOnDropHandle::new(tokio::spawn(drive(connection)));
-        Ok(Connection { client, tls: tls.clone(), generation, _driver })
+        Ok(Connection { client, tls: login.tls.clone(), generation, _driver })
     }
 }
 
@@ -266,7 +250,7 @@ fn is_wrong_password(error: &StoreError) -> bool {
     error.code() == Some("28P01")
 }
 
-/// A refusal, as of a password, says more than another host's silence.
+/// Picks the error to report. A refusal, as of a password, says more than another host's silence.
 fn most_telling(errors: Vec<StoreError>) -> StoreError {
     let weight = |error: &StoreError| (!error.kind().is_transient(), error.kind() != StoreErrorKind::Unreachable);
     errors.into_iter().max_by_key(weight).unwrap_or_else(|| StoreErrorKind::Unreachable.with("its name has no address"))
@@ -283,9 +267,10 @@ async fn resolve(server: &Server) -> Result<Vec<Server>, StoreError> {
     Ok(found.map(|addr| Server { address: Some(addr.ip()), ..server.clone() }).collect())
 }
 
-async fn check_server(client: &Client) -> Result<(), StoreError> {
+/// Refuses a server that is too old, or that accepts no writes.
+async fn check_server(connection: Connection) -> Result<Connection, StoreError> {
     let query = "SELECT current_setting('server_version_num') || ' ' || current_setting('transaction_read_only')";
-    let answer = texts(client, None, query).await?.concat();
+    let answer = texts(&connection.client, None, query).await?.concat();
     let (version, is_read_only) = answer.split_once(' ').unwrap_or_default();
     let major = version.parse().unwrap_or(0) / 10_000;
     if major < VERSION_MIN {
@@ -298,9 +283,10 @@ async fn check_server(client: &Client) -> Result<(), StoreError> {
             StoreErrorKind::ReadOnly.with("the database does not allow writes: name the primary, or all its servers")
         );
     }
-    Ok(())
+    Ok(connection)
 }
 
+/// Does the connection's I/O until it breaks, or until the server cancels a wait for a standby.
 async fn drive(mut connection: tokio_postgres::Connection<Socket, impl AsyncRead + AsyncWrite + Unpin>) {
     while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
         let problem = match message {

@@ -1,4 +1,7 @@
-//! Sorts the driver's errors by their cause.
+//! Classifies the driver's errors, by their SQLSTATE if the server has answered.
+//!
+//! The kind decides whether a start is tried again, and whether a connection is kept. The codes are in the appendix
+//! "PostgreSQL Error Codes" of the server's manual.
 
 use std::error::Error as _;
 use std::io;
@@ -8,7 +11,7 @@ use tokio_postgres::Error;
 
 use crate::store::{StoreError, StoreErrorKind};
 
-/// Without the server's details, which can hold the values of a row.
+/// Converts an error without the server's details, which can hold the values of a row.
 pub(super) fn describe(error: Error) -> StoreError {
     let Some(refusal) = error.as_db_error() else { return kind_without_answer(&error).with(in_words(&error)) };
     let code = refusal.code().code();

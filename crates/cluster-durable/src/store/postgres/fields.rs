@@ -1,4 +1,7 @@
-//! The syntax of libpq's two forms of a connection string. No error repeats a part that could belong to the password.
+//! Parses libpq's two forms of a connection string, the URL and `key=value`, into a list of settings.
+//!
+//! `target.rs` gives the settings their meaning. It takes out each one that it knows, and any that is left is an error.
+//! No error may repeat a part of the string that could belong to the password, even to one that is badly escaped.
 
 use percent_encoding::percent_decode_str;
 
@@ -8,7 +11,7 @@ const URL_FORM: &str =
     "write it as postgres://USER:PASSWORD@HOST/DATABASE, with any other @ as %40, / as %2F and ? as %3F";
 const KEYWORD_FORM: &str = "write it as `host=HOST user=USER password='PASSWORD'`, with spaces between the settings";
 
-/// These show in errors and in the log.
+/// The settings whose values show in errors and in the log.
 const SHOWN: [&str; 9] =
     ["host", "user", "dbname", "schema", "sslrootcert", "sslcert", "sslkey", "passfile", "password_file"];
 

@@ -1,4 +1,6 @@
-//! Notices what makes the tables slow, from a look at the server every few seconds.
+//! Tells health what makes the tables slow: a missing index, or an old snapshot that holds back the vacuum.
+//!
+//! Every few seconds, a poll also asks the server for both. This file keeps the answers, and does no I/O.
 
 use std::time::Duration;
 
@@ -6,7 +8,7 @@ use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// An ordinary query has ended by then.
+/// A snapshot is reported from this age on, by which an ordinary query has ended.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(20);
 
 const INDEX_MISSING: &str = "an index is missing, so backlogs delay other keys and can change the order of messages: run \
@@ -17,7 +19,8 @@ const INDEX_MISSING: &str = "an index is missing, so backlogs delay other keys a
 pub(super) struct Inspection {
     last: Option<Instant>,
     lacks_index: bool,
-    /// Its holder in words, and since when it has been the oldest. Not every user may see when a transaction began.
+    /// The holder of the oldest snapshot, and since when it has been the oldest. Not every user may see when a
+    /// transaction began.
     oldest: Option<(String, Instant)>,
 }
 

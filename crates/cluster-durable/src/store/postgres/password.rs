@@ -1,4 +1,6 @@
-//! Where the password comes from. A file or a callback is asked anew for each connection.
+//! Finds the password: from a callback, the URL, `password_file`, `PGPASSWORD` or libpq's `.pgpass`, in this order.
+//!
+//! A file or a callback is asked anew for each connection, so a password can be rotated without a restart.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +16,7 @@ const FILE_MIB_MAX: u64 = 1;
 
 #[derive(Clone)]
 pub(super) struct Password {
-    /// It overrides the source.
+    /// The callback overrides the source.
     pub(super) callback: Option<PasswordCallback>,
     source: Source,
 }
@@ -110,6 +112,7 @@ fn look_up(table: &str, server: &Server, database: &str, user: &str) -> Option<S
     })
 }
 
+/// Splits a line at each colon that no backslash escapes.
 fn split(line: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
     let mut chars = line.chars();

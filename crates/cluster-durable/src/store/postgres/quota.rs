@@ -1,4 +1,8 @@
-//! How many connections this process uses. If the server refuses another, calls wait for those that are open.
+//! Limits the connections of this process with semaphores.
+//!
+//! If the server refuses another connection, its permit is withheld for a while, and calls wait for those that are
+//! open. The last permit is never withheld. A bulkhead keeps one connection for heartbeats, since a node whose
+//! heartbeats are late loses its shards.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -38,6 +42,7 @@ impl Quota {
         self.ordinary.acquire().await.expect("nobody closes it")
     }
 
+    /// Takes one permit from the ordinary calls for good. If all are in use, the next heartbeat tries again.
     pub(super) fn reserve_for_heartbeats(&self) {
         if !self.has_heartbeats.load(Ordering::Relaxed) && self.ordinary.forget_permits(1) == 1 {
             self.has_heartbeats.store(true, Ordering::Relaxed);
@@ -55,7 +60,7 @@ impl Quota {
         self.permits.add_permits(withheld.drain(..count).count());
     }
 
-    /// Takes a permit out of use for a while. Returns whether it has, which it does not with the last one.
+    /// Takes a permit out of use for a while. Returns false for the last permit, which stays in use.
     pub(super) fn withhold(&self, permit: SemaphorePermit<'_>) -> bool {
         let mut withheld = lock(&self.withheld);
         if withheld.len() + 1 == CONNECTIONS {

@@ -1,13 +1,14 @@
 //! Finds the schema with the tables, and runs the migrations that it needs.
 //!
-//! Each step is one message of the simple protocol, so no lock waits for a client.
+//! Each migration is one transaction under an advisory lock, so nodes can start together. It is sent as one message of
+//! the simple protocol, so no lock waits for a client. `store/migrations.rs` decides which migrations are pending.
 
 use std::fmt;
 
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::errors::describe;
-use crate::store::migrations::{Found, Migration};
+use crate::store::migrations::{Catalog, Migration};
 use crate::store::{StoreError, StoreErrorKind};
 
 static MIGRATIONS: [Migration; 5] = [
@@ -31,7 +32,7 @@ const OBJECTS: &str =
     UNION SELECT proname FROM pg_proc, pg_namespace n WHERE pronamespace = n.oid AND nspname = current_schema()
         AND proname LIKE 'durable%'";
 
-/// It is printed as a quoted identifier.
+/// The name of a schema, which is printed as a quoted identifier.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Schema(String);
 
@@ -67,16 +68,16 @@ pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &st
         None => find_in_path(client, store).await?,
     };
     let path = Some(&schema);
-    let mut found = Found(texts(client, path, OBJECTS).await?.into_iter().collect());
-    let rows = texts(client, path, &found.query()).await.map_err(|error| match error.kind() {
+    let mut catalog = Catalog(texts(client, path, OBJECTS).await?.into_iter().collect());
+    let rows = texts(client, path, &catalog.query()).await.map_err(|error| match error.kind() {
         StoreErrorKind::Denied => error.advising("\"Tables and rights\" in docs/durable.md has the grants"),
         _ => error,
     })?;
-    found.0.extend(rows);
+    catalog.0.extend(rows);
     // The rows may record a migration that another node has run meanwhile, whose tables would then seem lost.
-    found.0.extend(texts(client, path, OBJECTS).await?);
+    catalog.0.extend(texts(client, path, OBJECTS).await?);
     let database = texts(client, None, "SELECT current_database()").await?.concat();
-    let pending = found.pending(&MIGRATIONS).map_err(|error| error.at(&format!("the schema {schema}")))?;
+    let pending = catalog.pending(&MIGRATIONS).map_err(|error| error.at(&format!("the schema {schema}")))?;
     for (done, migration) in pending.iter().enumerate() {
         let is_missing = done == 0 && texts(client, path, "SELECT current_schema()").await?.is_empty();
         let outcome = client.batch_execute(&script(migration, &schema, is_missing)).await;
@@ -115,14 +116,14 @@ async fn find_in_path(client: &Client, store: &str) -> Result<Schema, StoreError
     used.or(first).map(Schema).ok_or_else(nowhere)
 }
 
-/// Nodes that start together take turns, and all but the first find the work done.
+/// Wraps a migration in its lock. Nodes that start together take turns, and all but the first find the work done.
 fn script(migration: &Migration, schema: &Schema, is_missing: bool) -> String {
     let objects = Vec::from_iter(migration.objects());
     let record = match migration.number() {
         1 => "durable_format".to_owned(),
         number => format!("durable_migrations WHERE number = {number}"),
     };
-    // Even with IF NOT EXISTS, it needs a right that few users have.
+    // Even with IF NOT EXISTS, creating a schema needs a right that few users have.
     let create = if is_missing { format!("CREATE SCHEMA IF NOT EXISTS {schema};") } else { String::new() };
     // The lock's number is "durable" in ASCII.
     format!(
@@ -143,6 +144,7 @@ fn script(migration: &Migration, schema: &Schema, is_missing: bool) -> String {
     )
 }
 
+/// Tells a user who may not migrate what to ask of the schema's owner.
 fn explain(error: StoreError, schema: &Schema, is_missing: bool, pending: &[&Migration]) -> StoreError {
     if error.kind() != StoreErrorKind::Denied {
         return error;

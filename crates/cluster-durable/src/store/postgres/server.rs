@@ -7,7 +7,7 @@ pub(super) struct Server {
     /// A name, an address, or the directory of a socket.
     pub(super) host: String,
     pub(super) port: u16,
-    /// It is dialled instead of the host.
+    /// The address to dial instead of the host, whose name then serves only for TLS and the file of passwords.
     pub(super) address: Option<IpAddr>,
 }
 

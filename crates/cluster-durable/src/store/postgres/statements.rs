@@ -1,4 +1,6 @@
-//! Runs the statements of `sql` in one transaction. All are sent at once, so no lock waits for the client.
+//! Runs an operator's [`Statement`]s on PostgreSQL in one transaction.
+//!
+//! The statements are pipelined together with their `COMMIT`, so no lock waits for the client.
 
 use futures_util::future::join_all;
 use tokio_postgres::Client;
@@ -10,6 +12,7 @@ use super::schema::Schema;
 use crate::store::sql::{Row, Statement, Value};
 use crate::store::{Bytes, StoreError};
 
+/// Up to this number, `join_all` polls its futures in their order.
 const STATEMENTS_MAX: usize = 30;
 
 pub(super) async fn transact(
@@ -20,7 +23,7 @@ pub(super) async fn transact(
     let path = schema.map(|schema| format!("SET LOCAL search_path = {schema};")).unwrap_or_default();
     // After a `DO`, a pooler that balances reads sends the rest to the primary.
     let begin = format!("BEGIN; DO $$ BEGIN END $$; {path} SET LOCAL jit = off");
-    // The driver sends each when it is first polled, and `join_all` polls a few futures in their order.
+    // The driver sends each statement when it is first polled, and `join_all` polls a few futures in their order.
     assert!(statements.len() <= STATEMENTS_MAX);
     let all = join_all(Vec::from_iter(statements.into_iter().map(|statement| run(client, statement))));
     let (begun, results, ended) =

@@ -1,6 +1,7 @@
-//! What a connection string means.
+//! Interprets the settings of a connection string: which servers to dial, as whom, and how.
 //!
-//! A string that 0.5.0 took keeps its meaning, with a warning where libpq's differs. `uselibpqcompat=true` selects libpq's.
+//! A string that 0.5.0 took keeps its meaning, with a warning where libpq's differs. `uselibpqcompat=true` selects
+//! libpq's meaning. Each of libpq's settings is used, listed as harmless, or refused.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,8 +13,9 @@ use super::fields::{Fields, LIKE_LIBPQ, Variables};
 use super::password::Password;
 use super::schema::Schema;
 use super::server::Server;
-use super::tls::{Place, Tls};
+use super::tls::{Locality, Tls};
 
+/// The variable of the environment for each setting. The first seven decide which tables are reached.
 const VARIABLES: [(&str, &str); 25] = [
     ("host", "PGHOST"),
     ("hostaddr", "PGHOSTADDR"),
@@ -42,7 +44,7 @@ const VARIABLES: [(&str, &str); 25] = [
     ("ssl_max_protocol_version", "PGSSLMAXPROTOCOLVERSION"),
 ];
 
-/// The driver reads these itself.
+/// The settings that the driver reads itself.
 const OF_THE_DRIVER: [&str; 13] = [
     "user",
     "dbname",
@@ -59,7 +61,7 @@ const OF_THE_DRIVER: [&str; 13] = [
     "tcp_user_timeout",
 ];
 
-/// They change nothing that matters here. The last four are those of Prisma and Supabase.
+/// These settings change nothing that matters here. The last four are those of Prisma and Supabase.
 const IGNORED: [&str; 15] = [
     "client_encoding",
     "fallback_application_name",
@@ -78,7 +80,8 @@ const IGNORED: [&str; 15] = [
     "supa",
 ];
 
-/// Each asks for something that cannot be done, unless it has one of these values. To ignore it could weaken a check.
+/// Each of these settings asks for something that cannot be done, unless it has one of these values. To ignore it could
+/// weaken a check.
 const UNSUPPORTED: [(&str, &[&str], &str); 8] = [
     ("gssencmode", &["disable", "prefer"], "use TLS instead"),
     ("replication", &["0", "false", "no", "off"], "remove it"),
@@ -91,7 +94,7 @@ const UNSUPPORTED: [(&str, &[&str], &str); 8] = [
 ];
 
 pub(super) struct Target {
-    /// At least one.
+    /// The servers to dial, of which there is at least one.
     pub(super) servers: Vec<Server>,
     /// Whether the URL names hosts twice. libpq takes the last then, and otherwise the first that it can use.
     pub(super) prefers_last: bool,
@@ -129,12 +132,12 @@ impl Target {
         }
         refuse_unsupported(&mut fields)?;
         let servers = servers(&mut fields)?;
-        let place = match &servers {
-            all if all.iter().all(Server::is_socket) => Place::Socket,
-            all if all.iter().all(Server::is_local) => Place::Local,
-            _ => Place::Remote,
+        let locality = match &servers {
+            all if all.iter().all(Server::is_socket) => Locality::Socket,
+            all if all.iter().all(Server::is_local) => Locality::Local,
+            _ => Locality::Remote,
         };
-        let tls = Tls::take(&mut fields, is_like_libpq, place, variables)?;
+        let tls = Tls::take(&mut fields, is_like_libpq, locality, variables)?;
         let password = Password::take(&mut fields, variables);
         let schema = fields.take("schema").map(Schema::new).transpose()?;
         let common = common(&mut fields)?;
@@ -159,13 +162,12 @@ fn fill_from(variables: Variables<'_>, fields: &mut Fields) {
 
 /// Warns of the variables that libpq would read.
 fn unread(variables: Variables<'_>, fields: &Fields) -> Result<Option<String>, String> {
-    let unread = VARIABLES.into_iter().filter(|(key, variable)| !fields.has(key) && variables(variable).is_some());
-    let names = Vec::from_iter(unread.map(|(_, variable)| variable)).join(", ");
+    let is_unread = |(key, variable): &(&str, &str)| !fields.has(key) && variables(variable).is_some();
+    let names = Vec::from_iter(VARIABLES.into_iter().filter(is_unread).map(|(_, variable)| variable)).join(", ");
     let warning = (!names.is_empty()).then(|| format!("variables are not read without {LIKE_LIBPQ}: {names}"));
     // 0.5.0 refused such a string, so nothing speaks for another server than libpq's.
     let is_new_form = !fields.is_url || !(fields.has("host") || fields.has("hostaddr"));
-    let leads_elsewhere =
-        VARIABLES[..7].iter().any(|(key, variable)| !fields.has(key) && variables(variable).is_some());
+    let leads_elsewhere = VARIABLES[..7].iter().any(is_unread);
     match warning {
         Some(warning) if is_new_form && leads_elsewhere => Err(warning),
         warning => Ok(warning),
@@ -202,6 +204,7 @@ fn refuse_unsupported(fields: &mut Fields) -> Result<(), String> {
     Ok(())
 }
 
+/// Splits a value at its commas, unless all of it names a directory.
 fn list(value: Option<String>) -> Vec<String> {
     match value {
         Some(directory) if directory.starts_with('/') && Path::new(&directory).is_dir() => vec![directory],

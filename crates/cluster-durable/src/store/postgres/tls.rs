@@ -1,4 +1,7 @@
-//! Whether a connection uses TLS, and with which files. They are read anew for each connection, so they can be renewed.
+//! Turns `sslmode` and its related settings into a configuration of rustls.
+//!
+//! By default, a remote server needs TLS, and TLS always checks the authority and the name. Only `uselibpqcompat=true`
+//! allows libpq's weaker modes. The files are read anew for each connection, so they can be renewed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +23,7 @@ use crate::store::{StoreError, StoreErrorKind};
 
 /// Where all the servers are.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum Locality {
     Socket,
     Local,
     Remote,
@@ -28,7 +31,7 @@ pub(super) enum Place {
 
 #[derive(Clone)]
 pub(super) struct Tls {
-    /// Tried in turn.
+    /// The modes to try, in this order.
     attempts: &'static [SslMode],
     check: Check,
     /// The authorities to trust instead of the system's.
@@ -47,7 +50,7 @@ impl Tls {
     pub(super) fn take(
         fields: &mut Fields,
         is_like_libpq: bool,
-        place: Place,
+        locality: Locality,
         variables: Variables<'_>,
     ) -> Result<Self, String> {
         let default_file = |name: &str| {
@@ -65,7 +68,7 @@ impl Tls {
             like_libpq(mode.as_deref(), trusts_system, authorities.is_some())?
         } else {
             let has_files = trusts_system || authorities.is_some() || identity.is_some();
-            (always_checked(mode.as_deref(), has_files || place == Place::Remote)?, Check::Name)
+            (always_checked(mode.as_deref(), has_files || locality == Locality::Remote)?, Check::Name)
         };
         // The driver would refuse to begin, and the second attempt would then go without TLS.
         if attempts.len() > 1 && fields.each("sslnegotiation").iter().any(|how| how == "direct") {
@@ -76,7 +79,7 @@ impl Tls {
         }
         Ok(Self {
             // PostgreSQL has no TLS on a socket.
-            attempts: if place == Place::Socket { NEVER } else { attempts },
+            attempts: if locality == Locality::Socket { NEVER } else { attempts },
             check,
             authorities,
             identity,
@@ -90,7 +93,7 @@ impl Tls {
         if self.is_like_libpq && server.is_socket() { NEVER } else { self.attempts }
     }
 
-    /// Reads the system's authorities, if they are needed. It blocks.
+    /// Reads the system's authorities, if they are needed. This blocks the thread.
     pub(super) fn system_roots(&self) -> Arc<RootCertStore> {
         let mut roots = RootCertStore::empty();
         if self.attempts != NEVER && self.authorities.is_none() && self.check != Check::Nothing {
@@ -99,7 +102,7 @@ impl Tls {
         Arc::new(roots)
     }
 
-    /// Reads the files. It blocks.
+    /// Reads the files. This blocks the thread.
     pub(super) fn config(&self, system_roots: Arc<RootCertStore>) -> Result<ClientConfig, String> {
         let provider = provider();
         let algorithms = provider.signature_verification_algorithms;
@@ -120,7 +123,7 @@ impl Tls {
             None => builder.with_no_client_auth(),
         };
         config.enable_sni = self.sends_name;
-        // `sslnegotiation=direct` requires it.
+        // `sslnegotiation=direct` requires ALPN.
         config.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok(config)
     }
@@ -165,19 +168,16 @@ fn mentions_tls(refusal: &str) -> bool {
     ["pg_hba.conf", "SSL"].iter().any(|word| refusal.contains(word))
 }
 
-/// Unlike that of the links, it has all key exchanges: we do not choose the server's.
+/// The cryptography of the cluster's links, with P-384 added, since a database may insist on that key exchange.
 fn provider() -> Arc<CryptoProvider> {
+    let provider = cluster_manager::pool::identity::default_provider();
     #[cfg(all(feature = "ring", not(any(feature = "aws-lc-rs", feature = "fips"))))]
-    {
-        let mut provider = CryptoProvider::clone(&cluster_manager::pool::identity::default_provider());
-        let p384 = rustls::crypto::ring::kx_group::SECP384R1;
-        if provider.kx_groups.iter().all(|group| group.name() != p384.name()) {
-            provider.kx_groups.push(p384);
-        }
-        Arc::new(provider)
+    if provider.kx_groups.iter().all(|group| group.name() != rustls::NamedGroup::secp384r1) {
+        let mut extended = CryptoProvider::clone(&provider);
+        extended.kx_groups.push(rustls::crypto::ring::kx_group::SECP384R1);
+        return Arc::new(extended);
     }
-    #[cfg(not(all(feature = "ring", not(any(feature = "aws-lc-rs", feature = "fips")))))]
-    cluster_manager::pool::identity::default_provider()
+    provider
 }
 
 /// JDBC's `ssl=true` and libpq's old `requiressl=1` stand for `require`.
@@ -192,9 +192,10 @@ fn take_mode(fields: &mut Fields) -> Result<Option<String>, String> {
 
 const MODES: &str = "its sslmode must be disable, allow, prefer, require, verify-ca or verify-full";
 
-fn always_checked(mode: Option<&str>, is_usual: bool) -> Result<&'static [SslMode], String> {
+/// What `sslmode` means by default.
+fn always_checked(mode: Option<&str>, is_tls_default: bool) -> Result<&'static [SslMode], String> {
     match mode {
-        None if is_usual => Ok(ALWAYS),
+        None if is_tls_default => Ok(ALWAYS),
         None | Some("disable") => Ok(NEVER),
         Some("require" | "verify-ca" | "verify-full") => Ok(ALWAYS),
         Some(mode @ ("allow" | "prefer")) => {
@@ -204,6 +205,7 @@ fn always_checked(mode: Option<&str>, is_usual: bool) -> Result<&'static [SslMod
     }
 }
 
+/// What `sslmode` means to libpq.
 fn like_libpq(
     mode: Option<&str>,
     trusts_system: bool,
@@ -254,7 +256,7 @@ fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>
     if all.is_empty() { Err(format!("the {option} {path:?} holds no certificate in PEM")) } else { Ok(all) }
 }
 
-/// rustls's own check of the pair would refuse a certificate of version 1.
+/// Loads the client's certificate and key. rustls's own check of the pair would refuse a certificate of version 1.
 fn identity(certificate: &Path, key: &Path, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
     let chain = certificates("sslcert", certificate)?;
     let bytes = read("sslkey", key)?;

@@ -46,7 +46,7 @@ fn public_key(certificate: &Certificate) -> Result<SubjectPublicKeyInfoDer<'stat
     key.map(SubjectPublicKeyInfoDer::from).map_err(|_cause| CertificateError::BadEncoding.into())
 }
 
-/// An algorithm that does not fit the key fails.
+/// Whether the certificate's key has made the signature. An algorithm that does not fit the key fails.
 fn is_signed(
     by: &Certificate,
     algorithms: &[&'static dyn SignatureVerificationAlgorithm],
@@ -85,7 +85,7 @@ impl Verifier {
         Self { check, roots, own: Vec::new(), algorithms }
     }
 
-    /// `None` if no authority can be read.
+    /// Trusts only the user's authorities. Returns `None` if no authority can be read.
     pub(super) fn of_own(
         check: Check,
         authorities: &[CertificateDer<'static>],
@@ -105,7 +105,8 @@ impl Verifier {
         let content = &certificate.tbs_certificate;
         let [from, until] =
             [content.validity.not_before, content.validity.not_after].map(|time| time.to_unix_duration().as_secs());
-        let (message, signature) = (content.to_der().ok()?, certificate.signature.as_bytes()?);
+        let message = content.to_der().ok()?;
+        let signature = certificate.signature.as_bytes()?;
         let has_signed = |authority: &Certificate| {
             authority.tbs_certificate.subject == content.issuer
                 && is_signed(authority, self.algorithms.all, &message, signature)
@@ -133,7 +134,7 @@ impl ServerCertVerifier for Verifier {
             verify_server_cert_signed_by_trust_anchor(&leaf, &self.roots, intermediates, now, self.algorithms.all)?;
         }
         if self.check == Check::Name && !direct.is_some_and(|direct| has_common_name(&direct, &name.to_str())) {
-            // Only one of version 1 gets here without being readable, and it has no other name.
+            // Only a certificate of version 1 gets here without being readable, and it has no other name.
             let leaf = ParsedCertificate::try_from(leaf).map_err(|_version| CertificateError::NotValidForName)?;
             verify_server_name(&leaf, name)?;
         }

@@ -1,13 +1,16 @@
-//! The rows of the nodes in a simulated store, and the owners of its shards.
+//! Applies a node's [`Heartbeat`] to the simulated store, which keeps a row for each node and an owner for each shard.
+//!
+//! The steps follow the order of the heartbeat's fields, whose documentation is the specification. The real stores must
+//! do the same, which `conformance/arbitration.rs` checks.
 
 use std::collections::BTreeMap;
 
-use super::Rows;
+use super::GroupRows;
 use crate::store::{Arbiter, Claim, Heartbeat, NodeRow, Ruling};
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Nodes {
-    /// With their beats.
+    /// The beat and the row of each node, by its id.
     rows: BTreeMap<u64, (u64, NodeRow)>,
     revision: u64,
     pub(super) heartbeats: u64,
@@ -20,17 +23,18 @@ pub(super) struct Owner {
     pub(super) token: u64,
 }
 
-pub(super) fn adopt(group: &mut Rows) {
+/// Makes the store the group's arbiter, with all shards free, unless it is that already.
+pub(super) fn adopt(group: &mut GroupRows) {
     if group.owners.is_empty() {
         group.owners = group.heads.iter().map(|head| Owner { node: None, token: head.token }).collect();
     }
 }
 
-fn owner(groups: &mut [Rows], group: u32, shard: u32) -> Option<&mut Owner> {
+fn owner(groups: &mut [GroupRows], group: u32, shard: u32) -> Option<&mut Owner> {
     groups.get_mut(group as usize)?.owners.get_mut(shard as usize)
 }
 
-fn arbiter_of(group: &Rows) -> Option<Arbiter> {
+fn arbiter_of(group: &GroupRows) -> Option<Arbiter> {
     let was_served = group.heads.iter().any(|head| head.token > 0);
     if group.owners.is_empty() { was_served.then_some(Arbiter::Voters) } else { Some(Arbiter::Store) }
 }
@@ -40,7 +44,7 @@ impl Nodes {
         self.rows.len()
     }
 
-    pub(super) fn arbitrate(&mut self, groups: &mut [Rows], heartbeat: &Heartbeat, clock_us: u64) -> Ruling {
+    pub(super) fn arbitrate(&mut self, groups: &mut [GroupRows], heartbeat: &Heartbeat, clock_us: u64) -> Ruling {
         let Heartbeat { id, beat, .. } = *heartbeat;
         self.heartbeats += 1;
         if heartbeat.is_new {
@@ -77,7 +81,7 @@ impl Nodes {
         Ruling { previous, tokens, arbiters, revision: self.revision, rows, beats }
     }
 
-    fn claim(&self, groups: &mut [Rows], id: u64, claim: &Claim, floor: u64) -> Option<u64> {
+    fn claim(&self, groups: &mut [GroupRows], id: u64, claim: &Claim, floor: u64) -> Option<u64> {
         let head = *groups.get(claim.group.id as usize)?.heads.get(claim.shard as usize)?;
         let owner = owner(groups, claim.group.id, claim.shard)?;
         let is_held = owner.node.is_some_and(|node| node != id && self.rows.contains_key(&node));

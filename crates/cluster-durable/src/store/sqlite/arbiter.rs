@@ -1,4 +1,7 @@
-//! A node's heartbeat in SQLite.
+//! Applies a node's [`Heartbeat`] to SQLite within the caller's transaction.
+//!
+//! The steps follow the order of the heartbeat's fields, whose documentation is the specification. PostgreSQL's
+//! `durable_arbitrate` and the simulated store must do the same, which `conformance/arbitration.rs` checks.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +11,13 @@ use super::{blob, number};
 use crate::store::{Arbiter, Claim, Group, Heartbeat, NodeRow, Ruling};
 
 pub(super) fn arbitrate(db: &Connection, heartbeat: &Heartbeat, clock_us: u64) -> Result<Ruling> {
-    let (id, body) = (heartbeat.id as i64, heartbeat.body.as_deref());
+    let id = heartbeat.id as i64;
+    let body = heartbeat.body.as_deref();
     if heartbeat.is_new {
         db.execute("INSERT OR IGNORE INTO durable_nodes VALUES (?, ?, 0, 0, ?)", (id, &heartbeat.name, body))?;
     }
     let previous = beat_of(db, heartbeat.id)?;
+    // The node was evicted, or a later heartbeat has overtaken this one.
     if previous.is_none_or(|previous| previous >= heartbeat.beat) {
         return Ok(Ruling { previous, ..Ruling::default() });
     }

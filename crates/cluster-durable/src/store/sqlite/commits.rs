@@ -1,4 +1,7 @@
-//! Applies a commit.
+//! Applies a [`Commit`] to SQLite within the caller's transaction, as a compare-and-set on the shard's head.
+//!
+//! Messages are deleted and receipts emptied before new ones are added, so a commit never withdraws its own rows.
+//! PostgreSQL's procedure and the simulated store must do the same, which `conformance.rs` checks.
 
 use rusqlite::{Connection, OptionalExtension as _, Result, ffi, params};
 
@@ -50,6 +53,7 @@ pub(super) fn apply(db: &Connection, group: Group, commit: &Commit) -> Result<He
     Ok(commit.head)
 }
 
+/// Deletes the key's pointers before `head`, and empties the receipts to which they point.
 fn empty_receipts(db: &Connection, group: Group, head: &[u8]) -> Result<()> {
     let mut delete =
         db.prepare_cached("DELETE FROM durable_receipts WHERE group_id = ? AND id > ? AND id < ? RETURNING id")?;
@@ -64,7 +68,7 @@ fn empty_receipts(db: &Connection, group: Group, head: &[u8]) -> Result<()> {
 fn check_receiver(db: &Connection, Group { id, shards, origin }: Group) -> Result<()> {
     let mut select = db.prepare_cached("SELECT 1 FROM durable_groups WHERE id = ? AND shards = ? AND origin = ?")?;
     select.query_row((id, shards, origin as i64), |_| Ok(())).optional()?.ok_or_else(|| {
-        let words = "the group that a message is for is no longer in the store";
-        rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_CONSTRAINT), Some(words.into()))
+        let text = "the group that a message is for is no longer in the store";
+        rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_CONSTRAINT), Some(text.into()))
     })
 }

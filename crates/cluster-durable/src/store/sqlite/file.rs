@@ -1,4 +1,6 @@
-//! Which file a URL names, and whether it is still there.
+//! Parses the URL of an SQLite file, and notices by the inode when the open file is deleted or replaced.
+//!
+//! The check follows each transaction, so that nothing is acknowledged that was written to a deleted file.
 
 use std::path::{Path, PathBuf};
 
@@ -34,7 +36,7 @@ impl Url {
         Ok(url)
     }
 
-    /// SQLite's words are the same whatever keeps it from opening a file.
+    /// Says if the path is missing. SQLite's error is the same whatever keeps it from opening a file.
     pub(super) fn explain(&self, error: StoreError) -> StoreError {
         let Ok(path) = std::path::absolute(&self.path) else { return error };
         let needed = if self.may_create { path.parent().unwrap_or(&path) } else { &path };
@@ -42,7 +44,7 @@ impl Url {
         if is_missing { error.advising(&format!("{needed:?} does not exist")) } else { error }
     }
 
-    /// Begins each error.
+    /// The store's name, with which each error begins.
     pub(super) fn name(&self) -> String {
         format!("SQLite at {:?}", self.path)
     }
@@ -60,14 +62,14 @@ fn identity(path: &Path) -> Option<Identity> {
     std::fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
 }
 
-/// There, an open file cannot be deleted.
+/// On Windows, an open file cannot be deleted.
 #[cfg(not(unix))]
 const fn identity(_: &Path) -> Option<Identity> {
     None
 }
 
 impl Files {
-    /// The database must be open.
+    /// Notes which files the paths lead to now. The database must be open, so that its log exists.
     pub(super) fn as_they_are(path: &str) -> Self {
         Self([path.to_owned(), format!("{path}-wal")].map(PathBuf::from).map(|path| {
             let opened = identity(&path);

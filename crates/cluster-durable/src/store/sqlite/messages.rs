@@ -1,4 +1,7 @@
-//! Reads the messages that are due.
+//! Reads the due messages from SQLite.
+//!
+//! A lazy cursor yields positions and keys in order, so the queries need no `LIMIT`. A body is read only for a message
+//! that goes into the page.
 
 use rusqlite::{Connection, Result, Row, params};
 
@@ -13,11 +16,12 @@ const OF_KEY: &str = "SELECT due, id, key FROM durable_messages
 
 type Rows<'a> = &'a mut dyn Iterator<Item = Result<(Position, String)>>;
 
-/// Passes the positions and keys behind `after`, of one key or of the whole shard.
+/// Passes to `look` the positions and keys behind `after`, of one key or of the whole shard.
 fn with_rows<T>(
     db: &Connection,
     group: Group,
-    (after, key): (&Position, Option<&str>),
+    after: &Position,
+    key: Option<&str>,
     now: Now,
     look: impl FnOnce(Rows<'_>) -> Result<T>,
 ) -> Result<T> {
@@ -30,7 +34,7 @@ fn with_rows<T>(
 
 pub(super) fn first(db: &Connection, group: Group, after: &Position, now: Now) -> Result<Option<(Position, String)>> {
     let is_early = |row: &Result<(Position, String)>| row.as_ref().is_ok_and(|(at, _)| at.due > now.of(at));
-    with_rows(db, group, (after, None), now, |mut rows| Iterator::find(&mut rows, |row| !is_early(row)).transpose())
+    with_rows(db, group, after, None, now, |mut rows| Iterator::find(&mut rows, |row| !is_early(row)).transpose())
 }
 
 pub(super) fn page(db: &Connection, group: Group, scans: &Scans, scan: &Scan) -> Result<Page> {
@@ -45,18 +49,6 @@ pub(super) fn page(db: &Connection, group: Group, scans: &Scans, scan: &Scan) ->
             })?;
         Ok(Message { position, key, failures, body })
     };
-    let earlier = |key: &str, from| {
-        with_rows(db, group, (&Position::before(scan.after.shard, from), Some(key)), now, |rows| {
-            let mut ids = Vec::new();
-            for row in rows {
-                let (at, _) = row?;
-                if at > scan.after || ids.len() == Page::EARLIER_MAX {
-                    break;
-                }
-                ids.extend((at.due <= now.of(&at)).then_some(at.id));
-            }
-            Ok(ids)
-        })
-    };
-    with_rows(db, group, (&scan.after, scan.key.as_deref()), now, |rows| scans.page(scan, rows, read, earlier))
+    let earlier = |key: &str, from| with_rows(db, group, &from, Some(key), now, |rows| scans.earlier_ids(scan, rows));
+    with_rows(db, group, &scan.after, scan.key.as_deref(), now, |rows| scans.page(scan, rows, read, earlier))
 }

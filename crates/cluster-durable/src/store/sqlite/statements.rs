@@ -1,4 +1,4 @@
-//! Runs the statements of `sql`.
+//! Runs an operator's [`Statement`] on SQLite, and converts its values and rows.
 
 use rusqlite::types::{self, ValueRef};
 use rusqlite::{Connection, Result, params_from_iter};
