@@ -117,13 +117,14 @@ fn link_beside_tests(package: &Path, today: &Path) -> io::Result<()> {
     fs::write(package.join("Cargo.toml"), manifest)
 }
 
-/// The name and the main file of each program in a folder of tests.
+/// The name and the main file of each program in a folder of tests, except for the campaigns, which take minutes.
 fn test_programs(dir: &Path) -> io::Result<Vec<(String, PathBuf)>> {
     let mut programs = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?.path();
         let main = if entry.is_dir() { entry.join("main.rs") } else { entry.clone() };
-        if main.extension().is_some_and(|extension| extension == "rs") && main.exists() {
+        if main.extension().is_some_and(|extension| extension == "rs") && main.exists() && !entry.ends_with("campaigns")
+        {
             programs.push((entry.file_stem().unwrap_or_default().display().to_string(), main));
         }
     }

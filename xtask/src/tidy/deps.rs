@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Which crates of the workspace each crate may use.
-const EDGES: [(&str, &[&str]); 29] = [
+const EDGES: [(&str, &[&str]); 30] = [
     ("cluster-sites", &[]),
     ("cluster-types", &[]),
     ("cluster-failure", &["cluster-types"]),
@@ -59,6 +59,7 @@ const EDGES: [(&str, &[&str]); 29] = [
         ],
     ),
     ("cluster-sim", &["cluster-testkit", "cluster-types", "cluster-failure", "cluster-gossip", "cluster-manager"]),
+    ("campaign-support", &["cluster-manager", "cluster-testkit"]),
     ("outside-tools", &[]),
     ("same-features", &[]),
     ("xtask", &[]),

@@ -1,20 +1,24 @@
 //! The counters behave like one machine's, whatever happens. `SIMULATION_SEED=1000..1500` tries other seeds.
 
+mod process;
+
 use std::sync::Mutex;
 
+use campaign_support::history::NOT_LINEARIZABLE;
+use campaign_support::nemesis;
+use campaign_support::world::{NODES, S, World};
 use cluster_shards::Bug;
 use cluster_testkit::Simulation;
 
-use crate::history::NOT_LINEARIZABLE;
-use crate::nemesis;
-use crate::world::{NODES, S, World, member};
+use process::{Server, member, set_weight};
 
 fn simulation(bug: Option<Bug>) -> Simulation {
     Simulation::new(NODES)
         .at_least(NODES)
         .sharing(World::new)
+        .sharing(Mutex::<Server>::default)
         .system(move |node| member(node, bug))
-        .nemesis(10 * S..140 * S, nemesis::run)
+        .nemesis(10 * S..140 * S, |nemesis| nemesis::run(nemesis, set_weight))
         .then_quiet(S)
         .at_the_end("the history is linearizable", |end| end.shared::<Mutex<World>>().lock().unwrap().history.check())
         .finally("goodput is back", |node| node.shared::<Mutex<World>>().lock().unwrap().has_recovered)

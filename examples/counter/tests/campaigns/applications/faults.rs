@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use campaign_support::world::S;
 use cluster_manager::types::seed::Draws;
 use cluster_shards::Shards;
 use cluster_testkit::{Act, Nemesis, StoreFault};
@@ -10,7 +11,6 @@ use futures_util::future::try_join_all;
 use super::ledger::Ledger;
 use super::model::{FAULTS, NODES};
 use super::process::Order;
-use crate::world::S;
 
 /// The simulated world gives a shutdown 8 s.
 const SHUTDOWN_TIME: Duration = Duration::from_secs(9);

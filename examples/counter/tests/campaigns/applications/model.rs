@@ -3,9 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use campaign_support::world::S;
 use cluster_manager::types::Seed;
-
-use crate::world::S;
 
 /// All serve. The first three vote, and the first two call.
 pub(super) const NODES: usize = 6;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use campaign_support::world::{Failure, S};
 use cluster_manager::{Channel, Fate, HandlerError, Roster, TypedRequest};
 use cluster_shards::{Bug, Service, Shard, ShardError, Shards};
 use cluster_testkit::world::name_of;
@@ -13,7 +14,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::ledger::{Kind, Ledger, Row};
 use super::model::{FAULTS, HOT_TAKES};
-use crate::world::{Failure, S};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 

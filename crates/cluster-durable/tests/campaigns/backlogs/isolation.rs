@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use campaign_support::world::{Failure, S};
 use cluster_durable::store::Tables;
 use cluster_durable::{DurableError, Entity as _};
 use cluster_manager::types::Draws;
@@ -11,7 +12,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::process::{Keys, Neighbours, Order};
 use super::{MS, Trial};
-use crate::world::{Failure, S};
 
 pub(super) const LIGHT_REQUEST: &str = "a light key's request";
 pub(super) const LIGHT_MESSAGE: &str = "a light key's message";

@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use cluster_manager::Fate;
-use counter::Add;
 use porcupine_rs::{CheckResult, Model, Operation};
 
-pub(crate) const NOT_LINEARIZABLE: &str = "no order of the requests explains the replies";
+/// The words by which a test recognises that [`History::check`] has found a violation.
+pub const NOT_LINEARIZABLE: &str = "no order of the requests explains the replies";
 
 #[derive(Debug, Clone)]
 struct Counter;
@@ -28,6 +28,15 @@ impl Model for Counter {
     }
 }
 
+/// A request that adds to a counter, and is answered with the new value.
+#[derive(Debug, Clone)]
+pub struct Add {
+    /// The counter's name.
+    pub key: String,
+    /// An amount of 0 only reads the counter.
+    pub amount: u64,
+}
+
 #[derive(Debug)]
 struct Call {
     add: Add,
@@ -36,22 +45,24 @@ struct Call {
     error: String,
 }
 
+/// The calls of one run, numbered in the order in which they began.
 #[derive(Debug, Default)]
-pub(crate) struct History {
+pub struct History {
     /// Orders events within one instant of virtual time, too.
     clock: i64,
     calls: Vec<Call>,
     /// The amounts that reached the database. Each addition has its own.
-    pub(crate) written: BTreeSet<u64>,
+    pub written: BTreeSet<u64>,
 }
 
 impl History {
-    pub(crate) const fn len(&self) -> usize {
+    /// The number that the next call will get.
+    pub const fn next_number(&self) -> usize {
         self.calls.len()
     }
 
     /// Returns the call's number and its request. Its outcome stays unknown if the caller dies.
-    pub(crate) fn begin(&mut self, key: String, is_read: bool) -> (usize, Add) {
+    pub fn begin(&mut self, key: String, is_read: bool) -> (usize, Add) {
         self.clock += 1;
         let add = Add { key, amount: if is_read { 0 } else { self.clock.unsigned_abs() } };
         let outcome = Err(Fate::MaybeDelivered);
@@ -59,7 +70,8 @@ impl History {
         (self.calls.len() - 1, add)
     }
 
-    pub(crate) fn end(&mut self, number: usize, outcome: Result<u64, (Fate, String)>) {
+    /// Records the reply to a call, or the fate and the text of its error.
+    pub fn end(&mut self, number: usize, outcome: Result<u64, (Fate, String)>) {
         self.clock += 1;
         let call = &mut self.calls[number];
         match &outcome {
@@ -70,11 +82,12 @@ impl History {
     }
 
     /// Describes the first of these calls that has no reply.
-    pub(crate) fn first_failure(&self, numbers: Range<usize>) -> Option<String> {
+    pub fn first_failure(&self, numbers: Range<usize>) -> Option<String> {
         self.calls[numbers].iter().find(|call| call.outcome.is_err()).map(|call| format!("{call:?}"))
     }
 
-    pub(crate) fn check(&self) -> Result<(), String> {
+    /// Checks that the calls of each key are linearizable.
+    pub fn check(&self) -> Result<(), String> {
         // A call with an unknown outcome need not take effect. Leaving out those that never reached the database can
         // only make the check stricter, and spares the checker all their subsets.
         let counts = |call: &&Call| match call.outcome {

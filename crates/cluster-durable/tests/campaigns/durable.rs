@@ -1,4 +1,4 @@
-//! Durable state under the counters' faults of network and operator, and under faults of its store.
+//! Durable state under faults of network and operator, and under faults of its store.
 //! `SIMULATION_SEED=1000..1500` tries other seeds.
 
 mod platform;
@@ -8,14 +8,14 @@ mod transit;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use campaign_support::history::NOT_LINEARIZABLE;
+use campaign_support::nemesis;
+use campaign_support::world::{Failure, NODES, S, World};
 use cluster_durable::store::{Arbiter, Tables};
 use cluster_durable::{Bug, Durable};
 use cluster_manager::Fate;
 use cluster_testkit::{Nemesis, SimStore, Simulation, StaleServer, StoreCosts, StoreFault};
 
-use crate::history::NOT_LINEARIZABLE;
-use crate::nemesis;
-use crate::world::{Failure, NODES, S, World};
 use process::{Accounts, KEYS, LONG, Way, member};
 
 const NOT_CONSERVED: &str = "money is not conserved";
@@ -105,7 +105,8 @@ fn simulation_of(arbiter: Arbiter, way: Way, bug: Option<Bug>) -> Simulation {
             let faults = async {
                 match arbiter {
                     Arbiter::Store => platform::run(nemesis.clone()).await,
-                    _ => nemesis::run(nemesis.clone()).await,
+                    // The nodes keep their weights in this campaign.
+                    _ => nemesis::run(nemesis.clone(), |_, _| {}).await,
                 }
             };
             tokio::join!(biased; faults, disturb_store(&nemesis), add_stale_servers(&nemesis)).0?;

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use campaign_support::world::{Failure, S};
 use cluster_durable::store::Tables;
 use cluster_manager::types::Draws;
 use cluster_testkit::{SimStore, StoreFault};
@@ -12,7 +13,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::isolation::drain;
 use super::process::Order;
 use super::{MS, OVERTAKEN, Trial};
-use crate::world::{Failure, S};
 
 pub(super) const NO_GOODPUT: &str = "goodput is not back";
 

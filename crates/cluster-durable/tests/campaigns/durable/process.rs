@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use campaign_support::world::{self, CALLS_PER_SECOND, Failure, S, TIMEOUT, with};
 use cluster_durable::store::{Arbiter, Tables};
 use cluster_durable::{Bug, Durable, DurableError, Entity, Settings, Turn};
 use cluster_manager::types::Seed;
@@ -12,7 +13,6 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::transit::{self, Step, Transit};
-use crate::world::{self, CALLS_PER_SECOND, Failure, S, TIMEOUT, with};
 
 pub(super) const SHARDS: u32 = 12;
 pub(super) const KEYS: u64 = 16;

@@ -8,12 +8,12 @@ mod recovery;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use campaign_support::world::{Failure, S};
 use cluster_durable::store::Tables;
 use cluster_durable::{Bug, Durable};
 use cluster_manager::types::Seed;
 use cluster_testkit::{Nemesis, SimStore, Simulation, StoreCosts};
 
-use crate::world::{Failure, S};
 use process::{Keys, member};
 
 const MS: Duration = Duration::from_millis(1);

@@ -5,10 +5,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use cluster_manager::types::seed::Draws;
-use cluster_shards::Shards;
 use cluster_testkit::world::name_of;
 use cluster_testkit::{Act, Nemesis, SimNode};
-use counter::Add;
 
 use crate::world::{CALLS_PER_SECOND, Failure, NODES, S, TIMEOUT, World};
 
@@ -24,13 +22,17 @@ const SHUTDOWN_TIME: Duration = Duration::from_secs(9);
 struct Chaos {
     nemesis: Nemesis,
     draws: Draws,
+    apply_weight: fn(&SimNode, u32),
     paused: BTreeSet<usize>,
     /// With the time at which each process has ended.
     down: BTreeMap<usize, Duration>,
 }
 
-pub(crate) async fn run(nemesis: Nemesis) -> Result<(), Failure> {
-    let mut chaos = Chaos { draws: nemesis.rng("faults"), nemesis, paused: BTreeSet::new(), down: BTreeMap::new() };
+/// Turns the load on, injects the faults, and then checks that goodput returns. One of the faults calls `apply_weight`
+/// to change a node's share of the shards.
+pub async fn run(nemesis: Nemesis, apply_weight: fn(&SimNode, u32)) -> Result<(), Failure> {
+    let mut chaos =
+        Chaos { draws: nemesis.rng("faults"), nemesis, apply_weight, paused: BTreeSet::new(), down: BTreeMap::new() };
     chaos.with(|world| world.is_under_load = true);
     while chaos.nemesis.now() < LAST_ROUND {
         chaos.round().await?;
@@ -128,8 +130,8 @@ impl Chaos {
         // The first node always takes shards.
         let weight = self.draws.below(4) as u32 + u32::from(node == 0);
         self.nemesis.note(&format!("node {node} gets the weight {weight}"));
-        if let Some(counters) = self.node(node).and_then(|node| node.exposed::<Shards<Add>>()) {
-            counters.set_weight(weight);
+        if let Some(node) = self.node(node) {
+            (self.apply_weight)(&node, weight);
         }
     }
 
@@ -226,9 +228,9 @@ impl Chaos {
         let deadline = self.nemesis.now() + RECOVERY_TIME;
         loop {
             let is_last_chance = self.nemesis.now() + 5 * S + TIMEOUT > deadline;
-            let first = self.with(|world| world.history.len());
+            let first = self.with(|world| world.history.next_number());
             self.nemesis.sleep(5 * S).await;
-            let calls = first..self.with(|world| world.history.len());
+            let calls = first..self.with(|world| world.history.next_number());
             self.nemesis.sleep(TIMEOUT).await;
             let too_few = (calls.len() < NODES * (5 * CALLS_PER_SECOND as usize - 1)).then(|| "too few calls".into());
             match self.with(|world| world.history.first_failure(calls)).or(too_few) {

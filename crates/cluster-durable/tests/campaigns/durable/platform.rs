@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use campaign_support::world::{Failure, NODES, S, TIMEOUT, World};
 use cluster_durable::store::Tables;
 use cluster_manager::ProblemKind;
 use cluster_manager::types::seed::Draws;
 use cluster_testkit::{Act, Nemesis, SimNode, SimStore, StoreFault};
 
 use super::process::SHARDS;
-use crate::world::{Failure, NODES, S, TIMEOUT, World};
 
 /// No round begins after this time.
 const LAST_ROUND: Duration = Duration::from_secs(60);
@@ -173,9 +173,9 @@ impl Platform {
                 deadline = latest.min(self.nemesis.now() + RECOVERY_TIME);
             }
             let began = self.nemesis.now();
-            let (before, first) = (self.shares().await, self.with(|world| world.history.len()));
+            let (before, first) = (self.shares().await, self.with(|world| world.history.next_number()));
             self.nemesis.sleep(5 * S).await;
-            let calls = first..self.with(|world| world.history.len());
+            let calls = first..self.with(|world| world.history.next_number());
             self.nemesis.sleep(TIMEOUT).await;
             let after = self.shares().await;
             let has_moved = (before != after || calls.is_empty()).then(|| format!("{before:?} became {after:?}"));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use campaign_support::world::Failure;
 use cluster_durable::store::Tables;
 use cluster_durable::{Durable, Entity, Settings, Turn};
 use cluster_manager::{Channel, HandlerError, Roster};
@@ -14,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::Setup;
-use crate::world::Failure;
 
 #[derive(Default)]
 pub(super) struct Neighbours {
