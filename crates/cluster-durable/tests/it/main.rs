@@ -6,6 +6,7 @@ mod bad_days;
 mod bad_input;
 mod calls;
 mod costs;
+mod determinism;
 mod fleet;
 mod groups;
 mod handlers;
