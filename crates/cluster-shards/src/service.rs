@@ -105,6 +105,12 @@ pub trait Service: Send + Sync + 'static {
         async {}
     }
 
+    /// Replaces the time after which [`wind_down`](Self::wind_down) is dropped.
+    #[doc(hidden)]
+    fn wind_down_time_max(&self) -> Duration {
+        Self::TIMEOUT / 2
+    }
+
     /// Runs after the last request, when the shard moves, the node shuts down or the roster changes. It does not run
     /// when the lease is lost. It may return up to 256 MiB for the next owner's [`load`](Self::load).
     /// [`Term::stopping`] has completed by then, and the shard's [tasks](Shard::spawn) have ended.
@@ -128,9 +134,17 @@ pub struct Shard {
     pub(crate) count: u32,
     pub(crate) term: Term,
     pub(crate) tasks: Arc<Tasks>,
+    pub(crate) handed_over_by: Option<u64>,
 }
 
 impl Shard {
+    /// The token of the term whose owner has handed the shard over, and so was alive at its end.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn handed_over_by(&self) -> Option<u64> {
+        self.handed_over_by
+    }
+
     /// Its number in the group, from 0.
     #[must_use]
     pub const fn index(&self) -> u32 {

@@ -1,5 +1,6 @@
 //! One shard on this node, from the claim of its lease to its hand-over.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -143,7 +144,8 @@ impl<S: Service> Keeper<'_, S> {
     async fn own(&self, term: Term) -> Result<(), String> {
         let group = &self.slots.group;
         let stopping = term.stopping();
-        let shard = Shard { index: self.slot.shard, count: group.count, term, tasks: Arc::default() };
+        let handed_over_by = self.slot.state().passed.as_ref().map(|passed| passed.token);
+        let shard = Shard { index: self.slot.shard, count: group.count, term, tasks: Arc::default(), handed_over_by };
         let handover = Handover { slots: self.slots, slot: &self.slot, token: shard.token() };
         let _holding = Holding(self);
         let (saved, from, reservation) = self.begin_term(&shard.term);
@@ -366,19 +368,40 @@ impl<S: Service> Keeper<'_, S> {
         mut tasks: Runner<'_>,
     ) -> Result<(Option<Successor<'a>>, Option<Saved>), String> {
         let custody = Custody::new(&self.slots.group, shard.index);
-        let leaving = async {
-            tokio::select! {
-                biased;
-                () = shard.term.stopping() => Ok(None),
-                successor = handover.find_successor() => Ok(successor),
-            }
-        };
-        let successor = tasks.beside(leaving).await?;
-        tasks.beside(self.wind_down(shard)).await?;
+        let successor = tasks.beside(self.prepare_move(shard, handover)).await?;
         Ok((successor, Self::bounded("saving", self.save(shard, instance, tasks, custody)).await?))
     }
 
-    /// The successor waits for `TIMEOUT`, and the other half is for the `save`.
+    /// Waits until the shard has to go and has wound down, and returns the member that takes it.
+    async fn prepare_move<'a>(
+        &self,
+        shard: &Shard,
+        handover: &Handover<'a, S>,
+    ) -> Result<Option<Successor<'a>>, String> {
+        let find_successor = || async {
+            tokio::select! {
+                biased;
+                () = shard.term.stopping() => None,
+                successor = handover.find_successor() => successor,
+            }
+        };
+        let successor = find_successor().await;
+        let mut wind_down = pin!(self.wind_down(shard));
+        // A successor waits for `TIMEOUT`, of which half is for the `save`.
+        if self.service.wind_down_time_max() <= S::TIMEOUT / 2 {
+            return wind_down.await.map(|()| successor);
+        }
+        // The offer also holds a permit on both sides. So a long wind-down withdraws it, and makes another at its end.
+        let pause_budget = self.slots.group.pause_budget;
+        if let Ok(ended) = timeout(pause_budget / 16, &mut wind_down).await {
+            return ended.map(|()| successor);
+        }
+        drop(successor);
+        wind_down.await?;
+        // The shard may be assigned to this node again. It is then released and loaded anew, since it has wound down.
+        Ok(timeout(pause_budget, find_successor()).await.unwrap_or_default())
+    }
+
     async fn wind_down(&self, shard: &Shard) -> Result<(), String> {
         let work = caught(async {
             self.service.wind_down(shard).await;
@@ -387,7 +410,7 @@ impl<S: Service> Keeper<'_, S> {
         tokio::select! {
             biased;
             () = shard.term.stopping() => Ok(()),
-            ended = timeout(S::TIMEOUT / 2, work) => ended.unwrap_or(Ok(())).map_err(|error| format!("winding down {error}")),
+            ended = timeout(self.service.wind_down_time_max(), work) => ended.unwrap_or(Ok(())).map_err(|error| format!("winding down {error}")),
         }
     }
 
