@@ -51,6 +51,10 @@ pub enum Bug {
     IgnoresVoters,
     /// A message that has been read runs, although a turn has cancelled or erased it since.
     RunsWithdrawnMessages,
+    /// A message is postponed if the store fails while its handler's receiver is looked up.
+    PostponesWithoutRoute,
+    /// A message uses an attempt if the store cannot read its key's state.
+    CountsUnreadableState,
 }
 
 impl Bug {

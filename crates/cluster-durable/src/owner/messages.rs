@@ -5,4 +5,5 @@
 
 pub(crate) mod delivery;
 pub(crate) mod fetcher;
+mod outcome;
 pub(crate) mod poller;

@@ -49,7 +49,8 @@ const SKIPPED_MAX: usize = 256;
 /// Who had a shard in its last term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Predecessor {
-    ThisProcess,
+    /// This process, or one that has handed the shard over. No message can have ended it.
+    Survived,
     Other,
 }
 
@@ -59,7 +60,10 @@ pub(crate) enum CrashCheck {
     None,
     /// Mark the message as running, and commit that before its handler starts.
     Mark,
-    /// The message has the mark of a run that has never ended, so it is postponed without a run.
+    /// One marked run has never ended. The message may only have run beside a crash, so it waits without losing its
+    /// place or an attempt.
+    Wait,
+    /// Several marked runs in a row have never ended, so the message counts as failed, and is postponed without a run.
     Postpone {
         crashes: u32,
     },
@@ -131,7 +135,8 @@ pub(crate) struct Ticket {
     id: Bytes,
     /// The bytes of the memory budget that the message holds.
     weight: usize,
-    slot: Slot,
+    /// A parked message has no slot.
+    slot: Option<Slot>,
 }
 
 /// A message that has left its mailbox, and may still wait for its key's turn.
@@ -342,7 +347,7 @@ impl Scheduler {
         let ((shard, key), slot) = self.resources.slots.take(now)?;
         let mailboxes = self.shards.get_mut(&shard).expect("the keys of a closed term wait for no slot");
         let (message, weight) = mailboxes.start(&key, &mut self.resources);
-        let ticket = Ticket { term: mailboxes.term, key, id: message.position.id.clone(), weight, slot };
+        let ticket = Ticket { term: mailboxes.term, key, id: message.position.id.clone(), weight, slot: Some(slot) };
         let started = Started { id: ticket.id.clone(), is_withdrawn: mailboxes.withdrawals.take(&ticket.id) };
         self.started.insert((ticket.term, Arc::clone(&ticket.key)), started);
         Some(Run { crash_check: mailboxes.crash_check(&message, now), message, ticket })
@@ -353,9 +358,25 @@ impl Scheduler {
         self.resources.slots.next_at().filter(|_| !self.is_draining)
     }
 
+    /// A started message cannot run yet. Its slot goes to other keys, while the later messages of its key keep waiting.
+    pub(crate) fn park(&mut self, ticket: &mut Ticket) {
+        ticket.slot.take().inspect(|slot| self.resources.slots.release(*slot));
+    }
+
+    /// Puts a parked message back at the head of its mailbox, unless it was withdrawn or its term has closed.
+    pub(crate) fn unpark(&mut self, Run { message, crash_check, ticket }: Run, now: Instant) {
+        let is_withdrawn = self.is_withdrawn(&ticket);
+        let Some((mailboxes, _)) = self.shard(ticket.term).filter(|_| !is_withdrawn) else {
+            self.handle_staged(&ticket, now);
+            return self.handle_settled(ticket);
+        };
+        mailboxes.put_back(message, crash_check);
+        self.handle_staged(&ticket, now);
+    }
+
     /// The run has ended, and its key's next message may begin.
     pub(crate) fn handle_staged(&mut self, ticket: &Ticket, now: Instant) {
-        self.resources.slots.release(ticket.slot);
+        ticket.slot.inspect(|slot| self.resources.slots.release(*slot));
         self.started.remove(&(ticket.term, Arc::clone(&ticket.key)));
         if let Some((mailboxes, resources)) = self.shard(ticket.term) {
             mailboxes.handle_staged(&ticket.key, now, resources);

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Database;
 use crate::owner::admission::batch_size::{BatchSizer, Size};
-use crate::owner::admission::deadlines::{Kind, Priority};
+use crate::owner::admission::deadlines::Priority;
 use crate::owner::admission::fair_queue::{Arrival, FairQueue};
 use crate::owner::health::monitor::Problem;
 use crate::owner::shard::freshness::KnownHead;
@@ -322,11 +322,9 @@ impl Reader {
         is_store_up
     }
 
-    fn refuse_unreadable(&self, Entry { key, priority, answer, .. }: Entry, problem: &str) {
+    fn refuse_unreadable(&self, Entry { key, answer, .. }: Entry, problem: &str) {
         let reason = format!("the row of the key {key:?} is unreadable: {problem}");
         self.database.monitor.report(Problem::KeyFails, &reason);
-        // To a caller, only an outcome with a receipt is final.
-        let refusal = if priority.kind() == Kind::Request { Refusal::Again } else { Refusal::Failed };
-        let _ = answer.send(Err(refusal(reason)));
+        let _ = answer.send(Err(Refusal::Again(reason)));
     }
 }

@@ -10,14 +10,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::Database;
 use super::identity::announced_origins;
 use crate::caller::address::{Address, Directory};
 use crate::entity::EntityType;
-use crate::entity::erased::RunError;
+use crate::entity::erased::{Cause, RunError};
+use crate::planted::Bug;
 use crate::store::Group;
+use crate::store::calls::pause_after;
 use crate::sync::lock;
 
 /// How often a route is compared with what the receiver's members say of their store.
@@ -39,16 +41,38 @@ pub(crate) struct Route {
     checked: Instant,
 }
 
+enum SearchError {
+    Store(String),
+    NoRoute(RunError),
+}
+
 impl Routes {
     pub(crate) fn new(own: Arc<Address>, directory: Arc<Directory>, database: Arc<Database>) -> Self {
         Self { own, directory, database, known: Mutex::default(), searches: Semaphore::new(1) }
     }
 
-    pub(crate) async fn to(&self, entity: EntityType) -> Result<Route, RunError> {
+    /// If the store fails, a request is refused, since its caller repeats it. A message waits here instead: a failed run
+    /// would lose its place in the order, and would repeat whatever its handler has done.
+    pub(crate) async fn to(&self, entity: EntityType, cause: Cause) -> Result<Route, RunError> {
+        let may_wait = cause != Cause::Request && !Bug::PostponesWithoutRoute.is_planted();
+        let mut failures = 0;
+        loop {
+            match self.try_find(entity).await {
+                Ok(route) => return Ok(route),
+                Err(SearchError::NoRoute(error)) => return Err(error),
+                Err(SearchError::Store(_)) if may_wait => failures += 1,
+                Err(SearchError::Store(reason)) => return Err(RunError::NotYet(reason)),
+            }
+            sleep(pause_after(failures)).await;
+        }
+    }
+
+    async fn try_find(&self, entity: EntityType) -> Result<Route, SearchError> {
         if let Some(route) = self.cached(entity) {
             return Ok(route);
         }
-        let address = self.directory.find(entity, &self.own.name).map_err(RunError::Failed)?;
+        let address =
+            self.directory.find(entity, &self.own.name).map_err(RunError::Failed).map_err(SearchError::NoRoute)?;
         let _only_search = self.searches.acquire().await;
         if let Some(route) = self.cached(entity) {
             return Ok(route);
@@ -70,11 +94,11 @@ impl Routes {
         Some(route.clone())
     }
 
-    async fn search(&self, Address { name, count, host, .. }: &Address) -> Result<Group, RunError> {
+    async fn search(&self, Address { name, count, host, .. }: &Address) -> Result<Group, SearchError> {
         // The announcements are read before the store, because a member announces a group only after creating it.
         let origins = announced_origins(host);
-        let found = self.database.find(name).await.map_err(RunError::NotYet)?;
-        match found {
+        let found = self.database.find(name).await.map_err(SearchError::Store)?;
+        let group = match found {
             _ if is_elsewhere(&origins, found) => Err(RunError::Failed(format!(
                 "a message is for the group {name:?}, which is served from another database than {:?}: give both the same one",
                 self.own.name
@@ -87,7 +111,8 @@ impl Routes {
                 group.shards
             ))),
             Some(group) => Ok(group),
-        }
+        };
+        group.map_err(SearchError::NoRoute)
     }
 
     pub(crate) fn address_of(&self, group: Group) -> Option<Arc<Address>> {

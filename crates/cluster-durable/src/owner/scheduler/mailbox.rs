@@ -195,6 +195,13 @@ impl Mailbox {
         (message, weight)
     }
 
+    /// Undoes `start`. The message has kept its memory.
+    pub(super) fn put_back(&mut self, message: Message) {
+        self.bytes += weight(&message);
+        self.unsettled -= 1;
+        self.waiting.push_front(Waiting { message, is_prefetched: false });
+    }
+
     /// Ends a run. If the key now has to wait for a read, its window grows or shrinks by how quickly the mailbox
     /// drained.
     pub(super) fn handle_staged(&mut self, now: Instant) {

@@ -90,19 +90,28 @@ fn with_state(message: &Message, tag: u64, crashes: u32, waits: u64) -> Message 
     Message { body: body.unwrap_or_else(|_damaged| message.body.clone()), ..message.clone() }
 }
 
-/// The message as it is stored while it runs. A commit cannot overwrite a row, so the row moves by a millisecond: a
-/// plain message stays ahead of its successors, and a timer does not become early.
+/// The message as it is stored while it runs.
 pub(crate) fn marked(message: &Message) -> Message {
     let runs = match Mark::of(message) {
         Some(Mark::Paused(crashes)) => crashes.saturating_add(1),
-        // This process has reloaded the shard during the run, which is no crash.
+        // A reload or a planned move has cut the run short, which is no crash.
         Some(Mark::Running(runs)) => runs,
         None => 1,
     };
-    let mut marked = with_state(message, RUNNING, runs, waits(message));
+    in_place(with_state(message, RUNNING, runs, waits(message)))
+}
+
+/// The message after its first marked run has never ended. It has not failed, and keeps its place.
+pub(crate) fn suspected(message: &Message) -> Message {
+    in_place(with_state(message, PAUSED, 1, waits(message)))
+}
+
+/// A commit cannot overwrite a row, so the row moves by a millisecond: a plain message stays ahead of its successors, and
+/// a timer does not become early.
+fn in_place(mut message: Message) -> Message {
     let due = message.position.due;
-    marked.position.due = if message.position.is_plain() && due > 0 { due - 1 } else { due + 1 };
-    marked
+    message.position.due = if message.position.is_plain() && due > 0 { due - 1 } else { due + 1 };
+    message
 }
 
 /// Postpones a message that this node could not give to its handler, such as one from a newer program.
@@ -117,12 +126,16 @@ pub(crate) fn after_failure(message: &Message, now: Now) -> Message {
     postponed(with_state(message, UNMARKED, 0, waits(message)), now, pause.mul_f64(1.0 - jitter(message) / 5.0))
 }
 
-/// Postpones a message whose run has never ended. The jitter adds up to half of the pause, which separates a poison
-/// message from those that only ran beside it.
+/// Postpones a message whose run has never ended.
 pub(crate) fn after_crash(message: &Message, crashes: u32, now: Now) -> Message {
+    postponed(with_state(message, PAUSED, crashes, waits(message)), now, crash_pause(message, crashes))
+}
+
+/// The jitter adds up to half of the pause, which separates a poison message from those that only ran beside it.
+pub(crate) fn crash_pause(message: &Message, crashes: u32) -> Duration {
     // The clamp only keeps the power from overflowing.
     let pause = CRASH_PAUSE_MAX.min(CRASH_PAUSE_MIN * 3_u32.pow(crashes.clamp(1, 8) - 1));
-    postponed(with_state(message, PAUSED, crashes, waits(message)), now, pause.mul_f64(1.0 + jitter(message) / 2.0))
+    pause.mul_f64(1.0 + jitter(message) / 2.0)
 }
 
 fn postponed(mut message: Message, now: Now, pause: Duration) -> Message {

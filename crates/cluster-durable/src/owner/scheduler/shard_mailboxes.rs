@@ -61,6 +61,8 @@ pub(super) struct ShardMailboxes {
     overflowed: BTreeSet<Arc<str>>,
     /// The ids of the messages that are in a mailbox or unsettled. A mark moves a row, so positions would not do.
     known_ids: HashSet<Bytes>,
+    /// What is left of the crash check of each message that was put back, by its id.
+    remaining_checks: BTreeMap<Bytes, CrashCheck>,
     pub(super) withdrawals: Withdrawals,
     /// The last message that a poll has found in the range that the back cursor has passed.
     straggler: Option<Position>,
@@ -78,6 +80,7 @@ impl ShardMailboxes {
             mailboxes: BTreeMap::new(),
             overflowed: BTreeSet::new(),
             known_ids: HashSet::new(),
+            remaining_checks: BTreeMap::new(),
             withdrawals: Withdrawals::default(),
             straggler: None,
             rescanned_at: time.instant,
@@ -384,12 +387,23 @@ impl ShardMailboxes {
         self.mailboxes.get_mut(key).expect(HAS_MAILBOX).start(&mut resources.memory)
     }
 
+    pub(super) fn put_back(&mut self, message: Message, remaining: CrashCheck) {
+        self.remaining_checks.insert(message.position.id.clone(), remaining);
+        self.mailboxes.get_mut(&*message.key).expect(HAS_MAILBOX).put_back(message);
+    }
+
     /// Decides how to guard against a message that may have ended the process of the shard's last owner.
-    pub(super) fn crash_check(&self, message: &Message, now: Instant) -> CrashCheck {
+    pub(super) fn crash_check(&mut self, message: &Message, now: Instant) -> CrashCheck {
+        if let Some(remaining) = self.remaining_checks.remove(&message.position.id) {
+            return remaining;
+        }
         let Time { instant, now: clocks, latency } = self.opened;
         let may_have_died = self.predecessor == Predecessor::Other;
         let is_inherited = message.position.due <= clocks.latest() && now < instant + CRASH_CHECK_PERIOD + 4 * latency;
         match Mark::of(message) {
+            Some(Mark::Running(1)) if may_have_died => CrashCheck::Wait,
+            // The shard has moved during that wait, which no row records.
+            Some(Mark::Paused(1)) => CrashCheck::Wait,
             Some(Mark::Running(crashes)) if may_have_died => CrashCheck::Postpone { crashes },
             Some(Mark::Running(_) | Mark::Paused(_)) => CrashCheck::Mark,
             None if may_have_died && is_inherited => CrashCheck::Mark,

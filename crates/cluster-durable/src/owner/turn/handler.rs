@@ -21,7 +21,7 @@ use crate::store::Message;
 
 /// Returns the effects and the reply.
 pub(super) async fn run(group: &GroupContext, input: Input<'_>) -> Result<(Effects, Bytes), RunError> {
-    let key = input.key;
+    let Input { key, cause, .. } = input;
     let began = Instant::now();
     let output = group.entity.run(input).await;
     group.monitor.activity().totals.runs.add(began.elapsed());
@@ -36,7 +36,7 @@ pub(super) async fn run(group: &GroupContext, input: Input<'_>) -> Result<(Effec
     let mut effects = Effects { version: group.address.entity.version, state, withdrawn, ..Effects::default() };
     if !actions.outbox.is_empty() {
         effects.trace = Trace::current();
-        effects.sent = Box::pin(address_messages(group, actions.outbox)).await?;
+        effects.sent = Box::pin(address_messages(group, actions.outbox, cause)).await?;
     }
     Ok((effects, reply))
 }
@@ -72,14 +72,18 @@ pub(crate) async fn run_message(
     })
 }
 
-async fn address_messages(group: &GroupContext, outbox: Vec<Outgoing>) -> Result<Vec<NewMessage>, RunError> {
+async fn address_messages(
+    group: &GroupContext,
+    outbox: Vec<Outgoing>,
+    cause: Cause,
+) -> Result<Vec<NewMessage>, RunError> {
     let mut receivers = Vec::new();
     for Outgoing { to, key, .. } in &outbox {
         receivers.push(if to.id == group.address.entity.id {
             (group.address.shards.shard_of(key), None)
         } else {
             group.database.require_services("messages for other groups").map_err(RunError::Failed)?;
-            let route = group.routes.to(*to).await?;
+            let route = group.routes.to(*to, cause).await?;
             let forward = Forward { from: group.database.group().id, to: route.group, version: to.version };
             (route.address.shards.shard_of(key), Some(forward))
         });

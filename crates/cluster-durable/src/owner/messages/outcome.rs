@@ -1,0 +1,62 @@
+//! Reports what has become of a stored message, once the store has committed that.
+//!
+//! A failure goes to health and the log. It also enters the scheduler's list of failing messages, from which operators
+//! get the last error, and leaves that list when the message is applied. Nothing here affects when a message runs.
+
+use std::time::Duration;
+
+use cluster_manager::pool::context::deadline_after;
+use tokio::time::Instant;
+
+use crate::owner::context::GroupContext;
+use crate::owner::health::monitor::Problem;
+use crate::owner::scheduler::{Failure, Run, retries};
+use crate::store::Message;
+
+/// What the commit of a message's turn records.
+pub(super) enum Outcome {
+    Applied,
+    Failed(String),
+    /// An earlier run may have ended its process, so the message is postponed without a run.
+    Crashed {
+        pause_s: u64,
+    },
+}
+
+pub(super) fn report(group: &GroupContext, Run { message, ticket, .. }: &Run, outcome: Outcome) {
+    let Message { key, failures, .. } = message;
+    let failure = match outcome {
+        Outcome::Applied => {
+            group.monitor.count_message();
+            None
+        }
+        Outcome::Failed(reason) => {
+            let attempt = u64::from(*failures) + 1;
+            let problem = format!(
+                "a message for the key {key:?} failed in attempt {attempt}, and is tried again: {reason}; \
+                 `cluster durable messages GROUP --failing` lists all that fail now"
+            );
+            group.monitor.report(Problem::MessageFails, &problem);
+            Some(failure(group, message, retries::PAUSE_MAX, reason))
+        }
+        Outcome::Crashed { pause_s } => {
+            const CRASHED: &str = "was running when its process ended or lost the shard";
+            let problem = format!(
+                "a message for the key {key:?} {CRASHED}, and waits {pause_s} s: if that recurs, drop it, or look for a \
+                 handler that aborts, or runs out of stack or memory"
+            );
+            group.monitor.report(Problem::MessageCrashes(pause_s), &problem);
+            Some(failure(group, message, Duration::from_secs(pause_s), format!("it {CRASHED}")))
+        }
+    };
+    if failure.is_some() || *failures > 0 {
+        group.scheduler.lock().handle_outcome(ticket.term, message, failure);
+    }
+}
+
+fn failure(group: &GroupContext, message: &Message, pause: Duration, error: String) -> Failure {
+    let at = Instant::now();
+    let age = group.database.now().of(&message.position).saturating_sub(retries::first_due(message));
+    let next_by = deadline_after(at, pause.saturating_add(group.address.entity.message_timeout));
+    Failure { at, age: Duration::from_millis(age), next_by, error }
+}
