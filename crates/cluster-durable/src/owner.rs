@@ -26,6 +26,7 @@ mod term;
 mod turn;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::layers::Layers;
@@ -139,6 +140,10 @@ impl Service for Owner {
     async fn handle(&self, _: &Shard, shard: &mut Self::State, call: Call) -> Result<Answer, HandlerError> {
         let outcome = self.answer(shard, call).await;
         Ok(Answer { token: shard.token(), clock: shard.clock(), outcome })
+    }
+
+    fn wind_down_time_max(&self) -> Duration {
+        self.group.settings.message_drain_time
     }
 
     async fn wind_down(&self, shard: &Shard) {

@@ -25,6 +25,10 @@ pub struct Settings {
     /// The most messages of the group whose handlers run on this node at once. Repeats get only half of these places, so
     /// that new messages can pass them. Default: 4,096.
     pub messages_at_once: u32,
+    /// For how long a shard's running messages may go on before a planned move. One that takes longer is cut short, and run
+    /// again by the next owner. Meanwhile the shard serves requests, and its other messages and timers wait. A shutdown gives
+    /// them at most half of its own timeout. Default: 15 s.
+    pub message_drain_time: Duration,
     /// Whether `serve` returns although the store is down or starting. The node is then unready, says why, and begins to
     /// serve when the store answers. Open the store [lazily](crate::store::Options::lazy) for that. Default: false.
     /// A node from `start` always waits.
@@ -44,6 +48,7 @@ impl Default for Settings {
             id_retention: Duration::from_secs(24 * 3600),
             messages_per_second: 10_000,
             messages_at_once: 4_096,
+            message_drain_time: Duration::from_secs(15),
             waits_for_store: false,
             arbiter: None,
             _planted: None,

@@ -158,6 +158,8 @@ pub(crate) struct Scheduler {
     /// The started message of each key. An entry outlasts the shard's mailboxes, because a planned move lets the
     /// message end while requests, which may withdraw it, go on.
     started: BTreeMap<(Term, Arc<str>), Started>,
+    /// When each message began that runs or waits for its commit, by its id.
+    running_since: BTreeMap<Bytes, Instant>,
     resources: Resources,
     failures: Failures,
     is_draining: bool,
@@ -171,6 +173,7 @@ impl Scheduler {
         Self {
             shards: BTreeMap::new(),
             started: BTreeMap::new(),
+            running_since: BTreeMap::new(),
             resources,
             failures: Failures::default(),
             is_draining: false,
@@ -350,6 +353,7 @@ impl Scheduler {
         let ticket = Ticket { term: mailboxes.term, key, id: message.position.id.clone(), weight, slot: Some(slot) };
         let started = Started { id: ticket.id.clone(), is_withdrawn: mailboxes.withdrawals.take(&ticket.id) };
         self.started.insert((ticket.term, Arc::clone(&ticket.key)), started);
+        self.running_since.insert(ticket.id.clone(), now);
         Some(Run { crash_check: mailboxes.crash_check(&message, now), message, ticket })
     }
 
@@ -360,6 +364,7 @@ impl Scheduler {
 
     /// A started message cannot run yet. Its slot goes to other keys, while the later messages of its key keep waiting.
     pub(crate) fn park(&mut self, ticket: &mut Ticket) {
+        self.running_since.remove(&ticket.id);
         ticket.slot.take().inspect(|slot| self.resources.slots.release(*slot));
     }
 
@@ -397,6 +402,12 @@ impl Scheduler {
         &self.failures
     }
 
+    /// For how long each message has run, by its id. Runs of less than a second are left out.
+    pub(crate) fn run_times(&self, now: Instant) -> BTreeMap<Bytes, Duration> {
+        let long = self.running_since.iter().filter(|(_, since)| (now - **since).as_secs() > 0);
+        long.map(|(id, since)| (id.clone(), now - *since)).collect()
+    }
+
     /// The due messages that have been read and not applied. The store may have more.
     pub(crate) fn waiting(&self) -> usize {
         self.shards.values().map(ShardMailboxes::messages).sum()
@@ -404,6 +415,7 @@ impl Scheduler {
 
     /// The store has the outcome, or the term is over.
     pub(crate) fn handle_settled(&mut self, ticket: Ticket) {
+        self.running_since.remove(&ticket.id);
         self.resources.memory.release(ticket.weight);
         if let Some((mailboxes, resources)) = self.shard(ticket.term) {
             mailboxes.handle_settled(&ticket.key, resources);

@@ -6,9 +6,11 @@
 //!
 //! The poller holds its groups weakly, also during a call, so that it keeps none alive.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use cluster_manager::Cluster;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -46,6 +48,8 @@ struct PollLoop {
 struct GroupPoll {
     group: Weak<GroupContext>,
     shards: Vec<(Term, Position)>,
+    /// These are taken before the call, whose answer may have a message that has ended since.
+    run_times: BTreeMap<Bytes, Duration>,
 }
 
 /// When a poll next begins at the start of each shard.
@@ -111,7 +115,8 @@ impl PollLoop {
             if shards.is_empty() {
                 set_lag(&group, Duration::ZERO);
             }
-            parts.push(GroupPoll { group: Arc::downgrade(&group), shards });
+            let run_times = group.scheduler.lock().run_times(began.instant);
+            parts.push(GroupPoll { group: Arc::downgrade(&group), shards, run_times });
         }
         if after.is_empty() {
             return None;
@@ -119,7 +124,7 @@ impl PollLoop {
         let polled = self.clock.poll(&after, began.now).await;
         // The answer has one entry for each shard, in the order of `after`.
         let mut first = polled.as_ref().map_or(&[][..], |polled| &polled.first);
-        for GroupPoll { group, shards } in parts {
+        for GroupPoll { group, shards, run_times } in parts {
             let own = first.split_off(..shards.len()).unwrap_or_default();
             let Some(group) = group.upgrade() else { continue };
             group.database.note("read messages", began.instant, polled.as_ref().err());
@@ -133,7 +138,7 @@ impl PollLoop {
                     if let Some(hindrance) = &polled.hindrance {
                         group.monitor.report(Problem::StoreHindered, hindrance);
                     }
-                    report_lag(&group, own, began.now, looks_back);
+                    report_lag(&group, own, &run_times, began.now, looks_back);
                 }
                 Err(_) => {
                     group.scheduler.update(|scheduler| scheduler.handle_poll_failure());
@@ -147,8 +152,18 @@ impl PollLoop {
 }
 
 /// Shows in the metrics, and if need be in health, how late the first messages of a group's shards are.
-fn report_lag(group: &GroupContext, first: &[Option<(Position, String)>], now: Now, looks_back: bool) {
-    let lateness = |at: &Position| Duration::from_millis(now.of(at).saturating_sub(at.due));
+fn report_lag(
+    group: &GroupContext,
+    first: &[Option<(Position, String)>],
+    run_times: &BTreeMap<Bytes, Duration>,
+    now: Now,
+    looks_back: bool,
+) {
+    let lateness = |at: &Position| {
+        // A message gets no later while its handler has the time that the user has given it.
+        let excused = run_times.get(&at.id).copied().unwrap_or_default().min(group.address.entity.message_timeout);
+        Duration::from_millis(now.of(at).saturating_sub(at.due)).saturating_sub(excused)
+    };
     let (lag, key) = first.iter().flatten().map(|(at, key)| (lateness(at), &**key)).max().unwrap_or_default();
     // Only a look back sees the oldest message, so no other poll may lower the lag.
     set_lag(group, if looks_back { lag } else { lag.max(group.scheduler.polled_lag()) });
