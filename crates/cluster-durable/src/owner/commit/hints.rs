@@ -2,6 +2,7 @@
 //!
 //! Hints for the same shard are coalesced, so the number of shards bounds their memory. A hint is never repeated, and
 //! correctness must not depend on one: if it is lost, the messages only wait for their owner's next poll.
+//! A short timer for one of this node's own shards gets its hint when it is due, so that it need not wait for a poll.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -10,6 +11,7 @@ use std::time::Duration;
 use cluster_manager::NodeId;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::Notify;
+use tokio::time::sleep;
 
 use crate::caller::address::Address;
 use crate::owner::context::GroupContext;
@@ -20,9 +22,14 @@ use crate::wire::extension::{Extension, Hint};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A timer that is due within this many milliseconds is short. This also bounds the alarms of a shard.
+const SHORT_TIMER_MS: u64 = 1_000;
+
 pub(crate) struct Hints {
     group: Arc<GroupContext>,
     pending: Mutex<ByShard>,
+    /// The due times of short timers, each with its shard.
+    alarms: Mutex<BTreeSet<(u64, u32)>>,
     wake: Notify,
 }
 
@@ -50,7 +57,7 @@ fn merge(into: &mut Hint, hint: Hint) {
 
 impl Hints {
     pub(crate) fn new(group: Arc<GroupContext>) -> Self {
-        Self { group, pending: Mutex::default(), wake: Notify::new() }
+        Self { group, pending: Mutex::default(), alarms: Mutex::default(), wake: Notify::new() }
     }
 
     /// Gives the hints for this node's shards of the group straight to the scheduler, and queues the others for `run`.
@@ -61,6 +68,7 @@ impl Hints {
             return;
         }
         let now = self.group.database.now();
+        commits.iter().flat_map(|commit| &commit.sent).for_each(|message| self.set_alarm(message, now));
         let mut hints = ByShard::new();
         for (group, Message { position, key, .. }) in sent.filter(|(_, message)| needs_hint(message, now)) {
             let latest = if position.is_plain() { position.due } else { 0 };
@@ -81,15 +89,40 @@ impl Hints {
         }
     }
 
+    fn set_alarm(&self, Message { position, failures, .. }: &Message, now: Now) {
+        let is_new_timer = !position.is_plain() && *failures == 0;
+        let is_short = (now.timers + 1..=now.timers + SHORT_TIMER_MS).contains(&position.due);
+        if is_new_timer && is_short && self.group.shards.has(position.shard) {
+            lock(&self.alarms).insert((position.due, position.shard));
+            self.wake.notify_one();
+        }
+    }
+
+    /// Hints at the timers that are due, and returns the time until the next one.
+    fn fire_alarms(&self) -> Option<Duration> {
+        let mut alarms = lock(&self.alarms);
+        loop {
+            let (due, shard) = *alarms.first()?;
+            let now = self.group.address.host.wall_clock_ms();
+            if due > now {
+                return Some(Duration::from_millis(due - now));
+            }
+            alarms.pop_first();
+            self.group.scheduler.update(|scheduler| scheduler.handle_hint(Hint { shard, earliest: due, latest: 0 }));
+        }
+    }
+
     /// Sends the queued hints. Each owner gets one call at a time for a group, so a slow owner delays no other.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut calls = FuturesUnordered::new();
         let mut in_flight = BTreeSet::new();
         loop {
+            let next_alarm = self.fire_alarms();
             tokio::select! {
                 biased;
                 Some(receiver) = calls.next() => drop(in_flight.remove(&receiver)),
                 () = self.wake.notified() => {}
+                () = sleep(next_alarm.unwrap_or_default()), if next_alarm.is_some() => {}
             }
             let mut by_receiver = BTreeMap::<(u32, NodeId), (Arc<Address>, Vec<Hint>)>::new();
             lock(&self.pending).retain(|(group, _), Pending { hint, key, address }| {

@@ -36,6 +36,7 @@ pub(crate) enum Problem {
     GroupShared,
     KeyFails,
     KeyHot,
+    StateLarge,
     KeyOverloaded,
     Overloaded,
     MessageFails,
@@ -58,6 +59,7 @@ impl Problem {
             Self::StoreWentBack => ("durable_store_went_back", 3600),
             Self::KeyFails => ("durable_key_fails", 60),
             Self::KeyHot => ("durable_key_hot", 15),
+            Self::StateLarge => ("durable_state_large", 3600),
             Self::KeyOverloaded => ("durable_key_overloaded", 15),
             Self::MessageFails => ("durable_message_fails", 90),
             Self::MessageCrashes(pause) => ("durable_message_crashes", pause + 30),
@@ -138,7 +140,11 @@ impl Monitor {
                 Problem::KeyFails => durable.requests_failed += 1,
                 Problem::KeyOverloaded | Problem::Overloaded => stats.requests_refused += 1,
                 Problem::MessageFails | Problem::MessageCrashes(_) => durable.messages_failed += 1,
-                Problem::MessagesLate | Problem::StoreHindered | Problem::StoreSlow | Problem::KeyHot => {}
+                Problem::MessagesLate
+                | Problem::StoreHindered
+                | Problem::StoreSlow
+                | Problem::KeyHot
+                | Problem::StateLarge => {}
             }
         });
         let Some(cluster) = self.cluster.upgrade() else { return };

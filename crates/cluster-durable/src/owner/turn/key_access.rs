@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::encoding::format::ROW_OVERHEAD;
+use crate::encoding::format::{ROW_OVERHEAD, VALUE_LEN_MAX};
 use crate::encoding::record::StoredState;
 use crate::entity::erased::StateChange;
 use crate::owner::admission::byte_budget::Permit;
@@ -130,6 +130,16 @@ impl<'a> KeyAccess<'a> {
         let Self { group, shard, key, priority, .. } = *self;
         let permit = group.commit_queue.permit(effects.weight(), self.reservation.take(), priority).await;
         let permit = permit.ok_or_else(|| group.database.overloaded())?;
+        if let StateChange::Write(value) = &effects.state
+            && value.len() > VALUE_LEN_MAX / 2
+        {
+            let problem = format!(
+                "the state of the key {key:?} takes {} bytes, and cannot grow past {VALUE_LEN_MAX}: split the key, or keep its \
+                 history in a table of your own",
+                value.len()
+            );
+            group.monitor.report(Problem::StateLarge, &problem);
+        }
         let has_changed = effects.state != StateChange::Keep;
         let withdrawn = effects.withdrawn.clone();
         // The scheduler and the cache must hear of the turn before a commit can take it out of the journal.
