@@ -7,6 +7,7 @@
 
 pub(crate) mod address;
 mod miss;
+pub(crate) mod shared_reads;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +21,6 @@ use cluster_manager::pool::context::deadline_after;
 use cluster_manager::pool::in_words;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
 
 use crate::encoding::format::{self, millis};
 use crate::encoding::record::Record;
@@ -40,9 +40,6 @@ const EXPIRY_MARGIN: Duration = Duration::from_secs(5);
 
 const BACKOFF: Doubling = Doubling::new(Duration::from_millis(2), Duration::from_millis(500));
 
-/// How long a read waits for a change on a node that is stopping. Without a wait, a loop of reads would spin.
-const STOPPING_WAIT: Duration = Duration::from_millis(250);
-
 /// The future is boxed, because the body of an `async fn` would be compiled again in the user's crate.
 type Calling<'a> = BoxFuture<'a, Result<Bytes, DurableError>>;
 
@@ -54,7 +51,6 @@ pub(crate) struct Caller {
     next_id: Arc<AtomicU64>,
     /// What each shard's last answer said.
     clocks: Box<[Mutex<Option<ShardClock>>]>,
-    stopping: CancellationToken,
 }
 
 #[derive(Clone, Copy)]
@@ -64,12 +60,21 @@ struct ShardClock {
     received: Instant,
 }
 
+/// How a read goes on while the key has the revision that it names.
+#[derive(Default)]
+struct Poll {
+    /// Whether the read is a long poll, which waits for a change until shortly before its timeout.
+    waits: bool,
+    /// The record of that revision, if this node has it. The owner then never has to send it.
+    copy: Option<Bytes>,
+}
+
 impl Caller {
     pub(crate) fn new(cluster: &Cluster, address: Arc<Address>, next_id: Arc<AtomicU64>) -> Self {
         let hash = blake3::hash(format!("{} {}", cluster.life().get(), cluster.node()).as_bytes());
         let origin = *hash.as_bytes().first_chunk().expect("a hash has 32 bytes");
         let clocks = (0..address.count).map(|_| Mutex::new(None)).collect();
-        Self { address, origin, next_id, clocks, stopping: cluster.stopping() }
+        Self { address, origin, next_id, clocks }
     }
 
     /// Gives a request the user's id, or an automatic one. `unread` numbers the fields that this program never reads.
@@ -91,25 +96,12 @@ impl Caller {
 
     /// Returns the reply.
     pub(crate) fn ask<'a>(&'a self, key: &'a str, ask: Ask, timeout: Duration) -> Calling<'a> {
-        Box::pin(self.retry(key, Operation::Ask(ask), timeout))
+        Box::pin(self.retry(key, Operation::Ask(ask), timeout, Poll::default()))
     }
 
-    /// Returns the key's record. With `unless`, this is a long poll that waits while the key has that revision.
-    pub(crate) fn read<'a>(&'a self, key: &'a str, unless: Option<u64>, timeout: Duration) -> Calling<'a> {
-        Box::pin(async move {
-            format::check_len("the key", key).map_err(DurableError::Invalid)?;
-            let began = Instant::now();
-            let stopping = async {
-                self.stopping.cancelled().await;
-                sleep(STOPPING_WAIT).await;
-            };
-            tokio::select! {
-                biased;
-                record = self.retry(key, Operation::Read { unless }, timeout) => return record,
-                () = stopping, if unless.is_some() => {}
-            }
-            self.read(key, None, timeout.saturating_sub(began.elapsed())).await
-        })
+    /// Returns the key's record.
+    pub(crate) fn read<'a>(&'a self, key: &'a str, timeout: Duration) -> Calling<'a> {
+        Box::pin(self.retry(key, Operation::Read { unless: None }, timeout, Poll::default()))
     }
 
     /// Returns a page of keys. Any owner can list all keys, so each attempt asks the next shard.
@@ -144,12 +136,18 @@ impl Caller {
         self.address.entity.timeout.saturating_add(2 * SLACK)
     }
 
-    async fn retry(&self, key: &str, mut operation: Operation, timeout: Duration) -> Result<Bytes, DurableError> {
+    async fn retry(
+        &self,
+        key: &str,
+        mut operation: Operation,
+        timeout: Duration,
+        poll: Poll,
+    ) -> Result<Bytes, DurableError> {
         let shard = self.address.shards.shard_of(key);
         let began = Instant::now();
         let deadline = deadline_after(began, timeout);
-        // A last attempt without time for its answer would turn "not applied" into "unknown".
-        let last_attempt = deadline - SLACK.min((deadline - began) / 4);
+        let last_attempt = last_attempt(began, deadline);
+        let poll_ends = if poll.waits { last_attempt } else { began };
         let has_automatic_id = matches!(operation, Operation::Ask(Ask { attempt: Some(_), .. }));
         let mut may_be_applied = false;
         let mut pause = Duration::ZERO;
@@ -161,12 +159,22 @@ impl Caller {
             }
             let now = Instant::now();
             let timeout = self.attempt_timeout().min(deadline - now);
-            let call = call_for(key, &operation, timeout, last_attempt - now, owner_knows_extensions);
+            let is_read = matches!(operation, Operation::Read { .. });
+            let wait = if is_read { poll_ends - now } else { SLACK };
+            // Only the last answer of a long poll needs to carry an unchanged state.
+            let needs_record = is_read && wait <= timeout / 2 && poll.copy.is_none();
+            let call = call_for(key, &operation, wait.min(timeout / 2), owner_knows_extensions && !needs_record);
             let is_extension = call.key.is_empty();
             let answer = self.address.shards.ask_shard(shard, call, timeout).await;
             let now = Instant::now();
             let miss = match answer.map(|answer| self.note_clock(shard, answer)) {
-                Ok(Ok(record)) if is_unchanged(&operation, &record) && (is_extension || now < last_attempt) => continue,
+                Ok(Ok(record)) if is_unchanged(&operation, &record) => {
+                    let whole = if is_extension { poll.copy.clone() } else { Some(record) };
+                    match whole {
+                        Some(record) if now >= poll_ends => return Ok(record),
+                        _ => continue,
+                    }
+                }
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(refusal)) if is_extension && Extension::is_unknown_to_owner(&refusal) => {
                     owner_knows_extensions = false;
@@ -214,15 +222,17 @@ impl Caller {
     }
 }
 
-/// The call for an attempt that has this `timeout`. Further attempts may begin for `time_left`.
-fn call_for(key: &str, operation: &Operation, timeout: Duration, time_left: Duration, may_extend: bool) -> Call {
+/// When the last attempt may begin. One without time for its answer would turn "not applied" into "unknown".
+fn last_attempt(began: Instant, deadline: Instant) -> Instant {
+    deadline - SLACK.min((deadline - began) / 4)
+}
+
+/// The owner may keep the call waiting for `wait`, for its key's turn or for a change.
+fn call_for(key: &str, operation: &Operation, wait: Duration, may_extend: bool) -> Call {
     let key = key.to_owned();
-    let wait = if matches!(operation, Operation::Read { .. }) { time_left } else { SLACK };
-    let patience_ms = millis(wait.min(timeout / 2));
-    // Only the last answer of a long poll needs to carry an unchanged state.
-    let is_last_poll = timeout / 2 >= time_left;
+    let patience_ms = millis(wait);
     match operation.clone() {
-        Operation::Read { unless: Some(unless) } if may_extend && !is_last_poll => {
+        Operation::Read { unless: Some(unless) } if may_extend => {
             Extension::Watch { key, unless }.into_call(patience_ms)
         }
         Operation::Ask(Ask { id, attempt, version, request, unread }) if may_extend && !unread.is_empty() => {

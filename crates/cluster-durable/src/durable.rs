@@ -10,6 +10,7 @@ use cluster_manager::{Cluster, MessageError, NodeId, WeakCluster};
 use cluster_shards::ShardError;
 
 use crate::caller::Caller;
+use crate::caller::shared_reads::SharedReads;
 use crate::encoding::format::{self, VALUE_LEN_MAX};
 use crate::encoding::record::Record;
 use crate::entity::{Entity, EntityType, runner};
@@ -62,6 +63,7 @@ use crate::wire::extension::KeyRange;
 pub struct Durable<E> {
     cluster: WeakCluster,
     caller: Arc<Caller>,
+    reads: Arc<SharedReads>,
     entity: PhantomData<fn() -> E>,
 }
 
@@ -86,7 +88,8 @@ impl<E: Entity> Durable<E> {
     /// The name or the number of shards is invalid.
     pub fn new(cluster: &Cluster, name: &str, shards: u32) -> Result<Self, DurableError> {
         let caller = NodeState::of(cluster).add_caller(cluster, name, shards, EntityType::of::<E>())?;
-        Ok(Self { cluster: cluster.downgrade(), caller, entity: PhantomData })
+        let reads = Arc::new(SharedReads::new(Arc::clone(&caller), cluster.stopping()));
+        Ok(Self { cluster: cluster.downgrade(), caller, reads, entity: PhantomData })
     }
 
     /// Serves this node's share of the keys from now on. All members that serve the group need the same database.
@@ -145,7 +148,8 @@ impl<E: Entity> Durable<E> {
     /// Once this node is stopping, it waits for a change for at most a quarter of a second.
     ///
     /// # Errors
-    /// No owner answered in time, or the state cannot be decoded. A shard lets 1,024 readers wait, and a member 16,384.
+    /// No owner answered in time, or the state cannot be decoded. A handle and its clones let 1,024 readers wait for one key.
+    /// Those share one call, of which a shard lets 1,024 wait, and a member 16,384.
     ///
     /// # Cancel safety
     /// Safe.
@@ -155,7 +159,11 @@ impl<E: Entity> Durable<E> {
         unless: Option<u64>,
         timeout: Duration,
     ) -> Result<Snapshot<E::State>, DurableError> {
-        let bytes = self.caller.read(key, unless, timeout).await?;
+        format::check_len("the key", key).map_err(DurableError::Invalid)?;
+        let bytes = match unless {
+            Some(revision) => self.reads.wait(key, revision, timeout).await?,
+            None => self.caller.read(key, timeout).await?,
+        };
         if bytes.is_empty() {
             return Ok(Snapshot { state: E::State::default(), revision: 0 });
         }
@@ -195,7 +203,12 @@ impl<E: Entity> Durable<E> {
 
 impl<E> Clone for Durable<E> {
     fn clone(&self) -> Self {
-        Self { cluster: self.cluster.clone(), caller: Arc::clone(&self.caller), entity: PhantomData }
+        Self {
+            cluster: self.cluster.clone(),
+            caller: Arc::clone(&self.caller),
+            reads: Arc::clone(&self.reads),
+            entity: PhantomData,
+        }
     }
 }
 

@@ -1,0 +1,211 @@
+//! Request coalescing (single flight) for the readers that wait for a change, so that each state reaches a node once.
+//!
+//! The readers of one key and revision share one long poll. Its answer may have left the owner before some of them
+//! arrived, so it could be stale for those. The rule that keeps reads linearizable is that **a reader takes only the
+//! answer of a call that began after it arrived**. So the others share a second call, which *revalidates* the record, as
+//! HTTP's `If-None-Match` does, and carries a state only if that has changed again.
+//!
+//! Any of its readers drives a call, so none depends on a reader that was dropped or is not polled.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_manager::pool::context::deadline_after;
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared, WeakShared};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use super::{Caller, Calling, Poll, last_attempt};
+use crate::encoding::record::Record;
+use crate::error::DurableError;
+use crate::sync::lock;
+use crate::wire::Operation;
+
+/// Each reader of a key decodes its own copy of a new state, so this bounds the work for one change.
+const READERS_MAX: usize = 1_024;
+
+/// How long a read waits for a change on a node that is stopping. Without a wait, a loop of reads would spin.
+const STOPPING_WAIT: Duration = Duration::from_millis(250);
+
+/// A call in flight. Its output says whether it has succeeded.
+type Flight = BoxFuture<'static, bool>;
+
+pub(crate) struct SharedReads {
+    caller: Arc<Caller>,
+    /// A key has an entry for as long as it has readers.
+    keys: Mutex<HashMap<Arc<str>, Arc<Mutex<KeyReads>>>>,
+    stopping: CancellationToken,
+}
+
+#[derive(Default)]
+struct KeyReads {
+    readers: usize,
+    /// Counts the readers that have ever arrived, which orders readers and calls.
+    arrivals: u64,
+    /// The last answer, with the number of readers that had arrived when its call began.
+    last: Option<(Bytes, u64)>,
+    flights: Vec<(Purpose, WeakShared<Flight>)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// Waits while the key has this revision.
+    Poll(u64),
+    Revalidate,
+}
+
+struct Reader<'a> {
+    reads: &'a SharedReads,
+    key: Arc<str>,
+    shared: Arc<Mutex<KeyReads>>,
+    arrival: u64,
+    deadline: Instant,
+    is_over_limit: bool,
+}
+
+/// What a reader does next.
+enum Step {
+    Return(Bytes),
+    Join(Purpose, Shared<Flight>),
+    /// The reader has begun the call, with its own timeout, and so also gets the call's error.
+    Lead(Purpose, Shared<Flight>, oneshot::Receiver<Result<Bytes, DurableError>>),
+}
+
+impl SharedReads {
+    pub(crate) fn new(caller: Arc<Caller>, stopping: CancellationToken) -> Self {
+        Self { caller, keys: Mutex::default(), stopping }
+    }
+
+    /// Returns the key's record once it no longer has the revision `unless`, or shortly before the timeout.
+    pub(crate) fn wait<'a>(&'a self, key: &'a str, unless: u64, timeout: Duration) -> Calling<'a> {
+        Box::pin(async move {
+            let reader = self.enter(key, timeout);
+            if reader.is_over_limit {
+                let record = reader.read(None).await?;
+                let full = || DurableError::Overloaded(format!("{READERS_MAX} readers on this node wait for the key"));
+                return if Record::revision_of(&record) == unless { Err(full()) } else { Ok(record) };
+            }
+            let stopping = async {
+                self.stopping.cancelled().await;
+                sleep(STOPPING_WAIT).await;
+            };
+            tokio::select! {
+                biased;
+                record = reader.read(Some(unless)) => record,
+                () = stopping => reader.read(None).await,
+            }
+        })
+    }
+
+    fn enter(&self, key: &str, timeout: Duration) -> Reader<'_> {
+        let key = Arc::<str>::from(key);
+        let mut keys = lock(&self.keys);
+        let shared = keys.entry(Arc::clone(&key)).or_default();
+        let mut state = lock(shared);
+        state.readers += 1;
+        state.arrivals += 1;
+        Reader {
+            reads: self,
+            key,
+            shared: Arc::clone(shared),
+            arrival: state.arrivals,
+            deadline: deadline_after(Instant::now(), timeout),
+            is_over_limit: state.readers > READERS_MAX,
+        }
+    }
+}
+
+impl Reader<'_> {
+    /// Without `unless`, any current record will do.
+    async fn read(&self, mut unless: Option<u64>) -> Result<Bytes, DurableError> {
+        let poll_ends = last_attempt(Instant::now(), self.deadline);
+        loop {
+            // With less time than this, a new long poll could not be answered.
+            unless.take_if(|_| Instant::now() >= poll_ends);
+            match self.next_step(unless) {
+                Step::Return(record) => return Ok(record),
+                Step::Lead(purpose, flight, outcome) => {
+                    flight.await;
+                    let record = outcome.await.expect("a call sends its outcome before it ends")?;
+                    let has_to_wait = purpose == Purpose::Revalidate && unless == Some(Record::revision_of(&record));
+                    if !has_to_wait {
+                        return Ok(record);
+                    }
+                }
+                Step::Join(purpose, flight) => {
+                    let until = if purpose == Purpose::Revalidate { self.deadline } else { poll_ends };
+                    match (timeout_at(until, flight).await, purpose) {
+                        (Ok(true), _) | (Err(_), Purpose::Poll(_)) => {}
+                        // The error is not this reader's, which may have more time. Its own read tells whether it lasts.
+                        (Ok(false), _) => {
+                            let record = self.call(Purpose::Revalidate, &lock(&self.shared));
+                            record.await?;
+                        }
+                        (Err(_), Purpose::Revalidate) => {
+                            return Err(DurableError::Unavailable("the key's owner has not answered in time".into()));
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    fn next_step(&self, unless: Option<u64>) -> Step {
+        let mut state = lock(&self.shared);
+        let purpose = match (&state.last, unless) {
+            (None, Some(revision)) => Purpose::Poll(revision),
+            (Some((record, _)), Some(revision)) if Record::revision_of(record) == revision => Purpose::Poll(revision),
+            (Some((record, arrivals)), _) if *arrivals >= self.arrival => return Step::Return(record.clone()),
+            _ => Purpose::Revalidate,
+        };
+        state.flights.retain(|(_, flight)| flight.upgrade().is_some_and(|flight| flight.peek().is_none()));
+        if let Some(flight) = state.flights.iter().find(|(own, _)| *own == purpose).and_then(|(_, it)| it.upgrade()) {
+            return Step::Join(purpose, flight);
+        }
+        let call = self.call(purpose, &state);
+        let (sender, outcome) = oneshot::channel();
+        let flight = call.map(|outcome| {
+            let has_succeeded = outcome.is_ok();
+            drop(sender.send(outcome));
+            has_succeeded
+        });
+        let flight = flight.boxed().shared();
+        state.flights.extend(flight.downgrade().map(|flight| (purpose, flight)));
+        Step::Lead(purpose, flight, outcome)
+    }
+
+    /// A call to the owner, which leaves its answer for the other readers.
+    fn call(&self, purpose: Purpose, state: &KeyReads) -> impl Future<Output = Result<Bytes, DurableError>> + use<> {
+        let copy = state.last.as_ref().map(|(record, _)| record.clone());
+        let unless = match purpose {
+            Purpose::Poll(revision) => Some(revision),
+            Purpose::Revalidate => copy.as_deref().map(Record::revision_of),
+        };
+        let poll = Poll { waits: purpose != Purpose::Revalidate, copy };
+        let timeout = self.deadline - Instant::now();
+        let arrivals = state.arrivals;
+        let caller = Arc::clone(&self.reads.caller);
+        let key = Arc::clone(&self.key);
+        let shared = Arc::clone(&self.shared);
+        async move {
+            let record = caller.retry(&key, Operation::Read { unless }, timeout, poll).await?;
+            lock(&shared).last = Some((record.clone(), arrivals));
+            Ok(record)
+        }
+    }
+}
+
+impl Drop for Reader<'_> {
+    fn drop(&mut self) {
+        let mut keys = lock(&self.reads.keys);
+        let mut state = lock(&self.shared);
+        state.readers -= 1;
+        if state.readers == 0 {
+            keys.remove(&self.key);
+        }
+    }
+}
