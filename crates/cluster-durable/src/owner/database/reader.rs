@@ -143,7 +143,7 @@ impl Reader {
     }
 
     /// Look in the journal first, since the store lacks uncommitted turns. A request is refused if its batch has not
-    /// begun by the priority's deadline, or has not ended by the extended one. A message gets [`Refusal::Failed`] for a
+    /// begun by the priority's deadline, or has not ended by the extended one. The answer is [`Refusal::Again`] for a
     /// row that cannot be read.
     pub(crate) async fn read(
         &self,
