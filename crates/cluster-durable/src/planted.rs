@@ -1,6 +1,7 @@
 //! Fault injection: bugs that a test can plant, to check that the simulations find them.
 //!
 //! A simulated world runs on one thread, so the planted bug is a thread-local value, and no part has to pass it on.
+//! It holds for all nodes and worlds of that thread, and each call of `plant` replaces it.
 //! To add one, add a variant, test `is_planted` where the mistake would be, and let a campaign look for it. Without the
 //! feature `planted`, each such test is constantly false.
 
