@@ -3,6 +3,7 @@
 
 mod platform;
 mod process;
+mod sequences;
 mod transit;
 
 use std::sync::Mutex;
@@ -57,7 +58,7 @@ async fn add_stale_servers(nemesis: &Nemesis) {
     store.set_stale(None);
 }
 
-async fn audit(nemesis: &Nemesis) -> Result<(), Failure> {
+async fn audit(nemesis: &Nemesis, way: Way) -> Result<(), Failure> {
     nemesis.sleep(LONG).await;
     let pending = nemesis.shared::<SimStore<Tables>>().inspect(Tables::pending_messages);
     let accounts = nemesis.nodes()[0].exposed::<Durable<Accounts>>().ok_or("the first node does not serve")?;
@@ -79,7 +80,7 @@ async fn audit(nemesis: &Nemesis) -> Result<(), Failure> {
         );
     }
     world.lock().unwrap().history.written.extend(paid);
-    Ok(())
+    sequences::audit(&accounts, way).await
 }
 
 /// Rows take time to return, so a read can be answered after a later commit.
@@ -109,8 +110,9 @@ fn simulation_of(arbiter: Arbiter, way: Way, bug: Option<Bug>) -> Simulation {
                     _ => nemesis::run(nemesis.clone(), |_, _| {}).await,
                 }
             };
-            tokio::join!(biased; faults, disturb_store(&nemesis), add_stale_servers(&nemesis)).0?;
-            audit(&nemesis).await
+            let damage = sequences::damage_rows(&nemesis);
+            tokio::join!(biased; faults, disturb_store(&nemesis), add_stale_servers(&nemesis), damage).0?;
+            audit(&nemesis, way).await
         })
         .then_quiet(S)
         .at_the_end("the history is linearizable", |end| end.shared::<Mutex<World>>().lock().unwrap().history.check())
@@ -177,4 +179,14 @@ fn each_planted_mistake_in_durable_state_is_found() {
 #[test]
 fn planted_trust_in_a_stale_server_is_found() {
     assert_found(&[(Bug::TrustsStaleStates, 0), (Bug::TrustsStaleMessages, 0)]);
+}
+
+#[test]
+fn planted_blame_on_a_message_for_its_stores_trouble_is_found() {
+    for (bug, symptom) in
+        [(Bug::PostponesWithoutRoute, sequences::OVERTAKEN), (Bug::CountsUnreadableState, sequences::USED_ATTEMPT)]
+    {
+        let run = |seed| simulation_of(Arbiter::Store, Way::ThroughTransit, Some(bug)).seeds([seed]).try_run().err();
+        assert!((0..20).filter_map(run).any(|failure| failure.to_string().contains(symptom)), "{bug:?} was not found");
+    }
 }

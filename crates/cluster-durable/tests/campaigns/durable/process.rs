@@ -12,6 +12,7 @@ use cluster_testkit::{SimNode, SimStore};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+use super::sequences::LANES;
 use super::transit::{self, Step, Transit};
 
 pub(super) const SHARDS: u32 = 12;
@@ -34,6 +35,10 @@ pub(super) enum Way {
 pub(super) struct Account {
     pub(super) paid: Vec<u64>,
     pub(super) received: Vec<u64>,
+    /// How many numbered messages the key has sent.
+    pub(super) numbered: u64,
+    /// The attempts that the numbered messages for the key had used before they ran.
+    pub(super) repeats: u32,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -42,6 +47,11 @@ pub(super) enum Order {
     Pay(u64),
     PayAndFail(u64),
     Receive(u64),
+    /// Sends the next few numbers down this lane.
+    SendNumbers(u64),
+    Number(u64),
+    /// Changes nothing for as long as a commit takes, so the next turn may have to read the state.
+    Rest,
 }
 
 impl Entity for Accounts {
@@ -67,6 +77,22 @@ impl Entity for Accounts {
                 }
             }
             Order::Receive(amount) => account.received.push(amount),
+            Order::SendNumbers(lane) => {
+                for number in account.numbered..account.numbered + 4 {
+                    turn.send(format!("to {lane}"), Order::Number(number));
+                    turn.send(format!("to {lane}"), Order::Rest);
+                }
+                account.numbered += 4;
+            }
+            Order::Number(number) => {
+                sleep(Duration::from_millis(10)).await;
+                account.received.push(number);
+                account.repeats += turn.attempt() - 1;
+                if let Some(lane) = turn.key().strip_prefix("to ").filter(|_| self.0 == Way::ThroughTransit) {
+                    turn.send_to::<Transit>(format!("end {lane}"), Step::Relay(number));
+                }
+            }
+            Order::Rest => sleep(Duration::from_millis(60)).await,
         }
         let unix_ms = turn.now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis() as u64;
         match order {
@@ -99,13 +125,22 @@ pub(super) async fn member(node: SimNode, (arbiter, way): (Arbiter, Way), bug: O
         sleep(S).await;
     }
     node.expose(accounts.clone());
+    let mut lanes = node.rng("lanes");
     loop {
         sleep(S / CALLS_PER_SECOND).await;
         if with(&node, |world| world.is_under_load) {
             let key = draws.below(KEYS).to_string();
             node.spawn(call(node.clone(), accounts.clone(), key, draws.below(16)));
+            if lanes.below(16) == 0 {
+                node.spawn(send_numbers(accounts.clone(), lanes.below(LANES)));
+            }
         }
     }
+}
+
+/// The sender's state tells the audit whether the request was applied.
+async fn send_numbers(accounts: Durable<Accounts>, lane: u64) {
+    let _ = accounts.ask(&format!("from {lane}"), Order::SendNumbers(lane), TIMEOUT).await;
 }
 
 async fn call(node: SimNode, accounts: Durable<Accounts>, key: String, kind: u64) {
@@ -114,7 +149,9 @@ async fn call(node: SimNode, accounts: Durable<Accounts>, key: String, kind: u64
     let id = number.to_string();
     let pay_with_id = || accounts.ask_with_id(&key, Some(&id), Order::Pay(add.amount), timeout);
     let outcome = match kind {
-        0..4 => accounts.read(&key, None, timeout).await.map(|found| found.state.paid.iter().sum()),
+        // No key has this revision, so the read does not wait, but it shares its calls like one that does.
+        2..4 => accounts.read(&key, Some(u64::MAX), timeout).await.map(|found| found.state.paid.iter().sum()),
+        0..2 => accounts.read(&key, None, timeout).await.map(|found| found.state.paid.iter().sum()),
         12 => {
             let failing = accounts.ask(&key, Order::PayAndFail(add.amount << 32), timeout);
             tokio::join!(biased; failing, accounts.ask(&key, Order::Pay(add.amount), timeout)).1

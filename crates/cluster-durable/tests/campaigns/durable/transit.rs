@@ -20,6 +20,8 @@ pub(super) struct Transit;
 pub(super) enum Step {
     Arrive(u64),
     Leave(u64),
+    /// Passes a number on to the account with the same key.
+    Relay(u64),
 }
 
 impl Entity for Transit {
@@ -29,11 +31,12 @@ impl Entity for Transit {
     type Reply = ();
 
     async fn handle(&self, turn: &mut Turn<Self>, held: &mut u64, step: Step) -> Result<(), HandlerError> {
-        let (Step::Arrive(amount) | Step::Leave(amount)) = step;
+        let (Step::Arrive(amount) | Step::Leave(amount) | Step::Relay(amount)) = step;
         let mut draws = Seed::new(!amount).stream();
         let delays = TIMERS.map(|_| Duration::from_millis((1 << draws.below(12)) - 1));
         let unix_ms = turn.now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis() as u64;
         match step {
+            Step::Relay(number) => turn.send_to::<Accounts>(turn.key().to_owned(), Order::Number(number)),
             _ if Seed::new(unix_ms).below(0, 10) == 0 => return Err(HandlerError::failed("not this time")),
             Step::Arrive(_) => {
                 *held = amount;
