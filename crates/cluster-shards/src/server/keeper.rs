@@ -398,8 +398,13 @@ impl<S: Service> Keeper<'_, S> {
         }
         drop(successor);
         wind_down.await?;
-        // The shard may be assigned to this node again. It is then released and loaded anew, since it has wound down.
-        Ok(timeout(pause_budget, find_successor()).await.unwrap_or_default())
+        let is_assigned_here = self.slot.state().assigned.as_deref() == Some(&self.slots.group.own);
+        if !is_assigned_here && let Ok(successor) = timeout(pause_budget, find_successor()).await {
+            return Ok(successor);
+        }
+        // Nobody takes the shard any more. It has wound down, so this node loads it anew.
+        self.keep(None, shard.token());
+        Ok(None)
     }
 
     async fn wind_down(&self, shard: &Shard) -> Result<(), String> {
