@@ -6,6 +6,7 @@
 //! retried.
 
 pub(crate) mod address;
+mod flight;
 mod miss;
 pub(crate) mod shared_reads;
 
@@ -63,8 +64,8 @@ struct ShardClock {
 /// How a read goes on while the key has the revision that it names.
 #[derive(Default)]
 struct Poll {
-    /// Whether the read is a long poll, which waits for a change until shortly before its timeout.
-    waits: bool,
+    /// A revalidation returns at once. Any other read waits for a change until shortly before its timeout.
+    is_revalidation: bool,
     /// The record of that revision, if this node has it. The owner then never has to send it.
     copy: Option<Bytes>,
 }
@@ -147,7 +148,7 @@ impl Caller {
         let began = Instant::now();
         let deadline = deadline_after(began, timeout);
         let last_attempt = last_attempt(began, deadline);
-        let poll_ends = if poll.waits { last_attempt } else { began };
+        let mut poll_ends = if poll.is_revalidation { began } else { last_attempt };
         let has_automatic_id = matches!(operation, Operation::Ask(Ask { attempt: Some(_), .. }));
         let mut may_be_applied = false;
         let mut pause = Duration::ZERO;
@@ -178,6 +179,11 @@ impl Caller {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(refusal)) if is_extension && Extension::is_unknown_to_owner(&refusal) => {
                     owner_knows_extensions = false;
+                    // Such an owner would send the state anyway, and needs the call's wait for its look-up.
+                    if poll.is_revalidation {
+                        operation = Operation::Read { unless: None };
+                        poll_ends = last_attempt;
+                    }
                     if now < last_attempt || !can_apply(&operation) {
                         continue;
                     }

@@ -4,21 +4,18 @@
 //! arrived, so it could be stale for those. The rule that keeps reads linearizable is that **a reader takes only the
 //! answer of a call that began after it arrived**. So the others share a second call, which *revalidates* the record, as
 //! HTTP's `If-None-Match` does, and carries a state only if that has changed again.
-//!
-//! Any of its readers drives a call, so none depends on a reader that was dropped or is not polled.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::pool::context::deadline_after;
-use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, Shared, WeakShared};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::flight::Flight;
 use super::{Caller, Calling, Poll, last_attempt};
 use crate::encoding::record::Record;
 use crate::error::DurableError;
@@ -31,8 +28,15 @@ const READERS_MAX: usize = 1_024;
 /// How long a read waits for a change on a node that is stopping. Without a wait, a loop of reads would spin.
 const STOPPING_WAIT: Duration = Duration::from_millis(250);
 
-/// A call in flight. Its output says whether it has succeeded.
-type Flight = BoxFuture<'static, bool>;
+/// A call to the owner. It yields an error only if the owner has refused it. After any other failure, the readers
+/// that have time left share a new call.
+type SharedCall = Flight<Option<CommonError>>;
+
+#[derive(Clone)]
+enum CommonError {
+    Failed(String),
+    Overloaded(String),
+}
 
 pub(crate) struct SharedReads {
     caller: Arc<Caller>,
@@ -48,7 +52,7 @@ struct KeyReads {
     arrivals: u64,
     /// The last answer, with the number of readers that had arrived when its call began.
     last: Option<(Bytes, u64)>,
-    flights: Vec<(Purpose, WeakShared<Flight>)>,
+    flights: Vec<(Purpose, Weak<SharedCall>)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,9 +74,9 @@ struct Reader<'a> {
 /// What a reader does next.
 enum Step {
     Return(Bytes),
-    Join(Purpose, Shared<Flight>),
+    Join(Purpose, Arc<SharedCall>),
     /// The reader has begun the call, with its own timeout, and so also gets the call's error.
-    Lead(Purpose, Shared<Flight>, oneshot::Receiver<Result<Bytes, DurableError>>),
+    Lead(Purpose, Arc<SharedCall>, oneshot::Receiver<Result<Bytes, DurableError>>),
 }
 
 impl SharedReads {
@@ -129,7 +133,7 @@ impl Reader<'_> {
             match self.next_step(unless) {
                 Step::Return(record) => return Ok(record),
                 Step::Lead(purpose, flight, outcome) => {
-                    flight.await;
+                    flight.wait().await;
                     let record = outcome.await.expect("a call sends its outcome before it ends")?;
                     let has_to_wait = purpose == Purpose::Revalidate && unless == Some(Record::revision_of(&record));
                     if !has_to_wait {
@@ -138,13 +142,10 @@ impl Reader<'_> {
                 }
                 Step::Join(purpose, flight) => {
                     let until = if purpose == Purpose::Revalidate { self.deadline } else { poll_ends };
-                    match (timeout_at(until, flight).await, purpose) {
-                        (Ok(true), _) | (Err(_), Purpose::Poll(_)) => {}
-                        // The error is not this reader's, which may have more time. Its own read tells whether it lasts.
-                        (Ok(false), _) => {
-                            let record = self.call(Purpose::Revalidate, &lock(&self.shared));
-                            record.await?;
-                        }
+                    match (timeout_at(until, flight.wait()).await, purpose) {
+                        (Ok(None), _) | (Err(_), Purpose::Poll(_)) => {}
+                        (Ok(Some(CommonError::Failed(reason))), _) => return Err(DurableError::Failed(reason)),
+                        (Ok(Some(CommonError::Overloaded(reason))), _) => return Err(DurableError::Overloaded(reason)),
                         (Err(_), Purpose::Revalidate) => {
                             return Err(DurableError::Unavailable("the key's owner has not answered in time".into()));
                         }
@@ -162,19 +163,23 @@ impl Reader<'_> {
             (Some((record, arrivals)), _) if *arrivals >= self.arrival => return Step::Return(record.clone()),
             _ => Purpose::Revalidate,
         };
-        state.flights.retain(|(_, flight)| flight.upgrade().is_some_and(|flight| flight.peek().is_none()));
+        state.flights.retain(|(_, flight)| flight.upgrade().is_some_and(|flight| !flight.has_ended()));
         if let Some(flight) = state.flights.iter().find(|(own, _)| *own == purpose).and_then(|(_, it)| it.upgrade()) {
             return Step::Join(purpose, flight);
         }
         let call = self.call(purpose, &state);
         let (sender, outcome) = oneshot::channel();
-        let flight = call.map(|outcome| {
-            let has_succeeded = outcome.is_ok();
+        let flight = Arc::new(Flight::new(async {
+            let outcome = call.await;
+            let error = match &outcome {
+                Err(DurableError::Failed(reason)) => Some(CommonError::Failed(reason.clone())),
+                Err(DurableError::Overloaded(reason)) => Some(CommonError::Overloaded(reason.clone())),
+                _ => None,
+            };
             drop(sender.send(outcome));
-            has_succeeded
-        });
-        let flight = flight.boxed().shared();
-        state.flights.extend(flight.downgrade().map(|flight| (purpose, flight)));
+            error
+        }));
+        state.flights.push((purpose, Arc::downgrade(&flight)));
         Step::Lead(purpose, flight, outcome)
     }
 
@@ -185,7 +190,7 @@ impl Reader<'_> {
             Purpose::Poll(revision) => Some(revision),
             Purpose::Revalidate => copy.as_deref().map(Record::revision_of),
         };
-        let poll = Poll { waits: purpose != Purpose::Revalidate, copy };
+        let poll = Poll { is_revalidation: purpose == Purpose::Revalidate && copy.is_some(), copy };
         let timeout = self.deadline - Instant::now();
         let arrivals = state.arrivals;
         let caller = Arc::clone(&self.reads.caller);

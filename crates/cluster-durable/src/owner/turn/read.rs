@@ -4,7 +4,7 @@
 //! commit that began after it had arrived. Usually it stages an empty turn for that.
 
 use tokio::sync::SemaphorePermit;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
 use super::key_access::KeyAccess;
 use super::request::{Request, StagedAnswer, report_busy};
@@ -52,7 +52,8 @@ pub(super) async fn run(
             continue;
         }
         drop(state);
-        let _permits = permits_to_watch(&request.access)?;
+        let has_to_wait = poll_ends > Instant::now();
+        let _permits = has_to_wait.then(|| permits_to_watch(&request.access)).transpose()?;
         match (timeout_at(poll_ends, changed).await, if_unchanged) {
             (Ok(()), _) => {}
             (Err(_), IfUnchanged::Record) => unless = None,
