@@ -63,7 +63,8 @@ pub(crate) enum CrashCheck {
     /// One marked run has never ended. The message may only have run beside a crash, so it waits without losing its
     /// place or an attempt.
     Wait,
-    /// Several marked runs in a row have never ended, so the message counts as failed, and is postponed without a run.
+    /// Several marked runs in a row have never ended, or one of a message that has failed before. The message counts as
+    /// failed, and is postponed without a run.
     Postpone {
         crashes: u32,
     },

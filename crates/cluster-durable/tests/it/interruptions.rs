@@ -137,6 +137,7 @@ fn a_kill_soon_after_a_planned_move_or_another_kill_keeps_the_order() {
         let mut trial = Trial::new(1, |_| {});
         trial.send_letters(500 * MS, |_| None);
         trial.start(2);
+        trial.fleet.world.run_for(S / 2);
         if is_planned {
             trial.fleet.world.leave(1);
         } else {
@@ -151,7 +152,8 @@ fn a_kill_soon_after_a_planned_move_or_another_kill_keeps_the_order() {
         trial.fleet.text("k");
         trial.fleet.drain_to(0, limit);
         assert_eq!(trial.fleet.text("k"), LETTERS, "planned: {is_planned}");
-        assert!(trial.calls(3) <= LETTERS.len() + 2);
+        assert!(trial.entity.0.lock().unwrap().iter().all(|attempt| *attempt == 1));
+        assert!(!is_planned || trial.calls(3) == LETTERS.len() + 1);
     }
 }
 

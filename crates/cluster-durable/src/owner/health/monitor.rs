@@ -105,10 +105,6 @@ impl Monitor {
         tracing::warn!(target: LOG_TARGET, node = %self.node, group = self.group, shard, count, "running messages are cut short, and run again");
     }
 
-    pub(crate) fn log_suspected_message(&self, key: &str, pause: Duration) {
-        tracing::warn!(target: LOG_TARGET, node = %self.node, group = self.group, key, ?pause, "a message waits, because its last owner was lost while it ran");
-    }
-
     pub(crate) fn activity(&self) -> MutexGuard<'_, Activity> {
         lock(&self.activity)
     }

@@ -15,11 +15,12 @@ use cluster_manager::pool::Spawner;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::outcome::{Outcome, report};
+use super::outcome::{Outcome, report, report_crash};
 use crate::entity::erased::{RunError, StateChange};
 use crate::owner::admission::deadlines::Priority;
 use crate::owner::admission::key_locks::MessageTurn;
 use crate::owner::context::GroupContext;
+use crate::owner::scheduler::retries::Mark;
 use crate::owner::scheduler::{CrashCheck, Run, Scheduler, retries};
 use crate::owner::shard::effects::Effects;
 use crate::owner::shard::loaded::{LoadedShard, Staged};
@@ -30,7 +31,7 @@ use crate::store::Message;
 use crate::wire::Refusal;
 
 /// The pauses between the reads of a state that the store does not return.
-const BACKOFF: Doubling = Doubling::new(Duration::from_millis(100), Duration::from_secs(2));
+const BACKOFF: Doubling = Doubling::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// Why a turn has staged nothing.
 enum Halt {
@@ -103,16 +104,13 @@ async fn deliver(group: &GroupContext, shard: &Arc<LoadedShard>, mut run: Run, r
 async fn wait_parked(group: &GroupContext, shard: &Arc<LoadedShard>, run: &Run, wait: &Wait) {
     let Message { key, position, .. } = &run.message;
     if let Wait::CrashPause = wait {
-        let pause = retries::crash_pause(&run.message, 1);
-        group.monitor.log_suspected_message(key, pause);
-        return sleep(pause).await;
+        return sleep(retries::pause_left(&run.message, group.database.now())).await;
     }
     let lock = shard.keys.get_for_message(key.as_bytes());
     let mut access = KeyAccess::new(group, shard, key, &lock, Priority::Message { due: position.due });
     for failures in 0.. {
         sleep(BACKOFF.nth(failures)).await;
-        let Ok(_guard) = lock_key(&access, run).await else { return };
-        if access.state().await.is_ok() {
+        if !matches!(check_readable(&mut access, run).await, Err(Halt::Parked(_))) {
             return;
         }
     }
@@ -127,11 +125,16 @@ async fn consume(group: &GroupContext, shard: &Arc<LoadedShard>, run: &mut Run) 
         CrashCheck::None => {}
         // The row says that the message runs, so that the next owner knows if the run ends this process.
         CrashCheck::Mark => {
+            // A message that cannot begin must not be found marked.
+            check_readable(access, run).await?;
             commit_mark(access, retries::marked(&run.message), run).await?;
             run.crash_check = CrashCheck::None;
         }
         CrashCheck::Wait => {
-            commit_mark(access, retries::suspected(&run.message), run).await?;
+            if let Some(Mark::Running(_)) = Mark::of(&run.message) {
+                commit_mark(access, retries::suspected(&run.message, group.database.now()), run).await?;
+                report_crash(group, &key, retries::crash_pause(&run.message, 1).as_secs());
+            }
             run.crash_check = CrashCheck::Mark;
             return Err(Halt::Parked(Wait::CrashPause));
         }
@@ -142,6 +145,11 @@ async fn consume(group: &GroupContext, shard: &Arc<LoadedShard>, run: &mut Run) 
         }
     }
     take_turn(access, run).await
+}
+
+async fn check_readable(access: &mut KeyAccess<'_>, run: &Run) -> Result<(), Halt> {
+    let _guard = lock_key(access, run).await?;
+    access.state().await.map(drop).map_err(|_reported| Halt::Parked(Wait::ReadableState))
 }
 
 async fn commit_mark(access: &mut KeyAccess<'_>, row: Message, run: &mut Run) -> Result<(), Halt> {

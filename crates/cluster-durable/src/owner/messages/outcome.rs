@@ -13,6 +13,8 @@ use crate::owner::health::monitor::Problem;
 use crate::owner::scheduler::{Failure, Run, retries};
 use crate::store::Message;
 
+const CRASHED: &str = "was running when its process ended or lost the shard";
+
 /// What the commit of a message's turn records.
 pub(super) enum Outcome {
     Applied,
@@ -40,18 +42,21 @@ pub(super) fn report(group: &GroupContext, Run { message, ticket, .. }: &Run, ou
             Some(failure(group, message, retries::PAUSE_MAX, reason))
         }
         Outcome::Crashed { pause_s } => {
-            const CRASHED: &str = "was running when its process ended or lost the shard";
-            let problem = format!(
-                "a message for the key {key:?} {CRASHED}, and waits {pause_s} s: if that recurs, drop it, or look for a \
-                 handler that aborts, or runs out of stack or memory"
-            );
-            group.monitor.report(Problem::MessageCrashes(pause_s), &problem);
+            report_crash(group, key, pause_s);
             Some(failure(group, message, Duration::from_secs(pause_s), format!("it {CRASHED}")))
         }
     };
     if failure.is_some() || *failures > 0 {
         group.scheduler.lock().handle_outcome(ticket.term, message, failure);
     }
+}
+
+pub(super) fn report_crash(group: &GroupContext, key: &str, pause_s: u64) {
+    let problem = format!(
+        "a message for the key {key:?} {CRASHED}, and waits {pause_s} s: if that recurs, drop it, or look for a \
+         handler that aborts, or runs out of stack or memory"
+    );
+    group.monitor.report(Problem::MessageCrashes(pause_s), &problem);
 }
 
 fn failure(group: &GroupContext, message: &Message, pause: Duration, error: String) -> Failure {

@@ -15,7 +15,7 @@
 //! | 31 to 0  | first due | When the message was first due, in seconds since 1970.                   |
 //!
 //! The numbers saturate. A sender's revision is below 2<sup>53</sup>, so the tag `00` means that there is no retry
-//! state.
+//! state. A paused message that has not failed yet has the start of its pause in the last field.
 
 use std::time::Duration;
 
@@ -85,7 +85,10 @@ pub(crate) fn attempt(message: &Message) -> u32 {
 /// Copies a message with a new retry state. A damaged record stays as it is.
 fn with_state(message: &Message, tag: u64, crashes: u32, waits: u64) -> Message {
     let counts = waits.min(WAITS_MAX) << WAITS_SHIFT | u64::from(crashes.min(CRASHES_MAX)) << CRASHES_SHIFT;
-    let revision = tag | counts | FIRST_DUE_MAX.min(first_due(message) / 1_000);
+    with_revision(message, tag | counts | FIRST_DUE_MAX.min(first_due(message) / 1_000))
+}
+
+fn with_revision(message: &Message, revision: u64) -> Message {
     let body = Record::read(&message.body).map(|record| Record { revision, ..record }.to_bytes());
     Message { body: body.unwrap_or_else(|_damaged| message.body.clone()), ..message.clone() }
 }
@@ -102,8 +105,15 @@ pub(crate) fn marked(message: &Message) -> Message {
 }
 
 /// The message after its first marked run has never ended. It has not failed, and keeps its place.
-pub(crate) fn suspected(message: &Message) -> Message {
-    in_place(with_state(message, PAUSED, 1, waits(message)))
+pub(crate) fn suspected(message: &Message, now: Now) -> Message {
+    let since = FIRST_DUE_MAX.min(now.plain.div_ceil(1_000));
+    in_place(with_revision(message, PAUSED | 1 << CRASHES_SHIFT | since))
+}
+
+/// What is left of the pause of a [`suspected`] message, which goes on across its owners.
+pub(crate) fn pause_left(message: &Message, now: Now) -> Duration {
+    let since = 1_000 * (Record::revision_of(&message.body) & FIRST_DUE_MAX);
+    crash_pause(message, 1).saturating_sub(Duration::from_millis(now.plain.saturating_sub(since)))
 }
 
 /// A commit cannot overwrite a row, so the row moves by a millisecond: a plain message stays ahead of its successors, and
@@ -123,7 +133,11 @@ pub(crate) fn after_wait(message: &Message, now: Now) -> Message {
 /// that `PAUSE_MAX` holds.
 pub(crate) fn after_failure(message: &Message, now: Now) -> Message {
     let pause = Doubling::new(PAUSE_MIN, PAUSE_MAX).nth(message.failures);
-    postponed(with_state(message, UNMARKED, 0, waits(message)), now, pause.mul_f64(1.0 - jitter(message) / 5.0))
+    postponed(
+        with_state(message, UNMARKED, 0, waits(message)),
+        now,
+        pause.mul_f64(1.0 - jitter(message, message.failures) / 5.0),
+    )
 }
 
 /// Postpones a message whose run has never ended.
@@ -135,7 +149,9 @@ pub(crate) fn after_crash(message: &Message, crashes: u32, now: Now) -> Message 
 pub(crate) fn crash_pause(message: &Message, crashes: u32) -> Duration {
     // The clamp only keeps the power from overflowing.
     let pause = CRASH_PAUSE_MAX.min(CRASH_PAUSE_MIN * 3_u32.pow(crashes.clamp(1, 8) - 1));
-    pause.mul_f64(1.0 + jitter(message) / 2.0)
+    // The first crash is no failure. Two messages that drew the same jitter again would crash together again.
+    let draw = message.failures.max(crashes.saturating_sub(1));
+    pause.mul_f64(1.0 + jitter(message, draw) / 2.0)
 }
 
 fn postponed(mut message: Message, now: Now, pause: Duration) -> Message {
@@ -146,11 +162,10 @@ fn postponed(mut message: Message, now: Now, pause: Duration) -> Message {
     message
 }
 
-/// A fraction from 0 to 1 that depends only on the message's id and its count of failures.
-fn jitter(message: &Message) -> f64 {
+/// A fraction from 0 to 1 that depends only on the message's id and the number of the draw.
+fn jitter(message: &Message, draw: u32) -> f64 {
     let hash = blake3::hash(&message.position.id);
-    Seed::new(u64::from_be_bytes(*hash.as_bytes().first_chunk().expect("it has 32 bytes")))
-        .fraction(message.failures.into())
+    Seed::new(u64::from_be_bytes(*hash.as_bytes().first_chunk().expect("it has 32 bytes"))).fraction(draw.into())
 }
 
 #[cfg(test)]

@@ -401,9 +401,9 @@ impl ShardMailboxes {
         let may_have_died = self.predecessor == Predecessor::Other;
         let is_inherited = message.position.due <= clocks.latest() && now < instant + CRASH_CHECK_PERIOD + 4 * latency;
         match Mark::of(message) {
-            Some(Mark::Running(1)) if may_have_died => CrashCheck::Wait,
-            // The shard has moved during that wait, which no row records.
-            Some(Mark::Paused(1)) => CrashCheck::Wait,
+            Some(Mark::Running(1)) if may_have_died && message.failures == 0 => CrashCheck::Wait,
+            // The shard has moved during that wait.
+            Some(Mark::Paused(1)) if message.failures == 0 => CrashCheck::Wait,
             Some(Mark::Running(crashes)) if may_have_died => CrashCheck::Postpone { crashes },
             Some(Mark::Running(_) | Mark::Paused(_)) => CrashCheck::Mark,
             None if may_have_died && is_inherited => CrashCheck::Mark,
