@@ -38,7 +38,9 @@ async fn nodes_that_start_together_migrate_a_database_of_0_5_0_and_leave_its_for
     check_proofs(&*store).await.unwrap();
     check_arbitration(&*store).await.unwrap();
     check_services(&*store).await.unwrap();
-    assert_eq!(server.sql("SELECT number FROM durable_migrations ORDER BY 1").await.unwrap(), "1\n2\n3\n4\n5");
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres")).unwrap().count();
+    let numbers = Vec::from_iter((1..=files).map(|number| number.to_string())).join("\n");
+    assert_eq!(server.sql("SELECT number FROM durable_migrations ORDER BY 1").await.unwrap(), numbers);
     assert_eq!(server.sql(versions).await.unwrap(), before, "what 0.5.0 uses was written again");
     server.sql("INSERT INTO durable_migrations VALUES (99)").await.unwrap();
     store::connect(&url).await.expect("a later migration only adds");
