@@ -197,6 +197,12 @@ pub trait Store: Send + Sync + 'static {
         Err(io::Error::new(io::ErrorKind::Unsupported, "implement `Store::messages` or pass it on"))
     }
 
+    /// Whether the store keeps to [`Scan::bytes_max`] and [`Selection::bytes_max`]. If not, a group that allows
+    /// [long messages](crate::Entity::MESSAGE_LEN_MAX) asks for fewer rows in each call, however short they are.
+    fn limits_bytes(&self) -> bool {
+        false
+    }
+
     /// Says that an answer was out of date, so that later calls should use new connections.
     fn reconnect(&self) {}
 
@@ -369,4 +375,8 @@ pub struct Message {
     pub failures: u32,
     /// Holds the request.
     pub body: Bytes,
+}
+
+fn body_bytes(messages: &[Message]) -> usize {
+    messages.iter().map(|message| message.body.len()).sum()
 }

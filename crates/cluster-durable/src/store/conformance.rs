@@ -53,6 +53,9 @@ pub async fn check_proofs(store: &dyn Store) -> io::Result<()> {
     let by_key = Case::new(store, "by key").await?;
     Case::new(store, "polls").await?.polls(&by_key).await?;
     by_key.by_key().await?;
+    if store.limits_bytes() {
+        Case::new(store, "bytes").await?.bytes().await?;
+    }
     Case::new(store, "proofs in races").await?.proofs_in_races().await
 }
 
@@ -255,6 +258,20 @@ impl<'a> Case<'a> {
             Page { earlier, ..page(&[6]) },
             "a scan skips keys, and lists the others' earlier messages"
         );
+        Ok(())
+    }
+
+    async fn bytes(&self) -> io::Result<()> {
+        // Each body has two bytes.
+        let all = [message(0, 1, 1), message(0, 2, 1), message(0, 3, 1), message(1, 1, 1)];
+        self.commit(&[&Commit { sent: all.to_vec(), ..commit(0, 0) }]).await?;
+        for (bytes_max, count) in [(1, 1), (2, 1), (3, 2), (6, 3)] {
+            let wanted = [0, 1].map(|shard| Scan { bytes_max: Some(bytes_max), ..scan(start_of(shard), 9) });
+            let pages = self.store.due_proven(self.group, &scans(&wanted, 9)).await?.rows;
+            assert_eq!(pages[0].messages, all[..count], "a page ends with the message that reaches its bytes");
+            assert_eq!(pages[0].stop.as_ref(), Some(&all[count - 1].position), "a full page says where it has stopped");
+            assert_eq!(pages[1].messages, all[3..], "each scan has its own bytes");
+        }
         Ok(())
     }
 

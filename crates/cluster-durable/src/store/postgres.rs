@@ -252,7 +252,7 @@ impl Store for Postgres {
     }
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
-        Ok(heads(&self.call("durable_commit_all", arguments::of_commits(group, commits), 1).await?, "_heads")?)
+        Ok(heads(&self.call("durable_commit_indexed", arguments::of_commits(group, commits), 1).await?, "_heads")?)
     }
 
     async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
@@ -261,7 +261,7 @@ impl Store for Postgres {
     }
 
     async fn due_proven(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
-        let row = self.call("durable_due_pages", arguments::of_scans(group, scans), 9).await?;
+        let row = self.call("durable_due_within", arguments::of_scans(group, scans), 9).await?;
         Ok(Proven::new(answers::pages(&row, scans)?, heads(&row, "_heads")?))
     }
 
@@ -306,6 +306,10 @@ impl Store for Postgres {
 
     fn reconnect(&self) {
         self.pool.manager().retire_connections();
+    }
+
+    fn limits_bytes(&self) -> bool {
+        true
     }
 
     async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {

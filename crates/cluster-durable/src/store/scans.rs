@@ -69,10 +69,21 @@ pub struct Scan {
     pub after: Position,
     /// The most messages to return. It is at least 1.
     pub limit: u32,
+    /// If this is set, the page ends with the message at which its bodies reach this many bytes, which is at least 1.
+    /// Only a store that [limits bytes](Store::limits_bytes) has to keep to it.
+    pub bytes_max: Option<usize>,
     /// If this is set, only that key's messages are wanted.
     pub key: Option<String>,
     /// If this is set, the page lists its keys' [earlier](Page::earlier) messages from this time on.
     pub earlier_from: Option<u64>,
+}
+
+#[cfg(any(feature = "postgres", feature = "sqlite", feature = "sim"))]
+impl Scan {
+    /// Whether a page with so many messages and bytes has reached a limit.
+    pub(super) fn is_full(&self, messages: usize, bytes: usize) -> bool {
+        messages >= self.limit as usize || self.bytes_max.is_some_and(|max| bytes >= max)
+    }
 }
 
 /// What a [`Scan`] has found.
@@ -81,7 +92,7 @@ pub struct Scan {
 pub struct Page {
     /// The messages, in the order of their positions.
     pub messages: Vec<Message>,
-    /// The last position that was looked at, if the scan has stopped at its limit, or after skipping many messages.
+    /// The last position that was looked at, if the scan has stopped at a limit, or after skipping many messages.
     pub stop: Option<Position>,
     /// Whether the store can find messages by their key. If not, it ignores the scan's key and the skipped keys, and lists
     /// no earlier messages. Messages then keep their order only while their owner keeps up with them.
@@ -138,12 +149,15 @@ impl Scans {
         mut earlier: impl FnMut(&str, Position) -> Result<Vec<Bytes>, E>,
     ) -> Result<Page, E> {
         let mut page = Page { is_by_key: true, ..Page::default() };
+        let mut bytes = 0;
         for (seen, row) in (1..).zip(rows) {
             let (position, key) = row?;
             if position.due <= self.now.of(&position) && (scan.key.is_some() || !self.skipped.contains(&key)) {
-                page.messages.push(read(position.clone(), key)?);
+                let message = read(position.clone(), key)?;
+                bytes += message.body.len();
+                page.messages.push(message);
             }
-            if page.messages.len() == scan.limit as usize || seen == self.reach(scan) {
+            if scan.is_full(page.messages.len(), bytes) || seen == self.reach(scan) {
                 page.stop = Some(position);
                 break;
             }

@@ -2,7 +2,7 @@
 //!
 //! Pages follow each other by keyset pagination on the time and the id. `sql.rs` runs the query on real databases.
 
-use super::{Bytes, Message};
+use super::{Bytes, Message, body_bytes};
 
 /// The messages of a group that meet all these conditions. The default selects all, and returns none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,6 +22,9 @@ pub struct Selection {
     pub after: Option<(u64, Bytes)>,
     /// The most messages to return.
     pub limit: u32,
+    /// If this is set, the list ends with the message at which its bodies reach this many bytes, which is at least 1.
+    /// Only a store that [limits bytes](super::Store::limits_bytes) has to keep to it.
+    pub bytes_max: Option<usize>,
     /// Whether to count the messages.
     pub wants_count: bool,
 }
@@ -36,8 +39,13 @@ pub struct Selected {
     pub count: Option<u64>,
 }
 
-#[cfg(feature = "sim")]
 impl Selection {
+    /// Whether these messages have reached a limit, so that more may follow.
+    pub(crate) fn is_full(&self, messages: &[Message]) -> bool {
+        messages.len() >= self.limit as usize || self.bytes_max.is_some_and(|max| body_bytes(messages) >= max)
+    }
+
+    #[cfg(feature = "sim")]
     pub(super) fn apply<'a>(&self, all: impl Iterator<Item = &'a Message>) -> Selected {
         let is_selected = |Message { position, key, failures, .. }: &&Message| {
             self.key.as_ref().is_none_or(|wanted| wanted == key)
@@ -49,10 +57,13 @@ impl Selection {
         let cursor = |message: &Message| Some((message.position.due, message.position.id.clone()));
         let mut selected = Vec::from_iter(all.filter(is_selected));
         selected.sort_by_key(|message| cursor(message));
-        let later = selected.iter().filter(|message| cursor(message) > self.after);
-        Selected {
-            messages: later.take(self.limit as usize).map(|message| (*message).clone()).collect(),
-            count: self.wants_count.then_some(selected.len() as u64),
+        let mut messages = Vec::new();
+        for &message in selected.iter().filter(|message| cursor(message) > self.after) {
+            if self.is_full(&messages) {
+                break;
+            }
+            messages.push(message.clone());
         }
+        Selected { messages, count: self.wants_count.then_some(selected.len() as u64) }
     }
 }

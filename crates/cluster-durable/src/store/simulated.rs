@@ -387,6 +387,10 @@ impl Store for SimStore<Tables> {
         Ok(read(self, find).await?.0)
     }
 
+    fn limits_bytes(&self) -> bool {
+        true
+    }
+
     async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
         let heartbeat = heartbeat.clone();
         let arbitrate = move |tables: &mut Tables| {

@@ -83,6 +83,11 @@ impl Statement {
         self.values.extend(values);
         self
     }
+
+    /// Makes this statement a subquery between two texts, which have no `?`.
+    fn nested(self, before: &str, after: &str) -> Self {
+        Self::new(&format!("{before} ({}) {after}", self.text), self.values)
+    }
 }
 
 impl Row {
@@ -101,33 +106,42 @@ impl Row {
 
 pub(super) async fn select_messages(store: &impl Sql, group: Group, selection: &Selection) -> io::Result<Selected> {
     let messages = if selection.limit == 0 { Vec::new() } else { page(store, group, selection).await? };
-    let has_all = selection.after.is_none() && messages.len() < selection.limit as usize;
+    let has_all = selection.after.is_none() && !selection.is_full(&messages);
     let count = match (selection.wants_count, has_all) {
         (false, _) => None,
         (true, true) => Some(messages.len() as u64),
-        (true, false) => {
-            read(store, Plan::Any, select("count(*)", group, selection)).await?.first().map(|row| row.number(0))
-        }
+        (true, false) => count(store, group, selection).await?,
     };
     Ok(Selected { messages, count })
 }
 
+async fn count(store: &impl Sql, group: Group, selection: &Selection) -> io::Result<Option<u64>> {
+    let (plan, order) = if selection.key.is_some() { (Plan::ByKey, "ORDER BY due, id") } else { (Plan::Any, "") };
+    let rows = select(store.dialect(), "1", group, selection).then(order, []);
+    Ok(read(store, plan, rows.nested("SELECT count(*) FROM", "selected")).await?.first().map(|row| row.number(0)))
+}
+
+/// Finds the first rows with their lengths, and reads only the bodies that a running total of those lengths admits.
 async fn page(store: &impl Sql, group: Group, selection: &Selection) -> io::Result<Vec<Message>> {
-    let mut rest = select("shard, due, id, key, failures, body", group, selection);
+    let mut rest = select(store.dialect(), "shard, due, id, key, failures, length(body) AS len", group, selection);
     if let Some((due, id)) = selection.after.clone() {
         rest = rest.then("AND (due, id) > (?, ?)", [due.into(), id.into()]);
     }
     let first_of = |rows: Statement| rows.then("ORDER BY due, id LIMIT ?", [selection.limit.into()]);
-    // The primary key has each shard's messages in order. A scan is faster if most of them are passed over.
-    let skips_rows = selection.key.is_some() || selection.id.is_some() || selection.only_failing;
-    let rows = if store.dialect() == Dialect::Postgres && !skips_rows {
-        let Statement { text, values } = first_of(rest.then("AND shard = each_shard", []));
-        let shards = format!("generate_series(0, {} - 1) each_shard", group.shards);
-        let heads = Statement::new(&format!("SELECT head.* FROM {shards}, LATERAL ({text}) head"), values);
-        read(store, Plan::Index, first_of(heads)).await?
-    } else {
-        read(store, Plan::Any, first_of(rest)).await?
+    let plan = match selection {
+        Selection { key: Some(_), .. } => Plan::ByKey,
+        Selection { id: None, only_failing: false, .. } if store.dialect() == Dialect::Postgres => Plan::ByShard,
+        _ => Plan::Any,
     };
+    if plan == Plan::ByShard {
+        let shards = format!("SELECT head.* FROM generate_series(0, {} - 1) each_shard, LATERAL", group.shards);
+        rest = first_of(rest.then("AND shard = each_shard", [])).nested(&shards, "head");
+    }
+    let totals = first_of(rest).nested("SELECT *, sum(len) OVER (ORDER BY due, id, shard) AS bytes FROM", "page");
+    let same_row = format!("group_id = {} AND shard = m.shard AND due = m.due AND id = m.id", group.id);
+    let columns = format!("shard, due, id, key, failures, (SELECT body FROM durable_messages WHERE {same_row})");
+    let within = format!("m WHERE bytes - len < {} ORDER BY due, id", selection.bytes_max.unwrap_or(usize::MAX));
+    let rows = read(store, plan, totals.nested(&format!("SELECT {columns} FROM"), &within)).await?;
     let message = |row: Row| Message {
         position: Position { shard: row.number(0) as u32, due: row.number(1), id: row.blob(2) },
         key: row.text(3),
@@ -140,16 +154,24 @@ async fn page(store: &impl Sql, group: Group, selection: &Selection) -> io::Resu
 /// The plans that PostgreSQL may choose. Its statistics know nothing of a sudden backlog.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Plan {
+    /// A scan of the table is fastest if most rows are passed over.
     Any,
-    Index,
+    /// The primary key has each shard's messages in order.
+    ByShard,
+    /// Only the index by key has a key's messages in order, so a statement that may not sort has to use it.
+    ByKey,
 }
 
 async fn read(store: &impl Sql, plan: Plan, statement: Statement) -> io::Result<Vec<Row>> {
     // The server should give up first, since a call that is dropped makes its store connect anew.
     let mut settings = Statement::new("SELECT set_config('statement_timeout', '4s', true)", []);
-    if plan == Plan::Index {
-        settings = settings
-            .then(", set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true)", []);
+    let disabled: &[&str] = match plan {
+        Plan::Any => &[],
+        Plan::ByShard => &["seqscan", "bitmapscan"],
+        Plan::ByKey => &["seqscan", "bitmapscan", "sort"],
+    };
+    for method in disabled {
+        settings = settings.then(&format!(", set_config('enable_{method}', 'off', true)"), []);
     }
     let statements = if store.dialect() == Dialect::Postgres { vec![settings, statement] } else { vec![statement] };
     Ok(store.transact(Access::Read, statements).await?.pop().unwrap_or_default())
@@ -157,10 +179,11 @@ async fn read(store: &impl Sql, plan: Plan, statement: Statement) -> io::Result<
 
 /// No index is kept for operators, so this statement scans the group's messages unless it names a key, or shards and a
 /// time.
-fn select(columns: &str, group: Group, selection: &Selection) -> Statement {
+fn select(dialect: Dialect, columns: &str, group: Group, selection: &Selection) -> Statement {
     let Selection { key, id, shards, due_by, only_failing, .. } = selection.clone();
-    let mut source =
-        Statement::new(&format!("SELECT {columns} FROM durable_messages WHERE group_id = ?"), [group.id.into()]);
+    let index = if dialect == Dialect::Sqlite && key.is_some() { "INDEXED BY durable_messages_by_key" } else { "" };
+    let text = format!("SELECT {columns} FROM durable_messages {index} WHERE group_id = ?");
+    let mut source = Statement::new(&text, [group.id.into()]);
     if let Some(key) = key {
         // The second condition lets PostgreSQL use its index by key.
         source = source.then("AND key = ? AND key >= ''", [Value::Key(key.into())]);
@@ -170,7 +193,12 @@ fn select(columns: &str, group: Group, selection: &Selection) -> Statement {
     }
     if !shards.is_empty() {
         let listed = Vec::from_iter(shards.iter().map(u32::to_string)).join(", ");
-        source = source.then(&format!("AND shard IN ({listed})"), []);
+        let condition = match dialect {
+            // `IN` with one shard becomes an equality, with which the primary key would have the order of `ByKey` too.
+            Dialect::Postgres => format!("AND shard = ANY (ARRAY[{listed}])"),
+            Dialect::Sqlite => format!("AND shard IN ({listed})"),
+        };
+        source = source.then(&condition, []);
     }
     if let Some(time) = due_by {
         source = source.then("AND due <= ?", [time.into()]);

@@ -344,6 +344,10 @@ impl Store for Sqlite {
         sql::select_messages(self, group, selection).await
     }
 
+    fn limits_bytes(&self) -> bool {
+        true
+    }
+
     async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
         let heartbeat = heartbeat.clone();
         self.writer.transact(move |db| arbiter::arbitrate(db, &heartbeat, clock().unwrap_or(0) * 1_000)).await

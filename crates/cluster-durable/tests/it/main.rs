@@ -22,6 +22,7 @@ mod order;
 mod overload;
 mod partitions;
 mod passwords;
+mod plans;
 mod platforms;
 mod postgres;
 mod readers;

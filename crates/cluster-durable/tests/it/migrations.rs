@@ -174,6 +174,28 @@ async fn a_user_with_the_rights_of_0_5_0_needs_no_grant_to_record_a_version() {
 }
 
 #[tokio::test]
+async fn a_user_of_0_6_0_who_may_not_migrate_is_told_the_file_and_then_needs_no_grant() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    server.sql(include_str!("../../../../compat/0.6.0/stored/replicas.sql")).await.unwrap();
+    let rights = "CREATE USER app; REVOKE CREATE ON SCHEMA public FROM PUBLIC;
+        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO app;
+        REVOKE UPDATE ON durable_messages, durable_receipts FROM app";
+    server.sql(rights).await.unwrap();
+    let routines = "SELECT proname, xmin FROM pg_proc WHERE proname LIKE 'durable%' ORDER BY oid";
+    let before = server.sql(routines).await.unwrap();
+    let url = format!("{}&user=app", server.url());
+    let error = refusal(&url).await;
+    assert!(error.contains("have its owner run 0006_bounded_calls.sql"), "{error}");
+
+    store::connect(&server.url()).await.unwrap();
+    assert!(server.sql(routines).await.unwrap().starts_with(&before), "what 0.6.0 uses was written again");
+    let store = store::connect(&url).await.unwrap();
+    check_proofs(&*store).await.unwrap();
+    check_services(&*store).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_search_path_keeps_its_tables_with_a_warning_and_an_option_selects_a_schema_of_ones_own() {
     skip_without!(POSTGRES);
     let (log, _guard) = Log::capture();

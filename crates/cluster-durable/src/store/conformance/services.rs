@@ -54,7 +54,13 @@ async fn selections(case: &Case<'_>) -> io::Result<()> {
         (Selection { only_failing: true, limit: 0, ..any() }, &[], Some(3)),
         (Selection { after: Some((6, all[1].position.id.clone())), limit: 1, ..any() }, &[2], Some(4)),
         (Selection { limit: 2, wants_count: false, ..any() }, &[0, 1], None),
+        // Each body has two bytes.
+        (Selection { bytes_max: Some(1), ..any() }, &[0], Some(4)),
+        (Selection { bytes_max: Some(4), key: Some(all[0].key.clone()), ..any() }, &[0, 1], Some(3)),
     ] {
+        if selection.bytes_max.is_some() && !case.store.limits_bytes() {
+            continue;
+        }
         let found = case.store.messages(case.group, &selection).await?;
         let meant = Vec::from_iter(indexes.iter().map(|index| all[*index].clone()));
         assert_eq!((found.messages, found.count), (meant, count), "a group's messages are listed as by {selection:?}");

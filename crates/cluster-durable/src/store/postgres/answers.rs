@@ -9,7 +9,9 @@ use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
 
 use super::errors::describe;
-use crate::store::{Arbiter, Bytes, Found, Group, Head, Message, NodeRow, Page, Position, Ruling, Scans, StoreError};
+use crate::store::{
+    Arbiter, Bytes, Found, Group, Head, Message, NodeRow, Page, Position, Ruling, Scans, StoreError, body_bytes,
+};
 
 pub(super) fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T, StoreError> {
     row.try_get(name).map_err(describe)
@@ -71,8 +73,10 @@ pub(super) fn pages(row: &Row, scans: &Scans) -> Result<Vec<Page>, StoreError> {
     }
     for (page, scan) in pages.iter_mut().zip(&scans.scans) {
         page.messages.sort_by(|a, b| a.position.cmp(&b.position));
-        if let Some(last) = page.messages.get(scan.limit as usize - 1) {
-            page.stop = Some(last.position.clone());
+        if scan.is_full(page.messages.len(), body_bytes(&page.messages)) {
+            page.stop = page.messages.last().map(|last| last.position.clone());
+            // The server lists earlier messages also for the keys that the limit in bytes has cut off.
+            page.earlier.retain(|key, _| page.messages.iter().any(|message| message.key == *key));
         }
     }
     Ok(pages)

@@ -58,6 +58,7 @@ impl<'a> Arguments<'a> {
 pub(super) fn of_scans(group: Group, all: &Scans) -> Arguments<'_> {
     let scans = all.scans.iter();
     let earlier_from = Vec::from_iter(scans.clone().map(|scan| scan.earlier_from.map(|due| due as i64)));
+    let bytes_max = Vec::from_iter(scans.clone().map(|scan| i64::try_from(scan.bytes_max?).ok()));
     let int = |count: usize| count.min(i32::MAX as usize) as u32;
     Arguments::of(group)
         .positions(scans.clone().map(|scan| &scan.after))
@@ -67,6 +68,7 @@ pub(super) fn of_scans(group: Group, all: &Scans) -> Arguments<'_> {
         .with(earlier_from, Type::INT8_ARRAY)
         .now(all.now)
         .byteas(all.skipped.iter().map(String::as_bytes))
+        .with(bytes_max, Type::INT8_ARRAY)
 }
 
 pub(super) fn of_poll(inspects: bool, after: &[(Group, Position)], now: Now) -> Arguments<'_> {

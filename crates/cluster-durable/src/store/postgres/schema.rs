@@ -11,7 +11,7 @@ use super::errors::describe;
 use crate::store::migrations::{Catalog, Migration};
 use crate::store::{StoreError, StoreErrorKind};
 
-static MIGRATIONS: [Migration; 5] = [
+static MIGRATIONS: [Migration; 6] = [
     Migration { file: "0001_format_1.sql", sql: include_str!("../../../migrations/postgres/0001_format_1.sql") },
     Migration {
         file: "0002_proven_reads.sql",
@@ -20,6 +20,10 @@ static MIGRATIONS: [Migration; 5] = [
     Migration { file: "0003_mailboxes.sql", sql: include_str!("../../../migrations/postgres/0003_mailboxes.sql") },
     Migration { file: "0004_arbiter.sql", sql: include_str!("../../../migrations/postgres/0004_arbiter.sql") },
     Migration { file: "0005_services.sql", sql: include_str!("../../../migrations/postgres/0005_services.sql") },
+    Migration {
+        file: "0006_bounded_calls.sql",
+        sql: include_str!("../../../migrations/postgres/0006_bounded_calls.sql"),
+    },
 ];
 
 /// PostgreSQL would cut a longer name.

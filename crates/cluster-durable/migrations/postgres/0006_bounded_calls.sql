@@ -1,0 +1,129 @@
+-- Plans that do not depend on statistics, and pages with a limit in bytes. Nodes of 0.6.0 and earlier ignore all of it.
+--
+-- After ANALYZE has seen one row or one key, the primary key looks as good for finding a key's messages as the index by key,
+-- although it passes all messages of the group. Only the index by key has them in the order of `due, id`. So each such
+-- statement asks for that order while sorting is off, which leaves the planner no choice.
+
+INSERT INTO durable_migrations VALUES (6) ON CONFLICT DO NOTHING;
+
+-- As `durable_commit_all`, except for the statement that withdraws messages through the index by key.
+CREATE OR REPLACE PROCEDURE durable_commit_indexed(
+    _group int, _shards int[], _tokens bigint[], _expected bigint[], _sequences bigint[], _clocks bigint[], _versions bigint[],
+    _state_of int[], _state_keys bytea[], _state_bodies bytea[],
+    _receipt_of int[], _receipt_expires bigint[], _receipt_ids bytea[], _receipt_bodies bytea[],
+    _consumed_of int[], _consumed_dues bigint[], _consumed_ids bytea[],
+    _withdrawn_of int[], _withdrawn_keys bytea[], _withdrawn_prefixes bytea[], _withdrawn_pointers bytea[],
+    _sent_of int[], _sent_groups int[], _sent_shards int[], _sent_dues bigint[], _sent_ids bytea[], _sent_keys bytea[],
+    _sent_failures int[], _sent_bodies bytea[],
+    _receivers bigint[],
+    INOUT _heads bigint[]
+) LANGUAGE plpgsql AS $$
+DECLARE
+    _applies boolean[];
+    _head bigint[];
+    _row record;
+    _version bigint := 1;
+    _has_index boolean;
+    -- The receipts that this call may still empty. The sweep does the rest.
+    _blanks_left int := 2000;
+BEGIN
+    PERFORM durable_begin();
+    -- Each receiving group has three numbers: its id, its shards and its origin.
+    FOR n IN 1 .. cardinality(_receivers) BY 3 LOOP
+        PERFORM FROM durable_groups WHERE id = _receivers[n] AND shards = _receivers[n + 1] AND origin = _receivers[n + 2];
+        IF NOT FOUND THEN RAISE 'the group that a message is for is no longer in the store'; END IF;
+    END LOOP;
+    -- In ascending order, so that two batches cannot deadlock.
+    FOR i IN 1 .. cardinality(_shards) LOOP
+        UPDATE durable_shards SET sequence = _sequences[i], clock = _clocks[i]
+            WHERE group_id = _group AND shard = _shards[i] AND token = _tokens[i] AND sequence = _expected[i];
+        _applies[i] := FOUND;
+        IF FOUND THEN
+            _head := ARRAY[_tokens[i], _sequences[i], _clocks[i]];
+            _version := greatest(_version, _versions[i]);
+        ELSE
+            -- A write, so that a repeat waits for the standbys that its first attempt may not have reached.
+            UPDATE durable_shards SET token = token WHERE group_id = _group AND shard = _shards[i]
+                RETURNING ARRAY[token, sequence, clock] INTO STRICT _head;
+        END IF;
+        _heads := _heads || _head;
+    END LOOP;
+    FOR n IN 1 .. cardinality(_withdrawn_of) LOOP
+        CONTINUE WHEN NOT _applies[_withdrawn_of[n]];
+        _has_index := coalesce(_has_index, durable_has_index());
+        IF _has_index THEN
+            SET LOCAL enable_sort = off;
+            DELETE FROM durable_messages WHERE ctid = ANY (ARRAY (
+                SELECT ctid FROM durable_messages WHERE key = _withdrawn_keys[n] AND key >= '' AND group_id = _group
+                    AND id >= _withdrawn_prefixes[n] AND substr(id, 1, length(_withdrawn_prefixes[n])) = _withdrawn_prefixes[n]
+                ORDER BY due, id));
+        ELSE
+            DELETE FROM durable_messages WHERE group_id = _group AND shard = _shards[_withdrawn_of[n]] AND key = _withdrawn_keys[n]
+                AND id >= _withdrawn_prefixes[n] AND substr(id, 1, length(_withdrawn_prefixes[n])) = _withdrawn_prefixes[n];
+        END IF;
+        CONTINUE WHEN _withdrawn_pointers[n] IS NULL;
+        _blanks_left := _blanks_left - durable_blank(_group, _shards[_withdrawn_of[n]], _withdrawn_pointers[n], _blanks_left);
+        IF _blanks_left = 0 THEN
+            INSERT INTO durable_receipts
+                VALUES (_group, _shards[_withdrawn_of[n]], 1::bigint << 62, set_byte(_withdrawn_pointers[n], 0, 254), '');
+        END IF;
+    END LOOP;
+    INSERT INTO durable_states
+        SELECT _group, key, body FROM unnest(_state_of, _state_keys, _state_bodies) AS r (i, key, body)
+        WHERE _applies[i] AND body IS NOT NULL
+        ON CONFLICT (key, group_id) DO UPDATE SET body = excluded.body;
+    IF array_position(_state_bodies, NULL) IS NOT NULL THEN
+        FOR _row IN SELECT key FROM unnest(_state_of, _state_keys, _state_bodies) AS r (i, key, body)
+            WHERE _applies[i] AND body IS NULL
+        LOOP
+            DELETE FROM durable_states WHERE key = _row.key AND group_id = _group;
+        END LOOP;
+    END IF;
+    INSERT INTO durable_receipts
+        SELECT _group, _shards[i], expires, id, body
+        FROM unnest(_receipt_of, _receipt_expires, _receipt_ids, _receipt_bodies) AS r (i, expires, id, body)
+        WHERE _applies[i];
+    FOR n IN 1 .. cardinality(_consumed_of) LOOP
+        CONTINUE WHEN NOT _applies[_consumed_of[n]];
+        DELETE FROM durable_messages
+            WHERE group_id = _group AND shard = _shards[_consumed_of[n]] AND due = _consumed_dues[n] AND id = _consumed_ids[n];
+    END LOOP;
+    IF cardinality(_sent_of) > 0 THEN
+        INSERT INTO durable_messages
+            SELECT group_id, shard, due, id, key, failures, body
+            FROM unnest(_sent_of, _sent_groups, _sent_shards, _sent_dues, _sent_ids, _sent_keys, _sent_failures, _sent_bodies)
+                AS r (i, group_id, shard, due, id, key, failures, body)
+            WHERE _applies[i];
+    END IF;
+    IF _version > 1 THEN
+        INSERT INTO durable_versions VALUES (_group, _version) ON CONFLICT DO NOTHING;
+    END IF;
+    COMMIT;
+END $$;
+
+-- As `durable_due_pages`, but a page also ends with the message at which its bodies reach the scan's `_bytes_max`, unless that
+-- is NULL. A long body is stored out of line, so one that is left out is never read.
+CREATE OR REPLACE PROCEDURE durable_due_within(
+    _group int, _shards int[], _after_dues bigint[], _after_ids bytea[], _only_keys bytea[], _limits int[], _reaches int[],
+    _earlier_from bigint[], _timers bigint, _plain bigint, _skipped bytea[], _bytes_max bigint[],
+    INOUT _heads bigint[], INOUT _is_by_key boolean, INOUT _scans int[], INOUT _kinds int[], INOUT _dues bigint[],
+    INOUT _ids bytea[], INOUT _keys bytea[], INOUT _failures int[], INOUT _bodies bytea[]
+) LANGUAGE plpgsql AS $$ BEGIN
+    _heads := durable_heads(_group, _shards);
+    _is_by_key := durable_has_index();
+    SET LOCAL enable_sort = off;
+    SELECT array_agg(scan), array_agg(kind), array_agg(due), array_agg(id), array_agg(key), array_agg(failures), array_agg(body)
+        INTO _scans, _kinds, _dues, _ids, _keys, _failures, _bodies
+        FROM (
+            SELECT *, sum(length(body)) OVER (PARTITION BY scan ORDER BY due, id ROWS UNBOUNDED PRECEDING) AS bytes
+            FROM durable_due_rows(
+                _group, _shards, _after_dues, _after_ids, _only_keys, _limits, _reaches, _earlier_from, _timers, _plain, _skipped,
+                _is_by_key)) AS found
+        WHERE _bytes_max[scan] IS NULL OR bytes - length(body) < _bytes_max[scan];
+    -- A former primary can hold a message whose commit never counted. This lock blocks no commit, but it is logged, so
+    -- the answer waits for the synchronous standbys, and a former primary has none.
+    IF 0 = ANY (_kinds) AND current_setting('synchronous_standby_names') <> '' THEN
+        PERFORM FROM durable_shards WHERE group_id = _group AND shard = _shards[1] FOR KEY SHARE;
+    END IF;
+    COMMIT;
+END $$;
