@@ -14,6 +14,7 @@ use cluster_manager::{Channel, HandlerError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::encoding::format::{DEFAULT_MESSAGE_LEN_MAX, VALUE_LEN_MAX, check_size};
 pub use turn::Turn;
 
 /// One kind of state by key, and its rules. All three types are written as MessagePack, with the names of their fields
@@ -74,6 +75,13 @@ pub trait Entity: Send + Sync + Sized + 'static {
     /// count. Requests for its key wait meanwhile, so give slow calls keys of their own.
     const MESSAGE_TIMEOUT: Duration = Self::TIMEOUT;
 
+    /// How many bytes a message or a timer for this group may take: 64 KiB by default, and at most 1 MiB, like a request.
+    /// A higher value does not compile. A run that leaves a longer message fails, in whichever group it is.
+    ///
+    /// Raise it only for a group that no node of 0.6.0 or earlier will serve. Such a node reads hundreds of messages at a
+    /// time whatever their length, and may run out of memory.
+    const MESSAGE_LEN_MAX: usize = DEFAULT_MESSAGE_LEN_MAX;
+
     /// The state of one key. A key that has never been changed has the default, and nothing is stored for it. So the default
     /// must never change: all those keys would change with it.
     type State: Default + Serialize + DeserializeOwned + Send;
@@ -109,10 +117,12 @@ pub(crate) struct EntityType {
     pub(crate) version: u32,
     pub(crate) timeout: Duration,
     pub(crate) message_timeout: Duration,
+    pub(crate) message_len_max: usize,
 }
 
 impl EntityType {
     pub(crate) fn of<E: Entity>() -> Self {
+        const { assert!(E::MESSAGE_LEN_MAX <= VALUE_LEN_MAX, "`Entity::MESSAGE_LEN_MAX` may be at most 1 MiB") };
         Self {
             id: TypeId::of::<E>(),
             name: std::any::type_name::<E>(),
@@ -120,6 +130,14 @@ impl EntityType {
             version: E::VERSION,
             timeout: E::TIMEOUT,
             message_timeout: E::MESSAGE_TIMEOUT,
+            message_len_max: E::MESSAGE_LEN_MAX,
         }
+    }
+
+    /// Fails if a message is too long for this receiver, and names the setting.
+    pub(crate) fn check_message_len(&self, what: &str, message: &[u8]) -> Result<(), String> {
+        check_size(what, message, self.message_len_max).map_err(|excess| {
+            format!("{excess} by `Entity::MESSAGE_LEN_MAX` of {}, which can be up to 1 MiB", self.name)
+        })
     }
 }

@@ -42,12 +42,12 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::encoding::format::{self, HOW_VALUES_CHANGE, MESSAGE_LEN_MAX, VALUE_LEN_MAX};
+use crate::encoding::format::{self, HOW_VALUES_CHANGE, VALUE_LEN_MAX};
 use crate::encoding::record::{Record, StoredState};
-use crate::entity::Entity;
 use crate::entity::erased::{Cause, Input, Output, RunError, StateChange};
 use crate::entity::runner;
 use crate::entity::turn::{Mode, Outgoing, Removal};
+use crate::entity::{Entity, EntityType};
 use crate::error::DurableError;
 
 /// A map of two entries has the same order this often in a row only by a chance of one in billions.
@@ -135,7 +135,8 @@ pub async fn deliver<E>(
 where
     E: Entity<State: PartialEq + Debug, Request: PartialEq + Debug>,
 {
-    let message = encode("the message", &message, MESSAGE_LEN_MAX).map_err(DurableError::Invalid)?;
+    let message = encode("the message", &message, usize::MAX).map_err(DurableError::Invalid)?;
+    EntityType::of::<E>().check_message_len("the message", &message).map_err(DurableError::Invalid)?;
     handle(entity, (key, now, Cause::Message { attempt }), state, &message, |_| Ok(()), |_| Ok(())).await
 }
 

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 /// A key of this length fits an entry of PostgreSQL's indexes.
 pub(crate) const KEY_LEN_MAX: usize = 1024;
 pub(crate) const VALUE_LEN_MAX: usize = 1024 * 1024;
-pub(crate) const MESSAGE_LEN_MAX: usize = 64 * 1024;
+pub(crate) const DEFAULT_MESSAGE_LEN_MAX: usize = 64 * 1024;
 
 /// What a row counts beside its bytes, so that a limit in bytes also bounds the rows.
 pub(crate) const ROW_OVERHEAD: usize = 1024;

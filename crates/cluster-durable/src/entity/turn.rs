@@ -13,7 +13,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 
 use super::{Entity, EntityType};
-use crate::encoding::format::{self, MESSAGE_LEN_MAX};
+use crate::encoding::format;
 use crate::encoding::unknown_fields;
 
 /// One run of a handler. What it is told to do is committed together with the state.
@@ -129,7 +129,8 @@ impl<E: Entity> Turn<E> {
     /// Leaves a message for any key of the group. It is applied once, and its reply is dropped. The messages from one key to
     /// another keep their order, except that later ones pass one that has failed.
     ///
-    /// A message may take 64 KiB, and those of one run 4 MiB, each counted as its size plus 1 KiB. Past that, the run fails.
+    /// A message may take 64 KiB unless its receiver [allows more](Entity::MESSAGE_LEN_MAX), and those of one run 4
+    /// MiB, each counted as its size plus 1 KiB. Past that, the run fails.
     pub fn send(&mut self, key: impl Into<String>, request: E::Request) {
         self.send_to::<E>(key, request);
     }
@@ -185,18 +186,22 @@ impl<E: Entity> Turn<E> {
     }
 
     fn leave<F: Entity>(&mut self, key: String, request: &F::Request, at: Option<SystemTime>, name: Option<String>) {
+        let to = EntityType::of::<F>();
+        let to_bytes = |request: &F::Request| {
+            let value = format::encode("a message", request, usize::MAX)?;
+            to.check_message_len("a message", &value).map(|()| value)
+        };
         let encode = || {
             format::check_len("a message's key", &key)?;
-            let value = format::encode("a message", request, MESSAGE_LEN_MAX)?;
+            let value = to_bytes(request)?;
             let decoded = format::decode("a message", &value)?;
             if self.mode == Mode::Test {
                 format::check_message(request, &decoded)?;
             }
             // A field that this program writes but never reads would look like one of a later release.
             let is_all_read = unknown_fields::used_fields(&value, &decoded, &|_| true).is_empty();
-            if is_all_read { Ok(value) } else { format::encode("a message", &decoded, MESSAGE_LEN_MAX) }
+            if is_all_read { Ok(value) } else { to_bytes(&decoded) }
         };
-        let to = EntityType::of::<F>();
         match encode() {
             Ok(value) => self.actions.outbox.push(Outgoing { to, key, value, at, name }),
             Err(reason) => drop(self.actions.failure.get_or_insert(reason)),

@@ -40,7 +40,8 @@ pub(crate) use failures::{Failure, Failures};
 use mailbox::Memory;
 use run_slots::{RunSlots, Slot};
 use shard_mailboxes::{Resources, ShardMailboxes};
-use sources::{Batch, Kind, ROWS_MIN, Source, Sources};
+pub(crate) use sources::ROWS_MIN;
+use sources::{Batch, Kind, Source, Sources};
 use withdrawals::Scope;
 
 /// The most overflowed keys that one call leaves out. The messages of further keys are read and dropped.

@@ -14,6 +14,7 @@ mod interruptions;
 mod later;
 mod lists;
 mod load;
+mod long_messages;
 mod migrations;
 mod node;
 mod once;

@@ -9,15 +9,16 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
+use crate::encoding::format::DEFAULT_MESSAGE_LEN_MAX;
 use crate::owner::admission::batch_size::BatchSizer;
 use crate::owner::context::GroupContext;
 use crate::owner::health::monitor::Problem;
-use crate::owner::scheduler::Unreadable;
+use crate::owner::scheduler::{ROWS_MIN, Unreadable};
 use crate::owner::shard::freshness::KnownHead;
 use crate::owner::shard::loaded::Term;
 use crate::store::calls::pause_after;
 
-/// The rows of the first call and of the largest. Both are small, because a message may take 64 KiB.
+/// The rows of the first call and of the largest. Both are small, because a page may take 64 KiB for each row.
 const ROWS_FIRST: usize = 128;
 const ROWS_MAX: usize = 512;
 
@@ -27,13 +28,16 @@ const CREDIT_MAX: Duration = Duration::from_millis(100);
 pub(crate) async fn run(group: Arc<GroupContext>) {
     let rate = group.settings.messages_per_second;
     let database = &group.database;
-    let mut sizer = BatchSizer::new(ROWS_FIRST, ROWS_MAX);
+    let mut sizer = call_sizer(&group);
     let mut next_read_at = Instant::now();
     let mut failures = 0;
     loop {
         // A call takes an eighth of a second's rows at most, so that new messages have their turn several times a
         // second.
-        let read = group.scheduler.next_read(sizer.limit().min(rate as usize / 8).max(1), || database.time()).await;
+        let mut read = group.scheduler.next_read(sizer.limit().min(rate as usize / 8).max(1), || database.time()).await;
+        for scan in &mut read.scans.scans {
+            scan.bytes_max = Some(scan.limit as usize * DEFAULT_MESSAGE_LEN_MAX);
+        }
         let known = read.terms().map(|term| known_head(&group, term));
         let began = Instant::now();
         let answers = database.answers();
@@ -68,6 +72,14 @@ pub(crate) async fn run(group: Arc<GroupContext>) {
             sleep_until(next_read_at).await;
         }
     }
+}
+
+/// Asks for fewer rows if the group allows long messages, so that those add at most 32 MiB to a call. A store that limits
+/// bytes exceeds them by at most one message in each page. With any other store, every row may be long.
+fn call_sizer(group: &GroupContext) -> BatchSizer {
+    let rows_per_long_message = if group.database.store().limits_bytes() { ROWS_MIN } else { 1 };
+    let divisor = group.address.entity.message_len_max.div_ceil(rows_per_long_message * DEFAULT_MESSAGE_LEN_MAX).max(1);
+    BatchSizer::new(ROWS_FIRST / divisor, ROWS_MAX / divisor)
 }
 
 /// The last commit that a page must reflect. Nobody takes the page of a term that has ended, so any sequence will do.

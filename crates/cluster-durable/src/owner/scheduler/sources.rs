@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::Term;
 
 /// A call has only as many sources as get this many rows each.
-pub(super) const ROWS_MIN: usize = 8;
+pub(crate) const ROWS_MIN: usize = 8;
 
 /// After this many failures, a read of 512 rows has shrunk to a single row.
 const FAILURES_UNTIL_UNREADABLE: u32 = 6;

@@ -25,8 +25,9 @@ use crate::wire::extension::{Extension, Mend, Mended, Remedy};
 
 const LIMIT_BY_DEFAULT: u32 = 20;
 
-/// A full page of the longest messages takes about 6 MiB.
+/// The limits of a page. The bytes suffice for a full page of messages that keep to the default length.
 const LIMIT_MAX: u32 = 100;
+const BYTES_MAX: usize = 7 * 1024 * 1024;
 
 /// A listing does not wait for a shard that has no owner.
 const ERRORS_TIMEOUT: Duration = Duration::from_millis(400);
@@ -50,6 +51,8 @@ pub(super) async fn list(group: &GroupContext, mut parameters: Parameters) -> Re
     let after = parameters.cursor()?;
     let limit = parameters.limit(LIMIT_BY_DEFAULT, LIMIT_MAX)?;
     parameters.finish()?;
+    let fitting = (BYTES_MAX / group.address.entity.message_len_max.max(1)) as u32;
+    let limit = if group.database.store().limits_bytes() { limit } else { limit.min(fitting) };
     let selection = Selection {
         shards: Vec::from_iter(key.iter().map(|key| group.address.shards.shard_of(key))),
         due_by: (only == Some("due")).then(|| group.database.now().latest()),
@@ -57,13 +60,17 @@ pub(super) async fn list(group: &GroupContext, mut parameters: Parameters) -> Re
         wants_count: after.is_none(),
         // One message beyond the limit shows whether there is another page.
         limit: limit + 1,
+        bytes_max: Some(BYTES_MAX),
         key,
         id,
         after,
     };
     let Selected { mut messages, count } = select(group, &selection).await?;
-    let has_more = messages.len() > limit as usize;
-    messages.truncate(limit as usize);
+    // The message that fills the selection only shows that there is a next page.
+    let has_more = selection.is_full(&messages);
+    if has_more && messages.len() > 1 {
+        messages.pop();
+    }
     let last = messages.last().filter(|_| has_more);
     let next = last.map(|last| parameters::cursor(last.position.due, &last.position.id));
     Ok(json!({ "count": count, "messages": show(group, &messages).await, "next": next }))
