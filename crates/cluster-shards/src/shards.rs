@@ -118,6 +118,12 @@ impl<R: TypedRequest + Sync> Shards<R> {
         Ok(crate::server::start(&cluster, group, following, arbiter, service, weight)?)
     }
 
+    /// Holds requests back until the arbiter of a later [`serve_under`](Self::serve_under) names the servers.
+    #[doc(hidden)]
+    pub fn await_arbiter(&self) {
+        self.group.table().await_arbiter();
+    }
+
     /// Changes the weight with which this node serves. At 0 it gives all its shards away.
     pub fn set_weight(&self, weight: u32) {
         self.group.weight.store(weight, Ordering::Relaxed);

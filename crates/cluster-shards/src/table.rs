@@ -116,6 +116,13 @@ impl Table {
         true
     }
 
+    /// Counts nobody, unless an arbiter has named the servers already.
+    pub(crate) fn await_arbiter(&mut self) {
+        if self.counted.is_none() {
+            self.count_only(Some(BTreeSet::new()));
+        }
+    }
+
     fn is_counted(&self, member: &NodeId) -> bool {
         self.counted.as_ref().is_none_or(|counted| counted.contains(member))
     }
@@ -296,12 +303,13 @@ impl Table {
 
     pub(crate) fn expected(&self, shard: u32) -> Option<&Member> {
         let Entry { owner, deputy, assigned, .. } = &self.shards[shard as usize];
-        owner.as_ref().or(deputy.as_ref()).or(assigned.as_ref())
+        // A redirect can name any member, and the assignment follows a change of the counted ones only after a pause.
+        [owner, deputy, assigned].into_iter().flatten().find(|member| self.is_counted(member))
     }
 
     pub(crate) fn route(&mut self, shard: u32) -> Option<Route> {
         let is_silent = std::mem::take(&mut self.shards[shard as usize].is_silent);
-        let substitute = is_silent.then(|| self.substitute(shard, 0)).flatten();
+        let substitute = is_silent.then(|| self.substitute(shard, 0)).flatten().filter(|it| self.is_counted(it));
         Some(Route { to: Arc::clone(substitute.or_else(|| self.expected(shard))?), is_rescue: substitute.is_some() })
     }
 
@@ -378,6 +386,22 @@ mod tests {
             table.count_only(None);
             table.reassign();
             assert!(route(&mut table) == "b" && table.wanted().len() < 8 && table.crash_loop().is_none());
+        }
+    }
+
+    #[test]
+    fn no_assignment_redirect_or_rescue_leads_to_a_member_that_is_not_counted() {
+        for (counted, other) in [("a", "b"), ("b", "a")] {
+            let mut table = Table::new("g", 8, "x".parse().unwrap());
+            ["a", "b"].into_iter().for_each(|node| announce(&mut table, node, 1, &[]));
+            let from: NodeId = counted.parse().unwrap();
+            table.count_only(Some([from.clone()].into()));
+            assert_ne!(route(&mut table), other);
+            table.handle_silence(3, &from);
+            assert_ne!(route(&mut table), other);
+            table.reassign();
+            table.handle_redirect(3, &from, Some(&other.parse().unwrap()));
+            assert_eq!(route(&mut table), counted);
         }
     }
 
