@@ -6,9 +6,10 @@
 //! - `registration` decides without I/O what a heartbeat asks and what follows from its answer. Its parts are
 //!   `admission`, `claims`, `peers` and `sides`.
 //! - `heartbeat_loop` calls the store, `probing` follows membership, and `joining` dials the servers in the rows.
-//! - `group` and `health` show the result to the shards and to the operator.
+//! - `group` and `health` show the result to the shards and to the operator, and `allowlist` says where requests may go.
 
 mod admission;
+mod allowlist;
 mod claims;
 mod context;
 mod description;
@@ -30,7 +31,9 @@ use std::sync::atomic::Ordering;
 use cluster_manager::Cluster;
 use cluster_manager::shards::Arbiter;
 
+use crate::owner::database::identity::StoreIdentity;
 use crate::store::{Group, Heartbeat, Store};
+use allowlist::Allowlist;
 pub(crate) use context::ArbiterContext;
 use group::GroupArbiter;
 use heartbeat_loop::HeartbeatLoop;
@@ -47,8 +50,9 @@ pub(crate) fn add_group(
     store: Arc<dyn Store>,
     name: &str,
     group: Group,
+    identity: Arc<StoreIdentity>,
 ) -> Arc<dyn Arbiter> {
-    let arbiter = GroupArbiter::new(Arc::clone(&context), name, group);
+    let arbiter = GroupArbiter::new(Arc::clone(&context), name, group, Allowlist::new(identity));
     if !context.has_started.swap(true, Ordering::Relaxed) {
         let host = Arc::new(cluster.shard_host(name).expect("the shards have checked the name"));
         let heartbeats = HeartbeatLoop::new(Arc::clone(&context), store, Arc::clone(&host));

@@ -56,6 +56,8 @@ pub enum Bug {
     PostponesWithoutRoute,
     /// A message uses an attempt if the store cannot read its key's state.
     CountsUnreadableState,
+    /// A replica without its store passes requests to any member that says that it serves.
+    TrustsStrangers,
 }
 
 impl Bug {

@@ -14,12 +14,14 @@ use cluster_manager::{Cluster, NodeId, WeakCluster};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::allowlist::Allowlist;
 use super::description::Description;
 use super::health::HealthReport;
 use super::paths::Suspicion;
 use super::registration::Registration;
 use super::timing::Timing;
 use crate::encoding::format::millis;
+use crate::planted::Bug;
 use crate::sync::lock;
 
 pub(crate) struct ArbiterContext {
@@ -60,10 +62,30 @@ pub(super) struct GroupStatus {
     pub(super) name: String,
     /// Why this node may not serve the group.
     pub(super) refusal: Option<String>,
-    /// The members that may have the group's shards; `None` for all that say so.
+    pub(super) allowlist: Allowlist,
+    /// The members that may get the group's shards and requests. `None` would allow all.
     pub(super) servers: Option<BTreeSet<NodeId>>,
     /// Wakes the group's server.
     pub(super) changed: Arc<Notify>,
+}
+
+impl State {
+    /// Tells each group its servers. Call this whenever the rows have changed, or a name may have a new process.
+    pub(super) fn update_servers(&mut self, cluster: &Cluster) {
+        let members = cluster.members();
+        let are_terms_valid = self.session.is_valid();
+        for (id, group) in &mut self.groups {
+            group.allowlist.update(self.registration.servers(*id), &members);
+            if !are_terms_valid || self.store_failure.is_some() {
+                group.allowlist.add_vouched();
+            }
+            let allows_all = !are_terms_valid && Bug::TrustsStrangers.is_planted();
+            let servers = (!allows_all).then(|| group.allowlist.servers(&members, are_terms_valid));
+            if std::mem::replace(&mut group.servers, servers) != group.servers {
+                group.changed.notify_one();
+            }
+        }
+    }
 }
 
 impl ArbiterContext {

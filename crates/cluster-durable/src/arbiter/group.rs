@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::allowlist::Allowlist;
 use super::claims::{Key, Lease};
 use super::context::{ArbiterContext, GroupStatus};
 use super::health::{Cause, why_silent};
@@ -39,13 +40,14 @@ struct SuccessionGuard {
 }
 
 impl GroupArbiter {
-    pub(super) fn new(context: Arc<ArbiterContext>, name: &str, group: Group) -> Self {
+    pub(super) fn new(context: Arc<ArbiterContext>, name: &str, group: Group, allowlist: Allowlist) -> Self {
         let changed = Arc::new(Notify::new());
         let cause = Cause::starting(name);
         let status = GroupStatus {
             name: name.into(),
             refusal: Some(cause.text.clone()),
-            servers: None,
+            allowlist,
+            servers: Some(BTreeSet::new()),
             changed: Arc::clone(&changed),
         };
         context.update(|state| {

@@ -1,11 +1,12 @@
 //! Words the arbiter's problems, and shows them in health and in the log.
 //!
-//! An *obstacle* keeps this node from serving, and makes it unready. An *outsider* is another process that cannot reach
-//! this node, and is only a warning. Users' alerts name the kinds, which `docs/replicas.md` lists, so they must stay.
+//! An *obstacle* keeps this node from serving, and makes it unready. Two problems are only warnings: an *outsider* has
+//! a row but cannot reach this node, and a *stranger* is a member that serves without a row. Users' alerts name the
+//! kinds, which `docs/replicas.md` lists, so they must stay.
 
 use std::time::Duration;
 
-use cluster_manager::{Cluster, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
+use cluster_manager::{Cluster, MemberInfo, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
 use tokio::time::Instant;
 
 use super::description::Description;
@@ -16,6 +17,7 @@ const AWAITED: ProblemKind = ProblemKind::new("durable_store_awaited");
 const STORE_LOST: ProblemKind = ProblemKind::new("durable_store_lost");
 const APART: ProblemKind = ProblemKind::new("durable_nodes_apart");
 const GROUP_SHARED: ProblemKind = ProblemKind::new("durable_group_shared");
+const OTHER_DATABASE: ProblemKind = ProblemKind::new("durable_other_database");
 const OTHER_ARBITER: ProblemKind = ProblemKind::new("durable_other_arbiter");
 
 /// Why this node does not serve, as the operator reads it.
@@ -89,6 +91,7 @@ pub(super) struct HealthReport {
     log_after: Duration,
     obstacle: Option<ShownObstacle>,
     outsider: ProblemSlot,
+    stranger: ProblemSlot,
 }
 
 struct ShownObstacle {
@@ -107,6 +110,7 @@ impl HealthReport {
             log_after: timing.interval(),
             obstacle: None,
             outsider: cluster.problem_slot(APART),
+            stranger: cluster.problem_slot(OTHER_DATABASE),
         }
     }
 
@@ -138,5 +142,15 @@ impl HealthReport {
         let advice = how_to_connect(own);
         let text = format!("{outsider} stays out, because it reaches the store but not this node: {advice}");
         self.outsider.set(Severity::Warning, text);
+    }
+
+    /// Warns of a member that serves the named group from another database.
+    pub(super) fn show_stranger(&self, stranger: Option<(MemberInfo, &str)>) {
+        let Some((MemberInfo { node, addr, .. }, group)) = stranger else { return self.stranger.clear() };
+        let text = format!(
+            "{node} at {addr} serves the group {group:?} but has no heartbeat in this node's database, so this node passes \
+             it no requests: if either uses a copy of the database, stop it, and give it a token of its own"
+        );
+        self.stranger.set(Severity::Warning, text);
     }
 }

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::pool::in_words;
-use cluster_manager::shards::{RenewalStart, ShardHost};
+use cluster_manager::shards::{RenewalStart, ShardGroup, ShardHost};
 use cluster_manager::types::State as MemberState;
-use cluster_manager::{Cluster, NodeId};
+use cluster_manager::{Cluster, MemberInfo};
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -46,8 +46,10 @@ pub(super) struct HeartbeatLoop {
     retry: Option<Retry>,
     /// When the terms expire, unless a heartbeat renews them.
     terms_end: Instant,
-    /// When to read the fingerprints of the join tokens again, which change when a token is rotated.
-    tokens_due: Instant,
+    /// When to read the node's health again, for the fingerprints of rotated tokens and for `announced`.
+    health_due: Instant,
+    /// Which shards the members said that they serve, until the next ruling has been compared with that.
+    announced: Option<Vec<ShardGroup>>,
     /// The processes whose rows have gone, each with the time at which membership should forget it.
     departed: VecDeque<(Instant, Description)>,
 }
@@ -61,7 +63,16 @@ struct Retry {
 impl HeartbeatLoop {
     pub(super) fn new(context: Arc<ArbiterContext>, store: Arc<dyn Store>, host: Arc<ShardHost>) -> Self {
         let now = Instant::now();
-        Self { context, store, host, retry: None, terms_end: now, tokens_due: now, departed: VecDeque::new() }
+        Self {
+            context,
+            store,
+            host,
+            retry: None,
+            terms_end: now,
+            health_due: now,
+            announced: None,
+            departed: VecDeque::new(),
+        }
     }
 
     /// Runs until a shutdown has moved all shards.
@@ -120,18 +131,19 @@ impl HeartbeatLoop {
         }
     }
 
-    /// Refreshes the tokens' fingerprints and forgets departed members, when either is due.
+    /// Reads the node's health and forgets departed members, when either is due.
     async fn maintain(&mut self) {
         let Some(cluster) = self.context.cluster.upgrade() else { return };
         let now = Instant::now();
-        if now >= self.tokens_due {
-            self.tokens_due = now + self.context.timing.budget;
-            let tokens = cluster.health().await.tokens;
-            self.context.state().registration.description.tokens = tokens;
+        if now >= self.health_due {
+            self.health_due = now + self.context.timing.budget;
+            let health = cluster.health().await;
+            self.announced = Some(health.shards);
+            self.context.state().registration.description.tokens = health.tokens;
         }
         let due = self.departed.partition_point(|(due, _)| *due <= now);
         for (_, Description { name, life, .. }) in Vec::from_iter(self.departed.drain(..due)) {
-            let is_failed = |it: &cluster_manager::MemberInfo| it.life.get() == life && it.state == MemberState::Failed;
+            let is_failed = |it: &MemberInfo| it.life.get() == life && it.state == MemberState::Failed;
             let has_row = self.context.state().registration.peers.running().any(|peer| peer.description.life == life);
             if let Some(member) = cluster.member(&name).filter(|member| is_failed(member) && !has_row) {
                 // Forgetting fails if the member has just come back, and then it should stay.
@@ -163,6 +175,9 @@ impl HeartbeatLoop {
             Err(error) => self.handle_failure(state, &error),
         }
         self.reconcile(&cluster, state);
+        if let Some(announced) = self.announced.take_if(|_| self.retry.is_none()) {
+            state.health.show_stranger(find_stranger(&cluster, state, &announced));
+        }
         Some(())
     }
 
@@ -228,13 +243,11 @@ impl HeartbeatLoop {
             let has_access_changed = group.refusal.is_some() != refusal.is_some();
             group.refusal = refusal.as_ref().map(|cause| cause.text.clone());
             cause = cause.or(refusal);
-            let servers = state.registration.servers(*id).filter_map(|name| name.parse::<NodeId>().ok());
-            // Without the store, this node still passes requests on to those that say that they serve.
-            let servers = state.session.is_valid().then(|| servers.collect());
-            if std::mem::replace(&mut group.servers, servers) != group.servers || has_access_changed {
+            if has_access_changed {
                 group.changed.notify_one();
             }
         }
+        state.update_servers(cluster);
         state.health.show_obstacle(cause);
         state.health.show_outsider(state.registration.outsider(now, &paths), &state.registration.description);
         state.seeds = if are_rows_current { state.registration.seeds(&paths) } else { Vec::new() };
@@ -242,6 +255,17 @@ impl HeartbeatLoop {
             self.context.has_seeds.notify_one();
         }
     }
+}
+
+/// A member that serves one of this node's groups without being trusted, and that group's name. `announced` must be
+/// older than the rows: a true server has its row before its first shard, so a newcomer is not mistaken for a stranger.
+fn find_stranger<'a>(cluster: &Cluster, state: &'a State, announced: &[ShardGroup]) -> Option<(MemberInfo, &'a str)> {
+    state.groups.values().filter(|group| group.refusal.is_none()).find_map(|group| {
+        let servers = &announced.iter().find(|it| it.name == group.name)?.members;
+        let mut owners = servers.iter().filter(|it| it.owned > 0).filter_map(|it| cluster.member(it.node.as_str()));
+        let stranger = owners.find(|owner| owner.state == MemberState::Alive && !group.allowlist.trusts(owner))?;
+        Some((stranger, group.name.as_str()))
+    })
 }
 
 /// Turns a ruling that does not fit its heartbeat into an error, since the store may be a user's own.

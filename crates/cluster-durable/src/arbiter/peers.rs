@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::description::Description;
 use super::timing::Timing;
 use crate::planted::Bug;
-use crate::store::Ruling;
+use crate::store::{Heartbeat, Ruling};
 
 /// At rest, a node reads the beats of this many rows after its own. So each row is watched, whatever their number.
 const WATCHED: usize = 8;
@@ -39,6 +39,8 @@ pub(super) struct Peer {
     pub(super) description: Description,
     /// Whether the row's beat was seen to rise. In a copy of a database, no copied beat does.
     pub(super) has_beaten: bool,
+    /// Whether the row was written while this node had a row, which proves that both use one database.
+    pub(super) is_verified: bool,
     /// Whether the row's process is known to have ended.
     pub(super) has_ended: bool,
     pub(super) is_late: bool,
@@ -62,7 +64,7 @@ impl Peers {
     }
 
     /// Returns the descriptions of the rows that have gone.
-    pub(super) fn handle_ruling(&mut self, now: Instant, own_id: u64, ruling: &Ruling) -> Vec<Description> {
+    pub(super) fn handle_ruling(&mut self, now: Instant, sent: &Heartbeat, ruling: &Ruling) -> Vec<Description> {
         let waited = self.last_answer.replace(now).map_or(Duration::ZERO, |last| now - last);
         // While the store did not answer this node, the others may not have reached it either.
         let counted = if Bug::EvictsAfterOutage.is_planted() { waited } else { waited.min(2 * self.timing.interval()) };
@@ -72,7 +74,7 @@ impl Peers {
             let deleted = self.by_id.iter().filter(|(id, _)| !rows.contains_key(id));
             gone.extend(deleted.map(|(_, peer)| peer.description.clone()));
             self.by_id.retain(|id, _| rows.contains_key(id));
-            for (id, row) in rows.iter().filter(|(id, _)| **id != own_id) {
+            for (id, row) in rows.iter().filter(|(id, _)| **id != sent.id) {
                 let peer = self.by_id.entry(*id).or_insert_with(|| Peer::new(now, row.since));
                 peer.description = Description::decode(&row.body);
             }
@@ -81,6 +83,8 @@ impl Peers {
             let Some(peer) = self.by_id.get_mut(id) else { continue };
             let former = peer.beat.replace(*beat);
             peer.has_beaten |= former.is_some_and(|former| former < *beat);
+            // Whatever a new row finds may have come with a copy of the database.
+            peer.is_verified |= !sent.is_new && former.is_none_or(|former| former < *beat);
             peer.silence = if former == Some(*beat) { peer.silence + counted } else { Duration::ZERO };
             peer.is_late = peer.silence >= self.timing.late();
         }
@@ -118,6 +122,7 @@ impl Peer {
             since,
             description: Description::default(),
             has_beaten: false,
+            is_verified: false,
             has_ended: false,
             is_late: false,
             first_seen: now,

@@ -30,9 +30,7 @@ pub(super) async fn follow(context: &ArbiterContext, mut events: Events) {
                 handle_end(context, &member.claim);
             }
             EventKind::Left(member) | EventKind::Away(member) => handle_end(context, &member.claim),
-            EventKind::Joined(_) | EventKind::Alive(_) => {
-                context.update(|state| state.registration.hurry(Instant::now()))
-            }
+            EventKind::Joined(_) | EventKind::Alive(_) => handle_arrival(context),
             EventKind::LinkDown { node, .. } | EventKind::BreakerOpen(node) => {
                 context.state().suspects.entry(node.clone()).or_insert(Suspicion::Raised);
                 context.has_suspects.notify_one();
@@ -41,6 +39,15 @@ pub(super) async fn follow(context: &ArbiterContext, mut events: Events) {
         }
     }
     std::future::pending().await
+}
+
+fn handle_arrival(context: &ArbiterContext) {
+    let Some(cluster) = context.cluster.upgrade() else { return };
+    context.update(|state| {
+        state.registration.hurry(Instant::now());
+        // The member may have taken a server's name, and the heartbeat loop may be stuck in a call.
+        state.update_servers(&cluster);
+    });
 }
 
 fn handle_end(context: &ArbiterContext, Claim { node, life, .. }: &Claim) {

@@ -144,9 +144,9 @@ impl Registration {
         let has_claims = |served: &ServedGroup| due.iter().any(|((group, _), _)| *group == served.group.id);
         let asked = self.groups.values().filter(|it| it.arbiter != Recorded::Is(Arbiter::Store) || has_claims(it));
         let is_free = |it: &&ServedGroup| it.arbiter == Recorded::Vacant || Bug::IgnoresVoters.is_planted();
-        // The beat of a peer is always read if the peer is unreached, or competes for a group from another cluster.
+        // A peer's beat is always read if the peer is unverified or unreached, or wants a group for another cluster.
         let is_in_doubt = |peer: &Peer| match peer.description.is_same_cluster(&self.description) {
-            true => paths.to(&peer.description) != Path::Works,
+            true => !peer.is_verified || paths.to(&peer.description) != Path::Works,
             false => peer.description.groups.iter().any(|group| self.groups.contains_key(group)),
         };
         let mut evicted = self.peers.to_evict();
@@ -201,7 +201,7 @@ impl Registration {
         if let Some(rows) = &ruling.rows {
             self.abandoned.retain(|id| rows.contains_key(id));
         }
-        let gone = self.peers.handle_ruling(now, sent.id, ruling);
+        let gone = self.peers.handle_ruling(now, sent, ruling);
         self.note_predecessors(sent.is_new);
         for (group, arbiter) in sent.asked.iter().zip(&ruling.arbiters) {
             let recorded = arbiter.map_or(Recorded::Vacant, Recorded::Is);
@@ -299,7 +299,12 @@ impl Registration {
         let is_hurried = self.last_sent < self.hurries_until || self.peers.is_eviction_near();
         let interval = if is_hurried { self.timing.short_interval() } else { self.timing.interval() };
         let is_evicting = !self.peers.to_evict().is_empty();
-        let pause = if is_adopting || is_evicting { self.timing.least_interval() } else { interval };
+        // The servers beat as soon as this process has joined them, and its requests wait until it has seen that.
+        let is_unverified = |peer: &Peer| {
+            !peer.is_verified && !peer.is_late && !peer.description.groups.is_disjoint(&self.description.groups)
+        };
+        let is_verifying = is_hurried && self.peers.running().any(is_unverified);
+        let pause = if is_adopting || is_evicting || is_verifying { self.timing.least_interval() } else { interval };
         let retry = self.claims.next_retry(self.timing.interval(), |(group, _)| self.row.may_claim(group));
         retry.into_iter().fold(self.last_sent + pause, Instant::min)
     }
@@ -321,12 +326,12 @@ impl Registration {
         }))
     }
 
-    /// The names of the processes that may claim a group's shards.
-    pub(super) fn servers(&self, group: u32) -> impl Iterator<Item = &str> {
-        let peers = self.peers.running().map(|peer| &peer.description);
+    /// The lives of the processes that may claim a group's shards, and are known to use this database.
+    pub(super) fn servers(&self, group: u32) -> BTreeSet<u64> {
+        let peers = self.peers.running().filter(|peer| peer.is_verified).map(|peer| &peer.description);
         let own = self.row.stored.as_ref().map(|stored| &stored.description);
         let cluster = peers.filter(|peer| peer.is_same_cluster(&self.description)).chain(own);
-        cluster.filter(move |process| process.groups.contains(&group)).map(|process| process.name.as_str())
+        cluster.filter(|process| process.groups.contains(&group)).map(|process| process.life).collect()
     }
 
     /// A process that has waited for a pause budget, and has no path to this server.

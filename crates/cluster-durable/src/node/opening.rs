@@ -54,6 +54,10 @@ impl Opening {
             self.settings.arbiter.get_or_insert(Arbiter::Store);
             self.settings.waits_for_store = true;
         }
+        if self.settings.arbiter == Some(Arbiter::Store) && self.settings.waits_for_store {
+            // Requests can come before the store has answered, and only the store tells which members share it.
+            self.address.shards.await_arbiter();
+        }
         Box::pin(self.open_and_start(cluster))
     }
 
@@ -140,7 +144,8 @@ impl Opening {
         let arbiter = (settings.arbiter == Some(Arbiter::Store)).then(|| {
             let host = ArbiterHost::replace_voters(host);
             let create = |handle| Arc::new(ArbiterContext::new(cluster, host, handle));
-            arbiter::add_group(cluster, node.arbiters.get_or_create(&store, create), store, name, opened.group)
+            let context = node.arbiters.get_or_create(&store, create);
+            arbiter::add_group(cluster, context, store, name, opened.group, Arc::clone(&database.identity))
         });
         let group = GroupContext::new(address, entity, settings, database, Arc::clone(&node.directory));
         Ok(owner::start(cluster, &Arc::new(group), poller, arbiter)?)

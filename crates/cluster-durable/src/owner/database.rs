@@ -36,7 +36,7 @@ use identity::StoreIdentity;
 pub(crate) struct Database {
     store: Arc<dyn Store>,
     group: Group,
-    identity: StoreIdentity,
+    pub(crate) identity: Arc<StoreIdentity>,
     has_voters: bool,
     /// Whether the store implements `find`, and with it all fields of a commit.
     has_services: bool,
@@ -79,7 +79,7 @@ impl Database {
             store: Arc::clone(clock.store()),
             clock,
             group,
-            identity: StoreIdentity::announce(host, group.origin),
+            identity: Arc::new(StoreIdentity::announce(host, group.origin)),
             has_voters: settings.arbiter != Some(Arbiter::Store),
             has_services: version.is_some(),
             answers: AtomicU64::new(0),

@@ -34,6 +34,7 @@ mod stale;
 mod standbys;
 mod starting;
 mod stores;
+mod strangers;
 mod strings;
 mod tool;
 mod traces;

@@ -3,22 +3,31 @@
 //!
 //! A group's *origin* tells its copies in different databases apart. Each member announces one byte that says whether
 //! it has served, and then its origin in eight big-endian bytes. Released nodes read these bytes and must pick the same
-//! winner, so neither the layout nor the rule in `check` can change.
+//! winner, so neither these bytes nor the rule in `check` can change.
 
+use std::collections::BTreeSet;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_manager::shards::ShardHost;
+
+use crate::sync::lock;
+
+/// The length of the flag and the origin. The lives that a member vouches for follow, and released nodes skip them.
+const HEADER_LEN: usize = 9;
 
 /// This node's announcement of its store.
 pub(crate) struct StoreIdentity {
     host: ShardHost,
     origin: u64,
     has_served: AtomicBool,
+    /// The encoded lives that this node vouches for. The lock also keeps concurrent announcements in order.
+    vouched: Mutex<Vec<u8>>,
 }
 
 /// Whether the member has served, and its origin.
 fn parse(announcement: &[u8]) -> Option<(bool, u64)> {
-    let [flag, origin @ ..] = announcement.first_chunk::<9>()?;
+    let [flag, origin @ ..] = announcement.first_chunk::<HEADER_LEN>()?;
     Some((*flag != 0, u64::from_be_bytes(*origin)))
 }
 
@@ -30,13 +39,30 @@ pub(crate) fn announced_origins(host: &ShardHost) -> Vec<u64> {
 impl StoreIdentity {
     pub(crate) fn announce(host: ShardHost, origin: u64) -> Self {
         host.announce_strict();
-        let own = Self { host, origin, has_served: AtomicBool::new(false) };
-        own.publish(false);
+        let own = Self { host, origin, has_served: AtomicBool::new(false), vouched: Mutex::default() };
+        own.publish();
         own
     }
 
-    fn publish(&self, has_served: bool) {
-        self.host.announce_store([&[has_served.into()][..], &self.origin.to_be_bytes()].concat());
+    /// Announces that the processes with these lives use this node's database. The origin cannot show that, because a
+    /// copy of the database has the same.
+    pub(crate) fn vouch_for(&self, lives: &BTreeSet<u64>) {
+        *lock(&self.vouched) = lives.iter().flat_map(|life| life.to_be_bytes()).collect();
+        self.publish();
+    }
+
+    /// The lives that the members with these lives vouch for.
+    pub(crate) fn vouched_by(&self, lives: &BTreeSet<u64>) -> BTreeSet<u64> {
+        let entries = self.host.stores();
+        let trusted = entries.iter().filter(|entry| lives.contains(&entry.life.get()));
+        let encoded = trusted.filter_map(|entry| entry.value.get(HEADER_LEN..)).flat_map(|list| list.chunks(8));
+        encoded.filter_map(|life| life.try_into().ok()).map(u64::from_be_bytes).collect()
+    }
+
+    fn publish(&self) {
+        let vouched = lock(&self.vouched);
+        let has_served = self.has_served.load(Ordering::Relaxed);
+        self.host.announce_store([&[has_served.into()][..], &self.origin.to_be_bytes(), &vouched].concat());
     }
 
     /// Fails if another member's store wins. A store in use wins over an unused one, and otherwise the older wins.
@@ -57,7 +83,7 @@ impl StoreIdentity {
     pub(crate) fn mark_in_use(&self) -> Result<(), String> {
         self.check()?;
         if !self.has_served.swap(true, Ordering::Relaxed) {
-            self.publish(true);
+            self.publish();
         }
         Ok(())
     }

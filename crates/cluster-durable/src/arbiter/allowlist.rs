@@ -1,0 +1,52 @@
+//! The allowlist of the members to which a replica may pass a group's requests.
+//!
+//! Membership is no proof: a *stranger* has the cluster's token and serves the same group, but from another database,
+//! such as a copy. A process is *trusted* once this node has seen it write its row. Each replica also *vouches* for
+//! such servers by gossip, so that a replica without its store learns of new servers from those that it trusts.
+//!
+//! Trust belongs to a *life*, the id of one run of a process, and never to a name, which a stranger can take over.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cluster_manager::{MemberInfo, NodeId};
+
+use crate::owner::database::identity::StoreIdentity;
+
+pub(super) struct Allowlist {
+    identity: Arc<StoreIdentity>,
+    /// The lives of the trusted servers in the rows that this node has read last.
+    registered: BTreeSet<u64>,
+    /// The lives of all trusted members, including those whose rows have gone.
+    trusted: BTreeSet<u64>,
+}
+
+impl Allowlist {
+    pub(super) const fn new(identity: Arc<StoreIdentity>) -> Self {
+        Self { identity, registered: BTreeSet::new(), trusted: BTreeSet::new() }
+    }
+
+    /// Takes the lives of the servers that were seen to write their rows, and forgets former members.
+    pub(super) fn update(&mut self, registered: BTreeSet<u64>, members: &[MemberInfo]) {
+        if registered != self.registered {
+            self.identity.vouch_for(&registered);
+            self.registered = registered;
+        }
+        let lives = members.iter().map(|member| member.life.get());
+        self.trusted = lives.filter(|life| self.registered.contains(life) || self.trusted.contains(life)).collect();
+    }
+
+    pub(super) fn add_vouched(&mut self) {
+        self.trusted.extend(self.identity.vouched_by(&self.trusted));
+    }
+
+    pub(super) fn trusts(&self, member: &MemberInfo) -> bool {
+        self.trusted.contains(&member.life.get())
+    }
+
+    /// Once this node's terms have expired, its rows are too old to say which of the trusted members serve.
+    pub(super) fn servers(&self, members: &[MemberInfo], are_terms_valid: bool) -> BTreeSet<NodeId> {
+        let lives = if are_terms_valid { &self.registered } else { &self.trusted };
+        members.iter().filter(|member| lives.contains(&member.life.get())).map(|member| member.node.clone()).collect()
+    }
+}

@@ -1,0 +1,184 @@
+//! A preview has production's token and a copy of its database. No request may cross from one to the other.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cluster_durable::store::Tables;
+use cluster_durable::{Bug, Durable};
+use cluster_testkit::{SimStore, StoreFault};
+use futures_util::future::join_all;
+
+use crate::fleet::{MS, S};
+use crate::replicas::{Marks, P, Replicas};
+
+const STRANGER: &str = "durable_other_database";
+
+/// The preview's number, after production's 0 and 1.
+const PREVIEW: usize = 2;
+
+/// What [`handlers`] returns if a write has failed.
+const FAILED: usize = usize::MAX;
+
+fn production(bug: Option<Bug>) -> Replicas {
+    let mut replicas = Replicas::empty(bug);
+    replicas.spacing = S;
+    replicas.start(2);
+    replicas.settle();
+    replicas
+}
+
+fn copy_of(replicas: &Replicas) -> SimStore<Tables> {
+    SimStore::new(replicas.store.inspect(Tables::clone), 2 * MS, 64)
+}
+
+/// The preview has a seed, so it becomes a member as one of 0.6.0 does. Returns its database.
+fn start_preview(replicas: &mut Replicas) -> SimStore<Tables> {
+    let copy = copy_of(replicas);
+    replicas.world.start(PREVIEW, &[0]);
+    replicas.serve(PREVIEW, |_| Arc::new(copy.clone()));
+    copy
+}
+
+fn with_preview(bug: Option<Bug>) -> (Replicas, SimStore<Tables>) {
+    let mut replicas = production(bug);
+    let copy = start_preview(&mut replicas);
+    replicas.until(2 * P, "the preview serves its copy", |replicas| replicas.serve_all(&[PREVIEW]));
+    (replicas, copy)
+}
+
+/// Writes to many keys through a node, ready or not, and returns the nodes that have acknowledged within two seconds.
+fn handlers(replicas: &mut Replicas, node: usize) -> Vec<usize> {
+    let marks: Durable<Marks> = replicas.handles[&node].clone();
+    let write = async |key: usize| marks.ask(&format!("key {key}"), key, 2 * S).await.unwrap_or(FAILED);
+    BTreeSet::from_iter(replicas.world.block_on(join_all((0..48).map(write)))).into_iter().collect()
+}
+
+fn handlers_in_outage(fault: StoreFault, bug: Option<Bug>) -> Vec<usize> {
+    let (mut replicas, _copy) = with_preview(bug);
+    replicas.store.set_fault(Some(fault));
+    replicas.world.run_for(P + S);
+    let in_outage = handlers(&mut replicas, 0);
+    replicas.store.set_fault(None);
+    replicas.world.run_for(5 * S);
+    assert_eq!(handlers(&mut replicas, 0), [0, 1]);
+    in_outage
+}
+
+#[test]
+fn a_replica_without_its_database_passes_no_request_to_a_copy() {
+    for fault in [StoreFault::Down, StoreFault::ReadOnly, StoreFault::Slow(30 * S)] {
+        assert_eq!(handlers_in_outage(fault, None), [FAILED], "{fault:?}");
+    }
+}
+
+#[test]
+fn planted_trust_in_strangers_is_found() {
+    assert!(handlers_in_outage(StoreFault::Down, Some(Bug::TrustsStrangers)).contains(&PREVIEW));
+}
+
+#[test]
+fn a_preview_that_loses_its_copy_passes_no_request_to_production() {
+    let (mut replicas, copy) = with_preview(None);
+    copy.set_fault(Some(StoreFault::Down));
+    replicas.world.run_for(P + S);
+    assert_eq!(handlers(&mut replicas, PREVIEW), [FAILED]);
+}
+
+#[test]
+fn a_preview_does_not_trust_copied_rows_even_if_a_later_copy_has_higher_beats() {
+    let mut replicas = production(None);
+    let copy = start_preview(&mut replicas);
+    assert_eq!(handlers(&mut replicas, PREVIEW), [FAILED]);
+    let later = replicas.store.inspect(Tables::clone);
+    replicas.world.block_on(copy.query(|tables| *tables = later)).unwrap();
+    assert_eq!(handlers(&mut replicas, PREVIEW), [FAILED]);
+    replicas.world.run_for(P);
+    assert_eq!(handlers(&mut replicas, PREVIEW), [PREVIEW]);
+}
+
+#[test]
+fn a_replica_that_starts_or_restarts_without_its_database_passes_no_request_on() {
+    let (mut replicas, _copy) = with_preview(None);
+    replicas.store.set_fault(Some(StoreFault::Down));
+    replicas.crash(1);
+    for node in [1, 3] {
+        replicas.world.start(node, &[0]);
+        replicas.serve(node, |pool| Arc::new(pool));
+        replicas.world.run_for(P);
+        assert_eq!(handlers(&mut replicas, node), [FAILED]);
+    }
+    replicas.store.set_fault(None);
+    replicas.world.run_for(P);
+    assert_eq!(handlers(&mut replicas, 3), [0, 1, 3]);
+}
+
+#[test]
+fn an_evicted_replica_reaches_only_its_true_peers_until_and_after_it_has_a_new_row() {
+    let (mut replicas, _copy) = with_preview(None);
+    replicas.pools[&0].set_pool_fault(Some(StoreFault::Down));
+    replicas.world.run_for(P + 2 * S);
+    assert_eq!(handlers(&mut replicas, 0), [1]);
+    // The slow answers stretch the time between the loss of the old row and the admission of the new one.
+    replicas.pools[&0].set_pool_fault(Some(StoreFault::Slow(300 * MS)));
+    for _ in 0..20 {
+        assert!(!handlers(&mut replicas, 0).contains(&PREVIEW));
+        replicas.world.run_for(100 * MS);
+    }
+    replicas.pools[&0].set_pool_fault(None);
+    replicas.world.run_for(P);
+    assert_eq!(handlers(&mut replicas, 0), [0, 1]);
+}
+
+#[test]
+fn a_replica_without_its_database_follows_a_rollout_of_all_its_peers() {
+    let (mut replicas, _copy) = with_preview(None);
+    replicas.pools[&0].set_pool_fault(Some(StoreFault::Down));
+    replicas.world.run_for(P + 2 * S);
+    for (old, new) in [(1, 3), (3, 4)] {
+        replicas.start(1);
+        replicas.world.run_for(3 * S);
+        assert_eq!(handlers(&mut replicas, 0), [old, new]);
+        replicas.stop(&[old]);
+        replicas.world.run_for(2 * S);
+        assert_eq!(handlers(&mut replicas, 0), [new]);
+    }
+}
+
+#[test]
+fn a_stranger_gets_no_requests_by_taking_the_name_of_a_server() {
+    for has_same_address in [true, false] {
+        let mut replicas = production(None);
+        let copy = copy_of(&replicas);
+        replicas.store.set_fault(Some(StoreFault::Down));
+        replicas.world.run_for(S);
+        let began = replicas.now();
+        replicas.crash(1);
+        let stranger = if has_same_address { 1 } else { PREVIEW };
+        if has_same_address {
+            replicas.world.start(stranger, &[0]);
+        } else {
+            replicas.world.start_replacement(stranger, 1, &[0]);
+        }
+        replicas.serve(stranger, |_| Arc::new(copy));
+        for _ in 0..7 {
+            assert_eq!(handlers(&mut replicas, 0), [FAILED]);
+        }
+        assert_eq!(handlers(&mut replicas, stranger), [stranger]);
+        let calls = replicas.calls_since(began);
+        assert!(!calls.iter().any(|call| call.from == 0 && matches!(call.end, Some((_, Ok(_))))), "{calls:?}");
+    }
+}
+
+#[test]
+fn health_names_a_stranger_on_both_sides_until_it_stops() {
+    let (mut replicas, _copy) = with_preview(None);
+    replicas.world.run_for(P + S);
+    for (node, other) in [(0, PREVIEW), (1, PREVIEW), (PREVIEW, 0)] {
+        let named = format!("{} at {}", replicas.world.name(other), replicas.world.cluster(other).advertised_addr());
+        let problem = replicas.problem(node, STRANGER).unwrap();
+        assert!(problem.contains(&named) && replicas.health(node).is_ready(), "{problem}");
+    }
+    replicas.stop(&[PREVIEW]);
+    replicas.world.run_for(P + S);
+    assert_eq!(replicas.health(0).problems(), [""; 0]);
+}
