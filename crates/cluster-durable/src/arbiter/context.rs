@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -18,7 +17,7 @@ use super::allowlist::Allowlist;
 use super::description::Description;
 use super::health::HealthReport;
 use super::paths::Suspicion;
-use super::registration::Registration;
+use super::registration::{Registration, Seed};
 use super::timing::Timing;
 use crate::encoding::format::millis;
 use crate::planted::Bug;
@@ -49,7 +48,7 @@ pub(super) struct State {
     /// The members to which a link has failed.
     pub(super) suspects: BTreeMap<NodeId, Suspicion>,
     /// The addresses through which this node should join.
-    pub(super) seeds: Vec<SocketAddr>,
+    pub(super) seeds: Vec<Seed>,
     /// Why the last attempt to join has failed.
     pub(super) join_failure: Option<String>,
     /// Why the last heartbeat has failed.

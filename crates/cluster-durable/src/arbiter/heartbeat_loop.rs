@@ -40,7 +40,7 @@ const BUDGETS_TO_FORGET: u32 = 10;
 pub(super) struct HeartbeatLoop {
     context: Arc<ArbiterContext>,
     store: Arc<dyn Store>,
-    /// The first group's host, which tells when the node shuts down.
+    /// The first group's host, which has the wall clock and tells when the node shuts down.
     host: Arc<ShardHost>,
     /// `None` unless the last heartbeat has failed.
     retry: Option<Retry>,
@@ -156,7 +156,7 @@ impl HeartbeatLoop {
     async fn beat(&mut self) -> Option<()> {
         let context = Arc::clone(&self.context);
         let paths = Paths::now(&context.cluster.upgrade()?, &context.state().suspects);
-        let heartbeat = context.state().registration.heartbeat(Instant::now(), &paths);
+        let heartbeat = context.state().registration.heartbeat(Instant::now(), self.host.wall_clock_ms(), &paths);
         let start = context.state().session.begin_renewal();
         let call = async { self.store.arbitrate(&heartbeat).await.and_then(|ruling| validate(&heartbeat, ruling)) };
         let sent = Instant::now();

@@ -3,7 +3,7 @@
 //! The heartbeat loop chooses those addresses, the *seeds*. This loop dials them with exponential back-off, and starts
 //! again at once when a new seed appears.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::UdpSocket;
 use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
@@ -11,6 +11,7 @@ use cluster_manager::{JoinError, SeedOutcome};
 use tokio::time::sleep;
 
 use super::context::ArbiterContext;
+use super::registration::Seed;
 
 pub(super) async fn run(context: &ArbiterContext) {
     let mut pause = Duration::ZERO;
@@ -41,8 +42,12 @@ pub(super) async fn run(context: &ArbiterContext) {
 }
 
 /// Makes one attempt, and returns the reason if all seeds have failed.
-async fn join(context: &ArbiterContext, seeds: &[SocketAddr]) -> Option<String> {
-    let joined = context.cluster.upgrade()?.join(seeds.iter().copied()).await;
+async fn join(context: &ArbiterContext, seeds: &[Seed]) -> Option<String> {
+    let addresses = Vec::from_iter(seeds.iter().filter(|seed| seed.may_dial).map(|seed| seed.address));
+    if addresses.is_empty() {
+        return None;
+    }
+    let joined = context.cluster.upgrade()?.join(addresses).await;
     let Err(JoinError::AllFailed { report }) = joined else { return None };
     report.seeds.into_iter().find_map(|(seed, outcome)| match outcome {
         SeedOutcome::Failed(failure) => Some(format!("{seed}: {}", failure.reason)),
@@ -52,10 +57,11 @@ async fn join(context: &ArbiterContext, seeds: &[SocketAddr]) -> Option<String> 
 
 /// Marks the servers on loopback whose ports are free as ended, and returns whether there was one. A process that was
 /// killed during development should not hold up the next, and a dial would take seconds to fail.
-fn note_free_ports(context: &ArbiterContext, seeds: &[SocketAddr]) -> bool {
+fn note_free_ports(context: &ArbiterContext, seeds: &[Seed]) -> bool {
     let mut has_found = false;
-    for seed in seeds.iter().filter(|seed| seed.ip().is_loopback() && UdpSocket::bind(seed).is_ok()) {
-        if context.update(|state| state.registration.handle_free_port(*seed)) {
+    let addresses = seeds.iter().map(|seed| seed.address);
+    for seed in addresses.filter(|seed| seed.ip().is_loopback() && UdpSocket::bind(seed).is_ok()) {
+        if context.update(|state| state.registration.handle_free_port(seed)) {
             tracing::info!(node = %context.node, %seed, "nobody listens at a server's address, so it has ended");
             has_found = true;
         }
@@ -63,7 +69,7 @@ fn note_free_ports(context: &ArbiterContext, seeds: &[SocketAddr]) -> bool {
     has_found
 }
 
-async fn until_new_seed(context: &ArbiterContext, known: &[SocketAddr]) {
+async fn until_new_seed(context: &ArbiterContext, known: &[Seed]) {
     while context.state().seeds.iter().all(|seed| known.contains(seed)) {
         context.has_seeds.notified().await;
     }

@@ -1,6 +1,6 @@
 //! A heartbeat failure detector over the other processes' rows in the store. It does no I/O.
 //!
-//! A row's *beat* is a counter that each heartbeat raises, and its *silence* is the time for which that has stood
+//! A row's *beat* is a number that each heartbeat raises, and its *silence* is the time for which that has stood
 //! still. A row is *late* after three missed heartbeats, and is *evicted*, which deletes it, after a pause budget of
 //! silence.
 //!
@@ -45,6 +45,8 @@ pub(super) struct Peer {
     pub(super) has_ended: bool,
     pub(super) is_late: bool,
     pub(super) first_seen: Instant,
+    /// Whether the beat was close to this node's own when it was read, so that the row is probably no copy.
+    pub(super) is_recent: bool,
     beat: Option<u64>,
     silence: Duration,
 }
@@ -85,6 +87,7 @@ impl Peers {
             peer.has_beaten |= former.is_some_and(|former| former < *beat);
             // Whatever a new row finds may have come with a copy of the database.
             peer.is_verified |= !sent.is_new && former.is_none_or(|former| former < *beat);
+            peer.is_recent = Duration::from_millis(beat.abs_diff(sent.beat)) < self.timing.late();
             peer.silence = if former == Some(*beat) { peer.silence + counted } else { Duration::ZERO };
             peer.is_late = peer.silence >= self.timing.late();
         }
@@ -126,6 +129,7 @@ impl Peer {
             has_ended: false,
             is_late: false,
             first_seen: now,
+            is_recent: false,
             beat: None,
             silence: Duration::ZERO,
         }

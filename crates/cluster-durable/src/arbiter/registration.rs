@@ -41,7 +41,7 @@ struct Row {
     /// How many rows this process has had before.
     number: u64,
     id: u64,
-    /// The number of heartbeats that were sent for the row.
+    /// The last beat that was sent. Beats always rise, and follow the wall clock so that a copied row shows its age.
     beat: u64,
     /// What the store has confirmed.
     stored: Option<ConfirmedRow>,
@@ -78,6 +78,14 @@ enum Recorded {
 struct ForeignNode {
     description: Description,
     was_running: bool,
+}
+
+/// An address of a server that this process has yet to reach.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Seed {
+    pub(super) address: SocketAddr,
+    /// False while the server's row looks like a copy, whose address would lead into the original's cluster.
+    pub(super) may_dial: bool,
 }
 
 /// Why a process gives up its row, and with it all terms.
@@ -137,7 +145,7 @@ impl Registration {
     }
 
     /// Makes the next heartbeat, and records it as sent.
-    pub(super) fn heartbeat(&mut self, now: Instant, paths: &Paths) -> Heartbeat {
+    pub(super) fn heartbeat(&mut self, now: Instant, wall_clock_ms: u64, paths: &Paths) -> Heartbeat {
         let row = &self.row;
         let due = self.claims.send_due(now, |(group, _)| row.may_claim(group));
         let group = |id: u32| self.groups[&id].group;
@@ -156,7 +164,7 @@ impl Registration {
             id: row.id,
             is_new: row.stored.is_none(),
             name: self.description.name.clone(),
-            beat: row.beat + 1,
+            beat: wall_clock_ms.max(row.beat + 1),
             body: must_send_body.then(|| self.description.encode()),
             released: self.claims.released().map(|(id, shard)| (group(id), shard)).collect(),
             adopted: self.groups.values().filter(is_free).map(|served| served.group).collect(),
@@ -167,7 +175,7 @@ impl Registration {
             revision: self.peers.revision.filter(|_| row.stored.is_some()),
             watched: self.peers.watched(row.id, is_in_doubt),
         };
-        self.row.beat += 1;
+        self.row.beat = heartbeat.beat;
         self.row.is_body_in_doubt = must_send_body;
         self.last_sent = now;
         heartbeat
@@ -342,11 +350,14 @@ impl Registration {
     }
 
     /// Where a process that waits finds the servers that membership has not brought it.
-    pub(super) fn seeds(&self, paths: &Paths) -> Vec<SocketAddr> {
+    pub(super) fn seeds(&self, paths: &Paths) -> Vec<Seed> {
         let admission = self.view(paths).filter(|_| !self.description.is_server).map(|view| view.admission());
         let Some(Admission::Apart(servers)) = admission else { return Vec::new() };
         let unreached = servers.into_iter().filter(|peer| paths.to(&peer.description) != Path::Works);
-        unreached.flat_map(|peer| peer.description.seeds()).collect()
+        let seeds = unreached.flat_map(|peer| {
+            peer.description.seeds().map(|address| Seed { address, may_dial: peer.is_verified || peer.is_recent })
+        });
+        seeds.collect()
     }
 }
 

@@ -182,3 +182,31 @@ fn health_names_a_stranger_on_both_sides_until_it_stops() {
     replicas.world.run_for(P + S);
     assert_eq!(replicas.health(0).problems(), [""; 0]);
 }
+
+#[test]
+fn a_preview_without_a_seed_stays_apart_so_a_member_that_only_calls_reaches_production() {
+    let mut replicas = production(None);
+    let copy = copy_of(&replicas);
+    replicas.world.run_for(2 * S);
+    replicas.world.start(PREVIEW, &[]);
+    replicas.serve(PREVIEW, |_| Arc::new(copy));
+    replicas.world.start(3, &[0]);
+    let cluster = replicas.world.cluster(3).clone();
+    let caller = replicas.world.block_on(async { Durable::new(&cluster, "marks", replicas.shards) }).unwrap();
+    replicas.handles.insert(3, caller);
+    replicas.world.run_for(2 * P);
+    assert_eq!(handlers(&mut replicas, 3), [0, 1]);
+    assert_eq!(handlers(&mut replicas, PREVIEW), [PREVIEW]);
+    assert_eq!(replicas.health(PREVIEW).live_others, 0);
+}
+
+#[test]
+fn a_newcomer_whose_clock_is_off_joins_once_it_has_seen_a_heartbeat() {
+    for offset_ms in [10_000, -10_000] {
+        let mut replicas = production(None);
+        replicas.world.start(2, &[]);
+        replicas.world.step_wall_clock(2, offset_ms);
+        replicas.serve(2, |pool| Arc::new(pool));
+        replicas.until(P / 6, "the newcomer has a shard", |replicas| !replicas.shards_of(2).is_empty());
+    }
+}
