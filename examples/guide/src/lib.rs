@@ -45,6 +45,10 @@ struct DurableState;
 struct DurableServices;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/durable-recipes.md")]
+struct DurableRecipes;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/durable-releases.md")]
 struct DurableReleases;
 
