@@ -95,7 +95,11 @@ pub trait Entity: Send + Sync + Sized + 'static {
     /// Handles a request or a message. Each key handles one at a time, and different keys run concurrently.
     ///
     /// It may run more than once for a request, and may be dropped at any `await`. Only one run is committed, with the
-    /// state, the reply and the messages that it leaves. Do not ask other keys from here: use [`Turn::send`].
+    /// state, the reply and the messages that it leaves. So change other keys with [`Turn::send`].
+    ///
+    /// A message's handler may also read other keys, and ask them where a repeat does no harm, as in reporting its
+    /// progress. Such a request stays applied if this run is discarded. A handler must not ask its own key, or a key
+    /// whose handler asks back, because that request would wait for this run.
     ///
     /// # Errors
     /// After any error or a panic, all its changes are discarded. A caller gets the error, and a message is tried again
