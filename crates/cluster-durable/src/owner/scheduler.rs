@@ -50,7 +50,7 @@ const SKIPPED_MAX: usize = 256;
 /// Who had a shard in its last term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Predecessor {
-    /// This process, or one that has handed the shard over. No message can have ended it.
+    /// This process, one that has handed the shard over, or nobody. No message can have ended it.
     Survived,
     Other,
 }

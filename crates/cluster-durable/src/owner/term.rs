@@ -23,7 +23,8 @@ pub(super) async fn begin(group: &Arc<GroupContext>, lease: &Shard) -> Result<Ar
     // The sequence would not show an owner in between that died before its first commit.
     let was_own = last.is_some_and(|last| last.token == found.token);
     let was_handed_over = lease.handed_over_by() == Some(found.token);
-    let predecessor = if was_own || was_handed_over { Predecessor::Survived } else { Predecessor::Other };
+    let may_have_crashed = found.token > 0 && !was_own && !was_handed_over;
+    let predecessor = if may_have_crashed { Predecessor::Other } else { Predecessor::Survived };
     let time = group.database.time();
     let shard = Arc::new(LoadedShard::new(lease.clone(), found, time.now.timers));
     group.shards.insert(Arc::clone(&shard));
