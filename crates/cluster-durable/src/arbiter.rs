@@ -1,7 +1,8 @@
 //! The store as the *arbiter* of a node's groups: leases and discovery through a membership table, without voters.
 //!
-//! Each process has a *row* in the store, and renews it with *heartbeats*, which also claim and release shards. Commits
-//! are fenced, so a wrong decision about a lease costs only time. Three kinds of modules share one `context`:
+//! Each process has a *row* in the store, and renews it with *heartbeats*, which also claim and release *leases*, the
+//! rights to own shards. Commits are fenced, so a wrong decision about a lease costs only time. Three kinds of modules
+//! share one `context`:
 //!
 //! - `registration` decides without I/O what a heartbeat asks and what follows from its answer. Its parts are
 //!   `admission`, `claims`, `peers` and `sides`.

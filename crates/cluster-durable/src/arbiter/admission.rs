@@ -1,5 +1,8 @@
 //! Decides without I/O whether this process may serve, from the store's rows and from the paths to their processes.
 //!
+//! A *row* is a process's entry in the store's membership table. A *path* is the direct connection to a process, and a
+//! *life* is the id of one run of it.
+//!
 //! A new row *waits* until its process reaches all servers of its cluster, and is then admitted as a *server*. A row is
 //! *late* once it has missed three heartbeats. Only servers that are not late have a say in a partition. So the side
 //! that has lost cannot win later by growing, and shards do not go back and forth.

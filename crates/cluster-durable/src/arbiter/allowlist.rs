@@ -1,5 +1,8 @@
 //! The allowlist of the members to which a replica may pass a group's requests.
 //!
+//! A *row* is a process's entry in the store's membership table. A *term* is this node's ownership of one shard under
+//! one fencing token.
+//!
 //! Membership is no proof: a *stranger* has the cluster's token and serves the same group, but from another database,
 //! such as a copy. A process is *trusted* once this node has seen it write its row. Each replica also *vouches* for
 //! such servers by gossip, so that a replica without its store learns of new servers from those that it trusts.

@@ -1,5 +1,8 @@
 //! Tracks without I/O which shards this process wants or holds, and so what the next heartbeat claims and releases.
 //!
+//! A *heartbeat* is the call that renews this process's *row* in the store's membership table, and with it each
+//! *lease*, the right to own a shard. A *term* is that ownership under one fencing token.
+//!
 //! A *claim* asks the store for a shard's lease, and is retried with exponential back-off. A *succession* is a planned
 //! move of a shard to this process.
 //!
@@ -122,7 +125,7 @@ impl Claims {
             }
             _ => None,
         }));
-        // New claims go first, and refused claims take turns behind them.
+        // New claims go first, and refused claims follow in the order in which they became due.
         due.sort_unstable();
         let send = |(_, _, key)| {
             let entry = self.entry(key);

@@ -1,5 +1,8 @@
 //! The state that the arbiter's loops and a node's groups share. A node has one context for each handle of a store.
 //!
+//! A *row* is a process's entry in the store's membership table. A *term* is this node's ownership of one shard under
+//! one fencing token.
+//!
 //! All mutable state is behind one mutex, which is never held across an await. A change that the store should hear of
 //! goes through `update`, which wakes the heartbeat loop.
 

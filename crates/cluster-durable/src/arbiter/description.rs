@@ -1,4 +1,4 @@
-//! What a process says of itself in the body of its row in the store.
+//! What a process says of itself in the body of its row in the store's membership table.
 //!
 //! The body is MessagePack with the names of the fields, and other releases read it. So a field may be added if its
 //! default suits older rows, but no field may be renamed.

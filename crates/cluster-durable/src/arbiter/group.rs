@@ -1,5 +1,8 @@
 //! Implements the `Arbiter` trait, through which the shards of one group claim their leases from the store.
 //!
+//! A *lease* is the right to own a shard while this node's heartbeats reach the store. A *term* is that ownership under
+//! one fencing token, and a *succession* is a planned move of a shard to this node.
+//!
 //! Nothing here calls the store. Each method reads or changes the shared state, and the heartbeat loop acts on that.
 //! Claims and successions are undone by drop guards, so a cancelled future leaves no shard claimed.
 
@@ -40,6 +43,7 @@ struct SuccessionGuard {
 }
 
 impl GroupArbiter {
+    /// Adds the group to the shared state. Access is refused until the heartbeat loop says otherwise.
     pub(super) fn new(context: Arc<ArbiterContext>, name: &str, group: Group, allowlist: Allowlist) -> Self {
         let changed = Arc::new(Notify::new());
         let cause = Cause::starting(name);
@@ -60,6 +64,8 @@ impl GroupArbiter {
 }
 
 impl Arbiter for GroupArbiter {
+    /// Waits until the store grants the shard, however often it refuses. `None` means that the node stops. Dropping the
+    /// future withdraws the claim, and dropping the grant's `hold` releases the shard.
     fn claim(&self, shard: u32) -> BoxFuture<'_, Option<Grant>> {
         Box::pin(async move {
             let hold = ClaimGuard { context: Arc::clone(&self.context), key: (self.group, shard) };
@@ -73,12 +79,16 @@ impl Arbiter for GroupArbiter {
         })
     }
 
+    /// Begins a succession to the owner that has `token`. This claims nothing, but while the result lives, this node
+    /// does not release the shard between two of its terms.
     fn precedence(&self, shard: u32, token: u64) -> Box<dyn Succession> {
         let key = (self.group, shard);
         self.context.state().registration.claims.begin_succession(key);
         Box::new(SuccessionGuard { context: Arc::clone(&self.context), key, token })
     }
 
+    /// Whether the store grants terms to this node. With `Refused`, the node leaves its share of the shards to the
+    /// others. With `Silent`, it keeps that share, since the store may be down for all.
     fn access(&self) -> Access {
         let state = self.context.state();
         match &state.groups[&self.group].refusal {
@@ -88,16 +98,21 @@ impl Arbiter for GroupArbiter {
         }
     }
 
+    /// The members that may get the group's shards and requests. `None` would allow all, and only a planted bug gives
+    /// it.
     fn servers(&self) -> Option<BTreeSet<NodeId>> {
         self.context.state().groups[&self.group].servers.clone()
     }
 
+    /// Tells the shards to ask `access` and `servers` again, since either may have changed.
     fn changed(&self) -> &Notify {
         &self.changed
     }
 }
 
 impl Succession for SuccessionGuard {
+    /// Takes the news that the last owner has stopped serving, and lets this node's claim replace it. The future is
+    /// ready at once, because the store reserves no shard ahead of a claim.
     fn secure(&self) -> BoxFuture<'_, ()> {
         // The claim need not wait for the owner's release, so others have little time to come between.
         self.context.update(|state| state.registration.claims.take_over(Instant::now(), self.key, self.token));

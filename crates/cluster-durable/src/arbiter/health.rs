@@ -1,5 +1,8 @@
 //! Words the arbiter's problems, and shows them in health and in the log.
 //!
+//! A *row* is a process's entry in the store's membership table. A *term* is this node's ownership of one shard under
+//! one fencing token.
+//!
 //! An *obstacle* keeps this node from serving, and makes it unready. Two problems are only warnings: an *outsider* has
 //! a row but cannot reach this node, and a *stranger* is a member that serves without a row. Users' alerts name the
 //! kinds, which `docs/replicas.md` lists, so they must stay.

@@ -1,7 +1,9 @@
-//! Renews a node's leases: sends its heartbeats to the store, and passes on what follows from the answers.
+//! Renews a node's *leases*, its rights to own shards: sends its heartbeats to the store, and passes on what follows
+//! from the answers.
 //!
-//! A *heartbeat* renews the node's row, and claims and releases shards for all groups. Its answer is a *ruling*. The
-//! `Registration` decides what both mean, and this loop adds the I/O, the timers and the back-off.
+//! A *heartbeat* renews the node's *row* in the store's membership table, and claims and releases shards for all
+//! groups. Its answer is a *ruling*. The `Registration` decides what both mean, and this loop adds the I/O, the timers
+//! and the back-off.
 //!
 //! Only one heartbeat is in flight at a time. The *terms*, this node's leases, count from the sending of the last one
 //! that succeeded, so they expire before another node may evict the row.

@@ -1,5 +1,8 @@
 //! Discovery: joins the cluster through the servers that the store's rows name, while this process waits for them.
 //!
+//! A *row* is a process's entry in the store's membership table. A *server* is a process that was admitted to own
+//! shards.
+//!
 //! The heartbeat loop chooses those addresses, the *seeds*. This loop dials them with exponential back-off, and starts
 //! again at once when a new seed appears.
 

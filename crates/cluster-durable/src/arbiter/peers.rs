@@ -1,4 +1,4 @@
-//! A heartbeat failure detector over the other processes' rows in the store. It does no I/O.
+//! A heartbeat failure detector over the other processes' rows in the store's membership table. It does no I/O.
 //!
 //! A row's *beat* is a number that each heartbeat raises, and its *silence* is the time for which that has stood
 //! still. A row is *late* after three missed heartbeats, and is *evicted*, which deletes it, after a pause budget of
@@ -65,7 +65,7 @@ impl Peers {
         self.by_id.values_mut().for_each(|peer| peer.has_ended |= has_ended(peer));
     }
 
-    /// Returns the descriptions of the rows that have gone.
+    /// Takes the store's answer to a heartbeat, and returns the descriptions of the rows that have gone.
     pub(super) fn handle_ruling(&mut self, now: Instant, sent: &Heartbeat, ruling: &Ruling) -> Vec<Description> {
         let waited = self.last_answer.replace(now).map_or(Duration::ZERO, |last| now - last);
         // While the store did not answer this node, the others may not have reached it either.

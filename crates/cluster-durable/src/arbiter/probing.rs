@@ -3,7 +3,8 @@
 //! Membership overlooks a single broken path, since other members probe on this node's behalf. But requests are not
 //! relayed, so a failed link makes its member a *suspect*, and a direct probe settles the matter.
 //!
-//! Only proof that a process has ended may mark its row for eviction here. A silent process may still reach the store.
+//! Only proof that a process has ended may mark its *row*, its entry in the store's membership table, for eviction
+//! here. Eviction deletes the row and frees its shards. A silent process may still reach the store.
 
 use cluster_manager::cluster::Events;
 use cluster_manager::types::{Claim, Delivery, EventKind, Finding};
@@ -29,6 +30,8 @@ pub(super) async fn follow(context: &ArbiterContext, mut events: Events) {
             {
                 handle_end(context, &member.claim);
             }
+            // Both events are the process's own word that it ends. `Away` announces a restart, and the new process
+            // takes a new row.
             EventKind::Left(member) | EventKind::Away(member) => handle_end(context, &member.claim),
             EventKind::Joined(_) | EventKind::Alive(_) => handle_arrival(context),
             EventKind::LinkDown { node, .. } | EventKind::BreakerOpen(node) => {
@@ -50,6 +53,7 @@ fn handle_arrival(context: &ArbiterContext) {
     });
 }
 
+/// Marks a process's rows for eviction. `life` is the id of one run, so a later process of the same name is spared.
 fn handle_end(context: &ArbiterContext, Claim { node, life, .. }: &Claim) {
     let has_ended = |peer: &Peer| peer.description.life == life.get() && peer.description.name == node.as_str();
     context.update(|state| state.registration.peers.handle_end(has_ended));

@@ -1,5 +1,7 @@
 //! The state machine of this process's *row* in the store's membership table. It does no I/O.
 //!
+//! A *term* is this node's ownership of one shard under one fencing token. A *life* is the id of one run of a process.
+//!
 //! Each round has three steps: `heartbeat` makes the call, `handle_ruling` takes the store's answer, and `decide` works
 //! out what the row should say next. A row first waits, and is then admitted as a *server* of its groups. It never goes
 //! back: after a `Loss`, the process abandons the row and takes a new one.

@@ -1,5 +1,8 @@
 //! Chooses which servers go on when they cannot all reach each other: a greedy search for a maximal clique.
 //!
+//! A *row* is a process's entry in the store's membership table. A *server* is a process that was admitted to own
+//! shards.
+//!
 //! Each server's row lists the processes that it cannot reach. The choice must depend on nothing but the rows, so that
 //! every node, of any release, computes the same.
 

@@ -1,5 +1,7 @@
 //! The arbiter's times, as shares of the *pause budget*: the longest pause of a process that the cluster tolerates.
 //!
+//! A *heartbeat* renews a process's *row* in the store's membership table, and its *terms* as the owner of shards.
+//!
 //! `docs/replicas.md` calls that budget P, and promises times that follow from these shares.
 
 use std::time::Duration;

@@ -1,4 +1,7 @@
-//! The layout of a message's id, which also carries what 0.5.0 must not find in a body: a timer's name, and the trace.
+//! The layout of a message's id, which also carries what release 0.5.0 of this crate must not find in a body: a timer's
+//! name, and the trace.
+//!
+//! The *token* is the sender's fencing token, and the *turn* numbers the handler's run within its shard.
 //!
 //! A *numbered* id has a kind (1 byte), and the sender's shard (4), token (8), turn (8) and index in that turn (2). A
 //! *named* id has a kind (1), a hash of the key and the timer's name (16), a token (8) and a turn (8). The sending

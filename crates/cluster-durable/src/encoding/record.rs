@@ -8,7 +8,8 @@ use bytes::{Buf as _, Bytes};
 pub(crate) struct Record<'a> {
     /// The user's version of the format.
     pub(crate) version: u32,
-    /// The number of the turn that wrote it, within its shard. In a message, the retry counters may have replaced it.
+    /// The number of the *turn* (one run of a handler) that wrote the record, within its shard. In a message, the retry
+    /// counters may have replaced it.
     pub(crate) revision: u64,
     pub(crate) value: &'a [u8],
 }

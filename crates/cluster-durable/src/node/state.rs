@@ -87,7 +87,8 @@ mod tests {
     use super::*;
     use crate::store::Tables;
 
-    /// The number goes into the id of the node's row, so a run would otherwise depend on the tests beside it.
+    /// The number goes into the id of the node's row in the store's membership table, so a run would otherwise depend
+    /// on the tests beside it.
     #[test]
     fn a_node_numbers_its_stores_without_regard_to_its_twin_in_another_world() {
         let worlds = [(); 2].map(|()| {

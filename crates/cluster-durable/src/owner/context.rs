@@ -1,4 +1,4 @@
-//! The context object of a group that this node serves: all the state that its turns and loops share.
+//! The context object of a group that this node serves: all the state that its requests, messages and loops share.
 //!
 //! Each part locks itself, and none refers back to the context. State that only one loop uses stays in that loop.
 

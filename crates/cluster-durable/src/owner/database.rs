@@ -1,5 +1,7 @@
 //! One group's gateway to its store, which adds timeouts, reports to health, and the detection of stale reads.
 //!
+//! A *turn* is one key's handling of one request or message.
+//!
 //! A shard's *head* is its fencing token and the number of its last committed turn. A *proof* is the heads that the
 //! answering server had during a read. Rows are discarded if their proof does not fit what the owner knows.
 //!

@@ -1,11 +1,18 @@
 //! Decides which messages to read from the store, and which to run. The scheduler is a sans-I/O state machine: the
 //! loops in `owner::messages` ask it for work (`next_*`), do that work, and report back (`handle_*`).
 //!
-//! Each shard is scanned by two `cursors`, and what they find goes into the `mailbox` of its key. A key with more
-//! messages than its mailbox holds is left out of the scans, and read by itself whenever the mailbox is empty. A key
-//! with a message waits for one of the `run_slots`. A message is *staged* once its run has ended, and *settled* once
-//! the store has the outcome. A *term* is this node's ownership of one shard, and events of a closed term only free
-//! resources.
+//! - A *poll* asks the store only for each shard's first due message, and a *hint* is a sender's notice of new ones.
+//!   Both tell the scheduler where a read is worthwhile.
+//! - A *read* is one call that fetches messages. Each of its *scans* returns a page for one cursor or one key.
+//! - A shard has two `cursors`. The *front* cursor finds new messages and may jump ahead. The *back* cursor follows it
+//!   and skips nothing.
+//! - A *run* is one attempt at a message, and a *turn* is one key's handling of a message or a request, numbered within
+//!   its shard. A message is *staged* once its run has ended, and *settled* once the store has the outcome.
+//! - A *term* is this node's ownership of one shard. Events of a closed term only free resources.
+//!
+//! What a scan finds goes into the `mailbox` of its key, which then waits for one of the `run_slots`. A key with more
+//! messages than its mailbox holds has *overflowed*. If the store can select and skip keys (`is_by_key`), the cursors
+//! leave that key out. Its own scan refills the mailbox once that is empty.
 //!
 //! A key runs one message at a time. At most one read is in flight, and it may return rows that have been deleted since
 //! it began, so the scheduler forgets no settled or withdrawn message until that read has ended.
@@ -82,7 +89,8 @@ pub(crate) struct Time {
 
 impl Time {
     /// The due time up to which messages have most likely become visible. A message is dated before its commit, for
-    /// which this allows a second and four calls.
+    /// which this allows a second and four calls. This concerns the sender's commit, and is unrelated to a *settled*
+    /// message.
     fn settled(self) -> u64 {
         self.now.earliest().saturating_sub(1_000 + 4 * millis(self.latency))
     }
@@ -97,7 +105,7 @@ impl Time {
 #[derive(Debug)]
 pub(crate) struct Read {
     pub(crate) scans: Scans,
-    /// The cursor or key behind each scan, in the same order.
+    /// The cursor or key that each scan reads, in the same order.
     sources: Vec<Source>,
     began: Time,
 }
@@ -116,7 +124,7 @@ impl Read {
 /// What cannot be read even alone, while the store answers other calls.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Unreadable {
-    /// The first message behind this position.
+    /// The first message after this position.
     After(Term, Position),
     Key(Arc<str>),
 }
@@ -243,7 +251,8 @@ impl Scheduler {
         self.shards.values_mut().map(|mailboxes| (mailboxes.term, mailboxes.poll_from(time))).collect()
     }
 
-    /// `first` is the first message that is due after `from`, or in the whole shard if the poll has looked back.
+    /// `first` is the first message that is due after `from`, or in the whole shard if the poll began at the shard's
+    /// start.
     pub(crate) fn handle_poll(&mut self, term: Term, from: &Position, first: Option<&(Position, String)>, began: Time) {
         if let Some((mailboxes, resources)) = self.shard(term) {
             mailboxes.handle_poll(from, first, began, resources);
@@ -334,7 +343,7 @@ impl Scheduler {
         }
     }
 
-    /// Whether a read waits for nothing but its turn.
+    /// Whether a read could begin now.
     pub(crate) fn wants_read(&self, now: Instant) -> bool {
         self.next_read_at(now).is_some_and(|at| at <= now)
     }
@@ -370,7 +379,7 @@ impl Scheduler {
         ticket.slot.take().inspect(|slot| self.resources.slots.release(*slot));
     }
 
-    /// Puts a parked message back at the head of its mailbox, unless it was withdrawn or its term has closed.
+    /// Puts a parked message back first in its mailbox, unless it was withdrawn or its term has closed.
     pub(crate) fn unpark(&mut self, Run { message, crash_check, ticket }: Run, now: Instant) {
         let is_withdrawn = self.is_withdrawn(&ticket);
         let Some((mailboxes, _)) = self.shard(ticket.term).filter(|_| !is_withdrawn) else {
@@ -390,7 +399,8 @@ impl Scheduler {
         }
     }
 
-    /// The store has the outcome of a message that has failed, now or before.
+    /// Updates only the list of failures for operators and the metrics, once the store has the outcome of a message
+    /// that has failed, now or before. `None` means that it was applied.
     pub(crate) fn handle_outcome(&mut self, term: Term, message: &Message, failure: Option<Failure>) {
         let name = (term.shard, message.key.clone(), message.position.id.clone());
         match failure {
@@ -415,7 +425,8 @@ impl Scheduler {
         self.shards.values().map(ShardMailboxes::messages).sum()
     }
 
-    /// The store has the outcome, or the term is over.
+    /// Frees a message's memory and ends its ticket, once the store has the outcome or the term is over. Every ticket
+    /// must end here or in `unpark`.
     pub(crate) fn handle_settled(&mut self, ticket: Ticket) {
         self.running_since.remove(&ticket.id);
         self.resources.memory.release(ticket.weight);

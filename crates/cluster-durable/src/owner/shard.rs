@@ -1,5 +1,7 @@
 //! What this node keeps in memory for the shards that it owns: a write-back cache with a journal.
 //!
+//! A *turn* is one key's handling of one request or message, and is *staged* once its effects wait for a commit.
+//!
 //! A turn stages its `effects` in the `journal` of its `loaded` shard, which then waits in the `commit_queue`. The
 //! `cache` spares later turns a read. The `registry` lists the loaded shards, and `freshness` compares an answer of the
 //! store with what a shard has committed. Nothing here calls the store.

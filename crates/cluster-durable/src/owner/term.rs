@@ -1,5 +1,8 @@
 //! The life cycle of a *term*, which is this node's ownership of one shard under one fencing token.
 //!
+//! A *turn* is one key's handling of one request or message, and is *staged* once its effects wait for a commit. The
+//! `lease` is the handle that `cluster-shards` gives out for the term.
+//!
 //! 1. It begins with a fence in the store, after which no commit of an earlier owner applies.
 //! 2. Before a planned move it winds down: running messages end, no others start, and requests go on.
 //! 3. When it stops, all turns that have not been staged are cancelled. Those that have are still committed.

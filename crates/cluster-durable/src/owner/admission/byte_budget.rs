@@ -73,7 +73,7 @@ impl ByteBudget {
         (state.waiting[class.0].is_empty() && state.admits(class)).then(|| self.permit(&mut state, class, weight))
     }
 
-    /// Grants a permit even if the budget is full, for the few turns that must not wait.
+    /// Grants a permit even if the budget is full, for the little work that must not wait.
     pub(crate) fn force(self: &Arc<Self>, weight: usize) -> Permit {
         self.permit(&mut lock(&self.0), Class::of(Kind::Request, weight), weight)
     }

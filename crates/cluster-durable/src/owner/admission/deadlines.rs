@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Deadlines {
+    /// A request that still waits at this time is refused, unless it has been admitted.
     pub(crate) admit_by: Instant,
     /// This leaves a quarter of the caller's time for the commit and the answer.
     pub(crate) finish_by: Instant,
@@ -31,7 +32,7 @@ pub(crate) enum Kind {
     Message,
 }
 
-/// How a turn ranks in a queue for bytes or for a look-up, and for how long it stays there.
+/// How a request or a message ranks in a queue for bytes or for a look-up, and for how long it stays there.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Priority {
     /// A message has no caller, and so no deadline. `due` is in milliseconds since 1970.
@@ -39,6 +40,8 @@ pub(crate) enum Priority {
         due: u64,
     },
     NewRequest(Deadlines),
+    /// `Request::admit` in `turn::request` promotes a request to this: after a wait for a lock, after the look-up of
+    /// its receipt, and at the latest before its handler runs.
     AdmittedRequest(Deadlines),
 }
 

@@ -4,7 +4,8 @@
 //!
 //! Only one message of a key is at the lock at a time, so a request waits for at most one message's handler. That time
 //! extends the request's `admit_by` deadline, but never past `finish_by`. If the request is refused all the same, the
-//! next message pauses to let the caller's repeat go first, so slow messages do not starve requests.
+//! next message pauses to let the caller's *repeat*, its next attempt, go first, so slow messages do not starve
+//! requests.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -79,7 +80,7 @@ pub(crate) struct KeyLock<'a> {
     has_waited_for_message: AtomicBool,
 }
 
-/// What has kept a request from its turn.
+/// What has kept a request from the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Obstacle {
     Requests,

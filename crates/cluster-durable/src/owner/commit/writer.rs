@@ -1,5 +1,8 @@
 //! Group commit: one call to the store at a time carries the staged turns of many shards, as a *batch*.
 //!
+//! A *turn* is one key's handling of one request or message, and is *staged* once its effects wait for a commit. A
+//! shard's *head* is its fencing token and the number of its last committed turn.
+//!
 //! The time of each call sizes the commit queue's byte budget, so that turns stage only what the store takes in time.
 //!
 //! Commits are idempotent, so a failed batch is retried. A batch that fails again is bisected, down to the shard at

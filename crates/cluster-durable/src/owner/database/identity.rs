@@ -13,7 +13,8 @@ use cluster_manager::shards::ShardHost;
 
 use crate::sync::lock;
 
-/// The length of the flag and the origin. The lives that a member vouches for follow, and released nodes skip them.
+/// The length of the flag and the origin. The *lives* (ids of runs of processes) that a member vouches for follow, and
+/// released nodes skip them.
 const HEADER_LEN: usize = 9;
 
 /// This node's announcement of its store.

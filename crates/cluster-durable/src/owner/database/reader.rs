@@ -1,5 +1,7 @@
 //! Batches the look-ups of states and receipts from all shards, and isolates unreadable rows by bisection.
 //!
+//! A *turn* is one key's handling of one request or message.
+//!
 //! A reader has two *lanes*, one for new look-ups and one for retries. A batch that fails while the store answers other
 //! calls is halved, down to the key at fault. That key is *quarantined*: it is read alone until a read succeeds.
 //!

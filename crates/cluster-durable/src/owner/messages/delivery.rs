@@ -1,5 +1,8 @@
 //! Runs the messages that the scheduler starts, each in a task of its own, with exactly-once effects.
 //!
+//! A *run* is one attempt at a message. Its *turn* locks the key, calls the handler, and *stages* the effects for the
+//! next commit. A *term* is this node's ownership of one shard under one fencing token.
+//!
 //! A message is stored under its receiver's shard. Only that shard's owner reads it, and deletes it in the commit that
 //! applies it. So no sender ever repeats one, and a message needs no receipt. If the handler fails, the commit replaces
 //! the message's row by one that is due later. If this node loses the shard first, the row stays for the next owner.

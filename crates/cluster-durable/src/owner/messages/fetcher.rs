@@ -82,7 +82,8 @@ fn call_sizer(group: &GroupContext) -> BatchSizer {
     BatchSizer::new(ROWS_FIRST / divisor, ROWS_MAX / divisor)
 }
 
-/// The last commit that a page must reflect. Nobody takes the page of a term that has ended, so any sequence will do.
+/// The last commit that a page must reflect. Nobody takes the page of a shard that this node has lost, so any sequence
+/// will do.
 fn known_head(group: &GroupContext, term: Term) -> KnownHead {
     let ended = KnownHead { shard: term.shard, token: term.token, sequence: 0 };
     group.shards.get(term).map_or(ended, |shard| shard.known())

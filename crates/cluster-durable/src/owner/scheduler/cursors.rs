@@ -11,8 +11,8 @@
 //! it finds a backlog, and the rows that the front has missed. A *hint* is a sender's notice of the due times that it
 //! has committed.
 //!
-//! The back cursor skips nothing, and advances only through the time in which commits have settled (`Time::settled`).
-//! Rewinding is always safe, because the caller drops the messages that it knows.
+//! The back cursor skips nothing, and advances only through the time whose commits are most likely visible
+//! (`Time::settled`). Rewinding is always safe, because the caller drops the messages that it knows.
 
 use super::Time;
 use crate::store::Position;
@@ -74,7 +74,7 @@ impl Cursors {
         }
     }
 
-    /// After a clock has been set back, new messages would lie behind the cursors.
+    /// After a clock has been set back, new messages would lie where the cursors have already passed.
     pub(super) fn follow_clock(&mut self, time: Time) {
         if self.back.due > time.now.earliest() {
             self.rewind(time.settled());
@@ -88,8 +88,8 @@ impl Cursors {
         }
     }
 
-    /// Returns where the front's next read begins. A front that is behind leaves the settled messages to the back
-    /// cursor.
+    /// Returns where the front's next read begins. A front that lags leaves the messages before `Time::settled` to the
+    /// back cursor.
     pub(super) fn plan_front(&mut self, time: Time) -> Position {
         let floor = if self.is_front_behind { self.before(time.settled()) } else { self.before(0) };
         self.front = (&self.front).max(&self.back).max(&floor).clone();

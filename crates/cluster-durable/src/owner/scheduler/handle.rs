@@ -82,11 +82,13 @@ impl SchedulerHandle {
         wait_for(&self.may_run, attempt).await
     }
 
+    /// A message's run has ended, so its slot and its key are free for another.
     pub(crate) fn handle_staged(&self, ticket: &Ticket) {
         lock(&self.scheduler).handle_staged(ticket, Instant::now());
         self.may_run.notify_one();
     }
 
+    /// The store has a message's outcome, or the shard is lost. That frees memory for another read.
     pub(crate) fn handle_settled(&self, ticket: Ticket) {
         lock(&self.scheduler).handle_settled(ticket);
         self.may_read.notify_one();

@@ -184,7 +184,7 @@ impl Mailbox {
         Ok(())
     }
 
-    /// Returns the first message, and the memory that it keeps until it has settled.
+    /// Returns the first message, and the memory that it keeps until the store has its outcome.
     pub(super) fn start(&mut self, memory: &mut Memory) -> (Message, usize) {
         let Waiting { message, is_prefetched } = self.waiting.pop_front().expect("a key is ready only with a message");
         let weight = weight(&message);

@@ -1,7 +1,7 @@
 //! Limits how many messages run at once. A running message holds a *slot*, which must be released exactly once.
 //!
 //! Half of the slots are *common*, and go to the ready keys in the order of their arrival. The other half is *reserved*
-//! for first attempts, newest first, behind a token bucket that hands them out over one message timeout. So however
+//! for first attempts, newest first, limited by a token bucket that hands them out over one message timeout. So however
 //! many handlers hang, a slot for a new message becomes free again and again.
 
 use std::time::Duration;

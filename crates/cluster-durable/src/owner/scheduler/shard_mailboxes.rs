@@ -1,11 +1,12 @@
 //! The actor mailboxes of one shard: sorts the messages that reads find by key, and queues each key for a run or a
 //! read.
 //!
+//! - A *poll* finds the shard's first due message, and a *hint* is a sender's notice of new ones. Both queue reads.
 //! - The *front* cursor scans for new messages and may jump ahead. The *back* cursor follows it and skips nothing.
 //! - A key's *overflow* is the range of its messages that were left in the store, usually because its mailbox was full.
 //!   The cursors skip such a key, and a *key read* fetches the overflow once the mailbox has drained.
 //! - A *straggler* is a message that became visible after the back cursor had passed its position.
-//! - A message is *settled* once the store has the outcome of its run.
+//! - A message is *settled* once the store has the outcome of its run. `Time::settled` is unrelated.
 //!
 //! Reads overlap, so `known_ids` keeps a message from running twice. A key with an overflow accepts no message, so that
 //! none overtakes an earlier one. Whatever fills or drains a mailbox must end with `advance_key`, or the key stalls.
@@ -59,7 +60,8 @@ pub(super) struct ShardMailboxes {
     mailboxes: BTreeMap<Arc<str>, Mailbox>,
     /// An index of the keys whose mailboxes have an overflow.
     overflowed: BTreeSet<Arc<str>>,
-    /// The ids of the messages that are in a mailbox or unsettled. A mark moves a row, so positions would not do.
+    /// The ids of the messages that are in a mailbox or unsettled. Marking one as running moves its row, so positions
+    /// would not do.
     known_ids: HashSet<Bytes>,
     /// What is left of the crash check of each message that was put back, by its id.
     remaining_checks: BTreeMap<Bytes, CrashCheck>,

@@ -1,5 +1,7 @@
 //! Queues the reads that the scheduler wants, and batches them into calls to the store.
 //!
+//! A shard's *front* cursor finds new messages and may jump ahead. Its *back* cursor follows and skips nothing.
+//!
 //! A *source* is what one scan reads: one of a shard's two cursors, or a single key. Each kind has a queue, and the
 //! queues are served by weighted round robin, so none can starve the others.
 //!

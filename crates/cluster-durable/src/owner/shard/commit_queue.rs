@@ -1,8 +1,8 @@
 //! Group commit: while one call to the store runs, the turns of all shards gather here for the next.
 //!
-//! A turn takes a permit for its bytes, and is then *staged* in its shard's journal. That makes the shard *dirty*. The
-//! commit writer takes the dirty shards, and sizes the budget to what the store commits in time. A permit is returned
-//! after its commit, which is the back-pressure on requests.
+//! A *turn* is one key's handling of one request or message. A turn takes a permit for its bytes, and is then *staged*
+//! in its shard's journal. That makes the shard *dirty*. The commit writer takes the dirty shards, and sizes the budget
+//! to what the store commits in time. A permit is returned after its commit, which is the back-pressure on requests.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

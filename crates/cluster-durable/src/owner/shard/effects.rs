@@ -1,5 +1,6 @@
-//! The write set of one turn of a key. The journal adds it to its shard's next commit, so it applies as a whole or not at
-//! all. A new kind of effect needs a field here, its share of `weight`, and a step in `Journal::stage`.
+//! The write set of a *turn*, which is one key's handling of one request or message. The journal adds it to its shard's
+//! next commit, so it applies as a whole or not at all. A new kind of effect needs a field here, its share of `weight`,
+//! and a step in `Journal::stage`.
 
 use bytes::Bytes;
 

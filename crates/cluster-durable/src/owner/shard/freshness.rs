@@ -1,5 +1,7 @@
 //! A read-your-writes check on the store's answers.
 //!
+//! A *turn* is one key's handling of one request or message.
+//!
 //! A replica or a former primary could bring back an old state, miss an id, or return a message that has been applied.
 //! So an answer carries the shard's *head*: its fencing token and the number of its last committed turn. The answer is
 //! current only if that head has this owner's token, and every commit that was acknowledged before the read began.

@@ -1,8 +1,9 @@
 //! A shard's write buffer: what its owner has done in this *term* (under one fencing token) that the store may lack.
 //!
-//! Turns are numbered, and are *staged* in the next commit while at most one other is in flight. A commit moves the
-//! shard's *head* in the store from the last committed number to that of its last turn. That is a compare-and-set, so
-//! sending a commit twice is harmless. A change must stay readable here until the store has confirmed it.
+//! A *turn* is one key's handling of one request or message. Turns are numbered, and are *staged* in the next commit
+//! while at most one other is in flight. A commit moves the shard's *head* in the store from the last committed number
+//! to that of its last turn. That is a compare-and-set, so sending a commit twice is harmless. A change must stay
+//! readable here until the store has confirmed it.
 //!
 //! This file does no I/O and reads no clock.
 
@@ -36,7 +37,7 @@ pub(crate) struct Journal {
     in_flight: Option<Arc<Commit>>,
     /// Unchanged states that requests wait for, by key. Each stays until the turn with this number is committed.
     pinned: BTreeMap<String, (u64, StoredState)>,
-    /// The latest expiry of a repeat that names this term.
+    /// The latest expiry of a *repeat* that names this term. A repeat follows an attempt that may have been applied.
     repeats_expire: u64,
     /// All turns of this term have higher numbers than this.
     turns_after: u64,
@@ -62,8 +63,10 @@ impl Journal {
         Some(receipt.body.clone())
     }
 
-    /// Whether no other attempt of this request can have been applied. If its caller knew this term beforehand, no
-    /// earlier term has seen it. That leaves a repeat that has overtaken it here, which has the same expiry.
+    /// Whether no other attempt of this request can have been applied, which spares the look-up of its receipt in the
+    /// store. `false` is always safe. If the caller knew this term beforehand, no earlier term has seen the request.
+    /// That leaves a repeat that has overtaken it here, which has the same expiry, so this also records the expiry of
+    /// repeats.
     pub(crate) fn is_first(&mut self, attempt: Attempt) -> bool {
         if attempt.token != self.staged.head.token {
             return false;

@@ -1,5 +1,8 @@
 //! A shard that this node has loaded: its journal, its locks, and the turns that wait for its commits.
 //!
+//! A *turn* is one key's handling of one request or message, and is *staged* once its effects wait for a commit. A
+//! shard's *head* is its fencing token and the number of its last committed turn.
+//!
 //! A `LoadedShard` lasts for one *term*, from the fence that stores its token until it closes, and never reopens. The
 //! journal and the waiters share one lock, and the waiters stay sorted by turn. A waiter must hear of success only
 //! after the store has confirmed its turn. Closing refuses all waiters that are left.
@@ -36,6 +39,7 @@ pub(crate) struct Term {
 }
 
 pub(crate) struct LoadedShard {
+    /// The right to own the shard in this term, as `cluster-shards` has granted it.
     pub(crate) lease: Shard,
     /// The head at the start of the term.
     first: Head,

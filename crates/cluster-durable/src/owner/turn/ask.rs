@@ -1,7 +1,8 @@
 //! Applies a request exactly once, by deduplicating on its id.
 //!
-//! The reply is stored under the id as a *receipt*, in the same commit as the state, and a repeat is answered from that.
-//! The id's lock keeps two attempts from both finding no receipt. It is always taken before the key's lock.
+//! The reply is stored under the id as a *receipt*, in the same commit as the state, and a *repeat*, a later attempt
+//! with that id, is answered from that. The id's lock keeps two attempts from both finding no receipt. It is always
+//! taken before the key's lock.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -78,7 +79,7 @@ async fn apply(access: &mut KeyAccess<'_>, ask: &Ask, state: StoredState) -> Res
     let address = &group.address;
     let (state, mut memory) = access.with_memory(state).await?;
     // Only a server's request waits for an owner that knows its fields. A node that only calls may have fields that no
-    // server will ever know, and a server of 0.5.0 does not say which of them it never reads.
+    // server will ever know, and a server with release 0.5.0 of this crate does not say which of them it never reads.
     let is_strict = LazyLock::new(|| Context::current().is_some_and(|from| address.host.is_strict(from.node())));
     let input = Input {
         group: &address.name,

@@ -60,7 +60,7 @@ pub(crate) async fn run_message(
         id: &position.id,
         state,
         request: body.value,
-        // Under 0.5.0, a field could be removed without a new version.
+        // In release 0.5.0 of this crate, a field could be removed without a new version.
         may_be_newer: &|_| body.version == address.entity.version && position.id.first() != Some(&OF_0_5_0),
         now: UNIX_EPOCH + Duration::from_millis(address.host.wall_clock_ms().max(earliest)),
         cause: Cause::Message { attempt },

@@ -1,5 +1,7 @@
 //! One turn's access to its key: a read-through cache for the state, and the staging of the turn's effects.
 //!
+//! A *turn* is one key's handling of one request or message, and is *staged* once its effects wait for a commit.
+//!
 //! A state is looked for in the cache, then among the uncommitted turns in the journal, and then in the store. That
 //! happens under the key's lock, and the search for a receipt under its id's. Only the holder of the lock can stage a
 //! newer value, so an answer of the store is right however late it comes.

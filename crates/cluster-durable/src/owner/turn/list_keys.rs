@@ -1,7 +1,8 @@
 //! Lists the keys of the whole group, with keyset pagination, for a caller that has asked any of its shards.
 //!
 //! A page must show all that was committed before the call, but a stale database server could answer. So the shard first
-//! commits an empty turn, as a read barrier: a server that has this commit also has all earlier ones, of any shard.
+//! makes a commit that need change no key, as a read barrier: a server that has this commit also has all earlier ones,
+//! of any shard.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::owner::shard::loaded::LoadedShard;
 use crate::wire::Refusal;
 use crate::wire::extension::KeyRange;
 
-/// Final errors are `Rejected`, because the caller takes `Failed` for an owner of 0.5.0, and asks another.
+/// Final errors are `Rejected`, because the caller takes `Failed` for an owner with release 0.5.0 of this crate, which
+/// cannot list keys, and asks another.
 pub(crate) async fn answer(group: &GroupContext, shard: &Arc<LoadedShard>, range: &KeyRange) -> Result<Bytes, Refusal> {
     range.check().map_err(Refusal::Rejected)?;
     group.database.require_services("lists of keys").map_err(Refusal::Rejected)?;

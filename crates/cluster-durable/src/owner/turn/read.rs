@@ -1,7 +1,8 @@
 //! Linearizable reads of a key's state, and long polls that wait for its next change.
 //!
 //! The state in memory may be uncommitted, and another node may have taken the shard. So a read is answered only after a
-//! commit that began after it had arrived. Usually it stages an empty turn for that.
+//! commit that began after it had arrived. Usually it stages an empty *turn* for that: an entry in the next commit that
+//! changes no key.
 
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};

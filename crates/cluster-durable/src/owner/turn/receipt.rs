@@ -1,4 +1,5 @@
-//! A *receipt* is the idempotency record under a request's id, which gives a repeat the outcome of the first attempt.
+//! A *receipt* is the idempotency record under a request's id, which gives a *repeat*, a later attempt with that id,
+//! the outcome of the first.
 //!
 //! Its body has the first 8 bytes of the request's BLAKE3 hash, a tag, and the reply or the reason. Erasing the key
 //! empties the body. Released programs read receipts, so this layout cannot change.

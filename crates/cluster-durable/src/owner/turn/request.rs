@@ -1,5 +1,7 @@
 //! Admission control for one attempt of a caller: waiting for a lock and for room in a commit, within its deadlines.
 //!
+//! A *turn* is one key's handling of one request or message, and is *staged* once its effects wait for a commit.
+//!
 //! Asks and reads share these steps. A refusal here has changed nothing, and tells the caller what to do: it retries
 //! `Again`, retries `Busy` if it has the time, and gives up on `Full`.
 
