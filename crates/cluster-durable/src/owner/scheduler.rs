@@ -89,15 +89,14 @@ pub(crate) struct Time {
 
 impl Time {
     /// The due time up to which messages have most likely become visible. A message is dated before its commit, for
-    /// which this allows a second and four calls. This concerns the sender's commit, and is unrelated to a *settled*
-    /// message.
-    fn settled(self) -> u64 {
+    /// which this allows a second and four calls.
+    fn likely_visible(self) -> u64 {
         self.now.earliest().saturating_sub(1_000 + 4 * millis(self.latency))
     }
 
     /// The due time up to which every message's commit has been answered or given up, which takes ten seconds at most.
     fn certain(self) -> u64 {
-        self.now.earliest().saturating_sub(10_000).min(self.settled())
+        self.now.earliest().saturating_sub(10_000).min(self.likely_visible())
     }
 }
 
@@ -273,7 +272,7 @@ impl Scheduler {
         let Batch { kind, sources, limit } =
             sources.take(time.instant, rows, *is_by_key, |kind| memory.allows_read(kind))?;
         // The back cursor must skip nothing, so it reads only as far as commits have become visible.
-        let now = if kind == Kind::Back { Now::at(time.settled()) } else { time.now };
+        let now = if kind == Kind::Back { Now::at(time.likely_visible()) } else { time.now };
         let mut scans = Scans { now, ..Scans::default() };
         for source in &sources {
             let mailboxes = self.shards.get_mut(&source.term.shard).expect("a closed term has no sources");
@@ -401,7 +400,7 @@ impl Scheduler {
 
     /// Updates only the list of failures for operators and the metrics, once the store has the outcome of a message
     /// that has failed, now or before. `None` means that it was applied.
-    pub(crate) fn handle_outcome(&mut self, term: Term, message: &Message, failure: Option<Failure>) {
+    pub(crate) fn update_failures(&mut self, term: Term, message: &Message, failure: Option<Failure>) {
         let name = (term.shard, message.key.clone(), message.position.id.clone());
         match failure {
             Some(failure) if self.shard(term).is_some() => self.failures.add(name, failure),

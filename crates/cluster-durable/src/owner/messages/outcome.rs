@@ -47,7 +47,7 @@ pub(super) fn report(group: &GroupContext, Run { message, ticket, .. }: &Run, ou
         }
     };
     if failure.is_some() || *failures > 0 {
-        group.scheduler.lock().handle_outcome(ticket.term, message, failure);
+        group.scheduler.lock().update_failures(ticket.term, message, failure);
     }
 }
 

@@ -12,7 +12,7 @@
 //! has committed.
 //!
 //! The back cursor skips nothing, and advances only through the time whose commits are most likely visible
-//! (`Time::settled`). Rewinding is always safe, because the caller drops the messages that it knows.
+//! (`Time::likely_visible`). Rewinding is always safe, because the caller drops the messages that it knows.
 
 use super::Time;
 use crate::store::Position;
@@ -33,7 +33,7 @@ pub(super) struct Cursors {
 
 impl Cursors {
     pub(super) fn new(shard: u32, time: Time) -> Self {
-        let front = Position::before(shard, time.settled());
+        let front = Position::before(shard, time.likely_visible());
         let back = Position::before(shard, 0);
         Self { front, is_front_behind: false, back, earliest_hint: None, latest_hint: 0 }
     }
@@ -77,7 +77,7 @@ impl Cursors {
     /// After a clock has been set back, new messages would lie where the cursors have already passed.
     pub(super) fn follow_clock(&mut self, time: Time) {
         if self.back.due > time.now.earliest() {
-            self.rewind(time.settled());
+            self.rewind(time.likely_visible());
         }
     }
 
@@ -88,10 +88,10 @@ impl Cursors {
         }
     }
 
-    /// Returns where the front's next read begins. A front that lags leaves the messages before `Time::settled` to the
+    /// Returns where the front's next read begins. A front that lags leaves the messages before `Time::likely_visible` to the
     /// back cursor.
     pub(super) fn plan_front(&mut self, time: Time) -> Position {
-        let floor = if self.is_front_behind { self.before(time.settled()) } else { self.before(0) };
+        let floor = if self.is_front_behind { self.before(time.likely_visible()) } else { self.before(0) };
         self.front = (&self.front).max(&self.back).max(&floor).clone();
         if let Some(due) = self.earliest_hint.take() {
             self.rewind(due);
@@ -123,7 +123,7 @@ impl Cursors {
     /// Moves the back cursor past a page that began at `from`, and returns whether there is more to read.
     pub(super) fn handle_back(&mut self, from: &Position, stop: Option<Position>, began: Time) -> bool {
         let Some(stop) = stop else {
-            self.advance_back(from, began.settled() + 1);
+            self.advance_back(from, began.likely_visible() + 1);
             return false;
         };
         // A cursor that has been moved during the read keeps its new position.

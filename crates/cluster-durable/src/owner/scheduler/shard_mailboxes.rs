@@ -6,7 +6,7 @@
 //! - A key's *overflow* is the range of its messages that were left in the store, usually because its mailbox was full.
 //!   The cursors skip such a key, and a *key read* fetches the overflow once the mailbox has drained.
 //! - A *straggler* is a message that became visible after the back cursor had passed its position.
-//! - A message is *settled* once the store has the outcome of its run. `Time::settled` is unrelated.
+//! - A message is *settled* once the store has the outcome of its run. `Time::likely_visible` is unrelated.
 //!
 //! Reads overlap, so `known_ids` keeps a message from running twice. A key with an overflow accepts no message, so that
 //! none overtakes an earlier one. Whatever fills or drains a mailbox must end with `advance_key`, or the key stalls.
@@ -144,16 +144,16 @@ impl ShardMailboxes {
         began: Time,
         resources: &mut Resources,
     ) {
-        let settled = began.settled();
-        let Some((position, key)) = first else { return self.cursors.advance_back(from, settled) };
+        let visible = began.likely_visible();
+        let Some((position, key)) = first else { return self.cursors.advance_back(from, visible) };
         // Only a poll that began at the start of the shard can find a message here.
         if position <= from {
             self.handle_straggler(position, key);
             self.rescan_if_due(position, began.instant, resources.is_by_key);
         }
-        self.cursors.advance_back(from, position.due.min(settled));
+        self.cursors.advance_back(from, position.due.min(visible));
         self.queue_read(Kind::Front, resources);
-        if position.due <= settled {
+        if position.due <= visible {
             self.queue_read(Kind::Back, resources);
         }
     }
