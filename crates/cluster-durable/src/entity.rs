@@ -60,8 +60,9 @@ pub trait Entity: Send + Sync + Sized + 'static {
     /// The group takes this channel, for requests and streams.
     const CHANNEL: Channel;
 
-    /// **Leave it alone when you add a field or a variant.** Give a new field `#[serde(default)]`, and an older program keeps it
-    /// in the states that it changes. Release a variant, or a field of a request, before the release that first uses it.
+    /// **Leave it alone when you add a field or a variant.** Give a new field `#[serde(default)]`. Release a field or a
+    /// variant before the release that first uses it, unless the field's struct has
+    /// [`UnknownFields`](crate::UnknownFields).
     ///
     /// Raise it only to shut older programs out for good, as when you remove a field or change its meaning. Their handlers
     /// never get what a higher version has stored. Once it has stored anything, they report that after a start, and stay

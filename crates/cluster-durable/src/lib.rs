@@ -30,6 +30,7 @@ mod wire;
 
 pub use cluster_manager::{Channel, HandlerError};
 pub use durable::{Durable, Snapshot};
+pub use encoding::unknown_fields::carrier::UnknownFields;
 pub use entity::{Entity, Turn};
 pub use error::DurableError;
 #[cfg(feature = "node")]

@@ -4,6 +4,7 @@
 //! interface. `runner` implements it for every `Entity`.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -26,7 +27,7 @@ pub(crate) trait ErasedEntity: Send + Sync {
     /// Fails if the state cannot be decoded. A state of a later version passes, since its reader may have that version.
     fn check_state(&self, state: &StoredState) -> Result<(), RunError>;
 
-    /// Whether a request keeps its bytes when it is decoded and encoded again.
+    /// Whether a request keeps its bytes when it is decoded and encoded again, without the fields that it only carries.
     fn reads_all_of(&self, request: &[u8]) -> bool;
 }
 
@@ -55,6 +56,8 @@ pub(crate) struct Output {
     pub(crate) reply: Bytes,
     pub(crate) state: StateChange,
     pub(crate) actions: TurnActions,
+    /// The names of the stored state's unknown fields that the new state has lost.
+    pub(crate) dropped_fields: BTreeSet<String>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -80,7 +83,7 @@ pub(crate) enum RunError {
     NotYet(String),
 }
 
-pub(super) fn truncated(reason: &str) -> String {
+pub(crate) fn truncated(reason: &str) -> String {
     reason.chars().take(REASON_LEN_MAX).collect()
 }
 

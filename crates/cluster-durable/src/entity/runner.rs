@@ -3,7 +3,7 @@
 //! The handler works on its own copy of the state, so a failure has nothing to undo. The generic code here is compiled
 //! for each entity type, in the user's crate, so put whatever does not need the type into the server instead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -18,7 +18,9 @@ use super::erased::{Cause, ErasedEntity, Input, Output, RunError, StateChange, t
 use super::turn::{Mode, Turn, TurnActions};
 use crate::encoding::format::{self, ROW_OVERHEAD, VALUE_LEN_MAX};
 use crate::encoding::record::{Record, StoredState};
-use crate::encoding::unknown_fields;
+use crate::encoding::unknown_fields::carrier::without_carried;
+use crate::encoding::unknown_fields::shape::{self, Shaped};
+use crate::encoding::unknown_fields::{self, Merged, Reading};
 use crate::planted::Bug;
 
 /// The bytes of one run's messages, which all go into one commit.
@@ -38,7 +40,7 @@ impl<E: Entity> ErasedEntity for E {
 
     fn reads_all_of(&self, request: &[u8]) -> bool {
         let rewrite = || format::encode("", &format::decode::<E::Request>("", request)?, usize::MAX);
-        matches!(catch_unwind(rewrite), Ok(Ok(rewritten)) if rewritten == request)
+        matches!(without_carried(|| catch_unwind(rewrite)), Ok(Ok(rewritten)) if rewritten == request)
     }
 }
 
@@ -93,20 +95,34 @@ async fn run_unguarded<E: Entity>(
         Err(_elapsed) => return Err(RunError::failed(format!("the handler did not end within {limit:?}"))),
     };
     check_actions(&turn.actions).map_err(RunError::failed)?;
-    let state = match (turn.actions.removal, &input.state) {
-        (None, stored) => encode_state::<E>(stored, &before, &state)?,
-        (Some(_), StoredState::Record(_)) => StateChange::Delete,
-        (Some(_), StoredState::Absent) => StateChange::Keep,
-    };
-    Ok(Output { reply, state, actions: turn.actions })
+    let mut output = Output { reply, state: StateChange::Keep, actions: turn.actions, dropped_fields: BTreeSet::new() };
+    let stored = value_of_version(&input.state, E::VERSION).unwrap_or(&before);
+    let reading = Reading { stored, rewritten: &before, round_trip: shape::round_trip::<E::State> };
+    if output.actions.removal.is_some() {
+        delete_state(&mut output, &input.state, reading);
+    } else if let Some(after) = encode_if_changed::<E>(&before, &state).map_err(RunError::failed)? {
+        write_state(&mut output, reading, after, &|| shape::encode(&state))?;
+    }
+    Ok(output)
 }
 
 fn decode_request<E: Entity>(input: &Input<'_>) -> Result<E::Request, RunError> {
     let request = format::decode("the request", input.request).map_err(RunError::failed)?;
-    match unknown_fields::used_fields(input.request, &request, input.may_be_newer).pop_first() {
-        Some((_, name)) => Err(needs_newer_owner(&format!("the request's field {name:?}"))),
-        None => Ok(request),
-    }
+    check_fields(input.cause, &|| unknown_fields::used_fields(input.request, &request, input.may_be_newer))?;
+    Ok(request)
+}
+
+/// Holds back a request or a message that uses an unknown field. A field that its struct carries holds back only a
+/// request, whose caller expects it to take effect. A message has no caller, and may never get a newer owner.
+fn check_fields(cause: Cause, used_fields: &dyn Fn() -> BTreeMap<u32, String>) -> Result<(), RunError> {
+    let (mut used, remedy) = match cause {
+        Cause::Request => (without_carried(used_fields), ""),
+        Cause::Message { .. } => {
+            (used_fields(), "; after a rollback, `cluster durable retry --ignore-unknown-fields` releases it")
+        }
+    };
+    let Some((_, name)) = used.pop_first() else { return Ok(()) };
+    Err(RunError::NotYet(needs_newer_owner(&format!("the request's field {name:?}")) + remedy))
 }
 
 fn decode_state<E: Entity>(stored: &StoredState) -> Result<E::State, RunError> {
@@ -128,35 +144,57 @@ fn encode_reply<E: Entity>(reply: &E::Reply, cause: Cause) -> Result<Bytes, Stri
 }
 
 /// `before` is the encoding of the state that the handler was given.
-fn encode_state<E: Entity>(stored: &StoredState, before: &[u8], state: &E::State) -> Result<StateChange, RunError> {
-    let after = format::encode("the state", state, VALUE_LEN_MAX).map_err(RunError::failed)?;
+fn encode_if_changed<E: Entity>(before: &[u8], state: &E::State) -> Result<Option<Bytes>, String> {
+    let after = format::encode("the state", state, VALUE_LEN_MAX)?;
     if after == before {
-        return Ok(StateChange::Keep);
+        return Ok(None);
     }
     // With a state that cannot be decoded, the key could never be used again.
-    format::decode::<E::State>("the new state", &after).map_err(RunError::failed)?;
-    // What an earlier version has written has no fields of a later program, only some that were removed.
-    let stored = stored.bytes();
-    let Some(stored) = Record::read(&stored).ok().filter(|record| record.version == E::VERSION) else {
-        return Ok(StateChange::Write(after));
-    };
-    let kept = unknown_fields::keep_fields::<E::State>(stored.value, before, after);
-    let kept = kept.ok_or_else(|| needs_newer_owner("a field of the state, and cannot keep it"))?;
-    format::check_size("the state", &kept, VALUE_LEN_MAX).map_err(RunError::failed)?;
-    Ok(StateChange::Write(kept))
+    format::decode::<E::State>("the new state", &after)?;
+    Ok(Some(after))
 }
 
-/// The numbers of the fields that this program writes but never reads. It is left to the owner to refuse a request that
-/// cannot be decoded.
+/// Only a value of the program's own version has unknown fields to keep. An earlier version's were removed on purpose.
+fn value_of_version(stored: &StoredState, version: u32) -> Option<&[u8]> {
+    let StoredState::Record(bytes) = stored else { return None };
+    Record::read(bytes).ok().filter(|record| record.version == version).map(|record| record.value)
+}
+
+fn write_state(
+    output: &mut Output,
+    reading: Reading<'_>,
+    after: Bytes,
+    shaped: &dyn Fn() -> Option<Shaped>,
+) -> Result<(), RunError> {
+    let cannot_keep = || RunError::NotYet(needs_newer_owner("a field of the state, and cannot keep it"));
+    let Merged { value, dropped } = reading.keep_fields(after, shaped).ok_or_else(cannot_keep)?;
+    format::check_size("the state", &value, VALUE_LEN_MAX).map_err(RunError::failed)?;
+    output.state = StateChange::Write(value);
+    output.dropped_fields = dropped;
+    Ok(())
+}
+
+fn delete_state(output: &mut Output, stored: &StoredState, reading: Reading<'_>) {
+    if *stored != StoredState::Absent {
+        output.state = StateChange::Delete;
+    }
+    // A deletion is meant to drop every field, unless the handler has passed the state on in a message.
+    if !output.actions.outbox.is_empty() {
+        output.dropped_fields = reading.drop_fields();
+    }
+}
+
+/// The numbers of the fields that this program writes but never reads, including those that it only carries. Refusing a
+/// request that cannot be decoded is left to the owner.
 pub(crate) fn unread_fields<E: Entity>(request: &[u8]) -> BTreeSet<u32> {
     let find =
         || Some(unknown_fields::used_fields(request, &format::decode::<E::Request>("", request).ok()?, &|_| true));
-    catch_unwind(find).ok().flatten().unwrap_or_default().into_keys().collect()
+    without_carried(|| catch_unwind(find)).ok().flatten().unwrap_or_default().into_keys().collect()
 }
 
-fn needs_newer_owner(what: &str) -> RunError {
+fn needs_newer_owner(what: &str) -> String {
     let advice = "finish the rollout, or raise `VERSION` if the field was removed";
-    RunError::NotYet(format!("the key's owner does not know {}: {advice}", truncated(what)))
+    format!("the key's owner does not know {}: {advice}", truncated(what))
 }
 
 fn check_actions(TurnActions { outbox, cancelled, failure, .. }: &TurnActions) -> Result<(), String> {

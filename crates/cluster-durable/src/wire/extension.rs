@@ -49,6 +49,8 @@ pub(crate) struct Mend {
 pub(crate) enum Remedy {
     Retry,
     Drop,
+    /// An owner of 0.6.0 cannot decode this remedy, and refuses the call like any unknown extension.
+    RetryIgnoringUnknownFields,
 }
 
 /// The owner's answer to a [`Mend`].
@@ -142,6 +144,15 @@ mod tests {
             (
                 Extension::Mend(Mend { key: "k".into(), due: 7, id: "i".into(), remedy: Remedy::Drop }),
                 b"\x81\xa4Mend\x84\xa3key\xa1k\xa3due\x07\xa2id\xc4\x01i\xa6remedy\xa4Drop",
+            ),
+            (
+                Extension::Mend(Mend {
+                    key: "k".into(),
+                    due: 7,
+                    id: "i".into(),
+                    remedy: Remedy::RetryIgnoringUnknownFields,
+                }),
+                b"\x81\xa4Mend\x84\xa3key\xa1k\xa3due\x07\xa2id\xc4\x01i\xa6remedy\xbaRetryIgnoringUnknownFields",
             ),
             (
                 Extension::Ask {

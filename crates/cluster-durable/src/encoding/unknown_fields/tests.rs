@@ -1,134 +1,52 @@
-//! An older program changes what a newer one has written. The expectation is what the newer one would have made of it.
+//! An older program changes what a newer one has written. This file tests which fields count as unknown.
 
-use std::collections::{BTreeMap, HashMap};
-use std::fmt::Debug;
+mod carried;
+mod generated;
+mod rules;
 
+use std::collections::{HashMap, HashSet};
+
+use rmpv::Value;
 use serde::Deserialize;
+use serde_json::{Value as Json, json};
 
 use super::*;
-
-/// The fields that differ between the programs.
-trait Extra: Serialize + DeserializeOwned + Default + Clone + PartialEq + Debug {}
-
-#[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
-struct Nothing {}
-
-#[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
-struct Note {
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    note: String,
-}
-
-impl Extra for Nothing {}
-impl Extra for Note {}
-
-#[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
-struct Item<N> {
-    name: String,
-    count: u32,
-    #[serde(flatten)]
-    extra: N,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-enum Phase<N> {
-    Open(Item<N>),
-    Paid { item: Item<N> },
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Order<N> {
-    list: Vec<Item<N>>,
-    done: Vec<Item<N>>,
-    by_number: HashMap<u32, Item<N>>,
-    gift: Option<Item<N>>,
-    phase: Phase<N>,
-    #[serde(flatten)]
-    extra: N,
-}
 
 fn bytes(value: &impl Serialize) -> Bytes {
     format::encode("it", value, usize::MAX).unwrap()
 }
 
-fn changed<Old: Serialize + DeserializeOwned>(stored: &impl Serialize, change: impl FnOnce(&mut Old)) -> Option<Bytes> {
-    let stored = bytes(stored);
-    let mut value: Old = format::decode("it", &stored).unwrap();
-    let before = bytes(&value);
+fn convert<T: DeserializeOwned>(value: &impl Serialize) -> T {
+    format::decode("it", &bytes(value)).unwrap()
+}
+
+fn changed<Old: Serialize + DeserializeOwned>(
+    stored: &impl Serialize,
+    change: impl FnOnce(&mut Old),
+) -> Option<Merged> {
+    let mut value: Old = convert(stored);
+    let reading = Reading { stored: &bytes(stored), rewritten: &bytes(&value), round_trip: shape::round_trip::<Old> };
     change(&mut value);
-    keep_fields::<Old>(&stored, &before, bytes(&value))
+    reading.keep_fields(bytes(&value), &|| shape::encode(&value))
 }
 
-fn change<N: Extra>(order: &mut Order<N>, number: usize) {
-    let new = |name: &str| Item { name: name.into(), count: 1, extra: N::default() };
-    match number {
-        0 => order.list[1].count += 1,
-        1 => order.list.iter_mut().for_each(|item| item.count += 1),
-        2 => drop(order.list.remove(0)),
-        3 => order.list.insert(0, new("d")),
-        4 => order.list.reverse(),
-        5 => order.list.push(new("a")),
-        6 => [0, 5].into_iter().for_each(|number| change(order, number)),
-        7 => [0, 2].into_iter().for_each(|number| change(order, number)),
-        8 => [1, 3].into_iter().for_each(|number| change(order, number)),
-        9 => [2, 14].into_iter().for_each(|number| change(order, number)),
-        10 => order.done.push(order.list.remove(1)),
-        11 => order.by_number.values_mut().for_each(|item| item.count = 0),
-        12 => order.list.extend(order.by_number.remove(&1).into_iter().chain(order.gift.take())),
-        13 => order.by_number.clear(),
-        14 => order.list.push(new("e")),
-        15 => [1, 4].into_iter().for_each(|number| change(order, number)),
-        16 => [1, 9].into_iter().for_each(|number| change(order, number)),
-        _ => {
-            let Phase::Open(item) = order.phase.clone() else { unreachable!() };
-            order.phase = Phase::Paid { item };
-        }
-    }
+/// The new state, and the names of the dropped fields.
+fn outcome<Old: Serialize + DeserializeOwned>(stored: &Json, change: impl FnOnce(&mut Old)) -> (Json, String) {
+    let Merged { value, dropped } = changed(stored, change).unwrap();
+    (format::decode("it", &value).unwrap(), Vec::from_iter(dropped).join(" "))
 }
 
-#[test]
-fn an_older_program_keeps_the_fields_of_a_newer_one_through_edits_and_moves() {
-    let item = |name: &str| Item { name: name.into(), count: 1, extra: Note { note: format!("of {name}") } };
-    let order = Order {
-        list: ["a", "b", "c"].map(item).into(),
-        done: Vec::new(),
-        by_number: (0..9).map(|number| (number, item(&number.to_string()))).collect(),
-        gift: Some(item("gift")),
-        phase: Phase::Open(item("open")),
-        extra: Note { note: "of the order".into() },
-    };
-    for number in 0..18 {
-        let mut expected = order.clone();
-        change(&mut expected, number);
-        let kept = changed::<Order<Nothing>>(&order, |old| change(old, number)).unwrap();
-        assert_eq!(format::decode::<Order<Note>>("it", &kept), Ok(expected), "change {number}");
-    }
+fn used<Old: Serialize + DeserializeOwned>(request: &impl Serialize) -> Vec<(u32, String)> {
+    Vec::from_iter(used_fields(&bytes(request), &convert::<Old>(request), &|_| true))
 }
 
-#[test]
-fn a_change_of_one_among_equal_elements_shifts_no_field() {
-    let seats = [1, 2, 3].map(|number| Item { extra: Note { note: number.to_string() }, ..Item::default() });
-    for place in 0..3 {
-        let mut expected = seats.clone();
-        expected[place].count = 1;
-        let kept = changed::<Vec<Item<Nothing>>>(&seats, |seats| seats[place].count = 1).unwrap();
-        assert_eq!(format::decode("it", &kept), Ok(expected));
-    }
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
-#[test]
-fn an_unknown_field_never_becomes_a_known_one_of_another_variant() {
-    #[derive(Serialize, Deserialize)]
-    #[serde(tag = "phase")]
-    enum Ticket {
-        Open {},
-        Closed {
-            #[serde(skip_serializing_if = "Option::is_none")]
-            note: Option<String>,
-        },
-    }
-    let stored = BTreeMap::from([("phase", "Open"), ("note", "later")]);
-    assert_eq!(changed(&stored, |ticket| *ticket = Ticket::Closed { note: None }), None);
+#[derive(Default, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+struct Count {
+    n: u32,
 }
 
 #[test]
@@ -143,7 +61,12 @@ fn a_field_that_the_program_reads_does_not_come_back() {
         cleared: Option<u32>,
     }
     let stored = BTreeMap::from([("old", 1), ("legacy", 2), ("cleared", 3), ("later", 4)]);
-    let kept = changed::<Renamed>(&stored, |it| (it.new, it.cleared) = (it.new + it.legacy.unwrap(), None)).unwrap();
+    let kept = changed::<Renamed>(&stored, |it| {
+        it.new += it.legacy.unwrap();
+        it.cleared = None;
+    })
+    .unwrap()
+    .value;
     let expected = BTreeMap::from([("new".to_owned(), 3), ("later".to_owned(), 4)]);
     assert_eq!(format::decode("it", &kept), Ok(expected));
 }
@@ -157,8 +80,11 @@ fn only_an_unknown_field_with_a_value_counts_as_used() {
     }
     let is_used = |value: Value| {
         let seats = Value::Map(('a'..='z').map(|seat| (seat.to_string().into(), 1.into())).collect());
-        let request =
-            write(&Value::Map(vec![("kind".into(), "Buy".into()), ("seats".into(), seats), ("new".into(), value)]));
+        let request = tree::write(&Value::Map(vec![
+            ("kind".into(), "Buy".into()),
+            ("seats".into(), seats),
+            ("new".into(), value),
+        ]));
         let used = used_fields(&request, &format::decode::<Request>("it", &request).unwrap(), &|_| true);
         // Two fields and 26 seats come before it.
         assert!(used.iter().all(|(number, name)| *number == 28 && name == "new"), "{used:?}");
@@ -171,4 +97,77 @@ fn only_an_unknown_field_with_a_value_counts_as_used() {
             .into_iter()
             .all(is_used)
     );
+}
+
+#[test]
+fn a_used_field_is_found_below_a_skipped_field_in_a_set_and_in_a_key() {
+    #[derive(Serialize, Deserialize)]
+    struct Request {
+        #[serde(default, skip_serializing_if = "is_default")]
+        options: Count,
+    }
+    assert_eq!(used::<Request>(&json!({ "options": { "n": 0, "price": 9 } })), [(2, "price".into())]);
+    assert_eq!(used::<Request>(&json!({ "options": { "n": 0, "price": 0 } })), []);
+    let set = json!([{ "n": 3 }, { "n": 2, "price": 9 }, { "n": 1 }]);
+    assert_eq!(used::<HashSet<Count>>(&set), [(2, "price".into())]);
+    let map = BTreeMap::from([(BTreeMap::from([("n", 1)]), 0), (BTreeMap::from([("n", 2), ("price", 9)]), 0)]);
+    assert_eq!(used::<HashMap<Count, u32>>(&map), [(1, "price".into())]);
+}
+
+#[test]
+fn a_struct_that_is_read_but_not_written_does_not_come_back_for_its_unknown_field() {
+    #[derive(Serialize, Deserialize)]
+    struct State {
+        total: u32,
+        #[serde(default, skip_serializing)]
+        legacy: Count,
+    }
+    let stored = json!({ "total": 1, "legacy": { "n": 2, "x": 1 } });
+    assert_eq!(outcome::<State>(&stored, |it| it.total += it.legacy.n), (json!({ "total": 3 }), "x".into()));
+}
+
+#[test]
+fn a_change_is_refused_if_an_unknown_field_would_become_a_known_one() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Ticket {
+        Open {
+            since: u32,
+        },
+        Closed {
+            #[serde(skip_serializing_if = "Option::is_none")]
+            note: Option<String>,
+        },
+    }
+    assert!(changed(&json!({ "since": 1, "note": "later" }), |it| *it = Ticket::Closed { note: None }).is_none());
+}
+
+#[test]
+fn a_value_of_the_programs_own_types_is_neither_decoded_nor_encoded_again() {
+    let map = HashMap::<u32, u32>::from_iter((0..99).zip(1..));
+    let rewritten = &bytes(&convert::<HashMap<u32, u32>>(&map));
+    let reading = Reading { stored: &bytes(&map), rewritten, round_trip: |_| unreachable!() };
+    assert!(reading.used_fields(&|_| true).is_empty() && reading.drop_fields().is_empty());
+    assert_eq!(reading.keep_fields("after".into(), &|| unreachable!()).unwrap().value, "after");
+}
+
+#[test]
+fn every_list_and_map_has_one_shape() {
+    #[derive(Serialize)]
+    struct Unit;
+    #[derive(Serialize)]
+    struct Pair(u8, u8);
+    #[derive(Serialize)]
+    enum Variant {
+        Unit,
+        Newtype(Pair),
+        Tuple(u8, Unit),
+        Struct { a: [u8; 2] },
+    }
+    let variants =
+        [Variant::Unit, Variant::Newtype(Pair(1, 2)), Variant::Tuple(1, Unit), Variant::Struct { a: [1, 2] }];
+    let extension: carrier::UnknownFields = format::decode("it", b"\x81\xa1x\xd4\x05\x01").unwrap();
+    let others = (u128::MAX, Bytes::from("b"), vec![1_u8], std::net::Ipv4Addr::LOCALHOST, Some(()), json!({ "a": [] }));
+    let tree = Node::new(shape::encode(&(variants, extension, others, BTreeSet::from([1]))).unwrap()).unwrap();
+    assert!(tree.children[3].shape.is_set, "a shape too many or too few would have shifted the last one");
 }

@@ -34,6 +34,7 @@ pub(crate) enum Problem {
     StoreHindered,
     StoreWentBack,
     GroupShared,
+    FieldDropped,
     KeyFails,
     KeyHot,
     StateLarge,
@@ -57,6 +58,7 @@ impl Problem {
             Self::Overloaded => ("durable_overloaded", 15),
             Self::GroupShared => ("durable_group_shared", 90),
             Self::StoreWentBack => ("durable_store_went_back", 3600),
+            Self::FieldDropped => ("durable_field_dropped", 3600),
             Self::KeyFails => ("durable_key_fails", 60),
             Self::KeyHot => ("durable_key_hot", 15),
             Self::StateLarge => ("durable_state_large", 3600),
@@ -133,6 +135,7 @@ impl Monitor {
             match which {
                 Problem::StoreFails | Problem::StoreStale | Problem::GroupShared => durable.store_errors += 1,
                 Problem::StoreWentBack => durable.store_regressions += 1,
+                Problem::FieldDropped => {}
                 Problem::KeyFails => durable.requests_failed += 1,
                 Problem::KeyOverloaded | Problem::Overloaded => stats.requests_refused += 1,
                 Problem::MessageFails | Problem::MessageCrashes(_) => durable.messages_failed += 1,

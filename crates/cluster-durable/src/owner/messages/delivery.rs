@@ -194,7 +194,8 @@ async fn take_turn(access: &mut KeyAccess<'_>, run: &Run) -> Result<(Staged, Out
         drop(guard);
         memory = Some(access.wait_for_memory(state).await?);
     };
-    let (mut effects, error) = match handler::run_message(group, &run.message, state.clone()).await {
+    let result = handler::run_message(group, &run.message, state.clone(), handler::OnUnknownField::Wait).await;
+    let (mut effects, error) = match result {
         Ok(effects) => (effects, None),
         Err(error) => (Effects::default(), Some(error)),
     };

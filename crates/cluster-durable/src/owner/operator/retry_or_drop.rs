@@ -16,7 +16,7 @@ use crate::owner::context::GroupContext;
 use crate::owner::scheduler::retries;
 use crate::owner::shard::effects::{Effects, Withdrawal};
 use crate::owner::shard::loaded::LoadedShard;
-use crate::owner::turn::handler;
+use crate::owner::turn::handler::{self, OnUnknownField};
 use crate::owner::turn::key_access::KeyAccess;
 use crate::store::calls::TIMEOUT;
 use crate::store::{Message, Now, Position, Scan, Scans};
@@ -54,10 +54,10 @@ async fn take_turn(group: &GroupContext, shard: &Arc<LoadedShard>, mend: &Mend) 
     let Some(message) = find(group, shard, mend).await? else { return Ok(Mended::NotThere) };
     let mut access = KeyAccess::new(group, shard, key, &lock, Priority::AdmittedRequest(deadlines));
     let mut effects = Effects::default();
-    if *remedy == Remedy::Retry {
+    if *remedy != Remedy::Drop {
         let state = access.state().await?;
         let (state, _memory) = access.with_memory(state).await?;
-        effects = retry(group, message.clone(), state, deadlines.finish_by).await.map_err(|reason| {
+        effects = retry(group, message.clone(), state, *remedy, deadlines.finish_by).await.map_err(|reason| {
             log(group, &message, "an operator has retried a message, which has failed again");
             Refusal::Failed(reason)
         })?;
@@ -69,20 +69,31 @@ async fn take_turn(group: &GroupContext, shard: &Arc<LoadedShard>, mend: &Mend) 
     // The line is logged before the commit, which goes on even if the operator gives up.
     match remedy {
         Remedy::Retry => log(group, &message, "an operator has retried a message, which is applied"),
+        Remedy::RetryIgnoringUnknownFields => {
+            log(group, &message, "an operator has retried a message, which is applied without its unknown fields")
+        }
         Remedy::Drop => log(group, &message, "an operator has dropped a message"),
     }
     staged.committed().await?;
     group.scheduler.update(|scheduler| scheduler.handle_commit(shard.term(), shard.known().sequence));
-    if *remedy == Remedy::Retry {
+    if *remedy != Remedy::Drop {
         group.monitor.count_message();
     }
     Ok(Mended::Done)
 }
 
-async fn retry(group: &GroupContext, mut message: Message, state: StoredState, by: Instant) -> Result<Effects, String> {
+async fn retry(
+    group: &GroupContext,
+    mut message: Message,
+    state: StoredState,
+    remedy: Remedy,
+    by: Instant,
+) -> Result<Effects, String> {
     // A timer's handler sees its row's time as reached, and the row has that of the next attempt, which lies ahead.
     message.position.due = retries::first_due(&message);
-    match timeout_at(by, handler::run_message(group, &message, state)).await {
+    let on_unknown_field =
+        if remedy == Remedy::RetryIgnoringUnknownFields { OnUnknownField::Ignore } else { OnUnknownField::Wait };
+    match timeout_at(by, handler::run_message(group, &message, state, on_unknown_field)).await {
         Ok(outcome) => outcome.map_err(|error| error.to_string()),
         Err(_elapsed) => Err("its handler takes longer than a retry may: leave it to its next attempt".into()),
     }

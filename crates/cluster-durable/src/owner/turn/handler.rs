@@ -12,12 +12,20 @@ use crate::encoding::format::millis;
 use crate::encoding::message_id::{self, OF_0_5_0};
 use crate::encoding::record::{Record, StoredState};
 use crate::encoding::trace::Trace;
-use crate::entity::erased::{Cause, Input, Output, RunError};
+use crate::entity::erased::{Cause, Input, Output, RunError, truncated};
 use crate::entity::turn::{Outgoing, Removal};
 use crate::owner::context::GroupContext;
+use crate::owner::health::monitor::Problem;
 use crate::owner::scheduler::retries;
 use crate::owner::shard::effects::{Effects, Forward, MessageKind, NewMessage, Withdrawal};
 use crate::store::Message;
+
+/// What a stored message does if it uses a field that this program neither knows nor carries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnUnknownField {
+    Wait,
+    Ignore,
+}
 
 /// Returns the effects and the reply.
 pub(super) async fn run(group: &GroupContext, input: Input<'_>) -> Result<(Effects, Bytes), RunError> {
@@ -25,7 +33,7 @@ pub(super) async fn run(group: &GroupContext, input: Input<'_>) -> Result<(Effec
     let began = Instant::now();
     let output = group.entity.run(input).await;
     group.monitor.activity().totals.runs.add(began.elapsed());
-    let Output { reply, state, actions } = output?;
+    let Output { reply, state, actions, dropped_fields } = output?;
     let withdrawn = match actions.removal {
         Some(Removal::All) => vec![Withdrawal::All],
         _ => actions.cancelled.iter().map(|name| Withdrawal::Timer(message_id::timer_name(key, name))).collect(),
@@ -38,6 +46,14 @@ pub(super) async fn run(group: &GroupContext, input: Input<'_>) -> Result<(Effec
         effects.trace = Trace::current();
         effects.sent = Box::pin(address_messages(group, actions.outbox, cause)).await?;
     }
+    if !dropped_fields.is_empty() {
+        let names = truncated(&format!("{:?}", Vec::from_iter(dropped_fields)));
+        let problem = format!(
+            "the key {key:?} loses the fields {names}, which this program does not know, because a handler has \
+             removed or moved their struct: run a release that knows them"
+        );
+        group.monitor.report(Problem::FieldDropped, &problem);
+    }
     Ok((effects, reply))
 }
 
@@ -46,6 +62,7 @@ pub(crate) async fn run_message(
     group: &GroupContext,
     message: &Message,
     state: StoredState,
+    on_unknown_field: OnUnknownField,
 ) -> Result<Effects, RunError> {
     let Message { position, key, body, .. } = message;
     let address = &group.address;
@@ -54,14 +71,15 @@ pub(crate) async fn run_message(
     // A timer's handler must see its time as reached, even if the clock has just been set back.
     let earliest = if position.is_plain() { 0 } else { position.due };
     let attempt = retries::attempt(message);
+    // Under 0.5.0, a field could be removed without a new version.
+    let may_be_newer = body.version == address.entity.version && position.id.first() != Some(&OF_0_5_0);
     let input = Input {
         group: &address.name,
         key,
         id: &position.id,
         state,
         request: body.value,
-        // In release 0.5.0 of this crate, a field could be removed without a new version.
-        may_be_newer: &|_| body.version == address.entity.version && position.id.first() != Some(&OF_0_5_0),
+        may_be_newer: &|_| may_be_newer && on_unknown_field == OnUnknownField::Wait,
         now: UNIX_EPOCH + Duration::from_millis(address.host.wall_clock_ms().max(earliest)),
         cause: Cause::Message { attempt },
     };

@@ -114,10 +114,13 @@ async fn last_errors(group: &GroupContext, messages: &[Message]) -> BTreeMap<Byt
 pub(super) async fn change(
     group: &GroupContext,
     mut parameters: Parameters,
-    remedy: Remedy,
+    mut remedy: Remedy,
 ) -> Result<Value, LayerError> {
     let key = parameters.key()?;
     let id = parameters.id()?;
+    if remedy == Remedy::Retry && parameters.choice("unknown_fields", &["ignore"])?.is_some() {
+        remedy = Remedy::RetryIgnoringUnknownFields;
+    }
     parameters.finish()?;
     let shards = vec![group.address.shards.shard_of(&key)];
     let selection = Selection { key: Some(key), id: Some(id), shards, limit: 1, ..Selection::default() };
@@ -125,7 +128,7 @@ pub(super) async fn change(
         let found = select(group, &selection).await?.messages;
         let gone = || LayerError::NotFound("the key has no such message: it may have been applied or dropped".into());
         let message = found.first().ok_or_else(gone)?;
-        if remedy == Remedy::Retry && message.failures == 0 {
+        if remedy != Remedy::Drop && message.failures == 0 {
             return Err(LayerError::Conflict(
                 "the message has not failed, and runs by itself when its turn comes".into(),
             ));
@@ -151,6 +154,9 @@ async fn ask_owner(group: &GroupContext, message: &Message, remedy: Remedy) -> R
         |reason| LayerError::Unavailable(format!("it may have been done, so list the key's messages: {reason}"));
     match group.address.ask(position.shard, Extension::Mend(mend), timeout).await {
         Ok(Ok(outcome)) => format::decode("the outcome", &outcome).map_err(unknown),
+        Ok(Err(Refusal::Failed(_))) if remedy == Remedy::RetryIgnoringUnknownFields => Err(LayerError::Conflict(
+            "the key's owner has 0.6.0 or older, which cannot ignore unknown fields: upgrade it".into(),
+        )),
         Ok(Err(Refusal::Failed(_))) => Err(LayerError::Conflict("the key's owner has 0.5.0: upgrade it".into())),
         Ok(Err(Refusal::Unknown(reason))) => Err(unknown(reason)),
         Ok(Err(refusal)) => Err(unchanged(refusal.into_reason())),
