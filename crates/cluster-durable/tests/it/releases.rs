@@ -1,21 +1,33 @@
 //! Releases of a program that add fields and variants, or raise its version.
 
+mod older_owner;
 mod rollback;
+mod under_load;
 
 use std::marker::PhantomData;
 use std::time::Duration;
 
 use cluster_durable::store::{self, Arbiter, Commit, Store as _};
 use cluster_durable::{Channel, Durable, DurableError, Entity, HandlerError, Settings, Turn};
+use cluster_manager::layers::{LayerError, LayerRequest, Layers};
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::fleet::{Fleet, LATENCY, S, SHARDS, Texts, append};
 use crate::lists::statement_in;
 use crate::node::Node;
 use crate::wrapper::Methods;
+
+/// Calls an operator's route for the group `texts`, on a node that may serve other groups too.
+fn call(fleet: &mut Fleet, node: usize, route: &str, parameters: &[(&str, &str)]) -> Result<Value, LayerError> {
+    let layer = Layers::of(fleet.world.cluster(node)).all().into_iter().find(|layer| layer.group() == "texts").unwrap();
+    let parameters = parameters.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+    let request = LayerRequest { may_change: ["retry", "drop"].contains(&route), route: route.into(), parameters };
+    fleet.world.block_on(layer.answer(request))
+}
 
 /// What a release adds to the state and to a request.
 trait Added: Default + Serialize + DeserializeOwned + Send + Sync + 'static {

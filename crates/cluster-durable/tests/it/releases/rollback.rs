@@ -2,10 +2,11 @@
 
 use cluster_durable::{Channel, Durable, DurableError, Entity as _, HandlerError};
 use cluster_manager::TypedRequest;
+use cluster_manager::layers::LayerError;
 use cluster_shards::{Service, Shard, Shards};
 use serde::{Deserialize, Serialize};
 
-use super::{Order, Orders, WriteOnly, unread};
+use super::{Coupon, Nothing, Order, Orders, Rollout, WriteOnly, call, unread};
 use crate::fleet::{Fleet, LATENCY, S, SHARDS};
 use crate::wrapper::Methods;
 
@@ -112,4 +113,27 @@ fn unread_fields_are_listed_again_after_any_other_refusal() {
 fn a_late_refusal_by_a_node_of_0_5_0_does_not_end_as_unknown() {
     let outcome = ask(&[Owner::Former, Owner::OldAndSlow, Owner::OldAndSlow], unread());
     assert!(matches!(outcome, Err(DurableError::Unavailable(_))), "{outcome:?}");
+}
+
+/// An owner of 0.6.0 refuses a remedy that it cannot decode in the same words as one of 0.5.0 refuses every extension.
+#[test]
+fn an_operator_is_told_that_an_older_owner_cannot_ignore_unknown_fields() {
+    let mut rollout = Rollout::new();
+    rollout.serve_beside();
+    rollout.release::<Coupon, 1>();
+    rollout.add("late", Some(15 * S)).unwrap();
+    rollout.release::<Nothing, 1>();
+    let fleet = &mut rollout.fleet;
+    fleet.world.run_for(10 * S);
+    let id = call(fleet, 0, "messages", &[]).unwrap()["messages"][0]["id"].take();
+    fleet.world.leave(2);
+    fleet.world.start(3, &[0]);
+    let server = fleet.world.cluster(3).clone();
+    fleet.world.block_on(async {
+        Shards::<Ask>::new(&server, "texts", SHARDS).unwrap().serve(Owners(&[Owner::Old; 2]), 1).unwrap();
+    });
+    fleet.world.run_for(9 * S);
+    let refused = call(fleet, 0, "retry", &[("key", "k"), ("id", id.as_str().unwrap()), ("unknown_fields", "ignore")]);
+    assert!(matches!(&refused, Err(LayerError::Conflict(why)) if why.contains("0.6.0 or older")), "{refused:?}");
+    assert_eq!(fleet.pending(), 1);
 }
