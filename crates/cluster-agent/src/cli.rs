@@ -19,7 +19,7 @@ use cluster_admin::plain::shown;
 use cluster_manager::NodeId;
 
 pub(crate) use admin::AdminArgs;
-pub(crate) use durable::{DurableCommand, KeysArgs, MendArgs, MessagesArgs, StateArgs};
+pub(crate) use durable::{DurableCommand, KeysArgs, MendArgs, MessagesArgs, RetryArgs, StateArgs};
 pub(crate) use kv::{KvCommand, KvGetArgs, KvSetArgs};
 pub(crate) use locks::{LockArgs, RecoverArgs, RosterArgs};
 pub(crate) use members::{OwnerArgs, TargetsArgs, WatchArgs};

@@ -15,7 +15,7 @@ pub(crate) enum DurableCommand {
     /// List and count the messages and timers that have not been applied, the next first
     Messages(MessagesArgs),
     /// Run a message that has failed now; fails with the handler's error
-    Retry(MendArgs),
+    Retry(RetryArgs),
     /// Print a message, and delete it without running it
     Drop(MendArgs),
 }
@@ -27,7 +27,7 @@ impl DurableCommand {
             | Self::Keys(KeysArgs { output, .. })
             | Self::State(StateArgs { output, .. })
             | Self::Messages(MessagesArgs { output, .. })
-            | Self::Retry(MendArgs { output, .. })
+            | Self::Retry(RetryArgs { message: MendArgs { output, .. }, .. })
             | Self::Drop(MendArgs { output, .. }) => &output.admin,
         }
     }
@@ -91,6 +91,15 @@ pub(crate) struct MessagesArgs {
     pub(crate) limit: u32,
     #[command(flatten)]
     pub(crate) output: Output,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RetryArgs {
+    #[command(flatten)]
+    pub(crate) message: MendArgs,
+    /// Run it without the fields that a later release has added, which are then lost
+    #[arg(long)]
+    pub(crate) ignore_unknown_fields: bool,
 }
 
 #[derive(Debug, Clone, Args)]

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::ask::{AdminRequest, with_query};
 use super::{Agent, note, parsed, print};
-use crate::cli::{DurableCommand, KeysArgs, MendArgs, MessagesArgs, StateArgs};
+use crate::cli::{DurableCommand, KeysArgs, MendArgs, MessagesArgs, RetryArgs, StateArgs};
 
 const ROUTES: &str = "/layers/durable";
 
@@ -64,7 +64,7 @@ pub(crate) async fn durable(agent: &Agent, command: DurableCommand) -> Result<()
         DurableCommand::Keys(args) => keys(agent, args).await,
         DurableCommand::State(args) => state(agent, args).await,
         DurableCommand::Messages(args) => messages(agent, args).await,
-        DurableCommand::Retry(args) => mend(agent, args, ("retry", "the message is applied\n")).await,
+        DurableCommand::Retry(args) => retry(agent, args).await,
         DurableCommand::Drop(args) => drop_message(agent, args).await,
     }
 }
@@ -134,6 +134,16 @@ async fn messages(agent: &Agent, args: MessagesArgs) -> Result<(), Failure> {
     print(&parts.join("\n"))
 }
 
+async fn retry(agent: &Agent, RetryArgs { message, ignore_unknown_fields }: RetryArgs) -> Result<(), Failure> {
+    let mut request = parameters(&message);
+    // A node of 0.6.0 refuses this parameter, so a plain retry leaves it out.
+    if ignore_unknown_fields {
+        request["unknown_fields"] = json!("ignore");
+    }
+    let body = change(agent, "retry", request).await?;
+    if message.output.json { print_json(&body) } else { print("the message is applied\n") }
+}
+
 async fn drop_message(agent: &Agent, args: MendArgs) -> Result<(), Failure> {
     if !args.output.json {
         // First, so that it is on the screen even if the answer is lost.
@@ -141,18 +151,17 @@ async fn drop_message(agent: &Agent, args: MendArgs) -> Result<(), Failure> {
         let found = read(agent, "messages", &query.map(|(name, value)| (name, Some(value.clone())))).await?;
         parsed::<Messages>(&found)?.messages.iter().try_for_each(|message| print(&message.text()))?;
     }
-    mend(agent, args, ("drop", "\nthe message is dropped\n")).await
+    let body = change(agent, "drop", parameters(&args)).await?;
+    if args.output.json { print_json(&body) } else { print("\nthe message is dropped\n") }
 }
 
-async fn mend(
-    agent: &Agent,
-    MendArgs { group, name, id, output }: MendArgs,
-    (route, done): (&str, &str),
-) -> Result<(), Failure> {
-    let request = json!({ "group": group, "key": name, "id": id });
+fn parameters(MendArgs { group, name, id, .. }: &MendArgs) -> Value {
+    json!({ "group": group, "key": name, "id": id })
+}
+
+async fn change(agent: &Agent, route: &str, request: Value) -> Result<Bytes, Failure> {
     let asked = AdminRequest::post(format!("{ROUTES}/{route}"), Some(request)).with_timeout(CHANGE_TIMEOUT);
-    let body = asked.of(agent).await?.success()?;
-    if output.json { print_json(&body) } else { print(done) }
+    asked.of(agent).await?.success()
 }
 
 impl Message {

@@ -72,6 +72,8 @@ async fn three_stuck_transfers_are_listed_and_one_is_retried_and_one_dropped_thr
     let has_time = |message: &Value| message["due_in_ms"].as_u64() > Some(5_000);
     within(TIMEOUT, || has_time(&wallets.messages("bob")[0]).then_some(()).ok_or_else(|| "it runs soon".to_owned()));
     assert!(wallets.follow("A stuck message", 1).await.unwrap_err().contains("the message stays"));
+    let released = wallets.shell(&format!("cluster durable retry accounts bob {id} --ignore-unknown-fields"));
+    assert!(released.unwrap_err().contains("the message stays"), "the flag does not mend a damaged state");
     wallets.sqlite("DELETE FROM durable_states WHERE key = 'bob'");
     assert_eq!(wallets.follow("A stuck message", 1).await.unwrap(), "the message is applied\n");
     assert_eq!(wallets.balance("bob"), 10);
