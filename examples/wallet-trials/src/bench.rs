@@ -3,6 +3,7 @@
 mod bad_days;
 mod operator;
 mod orders;
+mod timers;
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -37,7 +38,7 @@ const SHORT_WARM_UP: Duration = Duration::from_secs(2);
 #[derive(Args)]
 pub(crate) struct Options {
     /// What to measure
-    #[arg(default_values = ["start", "arbiters", "writes", "kill", "http", "size", "messages", "overload", "backlog", "orders", "pages"])]
+    #[arg(default_values = ["start", "arbiters", "writes", "kill", "http", "size", "messages", "overload", "backlog", "orders", "pages", "timers"])]
     parts: Vec<Part>,
     /// The programs `restate-server` and that of bench/restate, to compare with. This needs a network namespace
     #[arg(long, num_args = 2, value_names = ["SERVER", "SERVICE"])]
@@ -71,6 +72,8 @@ enum Part {
     Orders,
     /// A page of keys among a thousand and among a million
     Pages,
+    /// Twenty successive timers of 50 ms for one key
+    Timers,
     /// Listings and an export, with up to a million keys and timers. Build `cluster-durable` beside this program first
     Operator,
 }
@@ -99,6 +102,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
             Part::Backlog => bad_days::backlog().await?,
             Part::Orders => orders::run(options.dbos.as_deref()).await?,
             Part::Pages => orders::pages().await?,
+            Part::Timers => timers::run().await?,
             Part::Operator => operator::run().await?,
         }
     }
