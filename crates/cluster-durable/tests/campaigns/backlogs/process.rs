@@ -79,7 +79,7 @@ impl Entity for Keys {
             Order::Link(from, number, span) => {
                 sleep(span).await;
                 let last = state.last.entry(from).or_default();
-                state.overtaken += u64::from(number < *last && turn.attempt() == 1);
+                state.overtaken += u64::from(number < *last);
                 *last = number.max(*last);
                 state.count += 1;
             }
