@@ -89,7 +89,7 @@ impl<'a> Merge<'a> {
         let stored = match old {
             Some(old) => self.alignment.stored.get(&old.id).copied(),
             // A skipped node has no shape, so nothing shows that it was the same variant.
-            None => skipped.filter(|stored| stored.kind == new.kind && new.shape.label.variants.is_empty()),
+            None => skipped.filter(|stored| stored.kind == new.kind && new.shape.label.variant.is_none()),
         };
         Some(Source { stored: stored?, old })
     }

@@ -2,8 +2,9 @@
 //! old state whose unknown fields it gets.
 //!
 //! 1. What is unchanged at its path, or within its list or set, is its own origin.
-//! 2. Among the rest, a value that occurs exactly once in each state has moved, unless rule 3 explains both ends.
-//! 3. Otherwise the origin is the struct at the same path, if that has the same type and variant.
+//! 2. Among the rest, a value that has left one place for another has moved, unless rule 3 explains both ends.
+//! 3. Otherwise the origin is the list's element with the same id, or else the struct at the same path, if that has
+//!    the same type and variant. An *id* is a field that has no value twice in the old list, nor in the new one.
 //!
 //! Values are equal or they are not. Add no measure of similarity: two values cannot tell which struct is which, and
 //! users rely on these rules as `docs/guide/durable-releases.md` states them.
@@ -59,7 +60,12 @@ impl<'a> Pairing<'a> {
 
     fn pair_elements(&mut self, old: &'a [Node], new: &'a [Node]) {
         let mut origins = unchanged_elements(old, new);
-        let taken = BTreeSet::from_iter(origins.values().copied());
+        let mut taken = BTreeSet::from_iter(origins.values().copied());
+        for (to, from) in elements_with_same_id(old, new) {
+            if !origins.contains_key(&to) && taken.insert(from) {
+                origins.insert(to, from);
+            }
+        }
         for index in (0..old.len().min(new.len())).filter(|index| !taken.contains(index)) {
             origins.entry(index).or_insert(index);
         }
@@ -68,32 +74,83 @@ impl<'a> Pairing<'a> {
 
     /// Applies rule 2. An outer move comes after the moves inside it, so that it overrides them.
     fn moves(&self, old: &'a Node, new: &'a Node) -> Vec<(&'a Node, &'a Node)> {
-        let departed = changed_nodes(old, &self.successors);
+        let mut departures = changed_nodes(old, &self.successors);
         let mut moves = Vec::new();
-        for (digest, arrived) in changed_nodes(new, &self.origins) {
-            let (Some(&[old]), &[new]) = (departed.get(&digest).map(Vec::as_slice), &*arrived) else { continue };
-            // Two accounts that exchange their balances look like two accounts that exchange their keys.
-            let are_changed_in_place = self.successors.contains_key(&old.id) && self.origins.contains_key(&new.id);
-            if !are_changed_in_place {
-                moves.push((old, new));
+        for (digest, mut arrived) in changed_nodes(new, &self.origins) {
+            let Some(mut departed) = departures.remove(&digest) else { continue };
+            if departed.len() != arrived.len() {
+                departed.retain(|old| !self.successors.contains_key(&old.node.id));
+                arrived.retain(|new| !self.origins.contains_key(&new.node.id));
             }
+            moves.extend(pair_equal_nodes(departed, arrived));
         }
+        // Two accounts that exchange their balances look like two accounts that exchange their keys.
+        moves.retain(|(old, new)| !(self.successors.contains_key(&old.id) && self.origins.contains_key(&new.id)));
         moves.sort_by_key(|(_, new)| Reverse(new.id));
         moves
     }
 }
 
+/// A node with the digest of its key, if the node is a map's value.
+struct Located<'a> {
+    key: Option<u64>,
+    node: &'a Node,
+}
+
+/// Pairs equal nodes by their keys if they have kept those, since a `HashMap` has no order, and otherwise in order.
+fn pair_equal_nodes<'a>(mut departed: Vec<Located<'a>>, mut arrived: Vec<Located<'a>>) -> Vec<(&'a Node, &'a Node)> {
+    // Nothing tells which of the nodes were removed.
+    if departed.len() > arrived.len() {
+        return Vec::new();
+    }
+    let keys = |nodes: &[Located<'_>]| BTreeSet::from_iter(nodes.iter().map(|located| located.key));
+    let have_same_keys = keys(&departed) == keys(&arrived);
+    for nodes in [&mut departed, &mut arrived] {
+        nodes.sort_by_key(|located| (located.key.filter(|_| have_same_keys), located.node.id));
+    }
+    departed.iter().zip(arrived).map(|(old, new)| (old.node, new.node)).collect()
+}
+
 /// The lists and maps that have no equal partner, by their digests.
-fn changed_nodes<'a>(root: &'a Node, partners: &BTreeMap<NodeId, &Node>) -> BTreeMap<u64, Vec<&'a Node>> {
+fn changed_nodes<'a>(root: &'a Node, partners: &BTreeMap<NodeId, &Node>) -> BTreeMap<u64, Vec<Located<'a>>> {
     let mut changed = BTreeMap::<u64, Vec<_>>::new();
-    let mut stack = vec![root];
-    while let Some(node) = stack.pop() {
+    let mut stack = vec![Located { key: None, node: root }];
+    while let Some(located @ Located { node, .. }) = stack.pop() {
         if !node.is_scalar() && partners.get(&node.id).is_none_or(|partner| partner.digest != node.digest) {
-            changed.entry(node.digest).or_default().push(node);
-            stack.extend(&node.children);
+            changed.entry(node.digest).or_default().push(located);
+            stack.extend(node.members().map(|member| Located { key: None, node: &member[0] }));
+            stack.extend(node.entries().iter().map(|[key, node]| Located { key: Some(key.digest), node }));
         }
     }
     changed
+}
+
+/// New indexes with their old ones. An element that has any id at its former index stays, and these elements come
+/// first. Another element has moved if all its ids that the old list has lead to one index.
+fn elements_with_same_id(old: &[Node], new: &[Node]) -> Vec<(usize, usize)> {
+    let old_ids = ids(old);
+    let mut candidates = BTreeMap::<usize, BTreeSet<usize>>::new();
+    for (id, to) in ids(new) {
+        candidates.entry(to).or_default().extend(old_ids.get(&id));
+    }
+    let stayed = candidates.iter().filter(|(to, from)| from.contains(to)).map(|(to, _)| (*to, *to));
+    let unanimous = candidates.iter().filter(|(_, from)| from.len() == 1);
+    stayed.chain(unanimous.filter_map(|(to, from)| Some((*to, *from.first()?)))).collect()
+}
+
+/// The elements' indexes by the digests of a name and a value, for each field that has no value twice in the list.
+fn ids(items: &[Node]) -> BTreeMap<[u64; 2], usize> {
+    let mut ids = BTreeMap::new();
+    let mut repeated = BTreeSet::new();
+    for (index, item) in items.iter().enumerate() {
+        for [name, value] in item.entries() {
+            if ids.insert([name.digest, value.digest], index).is_some() {
+                repeated.insert(name.digest);
+            }
+        }
+    }
+    ids.retain(|[name, _], _| !repeated.contains(name));
+    ids
 }
 
 /// The old index for the new index of each element that is still in its list. Equal elements keep their order if the
@@ -106,7 +163,7 @@ fn unchanged_elements(old: &[Node], new: &[Node]) -> BTreeMap<usize, usize> {
         let are_all_kept = from.len() == to.len();
         let stayed = if are_all_kept && old.len() != new.len() { BTreeSet::new() } else { &from & &to };
         origins.extend(stayed.iter().map(|index| (*index, *index)));
-        if are_all_kept {
+        if are_all_kept || old.len() != new.len() {
             origins.extend((&to - &stayed).into_iter().zip(&from - &stayed));
         }
     }

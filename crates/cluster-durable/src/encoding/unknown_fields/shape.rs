@@ -5,7 +5,7 @@
 //! writes, in the same order. Where serde's data model makes no difference either, the name of the Rust type decides,
 //! and the tests of variants and sets fail if such a name changes.
 
-use std::any::type_name;
+use std::any::{type_name, type_name_of_val};
 use std::fmt::Error;
 
 use bytes::Bytes;
@@ -31,8 +31,8 @@ pub(super) struct Shape {
 pub(super) struct Label {
     /// The name of the struct or enum. Collections have none, and neither has a struct that flattens a field.
     name: &'static str,
-    /// The variants whose own fields the map holds. Only flattened enums can make them more than one.
-    pub(super) variants: Vec<String>,
+    /// The variant, if the map holds only that variant's own fields.
+    pub(super) variant: Option<String>,
 }
 
 /// A value in MessagePack, with the shapes of its lists and maps.
@@ -49,7 +49,7 @@ pub(crate) fn round_trip<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Optio
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Option<Shaped> {
-    let mut recorder = Recorder::default();
+    let mut recorder = Recorder { innermost_type: type_name_of_val(value), ..Recorder::default() };
     value.serialize(&mut recorder).ok()?;
     Some(Shaped { bytes: format::encode("", value, usize::MAX).ok()?, shapes: recorder.shapes })
 }
@@ -63,19 +63,35 @@ struct Recorder {
     rust_type: &'static str,
     /// The last variant's name or map's key, since a flattened enum writes the former as the latter.
     last_name: String,
+    /// The last tag of an adjacently tagged enum.
+    last_tag: &'static str,
+    /// Unlike `rust_type`, this type is also known for the root, and inside a newtype.
+    innermost_type: &'static str,
+    /// Whether the next value is the first field of a struct that is named after the Rust type which writes it. A
+    /// tagged enum writes its own fields under its own name, and a struct that it wraps under the struct's name.
+    may_be_own_tag: bool,
 }
 
 /// A list or a map whose children are being serialized.
 struct Container<'a> {
     recorder: &'a mut Recorder,
     index: usize,
+    /// The first child takes this flag for `Recorder::may_be_own_tag`.
+    has_own_name: bool,
+}
+
+/// The name of a type without its module, its parameters, and the standard library's wrappers such as `Box`.
+fn bare_name(rust_type: &str) -> Option<&str> {
+    let mut paths = rust_type.split(['&', '<', '>', ',', ' ']).filter(|path| path.contains("::"));
+    let path = paths.find(|path| !matches!(path.split("::").next(), Some("core" | "alloc" | "std")))?;
+    path.rsplit("::").next()
 }
 
 impl Recorder {
     fn open(&mut self, name: &'static str, variant: Option<&str>) -> Container<'_> {
-        let label = Label { name, variants: Vec::from_iter(variant.map(str::to_owned)) };
+        let label = Label { name, variant: variant.map(str::to_owned) };
         self.shapes.push(Shape { label, ..Shape::default() });
-        Container { index: self.shapes.len() - 1, recorder: self }
+        Container { index: self.shapes.len() - 1, recorder: self, has_own_name: false }
     }
 
     /// A variant is written as a map from its name to its content, so it has two shapes.
@@ -100,6 +116,8 @@ impl Container<'_> {
     fn child(&mut self, rust_type: &'static str) -> &mut Recorder {
         self.recorder.parent = self.index;
         self.recorder.rust_type = rust_type;
+        self.recorder.innermost_type = rust_type;
+        self.recorder.may_be_own_tag = std::mem::take(&mut self.has_own_name);
         self.recorder
     }
 }
@@ -134,8 +152,8 @@ impl<'a> Serializer for &'a mut Recorder {
 
     fn serialize_str(self, text: &str) -> Result<(), Error> {
         // No field can have the unsized type `str`, so this text is the tag of an internally tagged enum.
-        if self.rust_type == type_name::<str>() {
-            self.shapes[self.parent].label.variants.push(text.to_owned());
+        if self.may_be_own_tag && self.rust_type == type_name::<str>() {
+            self.shapes[self.parent].label.variant = Some(text.to_owned());
         } else if self.rust_type.is_empty() {
             text.clone_into(&mut self.last_name);
         }
@@ -144,7 +162,7 @@ impl<'a> Serializer for &'a mut Recorder {
 
     fn serialize_unit_variant(self, _: Name, _: u32, variant: Name) -> Result<(), Error> {
         if self.rust_type.ends_with("::AdjacentlyTaggedEnumVariant") {
-            self.shapes[self.parent].label.variants.push(variant.to_owned());
+            self.last_tag = variant;
         }
         Ok(())
     }
@@ -160,6 +178,7 @@ impl<'a> Serializer for &'a mut Recorder {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: Name, value: &T) -> Result<(), Error> {
+        self.innermost_type = type_name::<T>();
         if name == EXTENSION { Ok(()) } else { value.serialize(self) }
     }
 
@@ -198,7 +217,7 @@ impl<'a> Serializer for &'a mut Recorder {
     fn serialize_map(self, _: Option<usize>) -> Result<Container<'a>, Error> {
         // If a variant flattens a field, serde's derive writes the variant's own fields through one of these types.
         let variant = if self.rust_type.contains("::__AdjacentlyTagged") {
-            self.shapes[self.parent].label.variants.last().cloned()
+            Some(self.last_tag.to_owned())
         } else {
             self.rust_type.contains("::__EnumFlatten").then(|| self.last_name.clone())
         };
@@ -206,7 +225,8 @@ impl<'a> Serializer for &'a mut Recorder {
     }
 
     fn serialize_struct(self, name: Name, _: usize) -> Result<Container<'a>, Error> {
-        Ok(self.open(name, None))
+        let has_own_name = bare_name(self.innermost_type) == Some(name);
+        Ok(Container { has_own_name, ..self.open(name, None) })
     }
 
     fn serialize_struct_variant(self, name: Name, _: u32, variant: Name, _: usize) -> Result<Container<'a>, Error> {

@@ -116,25 +116,88 @@ fn a_variants_own_fields_never_pass_to_another_variant() {
     }
     check! { |name, fields| json!({ name: fields }) }
     check! { #[serde(tag = "t", content = "c")] |name, fields| json!({ "t": name, "c": fields }) }
-    check! { #[serde(tag = "t")] |name, fields| {
-        let mut tagged = fields;
-        tagged["t"] = json!(name);
-        tagged
-    }}
 }
 
 #[test]
-fn a_struct_takes_its_fields_into_another_variant_unless_they_stand_beside_the_tag() {
+fn fields_beside_a_tag_are_dropped_only_if_they_must_be_the_variants_own() {
     #[derive(Serialize, Deserialize)]
     #[serde(tag = "t")]
-    enum Tagged {
-        Open(Count),
-        Paid(Count),
+    enum Phase<T> {
+        Open(T),
+        Paid(T),
+        Asked { n: u32 },
+        Approved { n: u32 },
     }
+    #[derive(Serialize, Deserialize)]
+    struct Wrapper(Option<Box<Phase<Count>>>);
+    #[derive(Serialize, Deserialize)]
+    struct Parent {
+        #[serde(flatten)]
+        phase: Phase<Count>,
+    }
+    let state = |tag: &str, n: u32| json!({ "t": tag, "n": n, "x": "a" });
+    let changes: [(_, fn() -> _, _); 4] = [
+        ("Open", || Phase::Paid(Count { n: 1 }), kept(state("Paid", 1))),
+        ("Asked", || Phase::Asked { n: 2 }, kept(state("Asked", 2))),
+        ("Asked", || Phase::Approved { n: 1 }, dropped(json!({ "t": "Approved", "n": 1 }))),
+        ("Asked", || Phase::Paid(Count { n: 1 }), dropped(json!({ "t": "Paid", "n": 1 }))),
+    ];
+    for (from, to, expected) in changes {
+        assert_eq!(outcome(&state(from, 1), |it| *it = to()), expected);
+        assert_eq!(outcome(&state(from, 1), |it| *it = Wrapper(Some(to().into()))), expected, "wrapped");
+    }
+    let parent = outcome::<Parent>(&state("Asked", 1), |it| it.phase = Phase::Approved { n: 1 });
+    assert_eq!(parent, kept(state("Approved", 1)));
+}
+
+#[test]
+fn a_struct_takes_its_fields_into_another_variant() {
     let moved = outcome::<Result<Count, Count>>(&json!({ "Ok": count(1, "a") }), |it| *it = Err(Count { n: 1 }));
     assert_eq!(moved, kept(json!({ "Err": count(1, "a") })));
-    let tagged = outcome(&json!({ "t": "Open", "n": 1, "x": "a" }), |it| *it = Tagged::Paid(Count { n: 1 }));
-    assert_eq!(tagged, dropped(json!({ "t": "Paid", "n": 1 })));
+}
+
+#[test]
+fn equal_structs_that_move_keep_their_fields_in_order_or_by_key() {
+    type Lists = (Vec<Count>, Vec<Count>);
+    let [a, b, c] = [count(0, "a"), count(0, "b"), count(1, "c")];
+    let stored = json!([[a, b], [c]]);
+    assert_eq!(outcome::<Lists>(&stored, |(open, done)| done.append(open)), kept(json!([[], [c, a, b]])));
+    let one_changed = outcome::<Lists>(&stored, |(open, done)| {
+        done.extend(open.pop());
+        open[0].n = 2;
+    });
+    assert_eq!(one_changed, kept(json!([[count(2, "a")], [c, b]])));
+    let one_added = outcome::<Lists>(&stored, |(open, done)| done.extend(open.drain(..).chain([Count::default()])));
+    assert_eq!(one_added, kept(json!([[], [c, a, b, { "n": 0 }]])));
+
+    let mut all = Json::from_iter(('a'..='z').map(|key| (key, count(0, &key.to_string()))));
+    let stored = json!([all, { "old": c }]);
+    let moved = outcome::<[HashMap<String, Count>; 2]>(&stored, |[open, done]| done.extend(open.drain()));
+    all["old"] = c;
+    assert_eq!(moved, kept(json!([{}, all])));
+}
+
+#[test]
+fn changed_elements_that_have_an_id_never_swap_their_fields() {
+    #[derive(Serialize, Deserialize)]
+    struct Item {
+        id: u32,
+        n: u32,
+    }
+    let item = |id: u32, n: u32| json!({ "id": id, "n": n, "x": id });
+    let stored = json!([item(1, 1), item(2, 2), item(3, 3)]);
+    let change_and = |edit: fn(&mut Vec<Item>)| {
+        outcome::<Vec<Item>>(&stored, |list| {
+            list.iter_mut().for_each(|item| item.n = 9);
+            edit(list);
+        })
+    };
+    let [a, b, c] = [1, 2, 3].map(|id| item(id, 9));
+    assert_eq!(change_and(|list| list.reverse()), kept(json!([c, b, a])));
+    assert_eq!(change_and(|list| list.retain(|item| item.id > 1)), dropped(json!([b, c])));
+    assert_eq!(change_and(|list| list.insert(0, Item { id: 4, n: 1 })), kept(json!([{ "id": 4, "n": 1 }, a, b, c])));
+    let exchanged = outcome::<Vec<Item>>(&stored, |list| list.iter_mut().for_each(|item| item.n = 4 - item.n));
+    assert_eq!(exchanged, kept(json!([item(1, 3), item(2, 2), item(3, 1)])));
 }
 
 #[test]
