@@ -4,6 +4,10 @@
 //! The owner stores each reply under that id, so a repeat is never applied twice. An *automatic* id also carries an
 //! expiry on its shard's clock, after which the owner refuses it and can forget it. `miss` decides which failures are
 //! retried.
+//!
+//! A *record* is a key's stored state, and its *revision* rises with each change. A read with `unless` is a long poll,
+//! which waits while the key has that revision. An `Extension` is a newer kind of call, sent with an empty key. An
+//! older owner refuses it, and `retry` then falls back to the plain call.
 
 pub(crate) mod address;
 mod flight;
@@ -56,7 +60,9 @@ pub(crate) struct Caller {
 
 #[derive(Clone, Copy)]
 struct ShardClock {
+    /// The fencing token of the shard's owner.
     token: u64,
+    /// The milliseconds for which the shard had been served.
     clock: u64,
     received: Instant,
 }
@@ -78,7 +84,8 @@ impl Caller {
         Self { address, origin, next_id, clocks }
     }
 
-    /// Gives a request the user's id, or an automatic one. `unread` numbers the fields that this program never reads.
+    /// Gives a request the user's id, or an automatic one. Only the latter has an `Attempt`. `unread` has the positions
+    /// of the request's fields that this program writes but never reads, which the owner may therefore ignore.
     pub(crate) fn identify(
         &self,
         key: &str,
@@ -155,6 +162,7 @@ impl Caller {
         let mut owner_knows_extensions = true;
         let error = loop {
             if let Operation::Ask(Ask { attempt: Some(attempt), .. }) = &mut operation {
+                // Once an attempt may be applied, its expiry must stay, or a repeat could outlive the stored reply.
                 let repeat = Attempt { is_repeat: true, ..*attempt };
                 *attempt = if may_be_applied { repeat } else { self.first_attempt(shard, deadline) };
             }
@@ -164,12 +172,14 @@ impl Caller {
             let wait = if is_read { poll_ends - now } else { SLACK };
             // Only the last answer of a long poll needs to carry an unchanged state.
             let needs_record = is_read && wait <= timeout / 2 && poll.copy.is_none();
+            // The owner may wait for half of the attempt's time, which leaves the rest for its work and its answer.
             let call = call_for(key, &operation, wait.min(timeout / 2), owner_knows_extensions && !needs_record);
             let is_extension = call.key.is_empty();
             let answer = self.address.shards.ask_shard(shard, call, timeout).await;
             let now = Instant::now();
             let miss = match answer.map(|answer| self.note_clock(shard, answer)) {
                 Ok(Ok(record)) if is_unchanged(&operation, &record) => {
+                    // For an unchanged key, `Extension::Watch` returns only the revision.
                     let whole = if is_extension { poll.copy.clone() } else { Some(record) };
                     match whole {
                         Some(record) if now >= poll_ends => return Ok(record),
@@ -198,6 +208,7 @@ impl Caller {
                 Miss::Final(error @ (DurableError::Rejected(_) | DurableError::Failed(_))) if has_automatic_id => {
                     return Err(error);
                 }
+                // The loop goes on, because only a reply can settle what became of the earlier attempt.
                 Miss::Final(DurableError::Overloaded(reason)) if may_be_applied => reason,
                 Miss::Final(error) => break error,
                 Miss::NotApplied(reason) | Miss::MaybeApplied(reason) => reason,

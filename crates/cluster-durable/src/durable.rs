@@ -137,9 +137,11 @@ impl<E: Entity> Durable<E> {
         timeout: Duration,
     ) -> Result<E::Reply, DurableError> {
         let request = format::encode("the request", &request, VALUE_LEN_MAX).map_err(DurableError::Invalid)?;
+        // An owner holds back a request with a field that it does not know, unless the caller never reads it either.
         let unread = runner::unread_fields::<E>(&request);
         let ask = self.caller.identify(key, id, request, unread).map_err(DurableError::Invalid)?;
         let reply = self.caller.ask(key, ask, timeout).await?;
+        // The request has been applied by now, and any other error would say that it was not.
         format::decode("the reply", &reply).map_err(DurableError::Unknown)
     }
 

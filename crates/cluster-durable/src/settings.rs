@@ -2,6 +2,8 @@
 //!
 //! A new setting needs a default that keeps the released behaviour, and a rule in `Settings::check` if some values are
 //! invalid.
+//!
+//! `node/opening.rs` applies `arbiter` and `waits_for_store`, and passes the settings on as `GroupContext::settings`.
 
 use std::sync::Arc;
 use std::time::Duration;

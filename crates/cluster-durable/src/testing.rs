@@ -140,6 +140,8 @@ where
     handle(entity, (key, now, Cause::Message { attempt }), state, &message, |_| Ok(()), |_| Ok(())).await
 }
 
+/// Calls the server's own `runner` with a made-up group, id and revision. No other release takes part, so no field may
+/// be newer. `Mode::Test` adds the check of the messages that the run leaves.
 async fn handle<E: Entity<State: PartialEq + Debug>, R>(
     entity: &E,
     (key, now, cause): (&str, SystemTime, Cause),

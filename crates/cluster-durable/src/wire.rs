@@ -2,6 +2,12 @@
 //!
 //! These types are encoded with postcard, which goes by position. Released nodes read them, so no field or variant can
 //! be added, removed or moved. A new kind of call becomes an `extension`.
+//!
+//! To add a field to a call, follow `Ask::unread`: mark it `#[serde(skip)]`, add a variant of `Extension` that has it,
+//! send that from `caller::call_for`, and unpack it in `Owner::answer`. An older owner gets the plain call without it.
+//!
+//! A shard's *token* is its owner's fencing token, which rises with each new owner. A shard's *clock* counts the
+//! milliseconds for which it has been served. An *automatic* id is one that the user has not chosen.
 
 pub(crate) mod extension;
 
@@ -41,13 +47,15 @@ pub(crate) enum Operation {
 /// A request for a key's handler.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Ask {
+    /// The idempotency key, under which the owner stores the reply.
     pub(crate) id: Bytes,
     /// The attempt is `None` if the user has chosen the id.
     pub(crate) attempt: Option<Attempt>,
     /// The `Entity::VERSION` of the caller.
     pub(crate) version: u32,
     pub(crate) request: Bytes,
-    /// The numbers of the request's fields that its caller never reads. Only `Extension::Ask` carries them.
+    /// The request's fields that its caller never reads, by their positions among the entries of all its maps. The
+    /// owner may ignore those. Only `Extension::Ask` sends them.
     #[serde(skip)]
     pub(crate) unread: BTreeSet<u32>,
 }
@@ -75,8 +83,11 @@ pub(crate) struct Answer {
 /// Why a call has no reply. Only after `Unknown` may the attempt have been applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Refusal {
+    /// The handler has refused the request on purpose, or the owner cannot serve an extension that it knows.
     Rejected(String),
+    /// The handler has failed, or the key, the request or the state is unusable. An unknown extension gets this too.
     Failed(String),
+    /// The id was applied with another request, or its key has been erased since.
     IdReused,
     /// The shard's clock has reached `Attempt::expires`.
     Expired,
@@ -86,6 +97,7 @@ pub(crate) enum Refusal {
     Full(String),
     /// Another attempt may succeed.
     Again(String),
+    /// The owner cannot tell whether the commit has reached the store.
     Unknown(String),
 }
 

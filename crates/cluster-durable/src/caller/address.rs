@@ -1,6 +1,8 @@
 //! How a group is reached, and a node's directory of the groups that it has a handle of.
 //!
 //! A handler names the receiver of a message only by its entity type, so the directory leads from a type to its group.
+//!
+//! A *group* is a named set of keys of one entity type, divided into shards. A *handle* is the user's `Durable`.
 
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -34,7 +36,7 @@ impl Address {
         Ok(Self { name: name.into(), count, entity, shards, host })
     }
 
-    /// Asks a shard's owner once. The outer error says that no answer came.
+    /// Asks a shard's owner once, and gives it no time to wait for a key. The outer error says that no answer came.
     pub(crate) async fn ask(
         &self,
         shard: u32,

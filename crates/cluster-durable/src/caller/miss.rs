@@ -1,6 +1,8 @@
 //! Classifies a failed attempt for the retry loop: whether to try again, and whether the request may have been applied.
 //!
 //! When in doubt, a new case must be `MaybeApplied`, because after the others the user is told that nothing has changed.
+//!
+//! A `Refusal` is the owner's answer. A `ShardError` comes from routing or transport, and means that no answer came.
 
 use cluster_manager::Fate;
 use cluster_manager::pool::in_words;
@@ -13,7 +15,9 @@ use crate::wire::Refusal;
 pub(super) enum Miss {
     /// Another attempt would not help.
     Final(DurableError),
+    /// This attempt has changed nothing, and the loop tries again.
     NotApplied(String),
+    /// The loop tries again. If no later attempt settles the outcome, the user gets `DurableError::Unknown`.
     MaybeApplied(String),
 }
 

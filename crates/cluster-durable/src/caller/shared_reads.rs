@@ -4,6 +4,10 @@
 //! arrived, so it could be stale for those. The rule that keeps reads linearizable is that **a reader takes only the
 //! answer of a call that began after it arrived**. So the others share a second call, which *revalidates* the record, as
 //! HTTP's `If-None-Match` does, and carries a state only if that has changed again.
+//!
+//! A *record* is a key's stored state, and its *revision* rises with each change. A `Flight` is a future that its
+//! waiters poll together, and that is dropped with the last of them. `Caller::retry` makes the call, and `last_attempt`
+//! is the time shortly before a deadline after which it begins no retry.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -66,6 +70,7 @@ struct Reader<'a> {
     reads: &'a SharedReads,
     key: Arc<str>,
     shared: Arc<Mutex<KeyReads>>,
+    /// The value of `KeyReads::arrivals` that first counted this reader.
     arrival: u64,
     deadline: Instant,
     is_over_limit: bool,
@@ -74,6 +79,7 @@ struct Reader<'a> {
 /// What a reader does next.
 enum Step {
     Return(Bytes),
+    /// The reader waits for another reader's call, and then chooses its step again.
     Join(Purpose, Arc<SharedCall>),
     /// The reader has begun the call, with its own timeout, and so also gets the call's error.
     Lead(Purpose, Arc<SharedCall>, oneshot::Receiver<Result<Bytes, DurableError>>),
@@ -88,6 +94,7 @@ impl SharedReads {
     pub(crate) fn wait<'a>(&'a self, key: &'a str, unless: u64, timeout: Duration) -> Calling<'a> {
         Box::pin(async move {
             let reader = self.enter(key, timeout);
+            // A reader over the limit may not wait, but still gets a change that has happened already.
             if reader.is_over_limit {
                 let record = reader.read(None).await?;
                 let full = || DurableError::Overloaded(format!("{READERS_MAX} readers on this node wait for the key"));

@@ -13,9 +13,11 @@ use bytes::Bytes;
 
 use super::trace::Trace;
 
-/// The first byte keeps the kinds apart, also from the ids of requests.
+/// The kind of every message that 0.5.0 has sent. The kinds 0 and 1 are taken by the ids of requests.
 pub(crate) const OF_0_5_0: u8 = 2;
+/// A message that is to run at once.
 pub(crate) const PLAIN_MESSAGE: u8 = 3;
+/// A message that is to run at a given time, and has no name by which it could be cancelled.
 pub(crate) const TIMER: u8 = 4;
 const NAMED_TIMER: u8 = 5;
 
@@ -25,7 +27,7 @@ const NAME_LEN: usize = 17;
 /// An id has 23 to 33 bytes before its trace, so its length tells whether it has one.
 const UNTRACED_LEN_MAX: usize = NAME_LEN + 16;
 
-/// The token keeps ids apart even after a store has gone back.
+/// The token keeps ids apart even after a store has lost commits, so that the numbers of turns recur.
 pub(crate) fn numbered(kind: u8, shard: u32, token: u64, turn: u64, index: u16) -> Vec<u8> {
     [&[kind][..], &shard.to_be_bytes(), &token.to_be_bytes(), &turn.to_be_bytes(), &index.to_be_bytes()].concat()
 }
@@ -36,6 +38,7 @@ pub(crate) fn timer_name(key: &str, name: &str) -> Bytes {
     [&[NAMED_TIMER], &hash.as_bytes()[..NAME_LEN - 1]].concat().into()
 }
 
+/// `name` is the result of [`timer_name`].
 pub(crate) fn named(name: &[u8], token: u64, turn: u64) -> Vec<u8> {
     [name, &token.to_be_bytes(), &turn.to_be_bytes()].concat()
 }

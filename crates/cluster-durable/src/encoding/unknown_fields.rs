@@ -6,6 +6,10 @@
 //! handler and the state after it (`pairing`, `merge`). A struct with `UnknownFields` needs none of this (`carrier`).
 //!
 //! A value that this program would write in the same way must cost only one comparison of bytes.
+//!
+//! A `Node` is a parsed value (`tree`), and `ids()` covers it and all nodes inside it. `Fields` has the unknown fields
+//! by the ids of their keys. A `RoundTrip` decodes bytes as the user's type and encodes them again as a `Shaped`, which
+//! also tells the Rust types of the lists and maps (`shape`).
 
 mod alignment;
 pub(crate) mod carrier;

@@ -2,6 +2,9 @@
 //!
 //! This type erasure is why the server is compiled once, and not for each entity type. Keep type parameters out of this
 //! interface. `runner` implements it for every `Entity`.
+//!
+//! A *request* has a caller that waits for the reply. A *message* was left by a handler, is stored, and is tried again
+//! after a failure. Both are an `Entity::Request`.
 
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -27,11 +30,12 @@ pub(crate) trait ErasedEntity: Send + Sync {
     /// Fails if the state cannot be decoded. A state of a later version passes, since its reader may have that version.
     fn check_state(&self, state: &StoredState) -> Result<(), RunError>;
 
-    /// Whether a request keeps its bytes when it is decoded and encoded again, without the fields that it only carries.
+    /// Whether a request keeps its bytes when it is decoded and encoded again, without the fields that an
+    /// `UnknownFields` holds. Only such a request is accepted from a caller with a later `Entity::VERSION`.
     fn reads_all_of(&self, request: &[u8]) -> bool;
 }
 
-/// What a handler is run for.
+/// What a handler is run for. A message's attempts count from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
     Request,
@@ -45,7 +49,9 @@ pub(crate) struct Input<'a> {
     pub(crate) id: &'a Bytes,
     pub(crate) state: StoredState,
     pub(crate) request: &'a [u8],
-    /// Whether a later release may read the request's field of this number. Such a field must not be ignored.
+    /// Whether a later release may read the request's field of this number. If this program would ignore a value in
+    /// such a field, the run ends with `NotYet`. The entries of all maps are numbered from 0, in the order of their
+    /// bytes.
     pub(crate) may_be_newer: &'a (dyn Fn(u32) -> bool + Sync),
     pub(crate) now: SystemTime,
     pub(crate) cause: Cause,
@@ -55,6 +61,7 @@ pub(crate) struct Output {
     /// The reply is empty for a message.
     pub(crate) reply: Bytes,
     pub(crate) state: StateChange,
+    /// The messages, cancellations and removal that must be committed with the state.
     pub(crate) actions: TurnActions,
     /// The names of the stored state's unknown fields that the new state has lost.
     pub(crate) dropped_fields: BTreeSet<String>,
@@ -72,10 +79,13 @@ pub(crate) enum StateChange {
 /// Why a run has changed nothing.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunError {
+    /// The handler has refused on purpose, with `HandlerError::Rejected`.
     #[error("{0}")]
     Rejected(String),
+    /// The handler has returned `HandlerError::Overloaded`.
     #[error("{0}")]
     Overloaded(String),
+    /// The handler has failed, panicked or timed out, or a value is too large or cannot be encoded or decoded.
     #[error("{0}")]
     Failed(String),
     /// The run needs a newer program, or a group that the store does not have yet. A message uses no attempt for this.

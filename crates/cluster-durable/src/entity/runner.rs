@@ -2,6 +2,14 @@
 //!
 //! The handler works on its own copy of the state, so a failure has nothing to undo. The generic code here is compiled
 //! for each entity type, in the user's crate, so put whatever does not need the type into the server instead.
+//!
+//! A *request* has a caller that waits for the reply. A *message* was left by a handler, is stored, and is tried again
+//! after a failure. Both are an `Entity::Request`. `RunError::NotYet` makes either wait for a newer program.
+//!
+//! An *unknown* field is one that a later release has written and the user's type ignores. `used_fields` finds those
+//! that have a value, by their *numbers*, which are their positions among the entries of all maps.
+//! `Reading::keep_fields` copies a stored state's unknown fields into the new one. A struct with `UnknownFields`
+//! *carries* them itself, so they count as known except within `without_carried`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;

@@ -3,6 +3,9 @@
 //! A *turn* is one run of a handler. Its methods only record `TurnActions`, which the owner commits together with the
 //! state. They must have no other effect, because a run may be discarded or repeated. They return no errors either: a
 //! message that cannot be encoded fails the run after the handler has returned.
+//!
+//! A new action needs a field in `TurnActions`, any limit in `runner::check_actions`, its effect in
+//! `owner/turn/handler.rs`, and a field in `testing::Handled`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -198,7 +201,9 @@ impl<E: Entity> Turn<E> {
             if self.mode == Mode::Test {
                 format::check_message(request, &decoded)?;
             }
-            // A field that this program writes but never reads would look like one of a later release.
+            // A field that this program writes but never reads would look like one of a later release, and hold the
+            // message back. `used_fields` finds such fields, and the decoded copy is then sent, which lacks their
+            // values.
             let is_all_read = unknown_fields::used_fields(&value, &decoded, &|_| true).is_empty();
             if is_all_read { Ok(value) } else { to_bytes(&decoded) }
         };

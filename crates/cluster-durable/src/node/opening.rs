@@ -3,6 +3,10 @@
 //! Two things can keep a group from being served: the store is down, or a later `Entity::VERSION` has written it. A node
 //! with `Settings::waits_for_store` then stays unready, and keeps trying in the background. Any other node returns the
 //! store's error after five seconds, and only warns of a later version.
+//!
+//! The *arbiter* decides which node owns each shard, and is either the cluster's voters or the store. A *replica* is a
+//! node that `crate::start` has started. The groups of one store share the arbiter's context and a `Poller`, which
+//! reads due messages.
 
 use std::io;
 use std::sync::Arc;
@@ -110,6 +114,7 @@ impl Opening {
         let Address { name, count, .. } = &*self.address;
         let group = bounded(self.store.open(name, *count, life)).await?;
         let version = match bounded(self.store.find(name)).await {
+            // A store need not implement `find`. Its group is then served without a check of the version.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => None,
             found => Some(found?.ok_or_else(|| io::Error::other("the group was opened, and then not found"))?.1),
         };
@@ -152,6 +157,7 @@ impl Opening {
     }
 }
 
+/// An error without a `StoreError` says nothing of its cause, so waiting may help.
 fn is_transient(error: &io::Error) -> bool {
     StoreError::find(error).is_none_or(|cause| cause.kind().is_transient())
 }
@@ -210,6 +216,7 @@ impl HealthReport {
         }
     }
 
+    /// Keeps the problem in health for as long as the node exists.
     async fn keep(self) {
         while self.cluster.upgrade().is_some() {
             sleep(PAUSE_MAX).await;

@@ -2,6 +2,10 @@
 //!
 //! The kind of URL and the presence of a token decide how the node starts. The store is opened lazily, so a database
 //! that is down does not fail the start. A URL may hold a password, so no error here may quote it.
+//!
+//! The *token* is the secret with which nodes join the cluster. `Replica` reads it and the node's other variables. A
+//! URL's `Place` is a SQLite file or the hosts of PostgreSQL. `is_replica` makes `opening` wait for the store, and by
+//! default lets the store decide which node owns each shard.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -3,6 +3,12 @@
 //! An extension travels as the request of an ask for the empty key. An owner that does not know the extension refuses
 //! that key and changes nothing, and every sender must cope with that. Extensions are MessagePack with names, so a
 //! variant can be added, but no released variant or field can be renamed.
+//!
+//! A new variant needs a sender (`Address::ask` or `caller::call_for`), an arm in `Owner::answer`, and its bytes in the
+//! test below and in `docs/wire.md`.
+//!
+//! A *message* is a stored request that a handler has left. A *timer* is one for a given time, and a *plain* message
+//! runs at once. Due times are milliseconds since 1970.
 
 use std::collections::BTreeSet;
 
@@ -21,6 +27,7 @@ pub(crate) enum Extension {
         unless: u64,
     },
     Hints(Vec<Hint>),
+    /// Asks for a page of the whole group's keys, which comes as a `Vec<String>`.
     Keys(KeyRange),
     /// Asks for the last errors of messages, by their keys and ids.
     Errors(Vec<(String, Bytes)>),
@@ -36,7 +43,7 @@ pub(crate) enum Extension {
     },
 }
 
-/// What an operator wants done with a message.
+/// What an operator wants done with the message that has this key, due time and id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mend {
     pub(crate) key: String,
@@ -47,9 +54,12 @@ pub(crate) struct Mend {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Remedy {
+    /// Runs the message's handler now.
     Retry,
+    /// Deletes the message without running it.
     Drop,
-    /// An owner of 0.6.0 cannot decode this remedy, and refuses the call like any unknown extension.
+    /// Runs the handler even if the message uses fields of a later release. An owner of 0.6.0 cannot decode this
+    /// remedy, and refuses the call like any unknown extension.
     RetryIgnoringUnknownFields,
 }
 
@@ -72,7 +82,7 @@ pub(crate) struct KeyRange {
 }
 
 impl KeyRange {
-    /// A full page of the longest keys takes about as much as the longest reply.
+    /// A full page of the longest keys (1 KiB each) takes about as much as the longest reply (1 MiB).
     pub(crate) const LIMIT_MAX: u32 = 1_000;
 
     pub(crate) fn check(&self) -> Result<(), String> {
@@ -91,7 +101,7 @@ impl KeyRange {
     }
 }
 
-/// Says that a shard has new messages.
+/// Tells an owner that its shard has new messages in the store, so that it need not wait for its next poll.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hint {
     pub(crate) shard: u32,
@@ -102,6 +112,7 @@ pub(crate) struct Hint {
 }
 
 impl Extension {
+    /// `patience_ms` is how long the owner may keep the call waiting for its key's turn, or for a change.
     pub(crate) fn into_call(self, patience_ms: u64) -> Call {
         let request = format::encode("it", &self, usize::MAX).expect("it is made of text and numbers");
         let operation = Operation::Ask(Ask { request, ..Ask::default() });

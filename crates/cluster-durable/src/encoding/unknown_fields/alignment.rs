@@ -3,6 +3,11 @@
 //!
 //! Lists correspond by index, and maps and sets by a hash join on their keys. A key or a set's element may itself have
 //! lost fields, so such a key is compared only at the paths that both sides have.
+//!
+//! A `Node` is a part of a parsed value, and its `digest` hashes its types and contents. A *member* is `[key, value]`
+//! in a map and `[element]` in a list or set, so `member[0]` identifies it in a *keyed* node, which is a map or a set.
+//! Structs are maps. Only known nodes have a `Shape`, which tells their Rust type. `probe` then decides which vanished
+//! fields are unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 

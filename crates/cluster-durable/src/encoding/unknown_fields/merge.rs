@@ -3,6 +3,11 @@
 //! Three trees take part. The *stored* state has the unknown fields, the *old* one is what the handler was given, and
 //! the *new* one is what it has left. `Origins` lead from a new struct to an old one, and the `Alignment` from there to
 //! a stored one. Stored nodes are written only by `copy`, so that every field which is not written counts as dropped.
+//!
+//! A *member* is `[key, value]` in a map and `[element]` in a list or set, so `member[0]` identifies it in a *keyed*
+//! node, which is a map or a set. Structs are maps. Equal nodes have equal `digest`s, `ids()` covers a node and all
+//! inside it, and *empty* includes nil, false and zero. `Fields` has the unknown fields by the ids of their stored
+//! keys. A struct *skips* what `skip_serializing_if` leaves out.
 
 use std::collections::BTreeSet;
 

@@ -8,6 +8,11 @@
 //!
 //! Values are equal or they are not. Add no measure of similarity: two values cannot tell which struct is which, and
 //! users rely on these rules as `docs/guide/durable-releases.md` states them.
+//!
+//! A node's `digest` hashes its types and contents, and its `label` names its Rust type and variant. Ids are in
+//! pre-order, so a node's id is lower than those inside it. A *member* is `[key, value]` in a map and `[element]` in a
+//! list or set, so `member[0]` identifies it in a *keyed* node, which is a map or a set. Structs are maps. A *heap* is
+//! a `BinaryHeap`, which counts as a set.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,6 +3,9 @@
 //! A known field vanishes too if it is an alias, or is read but not written. So a *probe* replaces the values of some
 //! fields by one that no type can use. If the value still decodes, the program ignores all of them. Otherwise each half
 //! is probed. A field that the program reads must never count as unknown, or it would come back after its removal.
+//!
+//! A *round trip* decodes bytes as the user's type and encodes them again, and gives `None` if either fails. A field's
+//! `parent.label` names the Rust type and variant of its struct.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,9 @@
 //!
 //! Two nodes have equal digests if they have the same types and contents. The order of a map or a set must not enter a
 //! digest, because a `HashMap` has another order each time that it is decoded.
+//!
+//! A node's `Shape` says what the bytes do not: the Rust type and variant (`label`), whether a list is a set, and which
+//! fields were skipped. `Shaped` has one for each list and map in pre-order. Any node without one gets a blank shape.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::ops::Range;
