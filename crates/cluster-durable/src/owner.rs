@@ -12,6 +12,9 @@
 //! `turn`, `commit`, `messages` and `operator` do the work, and each takes that context.
 //!
 //! This file only wires them up: a new background loop goes into `start`, and a new kind of call into `Owner::answer`.
+//!
+//! A *group* is the keys of one entity type, divided into shards. A *request* has a caller that waits for the answer. A
+//! *message* was left in the store by a handler, and has no caller. A *turn* is one key's handling of either.
 
 mod admission;
 pub(crate) mod commit;
@@ -58,7 +61,8 @@ struct Owner {
     _loops: DropGuard,
 }
 
-/// Serves a group until the node stops. Without an `arbiter`, the voters grant its shards.
+/// Serves a group until the node stops. The `arbiter` grants each shard to one node at a time. Without it, the
+/// cluster's voters do. The `poller` looks for the due messages of all groups in the same store.
 pub(crate) fn start(
     cluster: &Cluster,
     group: &Arc<GroupContext>,
@@ -100,6 +104,7 @@ impl Owner {
     async fn answer(&self, shard: &Arc<LoadedShard>, mut call: Call) -> Result<Bytes, Refusal> {
         let group = &*self.group;
         let mut if_unchanged = IfUnchanged::Record;
+        // The bytes of a `Call` cannot change, so each newer kind of call travels inside one, as an `Extension`.
         match Extension::of(&call) {
             None => {}
             Some(Extension::Watch { key, unless }) => {

@@ -9,6 +9,9 @@
 //! | `batch_size` | how large a call to the store may be |
 //!
 //! These types know nothing of shards or the store. `turn` combines them.
+//!
+//! A *request* has a caller that waits for the answer. A *message* was left in the store by a handler, and has no
+//! caller.
 
 pub(crate) mod batch_size;
 pub(crate) mod byte_budget;

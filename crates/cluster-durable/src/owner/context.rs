@@ -23,7 +23,8 @@ use crate::settings::Settings;
 
 const WORKING_MEMORY_MAX: usize = 64 * 1024 * 1024;
 
-/// This is half of the calls that one caller may have in flight to a member, so that requests still get through.
+/// This is half of the calls that one caller may have in flight to a member, so that requests still get through. That
+/// limit is eight times `IN_FLIGHT_BYTES_MAX` in `cluster-shards`, at 1 KiB a call.
 const WATCHERS_MAX: usize = 16_384;
 
 pub(crate) struct GroupContext {

@@ -39,6 +39,7 @@ pub(crate) struct Database {
     store: Arc<dyn Store>,
     group: Group,
     pub(crate) identity: Arc<StoreIdentity>,
+    /// Whether the cluster's voters grant the shards and their tokens. Otherwise the store does.
     has_voters: bool,
     /// Whether the store implements `find`, and with it all fields of a commit.
     has_services: bool,
@@ -104,6 +105,7 @@ impl Database {
         &*self.store
     }
 
+    /// Fails if the store lacks the optional methods that the feature `what` needs.
     pub(crate) fn require_services(&self, what: &str) -> Result<(), String> {
         let lack = || format!("this store has no {what}: implement `Store::find` and `Store::list`, or pass them on");
         if self.has_services { Ok(()) } else { Err(lack()) }
@@ -119,7 +121,8 @@ impl Database {
         self.gives_proofs.load(Ordering::Relaxed)
     }
 
-    /// Timers follow this node's wall clock. Plain messages follow the store's, which all their senders share.
+    /// Timers follow this node's wall clock. All other messages are *plain*, and follow the store's, which their
+    /// senders share. The wall clock stands in for a store that does not tell its time.
     pub(crate) fn now(&self) -> Now {
         let timers = self.monitor.wall_clock_ms();
         Now { timers, plain: self.clock.read().unwrap_or(timers) }
@@ -225,7 +228,8 @@ impl Database {
         rows.into_iter().zip(all).map(|(row, freshness)| (freshness == Freshness::Current).then_some(row)).collect()
     }
 
-    /// Reads states and receipts. `known` has an entry for each look-up. An answer that is out of date is `None`.
+    /// Reads states and receipts. `known` has an entry for each look-up. An answer that is out of date is `None`. For a
+    /// body of more than `len_max` bytes, the store may return only the length.
     pub(crate) async fn read(
         &self,
         known: &[KnownHead],
@@ -243,6 +247,7 @@ impl Database {
         Ok(self.keep_current(rows, known, &heads, Bug::TrustsStaleStates))
     }
 
+    /// Returns each shard's head afterwards, which shows whether its commit has applied.
     pub(crate) async fn commit(&self, commits: &[Arc<Commit>]) -> Result<Vec<Head>, String> {
         let commit = async {
             let heads = self.store.commit(self.group, commits).await?;
@@ -281,6 +286,7 @@ impl Database {
         Ok(self.keep_current(vec![keys], &[known], &heads, Bug::TrustsStaleStates).remove(0))
     }
 
+    /// Deletes up to `limit` expired receipts, which remember the outcomes of requests, and returns their count.
     pub(crate) async fn expire(&self, shards: &[u32], limit: u32) -> Result<u32, String> {
         self.call("delete old ids", self.store.expire(self.group, shards, limit)).await
     }

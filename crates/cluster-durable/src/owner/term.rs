@@ -7,6 +7,9 @@
 //! 2. Before a planned move it winds down: running messages end, no others start, and requests go on.
 //! 3. When it stops, all turns that have not been staged are cancelled. Those that have are still committed.
 //! 4. When it ends, whoever still waits for a commit is told that the outcome is unknown.
+//!
+//! A shard's *head* in the store has its owner's `token`, or 0 if it never had one, and the number of its last
+//! committed turn as `sequence`.
 
 use std::sync::Arc;
 
@@ -19,6 +22,7 @@ use crate::wire::Refusal;
 
 pub(super) async fn begin(group: &Arc<GroupContext>, lease: &Shard) -> Result<Arc<LoadedShard>, String> {
     let found = group.database.fence(lease.index(), lease.token()).await?;
+    // `found` is the head before the fence. `last` is the head at the end of this process's previous term, if any.
     let last = group.shards.take_last_head(lease.index());
     if last.is_some_and(|last| last.sequence > found.sequence) {
         group.database.report_lost_commits();
@@ -27,6 +31,7 @@ pub(super) async fn begin(group: &Arc<GroupContext>, lease: &Shard) -> Result<Ar
     let was_own = last.is_some_and(|last| last.token == found.token);
     let was_handed_over = lease.handed_over_by() == Some(found.token);
     let may_have_crashed = found.token > 0 && !was_own && !was_handed_over;
+    // After `Other`, the scheduler suspects the shard's messages of having crashed that owner.
     let predecessor = if may_have_crashed { Predecessor::Other } else { Predecessor::Survived };
     let time = group.database.time();
     let shard = Arc::new(LoadedShard::new(lease.clone(), found, time.now.timers));
@@ -56,6 +61,7 @@ impl TermGuard {
     async fn run(self) {
         self.shard.stopping.run_until_cancelled(self.shard.lease.term().stopping()).await;
         self.stop();
+        // The guard must live until the term ends, so that staged turns can still be committed.
         std::future::pending().await
     }
 

@@ -3,6 +3,9 @@
 //!
 //! This file has the steps that all calls for a key share, and `ask` and `read` have the rest. Messages come from
 //! `messages::delivery`, and use the same `key_access` and `handler`.
+//!
+//! A *request* has a caller that waits for the answer. A *message* was left in the store by a handler, and has no
+//! caller. To *stage* is to add effects to the shard's next commit.
 
 mod ask;
 pub(super) mod handler;
@@ -43,6 +46,7 @@ pub(super) async fn answer(
     }
     group.monitor.activity().handle_request(key);
     let turn = pin!(async {
+        // The key's lock counts the bytes of the requests that wait for it.
         let len = match operation {
             Operation::Ask(ask) => ask.request.len() + ask.unread.len() * size_of::<u32>(),
             Operation::Read { .. } => 0,
@@ -55,6 +59,7 @@ pub(super) async fn answer(
             Operation::Ask(ask) => ask::run(request, ask).await,
             Operation::Read { unless } => Box::pin(read::run(request, *unless, if_unchanged)).await,
         };
+        // If slow messages have delayed a refused request, the next message yields to the caller's retry.
         answer.inspect_err(|_refused| lock.note_refusal())
     });
     // A shard that stops cancels the turn only until it is staged. After that, the commit decides.

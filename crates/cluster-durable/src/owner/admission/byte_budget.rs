@@ -5,6 +5,10 @@
 //! free. So neither a backlog nor large states keep a small request waiting.
 //!
 //! Every change that frees bytes must go through `ByteBudget::update`, because nothing else wakes the waiters.
+//!
+//! A *request* has a caller that waits for the answer. A *message* was left in the store by a handler, and has no
+//! caller. A *backlog* is many messages that are overdue. A waiter's `Priority` gives its kind, rank and deadline. Each
+//! queue serves its oldest waiter and that of the highest rank alternately.
 
 use std::sync::{Arc, Mutex};
 

@@ -26,6 +26,8 @@ impl Deadlines {
     }
 }
 
+/// A *request* has a caller that waits for the answer. A *message* was left in the store by a handler, and has no
+/// caller. `byte_budget` relies on the order of the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Request,
@@ -50,7 +52,7 @@ impl Priority {
         if matches!(self, Self::Message { .. }) { Kind::Message } else { Kind::Request }
     }
 
-    /// A higher rank goes first. Newer messages rank higher, so that they can pass a backlog.
+    /// A higher rank goes first. Newer messages rank higher, so that they can pass many overdue ones.
     pub(crate) const fn rank(self) -> u64 {
         match self {
             Self::Message { due } => due,

@@ -6,6 +6,9 @@
 //! extends the request's `admit_by` deadline, but never past `finish_by`. If the request is refused all the same, the
 //! next message pauses to let the caller's *repeat*, its next attempt, go first, so slow messages do not starve
 //! requests.
+//!
+//! A *request* has a caller that waits for the answer. A *message* was left in the store by a handler, and has no
+//! caller. A waiting request is refused at `admit_by`. The later `finish_by` leaves just the time to commit and answer.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -22,7 +25,7 @@ use crate::sync::lock;
 use crate::wire::Refusal;
 
 /// One name may take three quarters of the small requests that a caller may have in flight to a shard, so that other
-/// keys get through.
+/// keys get through. That limit is `IN_FLIGHT_BYTES_MAX` in `cluster-shards`, at 1 KiB a request.
 const USERS_MAX: usize = 3_000;
 
 /// A lock is *crowded* if the requests at it have more bytes than this, which is the same share as `USERS_MAX`.
@@ -83,9 +86,11 @@ pub(crate) struct KeyLock<'a> {
 /// What has kept a request from the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Obstacle {
+    /// Other requests held the lock until the deadline.
     Requests,
     /// The lock was crowded.
     LongRequests,
+    /// Messages held the lock for longer than the deadline could be extended.
     Message,
 }
 

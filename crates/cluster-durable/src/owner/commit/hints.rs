@@ -3,6 +3,10 @@
 //! Hints for the same shard are coalesced, so the number of shards bounds their memory. A hint is never repeated, and
 //! correctness must not depend on one: if it is lost, the messages only wait for their owner's next poll.
 //! A short timer for one of this node's own shards gets its hint when it is due, so that it need not wait for a poll.
+//!
+//! A *timer* is a message for a set time, by the wall clock (`Now::timers`). Any other message is *plain*, and is dated
+//! by the store's clock. `Hint::earliest` says when the first new message is due, and `Hint::latest` when the last
+//! plain one is, or 0 if all are timers. All these times are milliseconds since 1970.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -43,8 +47,9 @@ struct Pending {
     address: Arc<Address>,
 }
 
-/// A timer that is not due needs no hint, because the receiver's cursors have not passed it. Nor does a message that is
-/// marked as running, because its own owner wrote that mark.
+/// A message needs a hint if it may run now (`lets_run`), or is due by the clock that is ahead (`latest`). The receiver
+/// reads in order of due time, so it cannot have passed any other. A row that is marked as running is no news, because
+/// its own owner wrote that mark.
 fn needs_hint(message: &Message, now: Now) -> bool {
     (now.lets_run(message) || message.position.due <= now.latest())
         && !matches!(Mark::of(message), Some(Mark::Running(_)))

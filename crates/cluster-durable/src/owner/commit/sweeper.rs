@@ -23,7 +23,8 @@ pub(crate) async fn run(group: Arc<GroupContext>, is_own_round: impl Fn(usize) -
     for round in 0_usize.. {
         sleep_until(next).await;
         next = Instant::now() + INTERVAL;
-        // The operator `|` evaluates both sides, so both flags are reset.
+        // A group is busy if it has had requests since the last round, or if that round deleted rows. The operator `|`
+        // evaluates both sides, so both flags are reset.
         let is_busy = group.commit_queue.take_has_had_requests() | std::mem::take(&mut has_deleted);
         if !is_busy && !is_own_round(round) {
             continue;

@@ -8,6 +8,9 @@
 //! Commits are idempotent, so a failed batch is retried. A batch that fails again is bisected, down to the shard at
 //! fault. Failed calls reload a shard only if it fails while others succeed, or if nothing has been committed for some
 //! seconds. A failed call may still have been applied, so its turns must be answered with `Refusal::Unknown`.
+//!
+//! To *reload* a shard is to drop its uncommitted turns, and load it again under a new token. A shard is *dirty* if it
+//! has staged turns and no commit under way.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -197,10 +200,12 @@ impl CommitWriter {
     /// Answers the turns of a commit, or reloads the shard if the store's head shows that the commit did not apply.
     fn settle(&self, Pending { loaded, commit, .. }: Pending, stored: Head) {
         let ended = loaded.end_commit(stored);
+        // The scheduler keeps tombstones for cancelled messages, and must hear that the store has deleted their rows.
         if ended.is_ok() && commit.withdrawn().next().is_some() {
             self.group.scheduler.update(|scheduler| scheduler.handle_commit(loaded.term(), stored.sequence));
         }
         let problem = match ended {
+            // More turns were staged during the commit.
             Ok(true) => return self.group.commit_queue.mark_dirty(loaded),
             Ok(false) => return,
             // While the lease is valid, no member of this cluster can have fenced the shard.

@@ -3,6 +3,8 @@
 //! Plain messages are dated by the store's clock. The answer to a poll is a sample of that clock, and this node's
 //! monotonic clock extrapolates between samples. Readings must not go back, or a later message would pass an earlier
 //! one. The one exception is a large step back of the store's clock.
+//!
+//! A message is *plain* if it is no timer. Its date decides its place in the order of delivery.
 
 use std::io;
 use std::sync::{Arc, Mutex};

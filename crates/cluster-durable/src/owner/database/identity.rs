@@ -39,6 +39,7 @@ pub(crate) fn announced_origins(host: &ShardHost) -> Vec<u64> {
 
 impl StoreIdentity {
     pub(crate) fn announce(host: ShardHost, origin: u64) -> Self {
+        // This separate flag tells owners not to ignore unknown fields in this node's requests.
         host.announce_strict();
         let own = Self { host, origin, has_served: AtomicBool::new(false), vouched: Mutex::default() };
         own.publish();
@@ -46,7 +47,7 @@ impl StoreIdentity {
     }
 
     /// Announces that the processes with these lives use this node's database. The origin cannot show that, because a
-    /// copy of the database has the same.
+    /// copy of the database has the same. `arbiter::allowlist` uses this.
     pub(crate) fn vouch_for(&self, lives: &BTreeSet<u64>) {
         *lock(&self.vouched) = lives.iter().flat_map(|life| life.to_be_bytes()).collect();
         self.publish();
@@ -66,7 +67,8 @@ impl StoreIdentity {
         self.host.announce_store([&[has_served.into()][..], &self.origin.to_be_bytes(), &vouched].concat());
     }
 
-    /// Fails if another member's store wins. A store in use wins over an unused one, and otherwise the older wins.
+    /// Fails if another member's store wins. A store in use wins over an unused one, and otherwise the older wins,
+    /// which has the lower origin.
     pub(crate) fn check(&self) -> Result<(), String> {
         let has_served = self.has_served.load(Ordering::Relaxed);
         for entry in self.host.stores() {

@@ -45,7 +45,7 @@ const FAILURES_TO_QUARANTINE: u32 = 3;
 /// Beyond this many keys, the quarantine forgets one, which may then fail a batch again.
 const QUARANTINED_MAX: usize = 1_024;
 
-/// A group has three readers, so that neither a backlog nor a long body delays the look-up of a request.
+/// A group has three readers, so that neither a flood of stored messages nor a long body delays a caller's request.
 pub(crate) struct Readers {
     pub(crate) of_requests: Arc<Reader>,
     pub(crate) of_messages: Arc<Reader>,
@@ -95,14 +95,17 @@ struct State {
     quarantined: LruCache<String, ()>,
     /// The store's last error, during an outage.
     outage: Option<String>,
+    /// Adapts the limit on a batch to the time that calls take.
     sizer: BatchSizer,
 }
 
 /// The look-ups of one turn, which always stay in the same batch.
 struct Entry {
     key: String,
+    /// The shard's last commit before the look-up. An answer from a server that lacks it is discarded.
     known: KnownHead,
     lookups: Vec<Lookup>,
+    /// The size is in rows or KiB, as `Bodies` says.
     size: usize,
     priority: Priority,
     answer: oneshot::Sender<Result<Vec<Found>, Refusal>>,
@@ -113,7 +116,7 @@ struct Batch {
     entries: Vec<Entry>,
     /// How often the batch has failed outside an outage.
     failures: u32,
-    /// `Database::answers` at the batch's last failure, or 0 if it has not failed.
+    /// The count of the store's successful calls at the batch's last failure, or 0 if it has not failed.
     answers: u64,
 }
 

@@ -27,6 +27,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Routes {
     own: Arc<Address>,
+    /// Gives the `Address` of an entity type on this node: its group's name, count of shards and members.
     directory: Arc<Directory>,
     database: Arc<Database>,
     known: Mutex<HashMap<TypeId, Route>>,
@@ -42,7 +43,9 @@ pub(crate) struct Route {
 }
 
 enum SearchError {
+    /// The call to the store has failed, and can be repeated.
     Store(String),
+    /// The error is `NotYet` if the group may still be created, and `Failed` if the setup is wrong.
     NoRoute(RunError),
 }
 
@@ -51,8 +54,9 @@ impl Routes {
         Self { own, directory, database, known: Mutex::default(), searches: Semaphore::new(1) }
     }
 
-    /// If the store fails, a request is refused, since its caller repeats it. A message waits here instead: a failed run
-    /// would lose its place in the order, and would repeat whatever its handler has done.
+    /// Finds the route for a handler that sends to `entity`. `cause` says whether that handler runs for a request or
+    /// for a stored message. If the store fails, a request is refused, since its caller repeats it. A message waits
+    /// here instead: a failed run would lose its place in the order, and would repeat whatever its handler has done.
     pub(crate) async fn to(&self, entity: EntityType, cause: Cause) -> Result<Route, RunError> {
         let may_wait = cause != Cause::Request && !Bug::PostponesWithoutRoute.is_planted();
         let mut failures = 0;

@@ -24,7 +24,9 @@ const SLOW_COMMIT: Duration = Duration::from_secs(1);
 pub(crate) struct Totals {
     /// This count includes reads and refused requests.
     pub(crate) requests: u64,
+    /// The stored messages that have been applied.
     pub(crate) messages: u64,
+    /// The runs of the handler, for requests and messages.
     pub(crate) runs: Timed,
     pub(crate) commits: Timed,
 }
@@ -42,6 +44,7 @@ pub(crate) struct Rates {
     pub(crate) messages: f64,
     pub(crate) runs: f64,
     pub(crate) commits: f64,
+    /// This time and the next are means, and `None` if the window had nothing to measure.
     pub(crate) run_time: Option<Duration>,
     pub(crate) commit_time: Option<Duration>,
     /// The busiest keys with their requests a second, in descending order.

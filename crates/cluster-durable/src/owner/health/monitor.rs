@@ -28,21 +28,35 @@ const HOT_KEY_RATE: f64 = 1_000.0;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Problem {
+    /// A call to the store has failed or timed out.
     StoreFails,
+    /// Commits take long on average.
     StoreSlow,
+    /// A server that lacks acknowledged commits has answered a read.
     StoreStale,
+    /// The store itself names something that slows it down.
     StoreHindered,
+    /// The store has lost acknowledged commits.
     StoreWentBack,
+    /// Another cluster uses the group in the same database.
     GroupShared,
+    /// A state has lost fields that this program does not know.
     FieldDropped,
+    /// A request has failed, or a key's row is unreadable.
     KeyFails,
+    /// A key has reached `HOT_KEY_RATE`.
     KeyHot,
+    /// A state has more than half of the largest size.
     StateLarge,
+    /// A request was refused because its key is busy.
     KeyOverloaded,
+    /// A request was refused because the store or the handlers' memory is at its limit.
     Overloaded,
+    /// A stored message has failed, or is unreadable.
     MessageFails,
-    /// The number is the seconds until the message's next attempt.
+    /// A message may have crashed a process. The number is the seconds until the message's next attempt.
     MessageCrashes(u64),
+    /// Messages run long after they were due.
     MessagesLate,
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct Effects {
     pub(crate) pinned: Option<StoredState>,
     /// The request's id, and the reply to remember under it.
     pub(crate) receipt: Option<(Bytes, Receipt)>,
-    /// Whether an erasure of the key has to find that receipt.
+    /// Whether erasing the key also empties that receipt, which holds for an id that the user has chosen.
     pub(crate) is_receipt_erasable: bool,
     pub(crate) withdrawn: Vec<Withdrawal>,
     pub(crate) sent: Vec<NewMessage>,
@@ -57,7 +57,9 @@ pub(crate) struct NewMessage {
 
 #[derive(Debug)]
 pub(crate) enum MessageKind {
+    /// The message is due at once.
     Plain,
+    /// The message is due at a set time.
     Timer,
     /// This holds the prefix of the id, which stands for the timer's name.
     NamedTimer(Bytes),

@@ -6,6 +6,10 @@
 //! readable here until the store has confirmed it.
 //!
 //! This file does no I/O and reads no clock.
+//!
+//! In a `Commit`, `expected` is the number before it, and `head.sequence` the number after it. A *receipt* is a
+//! request's outcome under its id. A *withdrawal* cancels pending messages. A new kind of effect needs a field in
+//! `Effects` and in `Commit`, a step in `stage`, and support in each store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,6 +72,7 @@ impl Journal {
     /// That leaves a repeat that has overtaken it here, which has the same expiry, so this also records the expiry of
     /// repeats.
     pub(crate) fn is_first(&mut self, attempt: Attempt) -> bool {
+        // The attempt has the token that its caller knew before any attempt could be applied.
         if attempt.token != self.staged.head.token {
             return false;
         }
@@ -132,6 +137,7 @@ impl Journal {
         turn
     }
 
+    /// `clock` counts the milliseconds in which the shard was served. Receipts and attempts expire by it.
     pub(crate) fn begin_commit(&mut self, clock: u64) -> Arc<Commit> {
         assert!(self.in_flight.is_none() && self.has_staged(), "commits follow each other, and each moves the head");
         assert!(clock >= self.staged.head.clock, "an id that may have been forgotten stays expired");

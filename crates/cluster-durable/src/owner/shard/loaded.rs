@@ -28,7 +28,8 @@ use crate::store::{Commit, Head};
 use crate::sync::lock;
 use crate::wire::Refusal;
 
-/// Reads that wait for a change may take a quarter of the calls that one caller may have in flight to a shard.
+/// Reads that wait for a change may take a quarter of the calls that one caller may have in flight to a shard. That
+/// limit is `IN_FLIGHT_BYTES_MAX` in `cluster-shards`, at 1 KiB a call.
 const WATCHERS_MAX: usize = 1_024;
 
 /// Identifies one ownership of a shard, from its fence until this node loses it.
@@ -59,6 +60,7 @@ pub(crate) struct LoadedShard {
 }
 
 struct State {
+    /// Numbers the turns, and holds their effects until the store has confirmed them.
     journal: Journal,
     waiting: VecDeque<Waiter>,
     /// Why the commit that is under way keeps failing.
@@ -68,6 +70,7 @@ struct State {
 struct Waiter {
     turn: u64,
     outcome: oneshot::Sender<Result<(), Refusal>>,
+    /// The turn's bytes in the budget for uncommitted work, which are freed with the waiter.
     permit: Permit,
 }
 
@@ -131,11 +134,12 @@ impl LoadedShard {
         failure.map_or(Ok(()), |reason| Err(Refusal::Again(reason)))
     }
 
+    /// The head that a read of the store must show at least, or its answer is stale.
     pub(crate) fn known(&self) -> KnownHead {
         KnownHead { shard: self.index(), token: self.token(), sequence: self.committed.load(Ordering::Relaxed) }
     }
 
-    /// Whether the arbiter can have granted the shard to no other member.
+    /// Whether the lease is still valid, so that no other member can have been granted the shard.
     pub(crate) fn has_lease(&self) -> bool {
         self.lease.term().is_valid()
     }

@@ -3,6 +3,11 @@
 //! The reply is stored under the id as a *receipt*, in the same commit as the state, and a *repeat*, a later attempt
 //! with that id, is answered from that. The id's lock keeps two attempts from both finding no receipt. It is always
 //! taken before the key's lock.
+//!
+//! An id is either the user's own, or *automatic*: the caller has made it, and sends an `Ask::attempt` with its expiry.
+//! Expiries are on the shard's clock, which counts the milliseconds in which the shard was served. To *stage* is to add
+//! effects to the shard's next commit, and the *journal* holds them until then. To *admit* a request gives it the
+//! highest rank in queues, and its later deadline.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -39,6 +44,7 @@ enum IdStatus<'a> {
 pub(super) async fn run(mut request: Request<'_>, ask: &Ask) -> Result<StagedAnswer, Refusal> {
     let KeyAccess { group, shard, lock, .. } = request.access;
     let own = group.address.entity.version;
+    // A newer caller's request runs only if this program loses nothing in decoding it.
     if ask.version > own && !group.entity.reads_all_of(&ask.request) {
         let reason = format!("the request needs version {}, and the key's owner has {own}", ask.version);
         return Err(Refusal::Again(reason));
@@ -87,6 +93,8 @@ async fn apply(access: &mut KeyAccess<'_>, ask: &Ask, state: StoredState) -> Res
         id: &ask.id,
         state,
         request: &ask.request,
+        // An unknown field for which this is true refuses the request. `unread` lists those that the caller never
+        // reads.
         may_be_newer: &|field| ask.version >= address.entity.version && !ask.unread.contains(&field) && *is_strict,
         now: UNIX_EPOCH + Duration::from_millis(address.host.wall_clock_ms()),
         cause: Cause::Request,
@@ -97,6 +105,7 @@ async fn apply(access: &mut KeyAccess<'_>, ask: &Ask, state: StoredState) -> Res
     };
     add_receipt(access, ask, &outcome, &mut effects);
     let weight = effects.weight() + outcome.as_ref().map_or(0, Bytes::len);
+    // A long answer keeps its share of the memory budget until the commit.
     let is_long = weight > SMALL;
     if is_long {
         memory.resize(weight);

@@ -2,6 +2,9 @@
 //!
 //! This is the sending half of a transactional outbox: each message gets its receiver's group and shard, and the time at
 //! which it is due. Nothing is staged here, so an error has nothing to undo.
+//!
+//! A *timer* is a message for a set time, by the receiver's wall clock. Any other message is *plain*: it is due at
+//! once, and dated by the store's clock. `RunError::NotYet` puts a message off without using up an attempt.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -20,10 +23,12 @@ use crate::owner::scheduler::retries;
 use crate::owner::shard::effects::{Effects, Forward, MessageKind, NewMessage, Withdrawal};
 use crate::store::Message;
 
-/// What a stored message does if it uses a field that this program neither knows nor carries.
+/// What a stored message does if it has a field that this program would lose in decoding it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnUnknownField {
+    /// The message is put off, since a later release may read the field.
     Wait,
+    /// The message runs without the field.
     Ignore,
 }
 
@@ -34,6 +39,8 @@ pub(super) async fn run(group: &GroupContext, input: Input<'_>) -> Result<(Effec
     let output = group.entity.run(input).await;
     group.monitor.activity().totals.runs.add(began.elapsed());
     let Output { reply, state, actions, dropped_fields } = output?;
+    // Erasing the key cancels all its pending messages. Otherwise only the named timers that the handler has cancelled
+    // go.
     let withdrawn = match actions.removal {
         Some(Removal::All) => vec![Withdrawal::All],
         _ => actions.cancelled.iter().map(|name| Withdrawal::Timer(message_id::timer_name(key, name))).collect(),
@@ -71,7 +78,8 @@ pub(crate) async fn run_message(
     // A timer's handler must see its time as reached, even if the clock has just been set back.
     let earliest = if position.is_plain() { 0 } else { position.due };
     let attempt = retries::attempt(message);
-    // Under 0.5.0, a field could be removed without a new version.
+    // An unknown field may be from a later release only if the versions are equal. That does not hold for a message
+    // that release 0.5.0 has written, under which a field could be removed without a new version.
     let may_be_newer = body.version == address.entity.version && position.id.first() != Some(&OF_0_5_0);
     let input = Input {
         group: &address.name,

@@ -5,6 +5,9 @@
 //! A state is looked for in the cache, then among the uncommitted turns in the journal, and then in the store. That
 //! happens under the key's lock, and the search for a receipt under its id's. Only the holder of the lock can stage a
 //! newer value, so an answer of the store is right however late it comes.
+//!
+//! The *journal* holds a shard's staged turns. A *receipt* is a request's outcome, stored under the request's id.
+//! *Working memory* is the group's budget for the bytes of the states and answers that turns hold.
 
 use std::sync::Arc;
 
@@ -31,6 +34,7 @@ pub(crate) struct KeyAccess<'a> {
     pub(crate) key: &'a str,
     /// The methods here never take this lock. Each says whether its caller must hold it.
     pub(crate) lock: &'a KeyLock<'a>,
+    /// The turn's rank and deadline in each queue. `Priority::extended` gives a request its later deadline.
     pub(super) priority: Priority,
     /// Room in a commit that was taken in advance. It is given up before any long wait, so that others can use it.
     pub(super) reservation: Option<Permit>,
@@ -143,6 +147,7 @@ impl<'a> KeyAccess<'a> {
             group.monitor.report(Problem::StateLarge, &problem);
         }
         let has_changed = effects.state != StateChange::Keep;
+        // The scheduler may already have read the messages that this turn cancels, and must not run them.
         let withdrawn = effects.withdrawn.clone();
         // The scheduler and the cache must hear of the turn before a commit can take it out of the journal.
         group.commit_queue.stage(shard, key, effects, permit, |journal| {

@@ -21,6 +21,7 @@ pub(crate) async fn answer(group: &GroupContext, shard: &Arc<LoadedShard>, range
     group.database.require_services("lists of keys").map_err(Refusal::Rejected)?;
     let read = shard.stopping.run_until_cancelled(read(group, shard, range));
     let mut keys = read.await.ok_or_else(Refusal::shard_moved)??;
+    // The store lists keys in order from `range.first()` on, and knows nothing of the prefix.
     keys.retain(|key| key.starts_with(&range.prefix));
     format::encode("the keys", &keys, usize::MAX).map_err(Refusal::Rejected)
 }
@@ -29,6 +30,7 @@ async fn read(group: &GroupContext, shard: &Arc<LoadedShard>, range: &KeyRange) 
     shard.check_commits()?;
     group.commit_queue.touch(shard)?.committed().await?;
     let _only_listing = group.key_listings.acquire().await;
+    // `known` names the shard's last commit. The answer is `None` if the server lacks that, or knows a later owner.
     let keys = group.database.list(shard.known(), &range.first(), range.limit).await.map_err(Refusal::Again)?;
     keys.ok_or_else(Refusal::stale_answer)
 }

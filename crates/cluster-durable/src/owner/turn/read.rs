@@ -15,12 +15,13 @@ use crate::wire::Refusal;
 /// What a long poll gets if its time is up, and the key still has the revision that it knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IfUnchanged {
+    /// The whole state, as for any other read.
     Record,
     /// A record without a value, since the caller will only ask again.
     Revision,
 }
 
-/// Waits while the key has the revision `unless`.
+/// Answers with the key's state, but first waits while the key has the revision `unless`.
 pub(super) async fn run(
     mut request: Request<'_>,
     mut unless: Option<u64>,
@@ -45,6 +46,7 @@ pub(super) async fn run(
         };
         let revision = state.revision();
         if unless != Some(revision) {
+            // The answer needs a permit for its bytes. A wait for that drops the state, so the loop reads it again.
             memory = memory.or_else(|| request.access.try_memory(&state));
             if memory.is_some() {
                 break state;

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use crate::wire::Refusal;
 
 const REPLY: u8 = 0;
+/// The handler has refused the request.
 const REJECTED: u8 = 1;
+/// The run has failed, as by a panic.
 const FAILED: u8 = 2;
 
 /// Returns `None` if the outcome is not final, so that a repeat runs again.

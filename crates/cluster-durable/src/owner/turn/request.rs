@@ -4,6 +4,8 @@
 //!
 //! Asks and reads share these steps. A refusal here has changed nothing, and tells the caller what to do: it retries
 //! `Again`, retries `Busy` if it has the time, and gives up on `Full`.
+//!
+//! A request has two deadlines. Its waits end at `admit_by` until it is *admitted*, and then at the later `finish_by`.
 
 use bytes::Bytes;
 use tokio::sync::SemaphorePermit;
@@ -45,7 +47,7 @@ impl Request<'_> {
         }
         let KeyAccess { group, key, .. } = self.access;
         self.access.reservation = None;
-        // A caller that is about to give up sends a shorter attempt than this.
+        // A caller allows an attempt more than the handler's timeout, unless it is about to give up.
         let may_have_more_time = self.deadlines.finish_by - Instant::now() > group.address.entity.timeout;
         let outcome = lock.acquire(&mut self.deadlines).await;
         // With only the earlier deadline, each request in the queue would begin a look-up and then give it up.
@@ -63,6 +65,7 @@ impl Request<'_> {
                     Refusal::Again("a message's handler keeps the key busy".into())
                 }
                 Obstacle::Message | Obstacle::Requests => Refusal::Busy,
+                // The figure is `BYTES_MAX` in `admission::key_locks`.
                 Obstacle::LongRequests => Refusal::Full("3 MB of requests wait for the key".into()),
             }
         })
