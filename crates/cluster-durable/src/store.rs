@@ -3,6 +3,10 @@
 //! For each [`Group`], a [`Store`] holds the states of its keys, a [`Receipt`] for each recent request, the pending
 //! [`Message`]s, and a [`Head`] for each shard. A [`Commit`] is a compare-and-set on that head, whose fencing token
 //! keeps out the shard's former owners. The store never interprets a body.
+//!
+//! A *request* has a caller who waits for its reply. A *message* is a request that a handler has left in the store for
+//! later. A new method of [`Store`] needs a default, so that users' stores still compile. Implement it in
+//! `postgres.rs`, `sqlite.rs` and `simulated.rs` under `store/`, and check it in `conformance.rs`.
 
 pub(crate) mod calls;
 mod conformance;
@@ -314,6 +318,7 @@ pub struct Commit {
 }
 
 impl Commit {
+    /// An empty commit that expects this head, and leaves it as it is.
     pub(crate) fn after(shard: u32, head: Head) -> Self {
         Self { shard, expected: head.sequence, head, ..Self::default() }
     }

@@ -3,6 +3,10 @@
 //! This file has the command line and the steps of each command. An export takes no lock: it checks before and after
 //! that the group stands still. A command may be interrupted at any point, and no node then sees half a group.
 //! `docs/durable-data.md` has the runbooks.
+//!
+//! `Archive` runs the SQL. An import fills a group that is hidden from nodes until `publish`. `hide` and
+//! `abandon_import` mark a group as removed, and `sweep` deletes the rows of all such groups. A shard's *head* is the
+//! row that each of its commits changes.
 
 mod archive;
 mod file;
@@ -224,6 +228,7 @@ async fn import(url: &str, path: &Path, shards: Option<u32>) -> io::Result<()> {
 }
 
 async fn remove(archive: &Archive, source: &Source, is_confirmed: bool) -> io::Result<()> {
+    // An interrupted import or removal leaves hidden rows, which must go even if no group is found below.
     if is_confirmed {
         archive.abandon_import(&source.group, None).await?;
         archive.sweep().await?;

@@ -2,6 +2,10 @@
 //!
 //! Each case works in a group of its own, and each assertion names its rule. A store that has passed a released check
 //! must go on passing it, so a new rule may concern only what a store opts into.
+//!
+//! A shard's *head* has a fencing token, a sequence, and the clock by which receipts expire. A commit applies only if
+//! it matches the first two. A *proof* is the heads that a read returns, which show how current its rows are. A new
+//! case is a method of `Case` that a `check_` function calls.
 
 mod arbitration;
 mod services;

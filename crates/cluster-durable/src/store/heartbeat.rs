@@ -3,6 +3,10 @@
 //! Each node has a row whose *beat* counts its heartbeats. A shard belongs to the node that has claimed it for as long
 //! as that row exists, so evicting a row frees all its shards. The store expires nothing by itself: the nodes watch
 //! each other's beats.
+//!
+//! A *token* is a fencing token, which rises with each claim of a shard. A shard's *head* is the row that its commits
+//! compare and set. A new field needs `sqlite/arbiter.rs`, `simulated/arbiter.rs`, and for PostgreSQL a migration,
+//! `postgres/arguments.rs` and `postgres/answers.rs`.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,9 @@
 //!
 //! Each migration only adds, and can be run again. So a lost routine is repaired by repeating its migration. A lost
 //! table of data is an error instead, because an empty one in its place would hide the loss.
+//!
+//! To add a migration, put its file into `migrations/postgres` or `migrations/sqlite`, and append it to `MIGRATIONS` in
+//! `postgres/schema.rs` or `sqlite.rs`. The file must insert its own number into `durable_migrations`.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +26,8 @@ impl Migration {
         self.file[..4].parse().expect("its name begins with four digits")
     }
 
+    /// The name after `prefix` in each line that begins with it. A `CREATE` that is indented or worded otherwise is
+    /// missed.
     fn created(&self, prefix: &'static str) -> impl Iterator<Item = &'static str> {
         self.sql.lines().filter_map(move |line| line.strip_prefix(prefix)?.split([' ', '(']).next())
     }

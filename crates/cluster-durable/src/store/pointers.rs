@@ -3,6 +3,9 @@
 //! Each entry, a *pointer*, is a further row of the receipts' table. So no migration has to build an index, and nodes
 //! of any version let pointers expire. A pointer's id is 255, the key's hash (16 bytes), the commit's sequence (8), and
 //! the receipt's id. These bytes are stored, and PostgreSQL's `durable_blank` reads them, so they cannot change.
+//!
+//! A *receipt* holds the reply to a request, for its repeats. An *erasure* deletes a key's data, and so must empty
+//! those replies. Only the receipts that [`Commit::receipt_keys`] lists get a pointer.
 
 use super::{Bytes, Commit};
 

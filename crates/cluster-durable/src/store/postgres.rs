@@ -3,6 +3,10 @@
 //! Each call but an operator's is one unnamed `CALL` in one round trip, and leaves no state in the session. So it
 //! passes a pooler in transaction mode, and a pooler that balances reads sends it to the primary. Each procedure
 //! commits by itself, so a client that is stopped holds no lock.
+//!
+//! [`Store`] has each method's contract. To change a call's parameters, add a procedure in a new migration, since older
+//! nodes still call the old one. List that in `schema.rs`, and adapt `arguments.rs`, `answers.rs` and the count of
+//! outputs here.
 
 mod answers;
 mod arguments;
@@ -48,9 +52,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 struct Postgres {
     pool: Pool<Connector>,
+    /// Keeps a connection for heartbeats, and uses fewer connections while the server refuses more.
     quota: Quota,
     /// Admits one transaction of operators at a time, so that they leave the other connections to commits.
     scans: Semaphore,
+    /// What the polls have learned about a missing index or an old snapshot, for health.
     inspection: Mutex<Inspection>,
     /// The store's name, with which each error begins.
     name: String,
@@ -159,6 +165,7 @@ impl Postgres {
                 Err(PoolError::Backend(error)) => error.at(&self.name),
                 Err(other) => StoreErrorKind::Other.with(other.to_string()),
             };
+            // If the server is full, the call waits for a connection that is open, unless this was the last permit.
             if !(errors::is_one_too_many(&error) && self.quota.withhold(permit)) {
                 return Err(error);
             }
@@ -175,6 +182,7 @@ impl Postgres {
         migrated.map_err(|error| self.warnings.iter().fold(error, |error, warning| error.advising(warning)))
     }
 
+    /// Makes an *ordinary* call, which is any but a heartbeat. `outputs` counts the parameters that only return values.
     async fn call(&self, procedure: &str, arguments: Arguments<'_>, outputs: usize) -> Result<Row, StoreError> {
         let _admitted = self.quota.admit_ordinary_call().await;
         self.call_now(procedure, arguments, outputs).await

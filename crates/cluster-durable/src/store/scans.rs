@@ -3,6 +3,9 @@
 //! A *poll* asks which shards have work, and reads no body. A *scan* reads a *page* of one shard or one key. A page
 //! that ends before the last due message must say where it has stopped, or the owner takes the rest to be empty. This
 //! file also has the paging that SQLite and the simulated store share, and the fall-backs on [`Store::due`].
+//!
+//! A [`Position`] is a message's shard, due time and id, and sorts in that order. A *plain* message is one that is no
+//! timer. PostgreSQL pages in its procedure `durable_due_within`, which must follow the same rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -129,6 +132,7 @@ impl Scans {
 
     /// The most rows that a scan looks at, so that a call ends soon whatever it skips.
     pub(super) fn reach(&self, scan: &Scan) -> usize {
+        // The scans of one call share this budget of rows, but each may reach its own limit.
         (16_384 / self.scans.len()).max(scan.limit as usize)
     }
 }

@@ -1,6 +1,9 @@
 //! The query by which an operator's commands read messages, whether they are due or not.
 //!
 //! Pages follow each other by keyset pagination on the time and the id. `sql.rs` runs the query on real databases.
+//!
+//! A new condition goes into `apply` here, which serves the simulated store, into `select` in `sql.rs`, and into
+//! `conformance/services.rs`. Times are in milliseconds since 1970.
 
 use super::{Bytes, Message, body_bytes};
 

@@ -2,6 +2,9 @@
 //!
 //! A write goes to the primary. A read may reach a stale server, and reports the [`Volume`] of its rows, from which its
 //! duration follows. All collections are ordered, so that a seed always gives the same run.
+//!
+//! [`Store`] has each method's contract, and `conformance.rs` holds this store to it. The store is a group's *arbiter*
+//! if it decides which node owns each shard; otherwise voters do.
 
 mod arbiter;
 
@@ -25,6 +28,7 @@ const CLOCK_BEFORE_POLL_MS: u64 = 1_600_000_000_000;
 /// The data of a simulated store: a [`SimStore<Tables>`] is a [`Store`]. A clone is a backup.
 #[derive(Debug, Clone, Default)]
 pub struct Tables {
+    /// A group's id is its index here.
     groups: Vec<GroupRows>,
     nodes: Nodes,
     /// The store's clock is set by that of the first node that polls it.
@@ -34,8 +38,11 @@ pub struct Tables {
 #[derive(Debug, Clone, Default)]
 struct GroupRows {
     name: String,
+    /// Identifies the process that created the group.
     origin: u64,
+    /// The highest `Entity::VERSION` of any commit.
     version: u32,
+    /// Each shard's fencing token, sequence and clock. A commit applies only if it matches the first two.
     heads: Vec<Head>,
     /// The owner of each shard. The list is empty unless the store is the arbiter.
     owners: Vec<Owner>,
@@ -45,6 +52,7 @@ struct GroupRows {
     /// The keys of the receipts that an erasure has to find.
     receipt_keys: BTreeMap<Bytes, String>,
     messages: BTreeMap<Position, Message>,
+    /// An index of `messages`, which `insert` and `remove` keep in step.
     by_key: BTreeSet<(String, Position)>,
     unreadable: BTreeSet<String>,
 }
@@ -175,6 +183,8 @@ impl GroupRows {
         }
         *head = commit.head;
         self.version = self.version.max(commit.version);
+        // A cancelled timer gives the prefix of its ids. An erased key gives an empty one, which matches all its
+        // messages.
         for (key, prefix) in commit.withdrawn() {
             let all = self.of_key(key, Position::default(), Now::at(u64::MAX)).map(|(at, _)| at);
             Vec::from_iter(all.filter(|at| at.id.starts_with(prefix))).iter().for_each(|at| self.remove(at));
@@ -209,6 +219,8 @@ impl GroupRows {
         }
     }
 
+    /// The shard's messages behind `after`, up to the later of the clocks for timers and for other messages. As with
+    /// `of_key`, the caller must still compare each message with its own clock, `now.of(position)`.
     fn in_shard(&self, after: &Position, now: Now) -> impl Iterator<Item = (Position, String)> {
         let later = self.messages.range((Bound::Excluded(after), Bound::Unbounded));
         let due = later.take_while(move |(at, _)| at.shard == after.shard && at.due <= now.latest());

@@ -13,6 +13,7 @@ pub(crate) enum Dialect {
     Sqlite,
 }
 
+/// Whether a transaction writes. SQLite chooses the connection by this, and PostgreSQL ignores it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Read,
@@ -104,6 +105,8 @@ impl Row {
     }
 }
 
+/// Implements [`Store::messages`]. A first page that reaches no limit has all messages, which saves the query that
+/// counts.
 pub(super) async fn select_messages(store: &impl Sql, group: Group, selection: &Selection) -> io::Result<Selected> {
     let messages = if selection.limit == 0 { Vec::new() } else { page(store, group, selection).await? };
     let has_all = selection.after.is_none() && !selection.is_full(&messages);
@@ -164,6 +167,7 @@ enum Plan {
 
 async fn read(store: &impl Sql, plan: Plan, statement: Statement) -> io::Result<Vec<Row>> {
     // The server should give up first, since a call that is dropped makes its store connect anew.
+    // Callers drop it after `calls::TIMEOUT`, which is 5 s.
     let mut settings = Statement::new("SELECT set_config('statement_timeout', '4s', true)", []);
     let disabled: &[&str] = match plan {
         Plan::Any => &[],

@@ -3,6 +3,10 @@
 //! Each call is one transaction on a blocking thread, so a read sees its rows and their heads in one snapshot. A write
 //! takes the file's one lock at its start, so it cannot fail halfway to upgrade a read lock. That lock cannot be taken
 //! from a stopped process.
+//!
+//! A shard's *head* is its row in `durable_shards`: the owner's fencing token, a sequence that rises with each commit,
+//! and the milliseconds for which it was served. [`Store`] has each method's contract. To change the tables, append a
+//! file to `MIGRATIONS`, and never edit a released one.
 
 mod arbiter;
 mod commits;
@@ -48,6 +52,7 @@ struct Sqlite {
 struct Session {
     connection: Arc<Mutex<Connection>>,
     behavior: TransactionBehavior,
+    /// Fails a call if the database's files have been deleted or replaced since they were opened.
     files: Arc<Files>,
 }
 
@@ -219,6 +224,7 @@ fn clock() -> Option<u64> {
     SystemTime::now().duration_since(UNIX_EPOCH).ok().map(|since| since.as_millis() as u64)
 }
 
+/// The group, and the highest `Entity::VERSION` that has been committed to it.
 fn find_group(db: &Connection, name: &str) -> Result<(Group, u32)> {
     let query =
         "SELECT id, shards, origin, (SELECT coalesce(max(version), 1) FROM durable_versions WHERE group_id = id)

@@ -30,6 +30,7 @@ const PAGE_BYTES_MAX: u64 = 2 * 1024 * 1024;
 const DELETED_MAX: u32 = 5_000;
 
 /// How many origins an import chooses from.
+/// An *origin* is the number by which nodes tell apart groups of one name in different databases.
 const ORIGINS: u64 = 1 << 20;
 
 /// The first character of a hidden group's name.
@@ -92,6 +93,7 @@ impl Archive {
         self.run(Access::Write, statements).await
     }
 
+    /// All groups, including the hidden ones.
     async fn with_hidden(&self) -> io::Result<impl Iterator<Item = GroupRow>> {
         let select = "SELECT name, id, shards, origin, (SELECT coalesce(max(version), 1) FROM durable_versions WHERE group_id = id)
             FROM durable_groups ORDER BY name";

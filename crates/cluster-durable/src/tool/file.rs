@@ -3,6 +3,9 @@
 //! The first frame is the header, each further one is a page of rows, and an empty page ends the file. Each frame ends
 //! with a checksum of all frames so far, so none can be changed, lost or moved unnoticed. The format is released, and
 //! `docs/dev/durable.md` has its bytes.
+//!
+//! Frames are in postcard, which names no fields. So a change to [`Header`] or [`Item`] needs a new `FORMAT`, and the
+//! reader must go on taking the old one.
 
 use std::io::{self, Read, Write};
 

@@ -11,19 +11,24 @@ pub(super) struct GroupRow {
     pub(super) name: String,
     pub(super) id: u32,
     pub(super) shards: u32,
+    /// The number by which nodes tell apart groups of one name in different databases.
     pub(super) origin: u64,
+    /// The highest `Entity::VERSION` that has been committed, which is at least 1.
     pub(super) version: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ShardRow {
+    /// The last owner's fencing token, a sequence that rises with each commit, and the milliseconds served.
     pub(super) head: Head,
+    /// Whether the store decides who owns the shard. Otherwise the cluster's voters do.
     pub(super) is_store_arbiter: bool,
     /// The beat of the owner's last heartbeat, or 0.
     pub(super) beat: u64,
 }
 
 impl ShardRow {
+    /// Voters leave no lease in the store, so any shard of theirs that has ever had an owner may still have one.
     pub(super) const fn may_be_served(&self) -> bool {
         if self.is_store_arbiter { self.beat > 0 } else { self.head.token > 0 }
     }
@@ -32,6 +37,7 @@ impl ShardRow {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Counts {
     pub(super) states: u64,
+    /// The rows of `durable_receipts`: the remembered ids of requests, and the entries that index them by key.
     pub(super) ids: u64,
     pub(super) messages: u64,
 }

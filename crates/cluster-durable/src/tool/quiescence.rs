@@ -2,6 +2,9 @@
 //!
 //! Voters leave no lease in the store. But even an idle owner commits now and then, so the check watches the shards'
 //! heads and their owners' beats for that long. It cannot see a node that is paused or cut off.
+//!
+//! A shard's *head* changes with each commit. Its owner's *beat* counts heartbeats, but only where the store assigns
+//! the shards instead of the cluster's voters.
 
 use std::io;
 use std::time::Duration;

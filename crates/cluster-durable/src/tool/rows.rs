@@ -2,6 +2,10 @@
 //!
 //! An [`Item`] names neither its group nor its shard, so an import can change the number of shards. The order of its
 //! variants and fields is part of the file's format. Tables are read by keyset pagination on their primary keys.
+//!
+//! A *receipt* holds the reply to a request, under that request's id. It expires by its shard's own clock, so an export
+//! has the time that remains. A *pointer* is a further row of that table, which leads from a key to a receipt. A
+//! message's `due` is in milliseconds since 1970.
 
 use bytes::Bytes;
 use cluster_manager::shards::shard_of;
@@ -105,6 +109,7 @@ impl Item {
     }
 }
 
+/// One `INSERT` for each table that gets any of the items.
 pub(super) fn insertions(group: u32, header: &Header, items: Vec<Item>) -> Vec<Statement> {
     let mut statements = Table::ALL.map(|table| {
         Statement::new(&format!("INSERT INTO {} (group_id, {}) VALUES", table.name(), table.columns()), [])

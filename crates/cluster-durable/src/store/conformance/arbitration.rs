@@ -1,4 +1,8 @@
 //! What a store must do as an arbiter.
+//!
+//! An *arbiter* decides which node owns each shard. Each node has a row, whose *beat* counts its heartbeats, and a
+//! claim that succeeds returns a fencing token. The *revision* rises when a row is deleted or gets a body. The steps
+//! share three nodes and one group, so each begins with what the last has left.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -88,6 +92,7 @@ async fn rows([a, b, c]: &mut [Node<'_>; 3]) -> io::Result<()> {
 async fn arbiters(a: &mut Node<'_>) -> io::Result<()> {
     let (store, group) = (a.store, a.group);
     assert_eq!(a.arbiter().await?, None, "a new group has no arbiter");
+    // This token exceeds the store's clock in microseconds, so the clock alone cannot yield a higher one.
     store.fence(group, 1, 1 << 52).await?;
     assert_eq!(a.arbiter().await?, Some(Arbiter::Voters), "a fence shows that it has voters");
     assert_eq!(a.claim(0, None).await?, None, "no shard of the voters can be claimed");

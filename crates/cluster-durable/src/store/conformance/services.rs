@@ -1,4 +1,8 @@
 //! What a store must do if it implements [`Store::find`], [`Store::list`] and [`Store::messages`].
+//!
+//! A `Case` is a new group of three shards, whose origin is `TOKEN`. `commit(shard, expected)` applies only if the
+//! shard has had `expected` commits, so a wrong number tests a commit that is skipped. `message(shard, due, id)` always
+//! has the same key, and has failed `id` times. `case.due` takes the starts, the time and a limit.
 
 use std::io;
 

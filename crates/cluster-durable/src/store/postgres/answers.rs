@@ -2,6 +2,8 @@
 //!
 //! A procedure returns one row, whose columns are its `INOUT` parameters. So a list of rows comes as parallel arrays,
 //! one for each field, which this file zips together again.
+//!
+//! A new column needs a new migration, and a higher count of outputs at the call in `postgres.rs`.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +24,7 @@ fn list<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<impl Iterator<It
     Ok(column::<Option<Vec<T>>>(row, name)?.unwrap_or_default().into_iter())
 }
 
+/// Decodes a flat array with three numbers for each shard.
 pub(super) fn heads(row: &Row, name: &str) -> Result<Vec<Head>, StoreError> {
     let numbers = Vec::from_iter(list::<i64>(row, name)?.map(|number| number as u64));
     Ok(numbers.as_chunks().0.iter().map(|&[token, sequence, clock]| Head { token, sequence, clock }).collect())
@@ -39,6 +42,7 @@ pub(super) fn keys(row: &Row) -> Result<Vec<String>, StoreError> {
     Ok(list(row, "_keys")?.map(|key| String::from_utf8_lossy(key).into_owned()).collect())
 }
 
+/// Decodes `durable_read_within`, which returns only the length of a body that is too long.
 pub(super) fn found(row: &Row) -> Result<Vec<Found>, StoreError> {
     let rows = list::<Option<i32>>(row, "_lengths")?.zip(list(row, "_bodies")?).map(|row| match row {
         (_, Some(body)) => Found::Body(Bytes::copy_from_slice(body)),
@@ -57,6 +61,8 @@ fn headers(row: &Row, indexes: &str) -> Result<impl Iterator<Item = (usize, u64,
     }))
 }
 
+/// Decodes `durable_due_within` into a page for each scan. A page that has reached its limit of rows or bytes stops at
+/// its last message. *Earlier* messages are due, but lie before the scan.
 pub(super) fn pages(row: &Row, scans: &Scans) -> Result<Vec<Page>, StoreError> {
     let mut pages = vec![Page { is_by_key: column(row, "_is_by_key")?, ..Page::default() }; scans.scans.len()];
     let bodies = list(row, "_bodies")?.map(Bytes::copy_from_slice);
@@ -82,6 +88,7 @@ pub(super) fn pages(row: &Row, scans: &Scans) -> Result<Vec<Page>, StoreError> {
     Ok(pages)
 }
 
+/// Decodes `durable_arbitrate`, which answers a node's heartbeat.
 pub(super) fn ruling(row: &Row) -> Result<Ruling, StoreError> {
     let optional = |number: Option<i64>| number.map(|number| number as u64);
     let numbers = |name| list::<i64>(row, name).map(|all| all.map(|number| number as u64));
@@ -103,6 +110,7 @@ pub(super) fn ruling(row: &Row) -> Result<Ruling, StoreError> {
     })
 }
 
+/// Decodes `durable_due_first`: the position and the key of the first due message behind each of `after`.
 pub(super) fn first(row: &Row, after: &[(Group, Position)]) -> Result<Vec<Option<(Position, String)>>, StoreError> {
     let mut first = vec![None; after.len()];
     for (index, due, id, key) in headers(row, "_found")? {

@@ -2,6 +2,8 @@
 //!
 //! A list of rows goes as parallel arrays, one for each field, so that a whole batch is one call. Arguments are passed
 //! by position: each `of_` function must keep the order of its procedure's parameters.
+//!
+//! A new argument needs a procedure in a new migration, which `schema.rs` lists and `postgres.rs` calls.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,6 +57,7 @@ impl<'a> Arguments<'a> {
     }
 }
 
+/// The arguments of `durable_due_within`. A scan's *reach* is the most rows that it may look at.
 pub(super) fn of_scans(group: Group, all: &Scans) -> Arguments<'_> {
     let scans = all.scans.iter();
     let earlier_from = Vec::from_iter(scans.clone().map(|scan| scan.earlier_from.map(|due| due as i64)));
@@ -71,11 +74,14 @@ pub(super) fn of_scans(group: Group, all: &Scans) -> Arguments<'_> {
         .with(bytes_max, Type::INT8_ARRAY)
 }
 
+/// The arguments of `durable_due_first`. With `inspects`, the server also looks for a missing index and an old
+/// snapshot.
 pub(super) fn of_poll(inspects: bool, after: &[(Group, Position)], now: Now) -> Arguments<'_> {
     let groups = after.iter().map(|(group, _)| group.id);
     Arguments::default().with(inspects, Type::BOOL).ints(groups).positions(after.iter().map(|(_, at)| at)).now(now)
 }
 
+/// The arguments of `durable_arbitrate`.
 pub(super) fn of_heartbeat(heartbeat: &Heartbeat) -> Arguments<'_> {
     let Heartbeat { released, claimed, evicted, .. } = heartbeat;
     let optional = |number: Option<u64>| number.map(|number| number as i64);
@@ -104,10 +110,13 @@ fn rows<'a, I: IntoIterator>(commits: &'a [Arc<Commit>], of: impl Fn(&'a Commit)
     (1..).zip(commits).flat_map(|(index, commit)| of(commit).into_iter().map(move |row| (index, row))).unzip()
 }
 
+/// The arguments of `durable_commit_indexed`. *Pointers* are further rows among the receipts, which index them by key.
 pub(super) fn of_commits(group: Group, commits: &[Arc<Commit>]) -> Arguments<'_> {
     let (state_of, states) = rows(commits, |commit| &commit.states);
     let (receipt_of, receipts) = rows(commits, pointers::rows);
     let (consumed_of, consumed) = rows(commits, |commit| &commit.consumed);
+    // Each row deletes a key's messages whose ids have the prefix. An empty prefix is an erasure, which also needs the
+    // bound of the key's pointers to empty its receipts.
     let (withdrawn_of, withdrawn) = rows(commits, |commit| {
         commit
             .withdrawn()
@@ -115,6 +124,7 @@ pub(super) fn of_commits(group: Group, commits: &[Arc<Commit>]) -> Arguments<'_>
     });
     let (sent_of, sent) = rows(commits, |commit| commit.messages(group));
     let (sent_groups, sent): (Vec<_>, Vec<_>) = sent.into_iter().unzip();
+    // The server checks that each other group that gets a message is still the same.
     let receivers = commits.iter().flat_map(|commit| &commit.forwarded).map(|(receiver, _)| receiver);
     let receivers = BTreeSet::from_iter(receivers.map(|it| [it.id.into(), it.shards.into(), it.origin]));
     Arguments::of(group)

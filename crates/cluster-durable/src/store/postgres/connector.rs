@@ -49,6 +49,7 @@ const CANCEL_TIMEOUT: Duration = Duration::from_millis(500);
 const LOGIN_BACKOFF: Doubling = Doubling::new(Duration::from_millis(500), Duration::from_secs(8));
 
 pub(super) struct Connector {
+    /// The parsed connection string.
     target: Target,
     system_roots: Arc<RootCertStore>,
     /// Connections of an earlier generation are not used again.
@@ -162,6 +163,7 @@ impl Connector {
             match next {
                 Some(Ok(candidate)) => {
                     if candidates.is_empty() {
+                        // The other hosts get as long again as this one took, and a margin.
                         deadline = Some(Instant::now() + began.elapsed() + AFTER_SUCCESS);
                     }
                     candidates.push(candidate);

@@ -5,6 +5,7 @@
 
 use percent_encoding::percent_decode_str;
 
+/// The option that selects libpq's reading of a string, where release 0.5.0 of this crate read it otherwise.
 pub(super) const LIKE_LIBPQ: &str = "uselibpqcompat=true";
 
 const URL_FORM: &str =

@@ -36,6 +36,7 @@ impl Inspection {
         self.last = Some(now);
     }
 
+    /// What slows the store down, in words for the node's health report.
     pub(super) fn hindrance(&self) -> Option<String> {
         match &self.oldest {
             Some((holder, since)) if self.last? - *since >= SNAPSHOT_AGE_MAX => Some(format!(

@@ -32,6 +32,7 @@ enum Source {
 }
 
 impl Password {
+    /// Removes the password's settings from those of the connection string. `variables` reads the environment.
     pub(super) fn take(fields: &mut Fields, variables: Variables<'_>) -> Self {
         let table = fields.take("passfile").or_else(|| variables("PGPASSFILE")).map(PathBuf::from);
         let sources = [

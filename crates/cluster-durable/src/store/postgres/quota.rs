@@ -71,6 +71,7 @@ impl Quota {
         true
     }
 
+    /// What slows the store down, in words for the node's health report.
     pub(super) fn hindrance(&self) -> Option<String> {
         let granted = CONNECTIONS - lock(&self.withheld).len();
         (granted < CONNECTIONS).then(|| {

@@ -11,6 +11,8 @@ use super::errors::describe;
 use crate::store::migrations::{Catalog, Migration};
 use crate::store::{StoreError, StoreErrorKind};
 
+/// Append a new migration here, and never edit a released one. Its SQL must be repeatable, and insert its own number
+/// into `durable_migrations`.
 static MIGRATIONS: [Migration; 6] = [
     Migration { file: "0001_format_1.sql", sql: include_str!("../../../migrations/postgres/0001_format_1.sql") },
     Migration {

@@ -16,6 +16,7 @@ impl Server {
         self.host.starts_with('/') && self.address.is_none()
     }
 
+    /// Whether the server is on this machine, judged without DNS. TLS is the default unless all servers are.
     pub(super) fn is_local(&self) -> bool {
         let is_loopback = self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         (is_loopback || self.host.starts_with('/')) && self.address.is_none_or(|address| address.is_loopback())

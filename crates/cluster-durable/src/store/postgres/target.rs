@@ -2,6 +2,9 @@
 //!
 //! A string that 0.5.0 took keeps its meaning, with a warning where libpq's differs. `uselibpqcompat=true` selects
 //! libpq's meaning. Each of libpq's settings is used, listed as harmless, or refused.
+//!
+//! To add a setting, `take` it from the [`Fields`] in [`Target::parse`]. That removes it, and `finish` refuses any that
+//! is left.
 
 use std::path::Path;
 use std::time::Duration;

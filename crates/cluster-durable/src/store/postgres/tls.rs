@@ -33,6 +33,7 @@ pub(super) enum Locality {
 pub(super) struct Tls {
     /// The modes to try, in this order.
     attempts: &'static [SslMode],
+    /// What `verifier.rs` checks of the server's certificate: nothing, its authority, or also the host's name.
     check: Check,
     /// The authorities to trust instead of the system's.
     authorities: Option<PathBuf>,
@@ -47,6 +48,7 @@ const NEVER: &[SslMode] = &[SslMode::Disable];
 const ALWAYS: &[SslMode] = &[SslMode::Require];
 
 impl Tls {
+    /// Removes the settings of TLS from those of the connection string. `variables` reads the environment.
     pub(super) fn take(
         fields: &mut Fields,
         is_like_libpq: bool,
@@ -140,6 +142,7 @@ impl Tls {
 
     /// Names the change to the URL that may help.
     pub(super) fn explain(&self, error: StoreError) -> StoreError {
+        // The rule is one of `pg_hba.conf`, or of a pooler.
         let is_refused_by_rule = is_refused_by_rule(&error);
         let advice = match error.kind() {
             StoreErrorKind::Tls if error.text.contains("does not support TLS") => {

@@ -20,9 +20,11 @@ use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::ext::pkix::{BasicConstraints, NameConstraints, SubjectAltName};
 use x509_cert::{Certificate, Version};
 
+/// What must be right about the certificate. The handshake's signature is checked in any case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Check {
     Nothing,
+    /// A trusted authority has issued the certificate, for whichever host.
     Authority,
     /// The authority, and the host's name.
     Name,
@@ -147,6 +149,7 @@ impl ServerCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        // rustls cannot parse a certificate of version 1, so the fall-back, here and for TLS 1.3, uses its bare key.
         rustls::crypto::verify_tls12_signature(message, leaf, signed, &self.algorithms).or_else(|error| {
             let of_scheme = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
             let is_valid = is_signed(&parse(leaf)?, of_scheme.map_or(&[], |(_, all)| all), message, signed.signature());

@@ -2,6 +2,10 @@
 //!
 //! The steps follow the order of the heartbeat's fields, whose documentation is the specification. The real stores must
 //! do the same, which `conformance/arbitration.rs` checks.
+//!
+//! The *arbiter* decides which node owns each shard: either the store, or the cluster's voters. A node's *beat* counts
+//! its heartbeats, and its shards are free once its row is deleted. The *revision* rises when a row is deleted or gets
+//! a body, and a row's `since` is the revision of its creation.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +17,7 @@ pub(super) struct Nodes {
     /// The beat and the row of each node, by its id.
     rows: BTreeMap<u64, (u64, NodeRow)>,
     revision: u64,
+    /// This counter and `rows_read` only let tests measure the load.
     pub(super) heartbeats: u64,
     pub(super) rows_read: u64,
 }
@@ -34,6 +39,7 @@ fn owner(groups: &mut [GroupRows], group: u32, shard: u32) -> Option<&mut Owner>
     groups.get_mut(group as usize)?.owners.get_mut(shard as usize)
 }
 
+/// A group has entries for its owners once the store has adopted it. Without them, a token must have come from voters.
 fn arbiter_of(group: &GroupRows) -> Option<Arbiter> {
     let was_served = group.heads.iter().any(|head| head.token > 0);
     if group.owners.is_empty() { was_served.then_some(Arbiter::Voters) } else { Some(Arbiter::Store) }
@@ -81,6 +87,8 @@ impl Nodes {
         Ruling { previous, tokens, arbiters, revision: self.revision, rows, beats }
     }
 
+    /// Gives node `id` the shard, and returns its new fencing token. Refuses if another node with a row holds the
+    /// shard, unless `claim.after` is that node's token, which shows a hand-over.
     fn claim(&self, groups: &mut [GroupRows], id: u64, claim: &Claim, floor: u64) -> Option<u64> {
         let head = *groups.get(claim.group.id as usize)?.heads.get(claim.shard as usize)?;
         let owner = owner(groups, claim.group.id, claim.shard)?;

@@ -2,6 +2,10 @@
 //!
 //! The steps follow the order of the heartbeat's fields, whose documentation is the specification. PostgreSQL's
 //! `durable_arbitrate` and the simulated store must do the same, which `conformance/arbitration.rs` checks.
+//!
+//! The *arbiter* decides which node owns each shard: either the store, or the cluster's voters. A node's *beat* counts
+//! its heartbeats, and its shards are free once its row is deleted. The *revision* rises when a row is deleted or gets
+//! a body, and a row's `since` is the revision of its creation.
 
 use std::collections::BTreeMap;
 
@@ -64,6 +68,8 @@ fn beat_of(db: &Connection, id: u64) -> Result<Option<u64>> {
         .optional()
 }
 
+/// Gives node `id` the shard, and returns its new fencing token. Refuses if another node with a row holds the shard,
+/// unless `claim.after` is that node's token, which shows a hand-over.
 fn claim(db: &Connection, id: i64, claim: &Claim, floor: u64) -> Result<Option<u64>> {
     let mut update = db.prepare_cached(
         "UPDATE durable_owners SET node = ?1,
@@ -76,6 +82,7 @@ fn claim(db: &Connection, id: i64, claim: &Claim, floor: u64) -> Result<Option<u
     update.query_row(values, |row| number(row, 0)).optional()
 }
 
+/// A group has entries for its owners once the store has adopted it. Without them, a token must have come from voters.
 fn arbiter_of(db: &Connection, group: Group) -> Result<Option<Arbiter>> {
     if db.prepare_cached("SELECT 1 FROM durable_owners WHERE group_id = ?")?.exists([group.id])? {
         return Ok(Some(Arbiter::Store));

@@ -2,6 +2,10 @@
 //!
 //! Messages are deleted and receipts emptied before new ones are added, so a commit never withdraws its own rows.
 //! PostgreSQL's procedure and the simulated store must do the same, which `conformance.rs` checks.
+//!
+//! The *head* has the owner's fencing token and a sequence. A *receipt* holds the reply to a request, for its repeats.
+//! A *pointer* is a further row of the receipts' table, which leads from a key to a receipt. Its id is a prefix for the
+//! key, the commit's sequence, and the receipt's id; `pointers::head` returns the first two.
 
 use rusqlite::{Connection, OptionalExtension as _, Result, ffi, params};
 
@@ -15,6 +19,7 @@ pub(super) fn apply(db: &Connection, group: Group, commit: &Commit) -> Result<He
         return Ok(before);
     }
     set_head(db, group, commit.shard, commit.head)?;
+    // A cancelled timer gives the prefix of its ids. An erased key gives an empty one, which matches all its messages.
     for (key, prefix) in commit.withdrawn() {
         db.prepare_cached(
             "DELETE FROM durable_messages INDEXED BY durable_messages_by_key
@@ -46,6 +51,7 @@ pub(super) fn apply(db: &Connection, group: Group, commit: &Commit) -> Result<He
         let row = params![receiver.id, at.shard, at.due as i64, &at.id[..], key, failures, &body[..]];
         db.prepare_cached("INSERT INTO durable_messages VALUES (?, ?, ?, ?, ?, ?, ?)")?.execute(row)?;
     }
+    // A group without such a row has version 1 of its entity.
     if commit.version > 1 {
         db.prepare_cached("INSERT OR IGNORE INTO durable_versions VALUES (?, ?)")?
             .execute((group.id, commit.version))?;
@@ -65,6 +71,7 @@ fn empty_receipts(db: &Connection, group: Group, head: &[u8]) -> Result<()> {
     Ok(())
 }
 
+/// Fails the transaction if the group to which a message is forwarded has been removed or replaced.
 fn check_receiver(db: &Connection, Group { id, shards, origin }: Group) -> Result<()> {
     let mut select = db.prepare_cached("SELECT 1 FROM durable_groups WHERE id = ? AND shards = ? AND origin = ?")?;
     select.query_row((id, shards, origin as i64), |_| Ok(())).optional()?.ok_or_else(|| {

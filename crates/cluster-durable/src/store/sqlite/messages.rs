@@ -2,6 +2,9 @@
 //!
 //! A lazy cursor yields positions and keys in order, so the queries need no `LIMIT`. A body is read only for a message
 //! that goes into the page.
+//!
+//! Timers and other messages are due by different clocks. The queries stop at the later clock, `now.latest()`, so each
+//! row must still be compared with its own, `now.of(position)`.
 
 use rusqlite::{Connection, Result, Row, params};
 
@@ -32,11 +35,14 @@ fn with_rows<T>(
     look(&mut select.query_map(params![group.id, which, after.due as i64, &after.id[..], now.latest() as i64], row)?)
 }
 
+/// The position and the key of the shard's first due message behind `after`.
 pub(super) fn first(db: &Connection, group: Group, after: &Position, now: Now) -> Result<Option<(Position, String)>> {
     let is_early = |row: &Result<(Position, String)>| row.as_ref().is_ok_and(|(at, _)| at.due > now.of(at));
     with_rows(db, group, after, None, now, |mut rows| Iterator::find(&mut rows, |row| !is_early(row)).transpose())
 }
 
+/// Gives the queries to [`Scans::page`], which applies the limits. `earlier` finds a key's due messages up to the
+/// scan's start, so that the owner can keep their order.
 pub(super) fn page(db: &Connection, group: Group, scans: &Scans, scan: &Scan) -> Result<Page> {
     let now = scans.now;
     let read = |position: Position, key| {

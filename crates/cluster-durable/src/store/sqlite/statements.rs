@@ -1,4 +1,7 @@
 //! Runs an operator's [`Statement`] on SQLite, and converts its values and rows.
+//!
+//! `store/sql.rs` builds the statements. Text comes back as a blob, and a NULL is an error. A new kind of [`Value`]
+//! also needs `postgres/statements.rs`.
 
 use rusqlite::types::{self, ValueRef};
 use rusqlite::{Connection, Result, params_from_iter};
