@@ -5,7 +5,7 @@
 //! To add one, add a variant, test `is_planted` where the mistake would be, and let a campaign look for it. Without the
 //! feature `planted`, each such test is constantly false.
 //!
-//! A *campaign* is a test in `tests/it` that runs simulations over many seeds. Tests plant a bug with
+//! A *campaign* is a test that runs simulations over many seeds. Tests plant a bug with
 //! `Settings::plant`.
 
 use std::cell::RefCell;

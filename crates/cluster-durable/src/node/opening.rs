@@ -6,7 +6,7 @@
 //!
 //! The *arbiter* decides which node owns each shard, and is either the cluster's voters or the store. A *replica* is a
 //! node that `crate::start` has started. The groups of one store share the arbiter's context and a `Poller`, which
-//! reads due messages.
+//! finds due messages.
 
 use std::io;
 use std::sync::Arc;

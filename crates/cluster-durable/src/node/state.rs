@@ -25,7 +25,7 @@ pub(crate) struct NodeState {
     /// Finds the group to which a handler's message goes.
     pub(super) directory: Arc<Directory>,
     next_request_id: Arc<AtomicU64>,
-    /// A poller reads the due messages of all groups in its store.
+    /// A poller finds the due messages of all groups in its store.
     pub(super) pollers: PerStore<Poller>,
     /// The node's membership and leases in each store that decides who owns the shards.
     pub(super) arbiters: PerStore<ArbiterContext>,
