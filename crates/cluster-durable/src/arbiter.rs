@@ -8,6 +8,8 @@
 //!   `admission`, `claims`, `peers` and `sides`.
 //! - `heartbeat_loop` calls the store, `probing` follows membership, and `joining` dials the servers in the rows.
 //! - `group` and `health` show the result to the shards and to the operator, and `allowlist` says where requests may go.
+//!
+//! An arbiter decides which node owns each shard. The other kind of arbiter is a quorum of members, the *voters*.
 
 mod admission;
 mod allowlist;

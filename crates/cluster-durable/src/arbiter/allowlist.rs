@@ -1,9 +1,10 @@
-//! The allowlist of the members to which a replica may pass a group's requests.
+//! The allowlist of the members to which a *replica*, a node whose shards the store grants, may pass a group's
+//! requests.
 //!
 //! A *row* is a process's entry in the store's membership table. A *term* is this node's ownership of one shard under
 //! one fencing token.
 //!
-//! Membership is no proof: a *stranger* has the cluster's token and serves the same group, but from another database,
+//! Membership is no proof: a *stranger* has the join token and serves the same group, but from another database,
 //! such as a copy. A process is *trusted* once this node has seen it write its row. Each replica also *vouches* for
 //! such servers by gossip, so that a replica without its store learns of new servers from those that it trusts.
 //!
@@ -17,6 +18,7 @@ use cluster_manager::{MemberInfo, NodeId};
 use crate::owner::database::identity::StoreIdentity;
 
 pub(super) struct Allowlist {
+    /// Gossips whom this node vouches for, and reads whom the others do.
     identity: Arc<StoreIdentity>,
     /// The lives of the trusted servers in the rows that this node has read last.
     registered: BTreeSet<u64>,
@@ -39,6 +41,7 @@ impl Allowlist {
         self.trusted = lives.filter(|life| self.registered.contains(life) || self.trusted.contains(life)).collect();
     }
 
+    /// Trusts the processes that a trusted member vouches for. This is for the time in which the rows cannot be read.
     pub(super) fn add_vouched(&mut self) {
         self.trusted.extend(self.identity.vouched_by(&self.trusted));
     }

@@ -8,6 +8,8 @@
 //!
 //! A claim may succeed although its answer is lost. So every shard that was ever claimed is released once it is out of
 //! use, and its entry stays until the store has confirmed the release.
+//!
+//! An *interval* is the time between two heartbeats at rest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +31,9 @@ pub(super) type Key = (u32, u32);
 
 /// The answer to a claim that has succeeded.
 pub(super) struct Lease {
+    /// Says whether the lease is still valid. Each heartbeat renews it for all shards together.
     pub(super) session: Arc<Session>,
+    /// The fencing token, which exceeds that of each earlier owner.
     pub(super) token: u64,
 }
 

@@ -5,6 +5,9 @@
 //!
 //! All mutable state is behind one mutex, which is never held across an await. A change that the store should hear of
 //! goes through `update`, which wakes the heartbeat loop.
+//!
+//! The *arbiter* is the store in its role of granting shards. A *heartbeat* is the call that renews the row and its
+//! terms, and a *server* is a process that was admitted to own shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -29,6 +32,7 @@ use crate::sync::lock;
 pub(crate) struct ArbiterContext {
     pub(super) cluster: WeakCluster,
     pub(super) node: NodeId,
+    /// Makes sessions, and tells when the node has stopped.
     pub(super) host: ArbiterHost,
     pub(super) timing: Timing,
     /// Whether the loops have been spawned.
@@ -43,6 +47,7 @@ pub(crate) struct ArbiterContext {
 }
 
 pub(super) struct State {
+    /// The state machine of this process's row, with what it knows of the other rows.
     pub(super) registration: Registration,
     /// Renews and ends all terms of the present row together.
     pub(super) session: Arc<Session>,
@@ -64,6 +69,7 @@ pub(super) struct GroupStatus {
     pub(super) name: String,
     /// Why this node may not serve the group.
     pub(super) refusal: Option<String>,
+    /// The members that are known to use this database, and not a copy of it.
     pub(super) allowlist: Allowlist,
     /// The members that may get the group's shards and requests. `None` would allow all.
     pub(super) servers: Option<BTreeSet<NodeId>>,
@@ -78,6 +84,7 @@ impl State {
         let are_terms_valid = self.session.is_valid();
         for (id, group) in &mut self.groups {
             group.allowlist.update(self.registration.servers(*id), &members);
+            // Without current rows, this node learns of new servers from the gossip of those that it trusts.
             if !are_terms_valid || self.store_failure.is_some() {
                 group.allowlist.add_vouched();
             }

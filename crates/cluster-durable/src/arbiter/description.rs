@@ -2,6 +2,9 @@
 //!
 //! The body is MessagePack with the names of the fields, and other releases read it. So a field may be added if its
 //! default suits older rows, but no field may be renamed.
+//!
+//! `ArbiterContext::new` fills in the fields that never change, the heartbeat loop sets `tokens`, and `Registration`
+//! sets the rest.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,12 +22,14 @@ pub(super) struct Description {
     pub(super) life: u64,
     /// A process has a row for each handle of a store, since it cannot tell whether two lead to one database.
     pub(super) handle: u32,
+    /// Where the other members reach the process, each as `ip:port`.
     pub(super) addresses: Vec<String>,
     pub(super) cluster: String,
     /// The fingerprints of the join tokens that the process accepts. A fingerprint lets nobody join.
     pub(super) tokens: Vec<String>,
+    /// For how long the row's heartbeat may stand still before the others delete the row.
     pub(super) pause_budget_ms: u64,
-    /// Whether the process was admitted. A row never goes back to waiting: the process takes a new row instead.
+    /// Whether the process was admitted to own shards. A row never goes back to waiting: the process takes a new one.
     pub(super) is_server: bool,
     /// The ids of the groups whose shards the process may claim.
     pub(super) groups: BTreeSet<u32>,
@@ -49,6 +54,7 @@ impl Description {
         self.cluster == other.cluster && (has_only_certificates || shares_a_token)
     }
 
+    /// The addresses through which another process can join this one.
     pub(super) fn seeds(&self) -> impl Iterator<Item = SocketAddr> {
         self.addresses.iter().filter_map(|address| address.parse().ok())
     }

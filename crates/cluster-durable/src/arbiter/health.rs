@@ -1,4 +1,4 @@
-//! Words the arbiter's problems, and shows them in health and in the log.
+//! Words the problems of a node whose shards the store grants as their *arbiter*, and shows them in health and the log.
 //!
 //! A *row* is a process's entry in the store's membership table. A *term* is this node's ownership of one shard under
 //! one fencing token.
@@ -6,6 +6,9 @@
 //! An *obstacle* keeps this node from serving, and makes it unready. Two problems are only warnings: an *outsider* has
 //! a row but cannot reach this node, and a *stranger* is a member that serves without a row. Users' alerts name the
 //! kinds, which `docs/replicas.md` lists, so they must stay.
+//!
+//! `Registration::obstacle` finds an obstacle, and the heartbeat loop passes it here. A `ProblemSlot` shows one problem
+//! in health until it is cleared or dropped.
 
 use std::time::Duration;
 

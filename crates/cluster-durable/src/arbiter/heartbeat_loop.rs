@@ -7,6 +7,10 @@
 //!
 //! Only one heartbeat is in flight at a time. The *terms*, this node's leases, count from the sending of the last one
 //! that succeeded, so they expire before another node may evict the row.
+//!
+//! A term lasts for the *pause budget*, the longest pause of a process that the cluster tolerates. The *session* renews
+//! and ends all terms of a row together. `Ruling::previous` is the *beat*, a rising number, that the row had before,
+//! and is `None` if the row is gone. A *life* is the id of one run of a process.
 
 use std::collections::VecDeque;
 use std::io;

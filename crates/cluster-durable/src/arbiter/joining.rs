@@ -46,6 +46,7 @@ pub(super) async fn run(context: &ArbiterContext) {
 
 /// Makes one attempt, and returns the reason if all seeds have failed.
 async fn join(context: &ArbiterContext, seeds: &[Seed]) -> Option<String> {
+    // A row that may have come with a copy of the database is not dialled, since it leads into the original's cluster.
     let addresses = Vec::from_iter(seeds.iter().filter(|seed| seed.may_dial).map(|seed| seed.address));
     if addresses.is_empty() {
         return None;

@@ -5,6 +5,9 @@
 //! silence.
 //!
 //! Silence counts only while the store answers this node, so an outage of the store evicts nobody.
+//!
+//! The *pause budget* is the longest pause of a process that the cluster tolerates. A beat follows its process's wall
+//! clock, in milliseconds. The *ring* is the rows in the order of their ids.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +25,7 @@ const WATCHED: usize = 8;
 /// A row's own pause budget is believed up to this.
 const BUDGET_MAX: Duration = Duration::from_secs(600);
 
-/// Evicts a row whatever its beat.
+/// Evicts a row whatever its beat. This is the largest integer of SQL.
 pub(super) const ANY_BEAT: u64 = i64::MAX as u64;
 
 pub(super) struct Peers {
@@ -81,6 +84,7 @@ impl Peers {
                 peer.description = Description::decode(&row.body);
             }
         }
+        // The ruling has all beats if it has the rows, and otherwise only the watched ones.
         for (id, beat) in &ruling.beats {
             let Some(peer) = self.by_id.get_mut(id) else { continue };
             let former = peer.beat.replace(*beat);

@@ -5,6 +5,9 @@
 //!
 //! Only proof that a process has ended may mark its *row*, its entry in the store's membership table, for eviction
 //! here. Eviction deletes the row and frees its shards. A silent process may still reach the store.
+//!
+//! The *arbiter* is the store in its role of granting shards. A confirmed suspect counts as unreached when the
+//! heartbeat loop decides who serves. An *interval* is the time between two heartbeats, and `Timing::late` is three.
 
 use cluster_manager::cluster::Events;
 use cluster_manager::types::{Claim, Delivery, EventKind, Finding};
@@ -44,6 +47,7 @@ pub(super) async fn follow(context: &ArbiterContext, mut events: Events) {
     std::future::pending().await
 }
 
+/// Sends heartbeats more often for a while, because a member that arrives is about to change the rows.
 fn handle_arrival(context: &ArbiterContext) {
     let Some(cluster) = context.cluster.upgrade() else { return };
     context.update(|state| {

@@ -7,6 +7,12 @@
 //! back: after a `Loss`, the process abandons the row and takes a new one.
 //!
 //! A shard is claimed only once the store has confirmed that the row lists its group, so the others see every claimant.
+//!
+//! A group's *arbiter* grants its shards, and is either the store or a quorum of members, the *voters*. A row has a
+//! *body*, the encoded `Description`, and a *beat*, which each heartbeat raises. A *peer* is another row. It
+//! `has_beaten` once its beat was seen to rise, is *verified* once it is known not to have come with a copy of the
+//! database, and is *late* after three missed heartbeats. It is *evicted*, or deleted, when it has been silent for the
+//! *pause budget*. A *path* is the direct connection to its process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -54,6 +60,7 @@ struct Row {
 }
 
 struct ConfirmedRow {
+    /// The store's revision at which the row was created. A lower one means an older row.
     since: u64,
     beat: u64,
     description: Description,
@@ -93,14 +100,19 @@ pub(super) struct Seed {
 /// Why a process gives up its row, and with it all terms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Loss {
+    /// Another process has deleted the row.
     Evicted,
+    /// The row has an older beat than the store has confirmed, as after a restore.
     StoreWentBack,
+    /// This server has been on the losing side of a partition for a pause budget.
     Partition,
+    /// One of the row's groups has gone to the voters or to another cluster.
     GroupTaken,
 }
 
 /// Why a process may not serve a group.
 pub(super) enum Obstacle<'a> {
+    /// The store has yet to confirm that the row lists the group.
     Starting,
     /// The rows of servers that seem to have ended, such as this one, have yet to be evicted.
     Orphaned(&'a Description),
@@ -108,6 +120,7 @@ pub(super) enum Obstacle<'a> {
     Apart(Vec<&'a Peer>),
     /// This process of another cluster had the group first.
     OtherCluster(&'a Description),
+    /// The voters are the group's arbiter.
     Voters,
 }
 
@@ -202,6 +215,7 @@ impl Registration {
         ruling: &Ruling,
         grant: impl Fn(u64) -> Lease,
     ) -> Result<Vec<Description>, Loss> {
+        // `previous` is the beat that the row had before this heartbeat, if there was a row.
         let previous = ruling.previous.ok_or(Loss::Evicted)?;
         // A store that has lost heartbeats also has outdated owners, whose releases nobody would send again.
         if self.row.stored.as_ref().is_some_and(|stored| previous < stored.beat) {

@@ -8,7 +8,7 @@
 
 use super::description::Description;
 
-/// Whether either process says that it cannot reach the other.
+/// Whether either process says that it cannot reach the other. A `life` is the id of one run of a process.
 pub(super) fn are_apart(a: &Description, b: &Description) -> bool {
     a.unreached.contains(&b.life) || b.unreached.contains(&a.life)
 }

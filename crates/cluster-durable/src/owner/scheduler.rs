@@ -16,6 +16,10 @@
 //!
 //! A key runs one message at a time. At most one read is in flight, and it may return rows that have been deleted since
 //! it began, so the scheduler forgets no settled or withdrawn message until that read has ended.
+//!
+//! A *message* waits in the store, while a *request* has a waiting caller and does not pass through here. A `Position`
+//! orders a shard's messages by due time, in milliseconds since 1970, and then by id. A turn *withdraws* messages by
+//! cancelling or erasing them.
 
 mod cursors;
 mod failures;
@@ -59,6 +63,7 @@ const SKIPPED_MAX: usize = 256;
 pub(crate) enum Predecessor {
     /// This process, one that has handed the shard over, or nobody. No message can have ended it.
     Survived,
+    /// Another process, which may have crashed.
     Other,
 }
 
@@ -82,6 +87,7 @@ pub(crate) enum CrashCheck {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Time {
     pub(crate) instant: Instant,
+    /// The wall clock for timers, and the store's clock for other messages. `earliest()` is the lesser of the two.
     pub(crate) now: Now,
     /// How long the store's last call took.
     pub(crate) latency: Duration,
@@ -125,6 +131,7 @@ impl Read {
 pub(crate) enum Unreadable {
     /// The first message after this position.
     After(Term, Position),
+    /// The messages of this overflowed key.
     Key(Arc<str>),
 }
 
@@ -176,6 +183,7 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
+    /// `slots` is how many messages may run at once, and `timeout` is the time that one handler may take.
     pub(crate) fn new(slots: usize, timeout: Duration, now: Instant) -> Self {
         let slots = RunSlots::new(slots, timeout, now);
         let resources = Resources { slots, sources: Sources::default(), memory: Memory::default(), is_by_key: false };

@@ -9,6 +9,10 @@
 //!
 //! Only a message's own fault may move it or use an attempt. For any other delay it is *parked*: it gives up its slot,
 //! and stays first in its key's mailbox.
+//!
+//! A *slot* is the right to run, and a *mailbox* is a key's queue in the scheduler. The `CrashCheck` guards against a
+//! message that ends its process: its row is *marked* before the run, and the next owner delays it if the mark is still
+//! there. A *request* shares the key's lock, but is not stored, and has a caller that waits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +49,7 @@ enum Halt {
 
 /// What a parked message waits for.
 enum Wait {
+    /// The store has failed to return the key's current state.
     ReadableState,
     /// The process of an earlier run has ended, and should be back before the message runs again.
     CrashPause,
@@ -204,6 +209,7 @@ async fn take_turn(access: &mut KeyAccess<'_>, run: &Run) -> Result<(Staged, Out
     memory.iter_mut().for_each(|memory| memory.resize(effects.weight()));
     effects.consumed = Some(run.message.position.clone());
     effects.postponed = error.as_ref().map(|error| match error {
+        // The message needs a newer program or a group that does not exist yet, so it uses no attempt.
         RunError::NotYet(_) => retries::after_wait(&run.message, group.database.now()),
         _ => retries::after_failure(&run.message, group.database.now()),
     });

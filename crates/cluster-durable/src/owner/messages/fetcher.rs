@@ -3,6 +3,9 @@
 //! The rate limit is a leaky bucket that is charged after each call, for the rows that it has returned. The size of a
 //! call adapts to how the store answers. The scheduler must hear the outcome of each read before it is asked for the
 //! next.
+//!
+//! A read has several *scans*, each of which returns a *page* of one shard's messages. A page has a `stop` if it was
+//! cut short, and is `None` if it is out of date. A `Term` is a shard with this node's fencing token for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +21,8 @@ use crate::owner::shard::freshness::KnownHead;
 use crate::owner::shard::loaded::Term;
 use crate::store::calls::pause_after;
 
-/// The rows of the first call and of the largest. Both are small, because a page may take 64 KiB for each row.
+/// The rows of the first call and of the largest. Both are small, because each row may take
+/// `DEFAULT_MESSAGE_LEN_MAX` (64 KiB), which makes 32 MiB for the largest call.
 const ROWS_FIRST: usize = 128;
 const ROWS_MAX: usize = 512;
 
@@ -40,6 +44,7 @@ pub(crate) async fn run(group: Arc<GroupContext>) {
         }
         let known = read.terms().map(|term| known_head(&group, term));
         let began = Instant::now();
+        // The count of successful calls lets the scheduler tell a bad row from an outage.
         let answers = database.answers();
         match database.due(&Vec::from_iter(known), &read.scans).await {
             Ok(pages) => {
@@ -77,6 +82,7 @@ pub(crate) async fn run(group: Arc<GroupContext>) {
 /// Asks for fewer rows if the group allows long messages, so that those add at most 32 MiB to a call. A store that limits
 /// bytes exceeds them by at most one message in each page. With any other store, every row may be long.
 fn call_sizer(group: &GroupContext) -> BatchSizer {
+    // The scheduler gives each scan at least `ROWS_MIN` rows, unless the whole call has fewer.
     let rows_per_long_message = if group.database.store().limits_bytes() { ROWS_MIN } else { 1 };
     let divisor = group.address.entity.message_len_max.div_ceil(rows_per_long_message * DEFAULT_MESSAGE_LEN_MAX).max(1);
     BatchSizer::new(ROWS_FIRST / divisor, ROWS_MAX / divisor)

@@ -15,9 +15,10 @@ use crate::store::Message;
 
 const CRASHED: &str = "was running when its process ended or lost the shard";
 
-/// What the commit of a message's turn records.
+/// How one attempt at a message has ended. `delivery` decides that.
 pub(super) enum Outcome {
     Applied,
+    /// The run has failed with this error, and the message is tried again later.
     Failed(String),
     /// An earlier run may have ended its process, so the message is postponed without a run.
     Crashed {
@@ -59,8 +60,10 @@ pub(super) fn report_crash(group: &GroupContext, key: &str, pause_s: u64) {
     group.monitor.report(Problem::MessageCrashes(pause_s), &problem);
 }
 
+/// Makes the entry for the list, which expires some time after `next_by`. `pause` is the longest wait for the retry.
 fn failure(group: &GroupContext, message: &Message, pause: Duration, error: String) -> Failure {
     let at = Instant::now();
+    // `of` picks the clock by which this message is due, in milliseconds since 1970.
     let age = group.database.now().of(&message.position).saturating_sub(retries::first_due(message));
     let next_by = deadline_after(at, pause.saturating_add(group.address.entity.message_timeout));
     Failure { at, age: Duration::from_millis(age), next_by, error }

@@ -5,6 +5,9 @@
 //! back*, from the start of each shard, to find rows that became visible late and the oldest message.
 //!
 //! The poller holds its groups weakly, also during a call, so that it keeps none alive.
+//!
+//! A `Position` is a message's shard, due time in milliseconds since 1970, and id. `Now::of` picks the clock by which
+//! it is due: the wall clock for a timer, and otherwise the store's.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -40,6 +43,7 @@ pub(crate) struct Poller {
 }
 
 struct PollLoop {
+    /// Makes the call, and estimates the store's clock from the answer.
     clock: Arc<ClockSync>,
     groups: Mutex<Vec<Weak<GroupContext>>>,
 }
@@ -47,8 +51,10 @@ struct PollLoop {
 /// One group's part of a poll.
 struct GroupPoll {
     group: Weak<GroupContext>,
+    /// Each shard that this node owns, with the position up to which the scheduler has read everything.
     shards: Vec<(Term, Position)>,
-    /// These are taken before the call, whose answer may have a message that has ended since.
+    /// How long each running message has run, by its id. The times are taken before the call, whose answer may have a
+    /// message that has ended since.
     run_times: BTreeMap<Bytes, Duration>,
 }
 

@@ -26,6 +26,7 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(crate) struct BacklogCounter {
+    /// The cached count from the store. It is `None` once it has expired, or if the call has failed.
     count: Mutex<Option<u64>>,
     is_wanted: Notify,
     has_counted: Notify,
@@ -40,6 +41,7 @@ pub(crate) struct Backlog {
 
 impl BacklogCounter {
     pub(crate) async fn backlog(&self, group: &GroupContext) -> Backlog {
+        // The scheduler knows only the messages that it has read into memory.
         let read = group.scheduler.lock().waiting() as u64;
         if group.scheduler.polled_lag() <= LAG_MIN {
             return Backlog { count: read, is_complete: true };
@@ -63,6 +65,7 @@ impl BacklogCounter {
             if shards.is_empty() {
                 continue;
             }
+            // Timers and other messages are due by different clocks. The later clock covers both.
             let due_by = Some(database.now().latest());
             let selection = Selection { shards, due_by, wants_count: true, ..Selection::default() };
             let began = Instant::now();

@@ -2,6 +2,10 @@
 //!
 //! Data is read straight from the store, so it can be seen while its shard has no owner. Nothing here may write to the
 //! store: a change is sent to the key's owner, where `retry_or_drop` makes it. A new route goes into `answer`.
+//!
+//! A *message* waits in the store, while a *request* has a caller that waits. The *backlog* is the messages that are
+//! due and not applied. A new metric needs a `Definition`, a value in `metrics`, a row in `docs/metrics.md`, and a
+//! place in the test below.
 
 mod messages;
 mod parameters;
@@ -91,7 +95,8 @@ impl Inspector {
         parameters.finish()?;
         range.check().map_err(LayerError::Invalid)?;
         let database = &self.group.database;
-        // One key beyond the limit shows whether there is another page.
+        // One key beyond the limit shows whether there is another page. The keys are of all shards: the 0 only picks
+        // the shard for a proof of freshness, which is not used here.
         let mut keys =
             from_store(database.store().list(database.group(), 0, &range.first(), range.limit + 1)).await?.rows;
         keys.retain(|key| key.starts_with(&range.prefix));

@@ -3,6 +3,10 @@
 //! Either is a turn of that key, which deletes the message's row and withdraws its id, so that the scheduler cannot run it
 //! too. A retry runs the handler here. It does not just make the row due, because a read that is under way could then find
 //! the message at both its old and its new time.
+//!
+//! A *turn* holds the key's lock, and *stages* its `Effects` for the next commit. `inspector::messages` sends the
+//! `Mend`, which names the message and the `Remedy`, and words the answer. After `Refusal::Again` nothing has changed,
+//! and after `Refusal::Unknown` the change may have been made.
 
 use std::sync::Arc;
 
@@ -75,6 +79,7 @@ async fn take_turn(group: &GroupContext, shard: &Arc<LoadedShard>, mend: &Mend) 
         Remedy::Drop => log(group, &message, "an operator has dropped a message"),
     }
     staged.committed().await?;
+    // The row is gone, so the scheduler may forget the withdrawal.
     group.scheduler.update(|scheduler| scheduler.handle_commit(shard.term(), shard.known().sequence));
     if *remedy != Remedy::Drop {
         group.monitor.count_message();
@@ -101,7 +106,7 @@ async fn retry(
 
 /// Reads the message again, since the operator's listing may be stale. The key must be locked, so that the row stays.
 async fn find(group: &GroupContext, shard: &Arc<LoadedShard>, mend: &Mend) -> Result<Option<Message>, Refusal> {
-    // An earlier turn of the key may have consumed the row, so the read follows a commit.
+    // An earlier turn of the key may have consumed the row, so the read follows the commit of an empty turn.
     shard.check_commits()?;
     group.commit_queue.touch(shard)?.committed().await.map_err(|refusal| Refusal::Again(refusal.into_reason()))?;
     let after = Position { shard: shard.index(), due: mend.due, id: just_before(&mend.id) };

@@ -13,6 +13,9 @@
 //!
 //! The back cursor skips nothing, and advances only through the time whose commits are most likely visible
 //! (`Time::likely_visible`). Rewinding is always safe, because the caller drops the messages that it knows.
+//!
+//! Due times are milliseconds since 1970. Timers are due by the wall clock and the other, *plain* messages by the
+//! store's clock, and `Now::earliest` is the lesser of the two. Up to `Time::certain`, no commit is still under way.
 
 use super::Time;
 use crate::store::Position;
@@ -38,6 +41,7 @@ impl Cursors {
         Self { front, is_front_behind: false, back, earliest_hint: None, latest_hint: 0 }
     }
 
+    /// The position before all messages that are due at this time or later.
     fn before(&self, due: u64) -> Position {
         Position::before(self.back.shard, due)
     }

@@ -16,7 +16,7 @@ const COUNT_MAX: usize = 10_000;
 const ERROR_LEN_MAX: usize = 300;
 
 /// A failure is forgotten when its next attempt is this much overdue. The message has then been deleted by hand, or
-/// waits in a backlog, which the polls report.
+/// waits behind other due messages, whose lag the poller reports.
 const GRACE: Duration = Duration::from_secs(120);
 
 /// A message's shard, key and id.
@@ -46,6 +46,7 @@ impl Failures {
         self.0.remove(name);
     }
 
+    /// Forgets the failures of a key's cancelled or erased messages, whose ids the `scope` covers.
     pub(super) fn withdraw(&mut self, shard: u32, key: &str, scope: &Scope) {
         if !self.0.is_empty() {
             // Appending a zero byte gives the next possible key.
@@ -54,6 +55,7 @@ impl Failures {
         }
     }
 
+    /// Forgets the failures of a shard that this node gives up.
     pub(super) fn close(&mut self, shard: u32) {
         let start = |shard| (shard, String::new(), Bytes::new());
         self.remove_within(start(shard)..start(shard + 1), &Scope::All);

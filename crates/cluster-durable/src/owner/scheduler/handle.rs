@@ -2,6 +2,10 @@
 //!
 //! This is a monitor. A change that may allow a read or a run must send the signal, as `update` does. Each signal has
 //! one waiter, and `Notify` keeps a permit for it, so no wake-up is lost between unlocking and waiting.
+//!
+//! A *read* fetches due messages from the store, and a *poll* asks only for each shard's first. A *run* is one attempt
+//! at a message, and takes one of a limited number of *slots*. Its `Ticket` goes to `handle_staged` and then to
+//! `handle_settled`.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;

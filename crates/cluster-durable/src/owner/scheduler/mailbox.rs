@@ -5,6 +5,9 @@
 //!
 //! Every byte that is added to `Memory` must be taken off again: by `Mailbox::remove` while the message waits, and by
 //! `Memory::release` once it has started.
+//!
+//! Each read has a `Kind`. The *front* cursor finds a shard's new messages, and the *back* cursor finds the *backlog*,
+//! which is what the front has left behind. A *key* read fetches one overflow. All sizes and weights are in bytes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -40,6 +43,7 @@ pub(super) struct Memory {
     messages: usize,
     /// The part of `messages` that was prefetched and still waits.
     prefetched: usize,
+    /// The bytes of the mailboxes themselves.
     mailboxes: usize,
 }
 
@@ -103,6 +107,7 @@ pub(super) struct Mailbox {
     pub(super) is_read_queued: bool,
     /// The messages that have not started, in the order of their positions.
     waiting: VecDeque<Waiting>,
+    /// The weight of `waiting`.
     bytes: usize,
     /// How many messages run, or wait for their commit.
     unsettled: usize,

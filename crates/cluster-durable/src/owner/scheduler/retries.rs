@@ -16,6 +16,9 @@
 //!
 //! The numbers saturate. A sender's revision is below 2<sup>53</sup>, so the tag `00` means that there is no retry
 //! state. A paused message that has not failed yet has the start of its pause in the last field.
+//!
+//! A *plain* message is one that is no timer. It is due by the store's clock, `Now::plain`, and a timer by the wall
+//! clock, `Now::timers`. Both are milliseconds since 1970. `messages::delivery` commits the rows that are made here.
 
 use std::time::Duration;
 
@@ -50,7 +53,9 @@ const FIRST_DUE_MAX: u64 = (1 << 32) - 1;
 /// The tag of a message that is suspected of crashes, with the count of its marked runs in a row that have not ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mark {
+    /// A run has begun, and is included in the count.
     Running(u32),
+    /// A later owner has found the message marked as running, and makes it wait.
     Paused(u32),
 }
 

@@ -23,6 +23,7 @@ pub(super) enum Slot {
 
 #[derive(Debug)]
 pub(super) struct RunSlots<T> {
+    /// The keys that wait for a slot, by arrival and by rank. An `Arrival` is the handle of one entry.
     ready: FairQueue<T>,
     free_common: usize,
     free_reserved: usize,

@@ -6,10 +6,14 @@
 //! - A key's *overflow* is the range of its messages that were left in the store, usually because its mailbox was full.
 //!   The cursors skip such a key, and a *key read* fetches the overflow once the mailbox has drained.
 //! - A *straggler* is a message that became visible after the back cursor had passed its position.
-//! - A message is *settled* once the store has the outcome of its run. `Time::likely_visible` is unrelated.
+//! - A message is *settled* once the store has the outcome of its run.
 //!
 //! Reads overlap, so `known_ids` keeps a message from running twice. A key with an overflow accepts no message, so that
 //! none overtakes an earlier one. Whatever fills or drains a mailbox must end with `advance_key`, or the key stalls.
+//!
+//! A `Position` orders messages by due time, in milliseconds since 1970, and then by id. Timers are due by the wall
+//! clock, and the other, *plain* messages by the store's clock. A message is dated before its commit, so rows appear
+//! late: they are probably all visible up to `Time::likely_visible`, and surely up to `Time::certain`.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -52,6 +56,7 @@ pub(super) struct Resources {
 #[derive(Debug)]
 pub(super) struct ShardMailboxes {
     pub(super) term: Term,
+    /// Whether the shard's last owner may have crashed.
     predecessor: Predecessor,
     opened: Time,
     cursors: Cursors,
@@ -65,6 +70,7 @@ pub(super) struct ShardMailboxes {
     known_ids: HashSet<Bytes>,
     /// What is left of the crash check of each message that was put back, by its id.
     remaining_checks: BTreeMap<Bytes, CrashCheck>,
+    /// The messages that were cancelled or erased, and that a read may still return.
     pub(super) withdrawals: Withdrawals,
     /// The last message that a poll has found in the range that the back cursor has passed.
     straggler: Option<Position>,
@@ -189,6 +195,7 @@ impl ShardMailboxes {
             Kind::Key => Position::before(self.term.shard, self.cursors.unsure_from(time)),
         };
         if source.kind == Kind::Front {
+            // The sender's clock may be ahead, so the read reaches as far as the hints do.
             call.now.plain = call.now.plain.max(self.cursors.latest_hint());
         }
         match source.key.as_ref().map(|key| &self.mailboxes[key]) {
@@ -281,6 +288,7 @@ impl ShardMailboxes {
                 left_to_back.insert(message.key);
                 continue;
             }
+            // `lets_run` holds back a timer or a retry that is not due yet.
             if self.known_ids.contains(&message.position.id) || !time.now.lets_run(&message) {
                 continue;
             }
@@ -401,7 +409,10 @@ impl ShardMailboxes {
         }
         let Time { instant, now: clocks, latency } = self.opened;
         let may_have_died = self.predecessor == Predecessor::Other;
+        // A message is inherited if it was due at the takeover by either clock. A slow store lengthens the period.
         let is_inherited = message.position.due <= clocks.latest() && now < instant + CRASH_CHECK_PERIOD + 4 * latency;
+        // A mark is stored in the row, and counts the runs in a row that began and never ended. `Wait` pauses the
+        // message in its place, `Postpone` counts it as failed, and `Mark` commits a mark before the run.
         match Mark::of(message) {
             Some(Mark::Running(1)) if may_have_died && message.failures == 0 => CrashCheck::Wait,
             // The shard has moved during that wait.

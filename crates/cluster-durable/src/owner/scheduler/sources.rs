@@ -23,7 +23,7 @@ use super::Term;
 /// A call has only as many sources as get this many rows each.
 pub(crate) const ROWS_MIN: usize = 8;
 
-/// After this many failures, a read of 512 rows has shrunk to a single row.
+/// After this many failures, the largest read (`fetcher::ROWS_MAX`, 512 rows) has shrunk to a single row.
 const FAILURES_UNTIL_UNREADABLE: u32 = 6;
 
 /// The pause after an answer that was out of date. For an unreadable source, it doubles up to `PAUSE_MAX`.
@@ -54,6 +54,7 @@ const SEARCH_PAGES: u32 = 4;
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) kind: Kind,
+    /// The shard, with the fencing token under which this node owns it.
     pub(super) term: Term,
     /// The key, if the kind is `Kind::Key`.
     pub(super) key: Option<Arc<str>>,

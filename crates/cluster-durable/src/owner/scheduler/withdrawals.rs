@@ -16,7 +16,9 @@ use crate::owner::shard::effects::Withdrawal;
 pub(super) enum Scope {
     /// The earlier settings of a timer, with the id that this turn's would have.
     Before(Vec<u8>),
+    /// The message with this id, which an operator has dropped or run.
     Only(Bytes),
+    /// All messages of a key that is erased.
     All,
 }
 
@@ -38,6 +40,7 @@ pub(super) struct Withdrawals {
 }
 
 impl Scope {
+    /// A named timer's id has its name, the owner's fencing `token` and the `turn`, so later settings sort higher.
     pub(super) fn of(withdrawal: &Withdrawal, token: u64, turn: u64) -> Self {
         match withdrawal {
             Withdrawal::Timer(name) => Self::Before(message_id::named(name, token, turn)),

@@ -3,6 +3,10 @@
 //! The messages come from the store. Their last errors are only in their owners' memory, and are added if those answer.
 //! A change is optimistic: it names the position at which the message was seen, and starts over if that has moved. An
 //! error may say that nothing has changed only if that is certain.
+//!
+//! A change goes to the key's owner as a `Mend`, and `retry_or_drop` makes it there. A *position* is a message's shard,
+//! due time and id. Timers and other messages are due by different clocks: `Now::of` picks a message's own, and
+//! `Now::latest` the later one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +29,7 @@ use crate::wire::extension::{Extension, Mend, Mended, Remedy};
 
 const LIMIT_BY_DEFAULT: u32 = 20;
 
-/// The limits of a page. The bytes suffice for a full page of messages that keep to the default length.
+/// The limits of a page. The bytes suffice for a full page of messages that keep to the default 64 KiB.
 const LIMIT_MAX: u32 = 100;
 const BYTES_MAX: usize = 7 * 1024 * 1024;
 
@@ -51,6 +55,7 @@ pub(super) async fn list(group: &GroupContext, mut parameters: Parameters) -> Re
     let after = parameters.cursor()?;
     let limit = parameters.limit(LIMIT_BY_DEFAULT, LIMIT_MAX)?;
     parameters.finish()?;
+    // A store that ignores `bytes_max` is asked only for as many messages as fit at their longest.
     let fitting = (BYTES_MAX / group.address.entity.message_len_max.max(1)) as u32;
     let limit = if group.database.store().limits_bytes() { limit } else { limit.min(fitting) };
     let selection = Selection {
@@ -154,6 +159,7 @@ async fn ask_owner(group: &GroupContext, message: &Message, remedy: Remedy) -> R
         |reason| LayerError::Unavailable(format!("it may have been done, so list the key's messages: {reason}"));
     match group.address.ask(position.shard, Extension::Mend(mend), timeout).await {
         Ok(Ok(outcome)) => format::decode("the outcome", &outcome).map_err(unknown),
+        // `Refusal::Failed` means that the owner does not know the call. A handler's failure is `Mended::Failed`.
         Ok(Err(Refusal::Failed(_))) if remedy == Remedy::RetryIgnoringUnknownFields => Err(LayerError::Conflict(
             "the key's owner has 0.6.0 or older, which cannot ignore unknown fields: upgrade it".into(),
         )),

@@ -65,6 +65,7 @@ impl Parameters {
         Ok(self.parse("limit", &format!("1 to {most}"), in_range)?.unwrap_or(default))
     }
 
+    /// Takes `after`: the due time, in milliseconds since 1970, and the id of the last page's last message.
     pub(super) fn cursor(&mut self) -> Parsed<Option<(u64, Bytes)>> {
         self.parse("after", "the `next` of the last page", |text| {
             let (due, id) = text.split_once('.')?;
