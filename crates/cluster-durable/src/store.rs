@@ -5,8 +5,10 @@
 //! keeps out the shard's former owners. The store never interprets a body.
 //!
 //! A *request* has a caller who waits for its reply. A *message* is a request that a handler has left in the store for
-//! later. A new method of [`Store`] needs a default, so that users' stores still compile. Implement it in
-//! `postgres.rs`, `sqlite.rs` and `simulated.rs` under `store/`, and check it in `conformance.rs`.
+//! later.
+
+// A new method of `Store` needs a default, so that users' stores still compile. Implement it in
+// `postgres.rs`, `sqlite.rs` and `simulated.rs` under `store/`, and check it in `conformance.rs`.
 
 pub(crate) mod calls;
 mod conformance;
