@@ -49,7 +49,7 @@ pub(crate) struct Merged {
 
 /// The names of the unknown fields that are neither nil, false, zero nor empty, by their numbers among the entries of
 /// all maps in `stored`. Unlike a name, such a number means one field to every program, and `docs/wire.md` defines it.
-/// An entry that does not matter is skipped with all that it contains.
+/// An entry whose number `matters` rejects is skipped with all that it contains.
 pub(crate) fn used_fields<T: Serialize + DeserializeOwned>(
     stored: &[u8],
     decoded: &T,
@@ -61,6 +61,9 @@ pub(crate) fn used_fields<T: Serialize + DeserializeOwned>(
 
 impl Reading<'_> {
     /// The stored value and the rewritten one as trees, or `None` if no field can have vanished.
+    ///
+    /// The program has just decoded these bytes and encoded the result, so parsing them and repeating that round trip
+    /// fail only for a type whose serde code is not deterministic. Such a type gets `None` too, and keeps no fields.
     fn trees(self) -> Option<(Node, Node)> {
         if is_permutation(self.stored, self.rewritten) {
             return None;
@@ -83,7 +86,8 @@ impl Reading<'_> {
     }
 
     /// Adds the unknown fields to `after`, which a handler has made of the value, and which `shaped` encodes anew.
-    /// Returns `None` if the fields would change what this program reads, as another variant of an untagged enum may.
+    /// Returns `None` if the fields would change what this program reads, as another variant of an untagged enum may,
+    /// or if the program cannot read its own new state. The caller then refuses the change, and the stored state stays.
     pub(crate) fn keep_fields(self, after: Bytes, shaped: &dyn Fn() -> Option<Shaped>) -> Option<Merged> {
         let plain = Merged { value: after, dropped: BTreeSet::new() };
         let Some((stored, before)) = self.trees() else { return Some(plain) };
