@@ -140,6 +140,7 @@ impl<'a> Verdicts<'a> {
         let informed = Vec::from_iter(leaving.into_iter().flat_map(|packets| packets.senders_at(by, at)).chain([by]));
         let has_arrived = |(other, then): &(usize, u64)| {
             informed.iter().any(|node| self.linked().arrival(*other, *then, *node).is_some_and(|heard| heard <= at))
+                || self.has_told_while_leaving(*other, by, *then, at)
         };
         let known: Vec<Known> = known.collect();
         let by_votes = known.iter().any(|known| votes::allow(known, self.pause_budget));
@@ -147,6 +148,17 @@ impl<'a> Verdicts<'a> {
             return Ok(());
         }
         Err(("a verdict has the votes that it needs", format!("the evidence available was {:?}", known[0])))
+    }
+
+    /// Whether `reader` has read a packet of `sender` between two times, while `sender` was leaving and so on no path.
+    fn has_told_while_leaving(&self, sender: usize, reader: usize, from: u64, to: u64) -> bool {
+        let times = self.packets.map_or(&[][..], |packets| packets.read_since(reader, sender, from));
+        times.iter().take_while(|read| **read <= to).any(|read| self.is_leaving(sender, *read))
+    }
+
+    fn is_leaving(&self, node: usize, at: u64) -> bool {
+        let latest = self.truth.processes(node).iter().rfind(|process| process.ran.from <= at);
+        latest.is_some_and(|process| process.left && process.ran.to <= at)
     }
 
     /// What a node could know at a time about the silence of a process, with or without the recent votes of members that it
@@ -178,10 +190,7 @@ impl<'a> Verdicts<'a> {
     /// and the judge has not seen it go.
     fn vote_while_leaving(&self, voter: usize, judge: usize, about: usize, process: Process, at: u64) -> Option<u64> {
         let packets = self.packets?;
-        let is_leaving = |node| {
-            let latest = self.truth.processes(node).iter().rfind(|process| process.ran.from <= at);
-            latest.is_some_and(|process| process.left && process.ran.to <= at)
-        };
+        let is_leaving = |node| self.is_leaving(node, at);
         // As in `vote`, a newcomer that has never heard the process votes too.
         let last_heard =
             *packets.read_since(voter, about, 0).iter().rfind(|read| **read <= at).unwrap_or(&process.ran.from);

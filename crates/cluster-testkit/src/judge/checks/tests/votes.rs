@@ -164,6 +164,24 @@ fn a_node_that_leaves_may_repeat_a_verdict_only_if_it_has_just_read_a_packet() {
     assert_eq!([is_found(true), is_found(false)], [false, true]);
 }
 
+/// 0 is cut off until all the others have been told to leave. 1 has declared 2 failed, and 0 says the same.
+#[test]
+fn the_verdict_of_a_node_that_is_leaving_may_be_repeated_only_after_a_later_packet_of_that_node() {
+    let cut = cluster(5).at(s(19), Act::Split(vec![0], vec![1, 2, 3, 4])).at(s(20), Act::Crash(2));
+    let scenario = [1, 3, 4].iter().fold(cut, |scenario, node| scenario.at(s(28), Act::Leave(*node)));
+    let scenario = scenario.at(s(29), Act::Heal);
+    let is_found = |packet: (u64, usize, usize)| {
+        let mut told = ScriptedWorld::of(5).talking(5, |at, from, to| (at, from, to) == packet);
+        told.say(s(27), 1, failed(2));
+        told.say(s(31), 0, failed(2));
+        checks(&scenario, &told).contains(&VOTES)
+    };
+    assert!(!is_found((30_000, 1, 0)));
+    assert!(is_found((18_000, 1, 0)), "the packet is older than the verdict");
+    assert!(is_found((32_000, 1, 0)), "the packet comes too late");
+    assert!(is_found((30_000, 3, 0)), "its sender has declared nothing");
+}
+
 #[test]
 fn a_node_that_is_leaving_votes_and_judges_by_the_packets_that_it_has_read() {
     // The last packet of 0 is read at 20 s at the latest, and the others go on talking.
