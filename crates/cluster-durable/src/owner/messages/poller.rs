@@ -157,7 +157,7 @@ impl PollLoop {
     }
 }
 
-/// Shows in the metrics, and if need be in health, how late the first messages of a group's shards are.
+/// Shows the age of a group's oldest message in the metrics, and names a late message in health.
 fn report_lag(
     group: &GroupContext,
     first: &[Option<(Position, String)>],
@@ -165,20 +165,23 @@ fn report_lag(
     now: Now,
     looks_back: bool,
 ) {
+    let age = |at: &Position| Duration::from_millis(now.of(at).saturating_sub(at.due));
+    let lag = first.iter().flatten().map(|(at, _)| age(at)).max().unwrap_or_default();
+    // Only a look back sees the oldest message, so no other poll may lower the lag.
+    set_lag(group, if looks_back { lag } else { lag.max(group.scheduler.polled_lag()) });
+
     let lateness = |at: &Position| {
         // A message gets no later while its handler has the time that the user has given it.
         let excused = run_times.get(&at.id).copied().unwrap_or_default().min(group.address.entity.message_timeout);
-        Duration::from_millis(now.of(at).saturating_sub(at.due)).saturating_sub(excused)
+        age(at).saturating_sub(excused)
     };
-    let (lag, key) = first.iter().flatten().map(|(at, key)| (lateness(at), &**key)).max().unwrap_or_default();
-    // Only a look back sees the oldest message, so no other poll may lower the lag.
-    set_lag(group, if looks_back { lag } else { lag.max(group.scheduler.polled_lag()) });
-    if lag > LATE {
+    let (late_by, key) = first.iter().flatten().map(|(at, key)| (lateness(at), &**key)).max().unwrap_or_default();
+    if late_by > LATE {
         let advice = match group.monitor.activity().is_store_slow() {
             true => "the store's commits are slow, so mend that first",
             false => "if that does not fall, look for a slow handler, or raise messages_at_once or messages_per_second",
         };
-        let problem = format!("a message for the key {key:?} is {} s late: {advice}", lag.as_secs());
+        let problem = format!("a message for the key {key:?} is {} s late: {advice}", late_by.as_secs());
         group.monitor.report(Problem::MessagesLate, &problem);
     }
 }
