@@ -56,10 +56,10 @@ fn run_step(root: &Path, step: Step, suites: &[Suite]) -> Outcome {
         Step::Docs => docs(root),
         Step::Api => api::run(root, None),
         Step::Defaults => defaults(root),
-        Step::Tests => tests::plain(root).and(tests::beyond_plain(root)),
+        Step::Tests => all([tests::plain(root), tests::beyond_plain(root)]),
         Step::Demo => shell::run(root, &agent()?, &["demo", "--nodes", "16", "--json"]),
         Step::Deploy => shell::run(root, "bash", &["deploy/check.sh", &agent()?]),
-        Step::Samples => integration::samples(root).and(campaigns::samples(root)).and(sample_of_scenarios(root)),
+        Step::Samples => all([integration::samples(root), campaigns::samples(root), sample_of_scenarios(root)]),
         Step::Examples => tests::examples(root),
         Step::Integration => integration::of_suites(root, suites),
         Step::Campaigns => campaigns::of_suites(root, suites),
@@ -72,6 +72,12 @@ fn run_step(root: &Path, step: Step, suites: &[Suite]) -> Outcome {
         Step::Dbos => type_check(root, "bench/dbos"),
         Step::Compat => compat::run(root, Vec::new(), false, RandomArgs::default()),
     }
+}
+
+/// Fails with every error, so that the first does not hide the others.
+fn all(outcomes: impl IntoIterator<Item = Outcome>) -> Outcome {
+    let errors = Vec::from_iter(outcomes.into_iter().filter_map(Result::err));
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
 }
 
 /// As `--only` takes them.
@@ -152,7 +158,7 @@ impl Summary {
 
     fn print(self) -> Outcome {
         println!("\n{}in all {:>5.0} s", self.table, self.seconds);
-        if self.failures.is_empty() { Ok(()) } else { Err(self.failures.join("\n")) }
+        all(self.failures.into_iter().map(Err))
     }
 }
 

@@ -16,6 +16,7 @@ mod databases;
 mod descriptors;
 mod drift;
 #[cfg(test)]
+mod failed_tests;
 mod features;
 mod full_size;
 mod idle;

@@ -20,10 +20,16 @@ impl ProcessGroup {
     }
 
     /// Fails unless the program succeeds within `limit`.
-    pub(crate) fn wait(mut self, limit: Duration) -> Outcome {
+    pub(crate) fn wait(self, limit: Duration) -> Outcome {
+        self.wait_with(limit, || Ok(()))
+    }
+
+    /// The same, and calls `meanwhile` ten times a second.
+    pub(crate) fn wait_with(mut self, limit: Duration, mut meanwhile: impl FnMut() -> Outcome) -> Outcome {
         let began = Instant::now();
         while began.elapsed() < limit {
             interrupt::check()?;
+            meanwhile()?;
             match self.0.try_wait().map_err(|error| error.to_string())? {
                 Some(status) if status.success() => return Ok(()),
                 Some(status) => return Err(status.to_string()),

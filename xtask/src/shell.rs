@@ -28,14 +28,26 @@ pub(crate) fn run(root: &Path, program: &str, args: &[&str]) -> Outcome {
 
 /// The same, with these variables.
 pub(crate) fn run_with(root: &Path, variables: &[(&str, &str)], program: &str, args: &[&str]) -> Outcome {
+    let (mut command, line) = announce(root, variables, program, args)?;
+    let status = command.status().map_err(|e| format!("`{line}` cannot be started: {e}"))?;
+    if status.success() { Ok(()) } else { Err(format!("`{line}` failed ({status})")) }
+}
+
+/// Prints a command that is about to run, and returns it with the printed line.
+pub(crate) fn announce(
+    root: &Path,
+    variables: &[(&str, &str)],
+    program: &str,
+    args: &[&str],
+) -> Result<(Command, String), String> {
     // After Ctrl-C, a task with several commands starts no further one.
     interrupt::check()?;
     let settings: String = variables.iter().map(|(name, value)| format!("{name}={value} ")).collect();
     let line = format!("{settings}{program} {}", args.join(" "));
     println!("\n=== {line}");
-    let status = command(program).args(args).envs(variables.iter().copied()).current_dir(root).status();
-    let status = status.map_err(|e| format!("`{line}` cannot be started: {e}"))?;
-    if status.success() { Ok(()) } else { Err(format!("`{line}` failed ({status})")) }
+    let mut command = command(program);
+    command.args(args).envs(variables.iter().copied()).current_dir(root);
+    Ok((command, line))
 }
 
 /// Whether `cargo NAME` is installed.

@@ -1,12 +1,12 @@
 //! Runs the tests, with cargo-nextest if it is installed, otherwise with cargo itself.
 
+use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::time::Duration;
 
 use crate::build::{self, Built};
-use crate::process_group::ProcessGroup;
 use crate::shell::{self, has_cargo_command, run_with, text_of};
-use crate::{Outcome, tidy};
+use crate::{Outcome, failed_tests, tidy};
 
 /// Unit tests, integration tests on loopback and in simulated worlds, and doctests.
 pub(crate) fn test(root: &Path, args: &[String]) -> Outcome {
@@ -25,8 +25,7 @@ pub(crate) fn plain(root: &Path) -> Outcome {
     /// Unlike nextest, cargo ends no test that hangs. It names one after a minute. This leaves time for a first build.
     const LIMIT: Duration = Duration::from_secs(45 * 60);
     println!("\n=== {COMMAND}");
-    let running = ProcessGroup::spawn(shell::command("sh").args(["-c", COMMAND]).current_dir(root))?;
-    running.wait(LIMIT).map_err(|why| format!("`cargo test` failed ({why})"))
+    failed_tests::run_cargo_test(shell::command("sh").args(["-c", COMMAND]).current_dir(root), LIMIT)
 }
 
 /// The tests that [`plain`] leaves out.
@@ -68,7 +67,14 @@ fn call_runner(root: &Path, variables: &[(&str, &str)], args: &[&str], doctests:
     // Half of all test time is spent waiting, so two more than there are cores.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = std::env::var("NEXTEST_TEST_THREADS").unwrap_or_else(|_| (cores + 2).to_string());
-    cargo(&[variables, &[("NEXTEST_TEST_THREADS", &threads)]].concat(), &["nextest", "run"])?;
+    let variables = [variables, &[("NEXTEST_TEST_THREADS", &threads)]].concat();
+    let nextest = [&["nextest", "run"], args].concat();
+    // Through a pipe, nextest would show no colours and no progress bar.
+    if io::stderr().is_terminal() {
+        run_with(root, &variables, "cargo", &nextest)?;
+    } else {
+        failed_tests::run_nextest(&mut shell::announce(root, &variables, "cargo", &nextest)?.0)?;
+    }
     if doctests == Doctests::Run { cargo(&[], &["test", "--doc", "--quiet"]) } else { Ok(()) }
 }
 
