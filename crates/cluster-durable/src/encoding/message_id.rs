@@ -21,6 +21,12 @@ pub(crate) const PLAIN_MESSAGE: u8 = 3;
 pub(crate) const TIMER: u8 = 4;
 const NAMED_TIMER: u8 = 5;
 
+/// Releases after 0.6.0 set this bit of an id's turn. All ids of one token come from one process, so they keep their order.
+const AFTER_0_6_0: u64 = 1 << 63;
+
+/// The length of the kind, the shard and the token in a numbered id.
+const SENDER_LEN: usize = 13;
+
 /// The length of the kind and the hash in a named id.
 const NAME_LEN: usize = 17;
 
@@ -29,6 +35,7 @@ const UNTRACED_LEN_MAX: usize = NAME_LEN + 16;
 
 /// The token keeps ids apart even after a store has lost commits, so that the numbers of turns recur.
 pub(crate) fn numbered(kind: u8, shard: u32, token: u64, turn: u64, index: u16) -> Vec<u8> {
+    let turn = turn | AFTER_0_6_0;
     [&[kind][..], &shard.to_be_bytes(), &token.to_be_bytes(), &turn.to_be_bytes(), &index.to_be_bytes()].concat()
 }
 
@@ -40,7 +47,14 @@ pub(crate) fn timer_name(key: &str, name: &str) -> Bytes {
 
 /// `name` is the result of [`timer_name`].
 pub(crate) fn named(name: &[u8], token: u64, turn: u64) -> Vec<u8> {
-    [name, &token.to_be_bytes(), &turn.to_be_bytes()].concat()
+    [name, &token.to_be_bytes(), &(turn | AFTER_0_6_0).to_be_bytes()].concat()
+}
+
+/// Whether the sender has a later release of this crate than 0.6.0. Only such a sender leaves the fields that it never
+/// reads out of every part of a message.
+pub(crate) fn is_after_0_6_0(id: &[u8]) -> bool {
+    let turn_at = if id.first() == Some(&NAMED_TIMER) { NAME_LEN + 8 } else { SENDER_LEN };
+    id.get(turn_at..).and_then(<[u8]>::first_chunk).is_some_and(|turn| u64::from_be_bytes(*turn) & AFTER_0_6_0 != 0)
 }
 
 /// Whether an id is that of the same timer as a [`named`] one, and of an earlier turn.
@@ -63,11 +77,12 @@ mod tests {
 
     #[test]
     fn ids_keep_their_form_and_each_kind_gives_its_trace_back() {
-        let own = numbered(OF_0_5_0, 3, 4, 5, 6);
-        assert_eq!(hex::encode(&own), ["02", "00000003", "0000000000000004", "0000000000000005", "0006"].concat());
+        let own = numbered(TIMER, 3, 4, 5, 6);
+        assert_eq!(hex::encode(&own), ["04", "00000003", "0000000000000004", "8000000000000005", "0006"].concat());
         let name = timer_name("ab", "c");
         assert_eq!(name, [&[5], &blake3::hash(b"\0\0\0\x02abc").as_bytes()[..16]].concat());
         for id in [[&own[..], &[0; 4]].concat(), own, named(&name, 4, 5)] {
+            assert!(is_after_0_6_0(&id));
             for trace in [None, Some(Trace([7; 25]))] {
                 assert_eq!(trace_in(&with_trace(id.clone(), trace)), trace);
             }

@@ -47,13 +47,23 @@ pub(crate) struct Merged {
     pub(crate) dropped: BTreeSet<String>,
 }
 
-/// The names of the unknown fields that are neither nil, false, zero nor empty, by their numbers among the entries of
-/// all maps in `stored`. Unlike a name, such a number means one field to every program, and `docs/wire.md` defines it.
-/// An entry whose number `matters` rejects is skipped with all that it contains.
+/// An entry of a map or a struct in a request or a message.
+#[derive(Clone, Copy)]
+pub(crate) struct Entry {
+    /// The entries of all maps are numbered from 0, in the order of their bytes. Unlike a name, such a number means one
+    /// field to every program, and `docs/wire.md` defines it.
+    pub(crate) number: u32,
+    /// Whether the round trip changes the entry's key, or removes an entry around it. Release 0.6.0 of this crate looks
+    /// for no fields there. So as a sender, it neither lists nor leaves out the ones that its program never reads.
+    pub(crate) is_hidden: bool,
+}
+
+/// The names of the unknown fields that are neither nil, false, zero nor empty, by the numbers of their entries. An
+/// entry that `matters` rejects is skipped with all that it contains.
 pub(crate) fn used_fields<T: Serialize + DeserializeOwned>(
     stored: &[u8],
     decoded: &T,
-    matters: &dyn Fn(u32) -> bool,
+    matters: &dyn Fn(Entry) -> bool,
 ) -> BTreeMap<u32, String> {
     let Ok(rewritten) = &format::encode("", decoded, usize::MAX) else { return BTreeMap::new() };
     Reading { stored, rewritten, round_trip: shape::round_trip::<T> }.used_fields(matters)
@@ -71,11 +81,11 @@ impl Reading<'_> {
         Some((Node::without_shapes(self.stored)?, Node::new((self.round_trip)(self.stored)?)?))
     }
 
-    fn used_fields(self, matters: &dyn Fn(u32) -> bool) -> BTreeMap<u32, String> {
+    fn used_fields(self, matters: &dyn Fn(Entry) -> bool) -> BTreeMap<u32, String> {
         let Some((stored, known)) = self.trees() else { return BTreeMap::new() };
         let unknown = probe::unknown_fields(&stored, &Alignment::new(&stored, &known), self.round_trip);
         let mut numbering = Numbering { unknown, next: 0, used: BTreeMap::new() };
-        numbering.visit(&stored, matters);
+        numbering.visit(&stored, Node::without_shapes(self.rewritten).as_ref(), matters);
         numbering.used
     }
 
@@ -111,20 +121,27 @@ struct Numbering<'a> {
 }
 
 impl Numbering<'_> {
-    fn visit(&mut self, node: &Node, matters: &dyn Fn(u32) -> bool) {
+    /// `rewritten` is what the round trip has left at the same indexes and keys.
+    fn visit(&mut self, node: &Node, rewritten: Option<&Node>, matters: &dyn Fn(Entry) -> bool) {
+        let rewritten = rewritten.filter(|rewritten| rewritten.kind == node.kind);
         if node.kind == Kind::List {
-            node.children.iter().for_each(|item| self.visit(item, matters));
+            let mut kept = rewritten.into_iter().flat_map(|list| &list.children);
+            node.children.iter().for_each(|item| self.visit(item, kept.next(), matters));
         }
+        let entries = rewritten.into_iter().flat_map(Node::entries);
+        let kept_by_key = BTreeMap::from_iter(entries.map(|[key, value]| (key.digest, value)));
         for [key, value] in node.entries() {
             let number = self.next;
             self.next += 1;
-            if matters(number) {
+            let kept = kept_by_key.get(&key.digest).copied();
+            let is_hidden = rewritten.is_none() || (kept.is_none() && !key.is_scalar());
+            if matters(Entry { number, is_hidden }) {
                 // A field inside a key has no number of its own, so it takes the number of the key's entry.
                 let used = self.unknown.range(key.ids()).find(|(_, field)| !field.value.is_empty());
                 self.used.extend(used.map(|(_, field)| (number, field.name.to_owned())));
-                self.visit(value, matters);
+                self.visit(value, kept, matters);
             } else {
-                self.visit(value, &|_| false);
+                self.visit(value, None, &|_| false);
             }
         }
     }

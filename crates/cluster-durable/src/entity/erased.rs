@@ -17,6 +17,7 @@ use futures_util::future::BoxFuture;
 
 use super::turn::TurnActions;
 use crate::encoding::record::StoredState;
+use crate::encoding::unknown_fields::Entry;
 use crate::wire::Refusal;
 
 /// The most characters of an error that are passed on.
@@ -49,10 +50,9 @@ pub(crate) struct Input<'a> {
     pub(crate) id: &'a Bytes,
     pub(crate) state: StoredState,
     pub(crate) request: &'a [u8],
-    /// Whether a later release may read the request's field of this number. If this program would ignore a value in
-    /// such a field, the run ends with `NotYet`. The entries of all maps are numbered from 0, in the order of their
-    /// bytes.
-    pub(crate) may_be_newer: &'a (dyn Fn(u32) -> bool + Sync),
+    /// Whether a later release may read this field of the request. If this program would ignore a value in such a
+    /// field, the run ends with `NotYet`.
+    pub(crate) may_be_newer: &'a (dyn Fn(Entry) -> bool + Sync),
     pub(crate) now: SystemTime,
     pub(crate) cause: Cause,
 }

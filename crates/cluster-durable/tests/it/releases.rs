@@ -1,5 +1,6 @@
 //! Releases of a program that add fields and variants, or raise its version.
 
+mod hidden_fields;
 mod older_owner;
 mod rollback;
 mod under_load;

@@ -10,6 +10,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_manager::shards::ShardHost;
+use cluster_manager::{Cluster, NodeId};
 
 use crate::sync::lock;
 
@@ -17,9 +18,13 @@ use crate::sync::lock;
 /// released nodes skip them.
 const HEADER_LEN: usize = 9;
 
+/// A server that is later than 0.6.0 also sets the `strict` flag under this name, which is that of no group.
+const AFTER_0_6_0: &str = "cluster-durable after 0.6.0";
+
 /// This node's announcement of its store.
 pub(crate) struct StoreIdentity {
     host: ShardHost,
+    after_0_6_0: ShardHost,
     origin: u64,
     has_served: AtomicBool,
     /// The encoded lives that this node vouches for. The lock also keeps concurrent announcements in order.
@@ -38,12 +43,20 @@ pub(crate) fn announced_origins(host: &ShardHost) -> Vec<u64> {
 }
 
 impl StoreIdentity {
-    pub(crate) fn announce(host: ShardHost, origin: u64) -> Self {
+    pub(crate) fn announce(cluster: &Cluster, host: ShardHost, origin: u64) -> Self {
+        let after_0_6_0 = cluster.shard_host(AFTER_0_6_0).expect("the name is valid");
+        after_0_6_0.announce_strict();
         // This separate flag tells owners not to ignore unknown fields in this node's requests.
         host.announce_strict();
-        let own = Self { host, origin, has_served: AtomicBool::new(false), vouched: Mutex::default() };
+        let own = Self { host, after_0_6_0, origin, has_served: AtomicBool::new(false), vouched: Mutex::default() };
         own.publish();
         own
+    }
+
+    /// Whether a member has a later release of this crate than 0.6.0. Only such a caller lists the fields that it never
+    /// reads in every part of a request.
+    pub(crate) fn is_after_0_6_0(&self, member: &NodeId) -> bool {
+        self.after_0_6_0.is_strict(member)
     }
 
     /// Announces that the processes with these lives use this node's database. The origin cannot show that, because a

@@ -87,7 +87,11 @@ pub(crate) async fn run_message(
         id: &position.id,
         state,
         request: body.value,
-        may_be_newer: &|_| may_be_newer && on_unknown_field == OnUnknownField::Wait,
+        may_be_newer: &|field| {
+            may_be_newer
+                && on_unknown_field == OnUnknownField::Wait
+                && (!field.is_hidden || message_id::is_after_0_6_0(&position.id))
+        },
         now: UNIX_EPOCH + Duration::from_millis(address.host.wall_clock_ms().max(earliest)),
         cause: Cause::Message { attempt },
     };
