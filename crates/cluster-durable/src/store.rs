@@ -188,6 +188,9 @@ pub trait Store: Send + Sync + 'static {
 
     /// Returns a group without creating it, and the highest [version](Commit::version) that it has, which is at least 1.
     /// A store that implements this applies all fields of a [`Commit`].
+    ///
+    /// A server that may lack acknowledged commits should fail instead of returning `None`. A message whose handler
+    /// sends to the group keeps its place after an error, and is postponed after `None`.
     async fn find(&self, _name: &str) -> io::Result<Option<(Group, u32)>> {
         Err(io::Error::new(io::ErrorKind::Unsupported, "implement `Store::find` or pass it on"))
     }

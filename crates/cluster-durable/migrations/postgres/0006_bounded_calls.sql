@@ -1,4 +1,5 @@
--- Plans that do not depend on statistics, and pages with a limit in bytes. Nodes of 0.6.0 and earlier ignore all of it.
+-- Plans that do not depend on statistics, pages with a limit in bytes, and proof that a group is missing.
+-- Nodes of 0.6.0 and earlier ignore all of it.
 --
 -- After ANALYZE has seen one row or one key, the primary key looks as good for finding a key's messages as the index by key,
 -- although it passes all messages of the group. Only the index by key has them in the order of `due, id`. So each such
@@ -125,5 +126,19 @@ CREATE OR REPLACE PROCEDURE durable_due_within(
     IF 0 = ANY (_kinds) AND current_setting('synchronous_standby_names') <> '' THEN
         PERFORM FROM durable_shards WHERE group_id = _group AND shard = _shards[1] FOR KEY SHARE;
     END IF;
+    COMMIT;
+END $$;
+
+-- As `durable_find`, but a former primary cannot deny a group that its successor has created. The lock has the same effect as
+-- in `durable_due_within`.
+CREATE OR REPLACE PROCEDURE durable_find_proven(
+    _name text, INOUT _group int, INOUT _shards int, INOUT _origin bigint, INOUT _version bigint
+) LANGUAGE plpgsql AS $$ BEGIN
+    PERFORM durable_heads(0, '{}');
+    SELECT id, shards, origin INTO _group, _shards, _origin FROM durable_groups WHERE name = _name;
+    IF NOT FOUND AND current_setting('synchronous_standby_names') <> '' THEN
+        PERFORM FROM durable_shards ORDER BY group_id, shard LIMIT 1 FOR KEY SHARE;
+    END IF;
+    SELECT coalesce(max(version), 1) INTO _version FROM durable_versions WHERE group_id = _group;
     COMMIT;
 END $$;

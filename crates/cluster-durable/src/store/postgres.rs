@@ -295,7 +295,7 @@ impl Store for Postgres {
 
     async fn find(&self, name: &str) -> io::Result<Option<(Group, u32)>> {
         self.migrate().await?;
-        let row = self.call("durable_find", Arguments::default().with(name, Type::TEXT), 4).await?;
+        let row = self.call("durable_find_proven", Arguments::default().with(name, Type::TEXT), 4).await?;
         if column::<Option<i32>>(&row, "_group")?.is_none() {
             return Ok(None);
         }

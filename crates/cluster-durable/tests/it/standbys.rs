@@ -218,6 +218,23 @@ async fn a_message_that_the_standby_lacks_is_not_handed_out() {
     }
 }
 
+/// A message that sends to the group would fail if the group were denied. After an error, it waits in its place.
+#[tokio::test]
+async fn a_former_primary_does_not_deny_a_group_that_its_successor_has_created() {
+    skip_without!(POSTGRES);
+    let (former, promoted) = pair().await;
+    let stale = store::connect(&former.url()).await.unwrap();
+    stale.open("sender", 1, 0).await.unwrap();
+    assert_eq!(stale.find("receiver").await.unwrap(), None);
+    promoted.promote().await.unwrap();
+    store::connect(&promoted.url()).await.unwrap().open("receiver", 1, 0).await.unwrap();
+    let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    tokio::select! {
+        found = stale.find("receiver") => panic!("it has answered: {found:?}"),
+        waiting = former.until(waits, "1") => waiting.unwrap(),
+    }
+}
+
 #[tokio::test]
 async fn of_two_servers_that_accept_writes_the_promoted_one_is_used() {
     skip_without!(POSTGRES);
