@@ -255,8 +255,8 @@ metrics_exist() {
   local name missing=0
   for name in $({ expressions; grep -v '^ *#' prometheus/alerts.yml; } | grep -o 'cluster_[a-z_]*' | sed 's/_bucket$//' | sort -u); do
     case $name in
-      # No agent serves shards, so these have no series here.
-      cluster_shard* | cluster_durable_*) grep -q "^    ${name#cluster_} " ../crates/cluster-manager/src/report/metrics/table.rs ;;
+      # No agent serves shards, so these have no series here. Tests compare the manual with the code.
+      cluster_shard* | cluster_durable_*) grep -q "^| .$name. |" ../docs/metrics.md ;;
       *) grep -q "^# TYPE $name " "$work/metrics" ;;
     esac || { echo "there is no metric $name"; missing=1; }
   done

@@ -89,9 +89,12 @@ groups:
 
       - alert: ClusterStoredMessagesStuck
         # Fires when messages or timers of durable state keep failing, or are over a minute late.
+        # A running handler adds nothing to the queue lag. Nodes of 0.6.0 and earlier have only the message lag.
         expr: |
           sum by (job, group) (increase(cluster_durable_messages_failed_total[5m])) > 0
-          or max by (job, group) (max_over_time(cluster_durable_message_lag_seconds[5m])) > 60
+          or max by (job, group) (
+            max_over_time(cluster_durable_queue_lag_seconds[5m])
+            or max_over_time(cluster_durable_message_lag_seconds[5m])) > 60
         for: 10m
         labels: { severity: ticket }
         annotations:

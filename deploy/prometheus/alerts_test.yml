@@ -239,6 +239,11 @@ tests:
       - { series: 'cluster_durable_requests_failed_total{job="db",node="a",group="once"}', values: 0x17 1x2 }
       - { series: 'cluster_durable_requests_failed_total{job="db",node="a",group="always"}', values: 0+1x20 }
       - { series: 'cluster_durable_message_lag_seconds{job="db",node="a",group="late"}', values: 0+30x20 }
+      - { series: 'cluster_durable_queue_lag_seconds{job="db",node="b",group="late"}', values: 0x20 }
+      - { series: 'cluster_durable_message_lag_seconds{job="db",node="a",group="long call"}', values: 0+60x20 }
+      - { series: 'cluster_durable_queue_lag_seconds{job="db",node="a",group="long call"}', values: 0x20 }
+      - { series: 'cluster_durable_message_lag_seconds{job="db",node="a",group="queued"}', values: 0+60x20 }
+      - { series: 'cluster_durable_queue_lag_seconds{job="db",node="a",group="queued"}', values: 0+30x20 }
     promql_expr_test:
       - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -247,3 +252,4 @@ tests:
           - { labels: '{alertname="ClusterStoreWentBack",group="restored"}', value: 1 }
           - { labels: '{alertname="ClusterStoredMessagesStuck",group="always"}', value: 1 }
           - { labels: '{alertname="ClusterStoredMessagesStuck",group="late"}', value: 1 }
+          - { labels: '{alertname="ClusterStoredMessagesStuck",group="queued"}', value: 1 }

@@ -176,6 +176,8 @@ pub(crate) struct Scheduler {
     started: BTreeMap<(Term, Arc<str>), Started>,
     /// When each message began that runs or waits for its commit, by its id.
     running_since: BTreeMap<Bytes, Instant>,
+    /// The time that one handler may take.
+    timeout: Duration,
     resources: Resources,
     failures: Failures,
     is_draining: bool,
@@ -191,6 +193,7 @@ impl Scheduler {
             shards: BTreeMap::new(),
             started: BTreeMap::new(),
             running_since: BTreeMap::new(),
+            timeout,
             resources,
             failures: Failures::default(),
             is_draining: false,
@@ -421,10 +424,10 @@ impl Scheduler {
         &self.failures
     }
 
-    /// For how long each message has run, by its id. Runs of less than a second are left out.
+    /// For how long each message has run within its timeout, by its id. Runs of less than a second are left out.
     pub(crate) fn run_times(&self, now: Instant) -> BTreeMap<Bytes, Duration> {
         let long = self.running_since.iter().filter(|(_, since)| (now - **since).as_secs() > 0);
-        long.map(|(id, since)| (id.clone(), now - *since)).collect()
+        long.map(|(id, since)| (id.clone(), self.timeout.min(now - *since))).collect()
     }
 
     /// The due messages that have been read and not applied. The store may have more.

@@ -34,6 +34,8 @@ impl Entity for Billed {
                     self.0.lock().unwrap().push(turn.attempt());
                     tokio::time::sleep(span).await;
                 }
+                Step::Reject if turn.attempt() == 1 => return Err(HandlerError::rejected("not at first")),
+                Step::Reject => {}
                 other => unreachable!("{other:?}"),
             }
         }
@@ -191,6 +193,20 @@ fn long_calls_are_made_once_through_a_rollout_and_back_and_are_not_late() {
             }
         }
         assert_eq!((trial.calls(node + 1), trial.fleet.pending()), (38 * node, 0));
+    }
+}
+
+#[test]
+fn a_long_call_adds_nothing_to_the_lag_that_the_alert_watches_even_in_a_second_attempt() {
+    for steps in [&[Step::Wait(100 * S)][..], &[Step::Reject, Step::Wait(100 * S)]] {
+        let mut fleet = Trial::new(1, |_| {}).fleet;
+        fleet.ask("sender", &[tell("k", steps)]).unwrap();
+        for second in 1..=110 {
+            fleet.world.run_for(S);
+            let [total, queued] = ["message_lag_seconds", "queue_lag_seconds"].map(|name| fleet.metric(1, name));
+            assert!(queued < 3.0 && (second != 99 || total > 95.0), "{queued} of {total} after {second} s");
+        }
+        assert_eq!(fleet.pending(), 0);
     }
 }
 

@@ -29,7 +29,7 @@ impl Fleet {
         self.world.block_on(layer.status())
     }
 
-    fn metric(&self, node: usize, name: &str) -> f64 {
+    pub(crate) fn metric(&self, node: usize, name: &str) -> f64 {
         self.world.cluster(node).metrics_now().value(&format!("cluster_durable_{name}"), "texts").unwrap()
     }
 
@@ -213,6 +213,8 @@ fn the_lag_is_the_age_of_the_oldest_message_in_every_scrape_until_that_is_applie
             fleet.world.run_for(S);
             let lag = fleet.metric(1, "message_lag_seconds");
             assert!((lag - f64::from(second)).abs() <= 2.5, "{lag} after {second} s");
+            let queued = fleet.metric(1, "queue_lag_seconds");
+            assert!((lag - queued).abs() <= 4.5, "{queued} of {lag}, although no handler takes over 4 s");
         }
         fleet.ask("k", &[append("+")]).unwrap();
         fleet.drain_to(0, 70 * S);

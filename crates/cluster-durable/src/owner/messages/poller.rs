@@ -21,6 +21,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::owner::context::GroupContext;
 use crate::owner::database::clock_sync::ClockSync;
 use crate::owner::health::monitor::Problem;
+use crate::owner::scheduler::handle::PolledLag;
 use crate::owner::shard::loaded::Term;
 use crate::store::{Now, Position, Store};
 use crate::sync::lock;
@@ -119,7 +120,7 @@ impl PollLoop {
             let start = |from: &Position| if looks_back { Position::before(from.shard, 0) } else { from.clone() };
             after.extend(shards.iter().map(|(_, from)| (group.database.group(), start(from))));
             if shards.is_empty() {
-                set_lag(&group, Duration::ZERO);
+                set_lag(&group, PolledLag::default());
             }
             let run_times = group.scheduler.lock().run_times(began.instant);
             parts.push(GroupPoll { group: Arc::downgrade(&group), shards, run_times });
@@ -149,7 +150,9 @@ impl PollLoop {
                 Err(_) => {
                     group.scheduler.update(|scheduler| scheduler.handle_poll_failure());
                     // A message may have become due at any time since the last poll.
-                    set_lag(&group, group.scheduler.polled_lag() + INTERVAL.max(began.instant.elapsed()));
+                    let PolledLag { total, queued } = group.scheduler.polled_lag();
+                    let more = INTERVAL.max(began.instant.elapsed());
+                    set_lag(&group, PolledLag { total: total + more, queued: queued + more });
                 }
             }
         }
@@ -167,15 +170,12 @@ fn report_lag(
 ) {
     let age = |at: &Position| Duration::from_millis(now.of(at).saturating_sub(at.due));
     let lag = first.iter().flatten().map(|(at, _)| age(at)).max().unwrap_or_default();
-    // Only a look back sees the oldest message, so no other poll may lower the lag.
-    set_lag(group, if looks_back { lag } else { lag.max(group.scheduler.polled_lag()) });
-
-    let lateness = |at: &Position| {
-        // A message gets no later while its handler has the time that the user has given it.
-        let excused = run_times.get(&at.id).copied().unwrap_or_default().min(group.address.entity.message_timeout);
-        age(at).saturating_sub(excused)
-    };
+    // A message gets no later while its handler has the time that the user has given it.
+    let lateness = |at: &Position| age(at).saturating_sub(run_times.get(&at.id).copied().unwrap_or_default());
     let (late_by, key) = first.iter().flatten().map(|(at, key)| (lateness(at), &**key)).max().unwrap_or_default();
+    // Only a look back sees the oldest message, so no other poll may lower the lag.
+    let least = if looks_back { PolledLag::default() } else { group.scheduler.polled_lag() };
+    set_lag(group, PolledLag { total: lag.max(least.total), queued: late_by.max(least.queued) });
     if late_by > LATE {
         let advice = match group.monitor.activity().is_store_slow() {
             true => "the store's commits are slow, so mend that first",
@@ -186,7 +186,7 @@ fn report_lag(
     }
 }
 
-fn set_lag(group: &GroupContext, polled: Duration) {
+fn set_lag(group: &GroupContext, polled: PolledLag) {
     group.scheduler.set_polled_lag(polled);
     let lag = group.scheduler.lag();
     group.monitor.count(|stats| stats.message_lag = lag);

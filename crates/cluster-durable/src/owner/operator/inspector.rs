@@ -50,6 +50,11 @@ const FAILING: Definition = metric(
     Kind::Gauge,
     "messages whose last attempt on this owner has failed, up to 10,000",
 );
+const QUEUE_LAG: Definition = metric(
+    "cluster_durable_queue_lag_seconds",
+    Kind::Gauge,
+    "the lag of messages without the time for which their handlers have been running, up to the timeout of each",
+);
 const BUSIEST: Definition = metric(
     "cluster_durable_busiest_key_requests_per_second",
     Kind::Gauge,
@@ -149,6 +154,7 @@ impl Layer for Inspector {
             (RUN_TIME, totals.runs.time.as_secs_f64()),
             (WAITING, waiting as f64),
             (FAILING, self.failing() as f64),
+            (QUEUE_LAG, self.group.scheduler.queue_lag().as_secs_f64()),
             (BUSIEST, busiest),
         ]
     }
@@ -198,7 +204,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_each_metric() {
-        for Definition { name, kind, meaning, .. } in [REQUESTS, RUNS, RUN_TIME, WAITING, FAILING, BUSIEST] {
+        for Definition { name, kind, meaning, .. } in [REQUESTS, RUNS, RUN_TIME, WAITING, FAILING, QUEUE_LAG, BUSIEST] {
             let row = format!("| `{name}` | {} | `group` | {meaning} |", format!("{kind:?}").to_lowercase());
             assert!(include_str!("../../../../../docs/metrics.md").contains(&row), "docs/metrics.md lacks {row}");
         }

@@ -76,7 +76,14 @@ impl Failures {
 
     /// How long ago the oldest failing message was first due.
     pub(crate) fn lag(&self, now: Instant) -> Duration {
-        self.0.values().map(|failure| failure.age + (now - failure.at)).max().unwrap_or_default()
+        self.lag_without(now, |_| Duration::ZERO)
+    }
+
+    /// As [`lag`](Self::lag), without the time that `excused` gives for a message's id.
+    pub(crate) fn lag_without(&self, now: Instant, excused: impl Fn(&Bytes) -> Duration) -> Duration {
+        let lags =
+            self.0.iter().map(|((.., id), failure)| (failure.age + (now - failure.at)).saturating_sub(excused(id)));
+        lags.max().unwrap_or_default()
     }
 
     pub(crate) fn error(&self, name: &MessageName) -> Option<String> {

@@ -16,10 +16,19 @@ use tokio::time::{Instant, timeout_at};
 use super::{Read, Run, Scheduler, Ticket, Time};
 use crate::sync::lock;
 
+/// How late the messages are that the polls have found.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct PolledLag {
+    /// The age of the oldest message.
+    pub(crate) total: Duration,
+    /// The highest age without the time for which the message's handler has been running.
+    pub(crate) queued: Duration,
+}
+
 pub(crate) struct SchedulerHandle {
     scheduler: Mutex<Scheduler>,
-    /// How late the oldest message is that the polls have found.
-    polled_lag: Mutex<Duration>,
+    polled_lag: Mutex<PolledLag>,
+    queue_lag: Mutex<Duration>,
     may_read: Notify,
     may_run: Notify,
 }
@@ -38,7 +47,13 @@ async fn wait_for<T>(signal: &Notify, attempt: impl Fn() -> Result<T, Option<Ins
 impl SchedulerHandle {
     pub(crate) fn new(scheduler: Scheduler) -> Self {
         let scheduler = Mutex::new(scheduler);
-        Self { scheduler, polled_lag: Mutex::default(), may_read: Notify::new(), may_run: Notify::new() }
+        Self {
+            scheduler,
+            polled_lag: Mutex::default(),
+            queue_lag: Mutex::default(),
+            may_read: Notify::new(),
+            may_run: Notify::new(),
+        }
     }
 
     /// Wakes neither loop, so a change that may allow a read or a run must use [`update`](Self::update).
@@ -46,18 +61,27 @@ impl SchedulerHandle {
         lock(&self.scheduler)
     }
 
-    pub(crate) fn polled_lag(&self) -> Duration {
+    pub(crate) fn polled_lag(&self) -> PolledLag {
         *lock(&self.polled_lag)
     }
 
     /// How late the oldest message is. No poll finds a message while it waits after a failure, so failures count too.
     pub(crate) fn lag(&self) -> Duration {
         let now = Instant::now();
-        self.polled_lag().max(self.lock().failures(now).lag(now))
+        self.polled_lag().total.max(self.lock().failures(now).lag(now))
     }
 
-    pub(crate) fn set_polled_lag(&self, polled: Duration) {
+    /// As [`lag`](Self::lag) at the last poll, but a message gets no later while its handler runs within its timeout.
+    pub(crate) fn queue_lag(&self) -> Duration {
+        *lock(&self.queue_lag)
+    }
+
+    pub(crate) fn set_polled_lag(&self, polled: PolledLag) {
+        let now = Instant::now();
+        let run_times = self.lock().run_times(now);
+        let failing = self.lock().failures(now).lag_without(now, |id| run_times.get(id).copied().unwrap_or_default());
         *lock(&self.polled_lag) = polled;
+        *lock(&self.queue_lag) = polled.queued.max(failing);
     }
 
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Scheduler) -> T) -> T {
