@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::sync::Arc;
 
 use cluster_durable::store::{
-    self, Commit, Head, Heartbeat, Message, Position, check_arbitration, check_conformance, check_proofs,
+    self, Commit, Head, Heartbeat, Message, Position, Receipt, check_arbitration, check_conformance, check_proofs,
     check_services,
 };
 use futures_util::future::try_join_all;
@@ -81,6 +81,55 @@ async fn a_heartbeat_waits_neither_for_the_locks_of_other_calls_nor_for_their_co
         _ = try_join_all((0..8).map(|_| store.fence(group, 0, 0))) => panic!("the fences did not wait"),
         ruling = beat => assert_eq!(ruling.unwrap().unwrap().previous, Some(1)),
     }
+}
+
+#[tokio::test]
+async fn erasures_do_not_deadlock_with_the_sweep_that_finishes_earlier_ones() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let store = store::connect(&server.url()).await.unwrap();
+    let group = store.open("g", 2, 0).await.unwrap();
+    // The sweep goes by the keys' hashes, and so takes the key of shard 0 last.
+    let mut keys = ["a", "b"];
+    keys.sort_by_key(|key| std::cmp::Reverse(*blake3::hash(key.as_bytes()).as_bytes()));
+    let erasure = |shard: u32, sequence: u64| {
+        let mut commit = Commit::default();
+        commit.shard = shard;
+        commit.expected = sequence - 1;
+        commit.head.sequence = sequence;
+        commit.erased.insert(keys[shard as usize].into());
+        commit
+    };
+    for (shard, key) in (0..).zip(keys) {
+        let mut replies = erasure(shard, 1);
+        // A commit empties 2,000 replies, and leaves the rest to the sweep.
+        for id in (0..2_001).map(|number| format!("{key}{number}")) {
+            replies.receipts.insert(id.clone().into(), Receipt { expires: 9, body: "reply".into() });
+            replies.receipt_keys.insert(id.into(), key.into());
+        }
+        store.commit(group, &[replies.into()]).await.unwrap();
+        store.commit(group, &[erasure(shard, 2).into()]).await.unwrap();
+    }
+    // Without a timeout for locks, both calls wait until the test lets them go on.
+    server.sql("CREATE OR REPLACE FUNCTION durable_begin() RETURNS void LANGUAGE sql AS ''").await.unwrap();
+    let mut psql = server.program("psql");
+    let lock = "BEGIN; SELECT FROM durable_receipts WHERE shard = 0 FOR UPDATE; SELECT pg_sleep(600)";
+    let _holder = psql.args(["-Xqo/dev/null", "-c", lock]).kill_on_drop(true).spawn().unwrap();
+    let holder = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    server.until(&format!("SELECT count(*) {holder}"), "1").await.unwrap();
+    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+    let sweep = async {
+        server.until(waiting, "1").await.unwrap();
+        store.expire(group, &[0, 1], 100).await
+    };
+    let release = async {
+        server.until(waiting, "2").await.unwrap();
+        server.sql(&format!("SELECT pg_cancel_backend(pid) {holder}")).await.unwrap();
+    };
+    let both = [0, 1].map(|shard| Arc::new(erasure(shard, 3)));
+    let (committed, swept, ()) = tokio::join!(store.commit(group, &both), sweep, release);
+    committed.and(swept).unwrap();
+    assert_eq!(server.sql("SELECT count(*), max(length(body)) FROM durable_receipts").await.unwrap(), "4002|0");
 }
 
 #[tokio::test]

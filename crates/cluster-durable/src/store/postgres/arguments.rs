@@ -122,6 +122,10 @@ pub(super) fn of_commits(group: Group, commits: &[Arc<Commit>]) -> Arguments<'_>
             .withdrawn()
             .map(|(key, prefix)| (key, prefix, prefix.is_empty().then(|| pointers::head(commit, key).to_vec())))
     });
+    // The sweep locks the pointers of erased keys in the order of their ids. Any other order could deadlock with it.
+    let mut withdrawals = Vec::from_iter(withdrawn_of.into_iter().zip(withdrawn));
+    withdrawals.sort_by(|(_, (.., one)), (_, (.., other))| one.cmp(other));
+    let (withdrawn_of, withdrawn): (Vec<_>, Vec<_>) = withdrawals.into_iter().unzip();
     let (sent_of, sent) = rows(commits, |commit| commit.messages(group));
     let (sent_groups, sent): (Vec<_>, Vec<_>) = sent.into_iter().unzip();
     // The server checks that each other group that gets a message is still the same.
