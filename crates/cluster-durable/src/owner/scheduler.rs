@@ -153,6 +153,7 @@ pub(crate) struct Ticket {
     weight: usize,
     /// A parked message has no slot.
     slot: Option<Slot>,
+    is_evicted: bool,
 }
 
 /// A message that has left its mailbox, and may still wait for its key's turn.
@@ -349,7 +350,7 @@ impl Scheduler {
 
     fn forget(&mut self, ticket: &Ticket) {
         if let Some((mailboxes, _)) = self.shard(ticket.term) {
-            mailboxes.forget(&ticket.id);
+            mailboxes.forget(&ticket.key, &ticket.id);
         }
     }
 
@@ -371,7 +372,14 @@ impl Scheduler {
         let ((shard, key), slot) = self.resources.slots.take(now)?;
         let mailboxes = self.shards.get_mut(&shard).expect("the keys of a closed term wait for no slot");
         let (message, weight) = mailboxes.start(&key, &mut self.resources);
-        let ticket = Ticket { term: mailboxes.term, key, id: message.position.id.clone(), weight, slot: Some(slot) };
+        let ticket = Ticket {
+            term: mailboxes.term,
+            key,
+            id: message.position.id.clone(),
+            weight,
+            slot: Some(slot),
+            is_evicted: false,
+        };
         let started = Started { id: ticket.id.clone(), is_withdrawn: mailboxes.withdrawals.take(&ticket.id) };
         self.started.insert((ticket.term, Arc::clone(&ticket.key)), started);
         self.running_since.insert(ticket.id.clone(), now);
@@ -389,10 +397,21 @@ impl Scheduler {
         ticket.slot.take().inspect(|slot| self.resources.slots.release(*slot));
     }
 
-    /// Puts a parked message back first in its mailbox, unless it was withdrawn or its term has closed.
+    /// Frees the body of a parked message and its key's later messages, so that keys which wait for long do not take
+    /// the memory of the others. The messages are read again after [`unpark`](Self::unpark).
+    pub(crate) fn evict(&mut self, Run { message, crash_check, ticket }: &mut Run) {
+        let Some((mailboxes, resources)) = self.shard(ticket.term) else { return };
+        mailboxes.evict(&ticket.key, &message.position, *crash_check, resources);
+        let freed = std::mem::take(&mut message.body).len();
+        resources.memory.release(freed);
+        ticket.weight -= freed;
+        ticket.is_evicted = true;
+    }
+
+    /// Puts a parked message back first in its mailbox, unless it was withdrawn or evicted, or its term has closed.
     pub(crate) fn unpark(&mut self, Run { message, crash_check, ticket }: Run, now: Instant) {
         let is_withdrawn = self.is_withdrawn(&ticket);
-        let Some((mailboxes, _)) = self.shard(ticket.term).filter(|_| !is_withdrawn) else {
+        let Some((mailboxes, _)) = self.shard(ticket.term).filter(|_| !is_withdrawn && !ticket.is_evicted) else {
             self.handle_staged(&ticket, now);
             return self.handle_settled(ticket);
         };

@@ -134,6 +134,36 @@ fn a_message_waits_for_an_unreadable_state_without_an_attempt_and_holds_up_no_ot
 }
 
 #[test]
+fn hundreds_of_unreadable_keys_with_long_messages_hold_up_no_other_key() {
+    let mut trial = Trial::new(1, |settings| {
+        settings.cache_bytes = 0;
+        settings.messages_at_once = 500;
+    });
+    let fleet = &mut trial.fleet;
+    let set_unreadable = |fleet: &mut Fleet, is_unreadable| {
+        let set = fleet
+            .store
+            .query(move |tables| (0..KEYS).for_each(|key| tables.set_unreadable(&key.to_string(), is_unreadable)));
+        fleet.world.block_on(set).unwrap();
+    };
+    // The long messages of so many keys are just above the memory for a backlog.
+    const KEYS: usize = 384;
+    let long = [Step::Wait(MS), append(&"x".repeat(65_000))];
+    // The first messages keep the keys busy until the owner has read the long ones.
+    fleet.send_all((0..KEYS).map(|key| tell(key, &[Step::Wait(20 * S)])), KEYS);
+    fleet.world.run_for(5 * S);
+    fleet.send_all((0..KEYS).map(|key| tell(key, &long)), 12);
+    fleet.world.run_for(5 * S);
+    set_unreadable(fleet, true);
+    fleet.drain_to(KEYS, 30 * S);
+    fleet.ask("sender", &[tell("other", &long)]).unwrap();
+    fleet.drain_to(KEYS, 30 * S);
+    set_unreadable(fleet, false);
+    fleet.drain_to(0, 30 * S);
+    assert_eq!(*trial.entity.0.lock().unwrap(), [1; 2 * KEYS + 1]);
+}
+
+#[test]
 fn a_kill_soon_after_a_planned_move_or_another_kill_keeps_the_order() {
     for (is_planned, limit) in [(true, 12 * S), (false, 30 * S)] {
         let mut trial = Trial::new(1, |_| {});

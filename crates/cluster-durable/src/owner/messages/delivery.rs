@@ -8,7 +8,7 @@
 //! the message's row by one that is due later. If this node loses the shard first, the row stays for the next owner.
 //!
 //! Only a message's own fault may move it or use an attempt. For any other delay it is *parked*: it gives up its slot,
-//! and stays first in its key's mailbox.
+//! and stays ahead of its key's other messages.
 //!
 //! A *slot* is the right to run, and a *mailbox* is a key's queue in the scheduler. The `CrashCheck` guards against a
 //! message that ends its process: its row is *marked* before the run, and the next owner delays it if the mark is still
@@ -96,6 +96,10 @@ async fn deliver(group: &GroupContext, shard: &Arc<LoadedShard>, mut run: Run, r
         Some(Err(Halt::Parked(wait))) => {
             drop(running);
             group.scheduler.update(|scheduler| scheduler.park(&mut run.ticket));
+            // Unlike a pause, the wait for a state may never end.
+            if let Wait::ReadableState = wait {
+                group.scheduler.update(|scheduler| scheduler.evict(&mut run));
+            }
             shard.stopping.run_until_cancelled(Box::pin(wait_parked(group, shard, &run, wait))).await;
             return group.scheduler.update(|scheduler| scheduler.unpark(run, Instant::now()));
         }

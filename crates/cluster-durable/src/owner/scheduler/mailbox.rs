@@ -3,7 +3,7 @@
 //! An empty mailbox always accepts a message, so every key makes progress. Further messages are *prefetched* within an
 //! adaptive *window* of bytes. What does not fit stays in the store as the key's *overflow*.
 //!
-//! Every byte that is added to `Memory` must be taken off again: by `Mailbox::remove` while the message waits, and by
+//! Every byte that is added to `Memory` must be taken off again: by `Mailbox::clear` while the message waits, and by
 //! `Memory::release` once it has started.
 //!
 //! Each read has a `Kind`. The *front* cursor finds a shard's new messages, and the *back* cursor finds the *backlog*,
@@ -134,11 +134,17 @@ impl Mailbox {
         }
     }
 
-    pub(super) fn remove(self, key: &str, memory: &mut Memory) {
+    pub(super) fn remove(mut self, key: &str, memory: &mut Memory) {
         memory.mailboxes -= MAILBOX_OVERHEAD + key.len();
-        memory.messages -= self.bytes;
+        self.clear(memory);
+    }
+
+    /// Drops the messages that wait, and returns their positions.
+    pub(super) fn clear(&mut self, memory: &mut Memory) -> Vec<Position> {
+        memory.messages -= std::mem::take(&mut self.bytes);
         let prefetched = self.waiting.iter().filter(|waiting| waiting.is_prefetched);
         memory.prefetched -= prefetched.map(|waiting| weight(&waiting.message)).sum::<usize>();
+        std::mem::take(&mut self.waiting).into_iter().map(|waiting| waiting.message.position).collect()
     }
 
     pub(super) fn first(&self) -> Option<&Message> {

@@ -68,8 +68,10 @@ pub(super) struct ShardMailboxes {
     /// The ids of the messages that are in a mailbox or unsettled. Marking one as running moves its row, so positions
     /// would not do.
     known_ids: HashSet<Bytes>,
-    /// What is left of the crash check of each message that was put back, by its id.
+    /// What is left of the crash check of each message that was put back or evicted, by its id.
     remaining_checks: BTreeMap<Bytes, CrashCheck>,
+    /// The id of each key's evicted message, for as long as that is in `known_ids`.
+    evicted: BTreeMap<Arc<str>, Bytes>,
     /// The messages that were cancelled or erased, and that a read may still return.
     pub(super) withdrawals: Withdrawals,
     /// The last message that a poll has found in the range that the back cursor has passed.
@@ -89,6 +91,7 @@ impl ShardMailboxes {
             overflowed: BTreeSet::new(),
             known_ids: HashSet::new(),
             remaining_checks: BTreeMap::new(),
+            evicted: BTreeMap::new(),
             withdrawals: Withdrawals::default(),
             straggler: None,
             rescanned_at: time.instant,
@@ -342,6 +345,10 @@ impl ShardMailboxes {
 
     /// Takes a key's overflow if a read from this position misses none of it.
     fn take_overflow(&mut self, key: &str, from: &Position) -> Option<Overflow> {
+        // The read would skip an evicted message as known.
+        if self.evicted.contains_key(key) {
+            return None;
+        }
         let overflow = self.mailboxes.get_mut(key)?.overflow.take_if(|overflow| overflow.after >= *from)?;
         self.overflowed.remove(key);
         Some(overflow)
@@ -402,6 +409,28 @@ impl ShardMailboxes {
         self.mailboxes.get_mut(&*message.key).expect(HAS_MAILBOX).put_back(message);
     }
 
+    /// Makes a started message, and those that wait behind it, part of their key's overflow.
+    pub(super) fn evict(
+        &mut self,
+        key: &Arc<str>,
+        started: &Position,
+        remaining: CrashCheck,
+        resources: &mut Resources,
+    ) {
+        self.remaining_checks.insert(started.id.clone(), remaining);
+        self.evicted.insert(Arc::clone(key), started.id.clone());
+        let waiting = self.mailboxes.get_mut(key).expect(HAS_MAILBOX).clear(&mut resources.memory);
+        for Position { id, .. } in &waiting {
+            self.known_ids.remove(id);
+            self.withdrawals.take(id);
+        }
+        for position in waiting.into_iter().chain([started.clone()]) {
+            // If the scans skip the key from now on, only its own read can find an earlier message that lands late.
+            let from = if resources.is_by_key { 0 } else { position.due };
+            self.leave_in_store(key, &Position::before(position.shard, from), position);
+        }
+    }
+
     /// Decides how to guard against a message that may have ended the process of the shard's last owner.
     pub(super) fn crash_check(&mut self, message: &Message, now: Instant) -> CrashCheck {
         if let Some(remaining) = self.remaining_checks.remove(&message.position.id) {
@@ -434,8 +463,11 @@ impl ShardMailboxes {
         self.advance_key(key, resources);
     }
 
-    /// Forgets a settled message, which no read in flight can return.
-    pub(super) fn forget(&mut self, id: &Bytes) {
+    /// Forgets a settled message, which no read in flight can return, or an evicted one, which is to be read again.
+    pub(super) fn forget(&mut self, key: &str, id: &Bytes) {
+        if self.evicted.get(key) == Some(id) {
+            self.evicted.remove(key);
+        }
         self.known_ids.remove(id);
         if self.known_ids.is_empty() {
             // An idle shard does not keep the table that a burst has grown.

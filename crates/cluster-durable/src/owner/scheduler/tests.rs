@@ -111,7 +111,9 @@ fn send(world: &mut World, commits: &mut [(u64, Vec<Message>)], sent: &mut u64, 
 
 #[test]
 fn each_message_runs_once_and_by_key_in_its_senders_order_and_all_memory_comes_back() {
-    for seed in 0..40 {
+    for seed in 0..60 {
+        let evicts = seed >= 40;
+        let mut parked = Vec::new();
         let mut draws = Seed::new(seed).stream();
         let mut world = World::new(1 << draws.below(5), seed % 2 == 0);
         let (mut commits, mut sent) = (vec![(0, Vec::new()); 4], 0);
@@ -131,6 +133,14 @@ fn each_message_runs_once_and_by_key_in_its_senders_order_and_all_memory_comes_b
             }
             for _ in 0..1 << draws.below(4) {
                 running.extend(std::iter::from_fn(|| world.scheduler.next_run(now)));
+                for run in parked.extract_if(.., |_| draws.below(20) == 0) {
+                    world.scheduler.unpark(run, now);
+                }
+                for mut run in running.extract_if(.., |_| evicts && draws.below(10 * slowness) == 0) {
+                    world.scheduler.park(&mut run.ticket);
+                    world.scheduler.evict(&mut run);
+                    parked.push(run);
+                }
                 for run in running.extract_if(.., |_| draws.below(slowness) == 0) {
                     let Message { position, key, .. } = &run.message;
                     let before = last.insert((position.id.slice(..5), key.clone()), position.id.clone());
