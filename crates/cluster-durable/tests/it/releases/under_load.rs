@@ -26,6 +26,9 @@ trait Post: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
 
     /// What the handler does with a new post.
     fn accept(&mut self, _: &mut Turn<Rooms<Self>>) {}
+
+    /// What the handler does with each post of a state that it changes.
+    fn convert(&mut self) {}
 }
 
 #[derive(Serialize, Deserialize)]
@@ -56,6 +59,7 @@ impl<P: Post> Entity for Rooms<P> {
             }
         };
         posts.push(post.clone());
+        posts.iter_mut().for_each(P::convert);
         Ok(post)
     }
 }
@@ -254,7 +258,16 @@ fn a_request_waits_for_a_field_that_its_owner_only_carries_unless_its_sender_onl
 }
 
 #[test]
-fn a_variant_is_added_used_and_retired_without_a_loss() {
+fn a_variant_is_added_used_retired_and_removed_without_a_loss() {
+    #[derive(Clone, Serialize, Deserialize)]
+    struct EndingPolls(First<MoreKinds>);
+
+    impl Post for EndingPolls {
+        fn convert(&mut self) {
+            self.0.kind = MoreKinds::Text;
+        }
+    }
+
     let mut service = Service::new::<First>();
     service.roll_to::<First<MoreKinds>>();
     service.roll_to::<First>();
@@ -264,6 +277,12 @@ fn a_variant_is_added_used_and_retired_without_a_loss() {
     // A retired variant is no longer used, and stays in the type.
     service.template["kind"] = json!("Text");
     service.roll_to::<First<MoreKinds>>();
+    service.audit();
+    // Once no state and no timer has the variant, it can leave the type.
+    service.roll_to::<EndingPolls>();
+    service.acknowledged.values_mut().flatten().for_each(|post| post["kind"] = json!("Text"));
+    service.roll_to::<First>();
+    service.roll_to::<EndingPolls>();
     service.audit();
 }
 
@@ -347,6 +366,46 @@ fn a_raised_version_removes_one_field_and_supersedes_another_under_load() {
         let fields = post.as_object_mut().unwrap();
         fields.remove("reply_to");
         fields.entry("cents").or_insert(json!(0));
+    }
+    service.audit();
+}
+
+#[test]
+fn a_raised_version_changes_the_type_and_the_meaning_of_a_field_under_load() {
+    #[derive(Clone, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Price {
+        Net(u32),
+        Gross { cents: u32 },
+    }
+    #[derive(Clone, Serialize, Deserialize)]
+    struct Taxed {
+        number: u32,
+        kind: Kind,
+        euros: Option<Price>,
+    }
+
+    impl Post for Taxed {
+        const VERSION: u32 = 2;
+
+        fn accept(&mut self, _: &mut Turn<Rooms<Self>>) {
+            self.euros = Some(Price::Gross { cents: self.number });
+        }
+
+        fn convert(&mut self) {
+            if let Some(Price::Net(euros)) = self.euros {
+                self.euros = Some(Price::Gross { cents: 120 * euros });
+            }
+        }
+    }
+
+    let mut service = Service::new::<WithFields<true>>();
+    service.roll_to::<Taxed>();
+    service.assert_some_but_not_all(|post| post["euros"].is_u64());
+    for post in service.acknowledged.values_mut().flatten() {
+        if let Some(euros) = post["euros"].as_u64() {
+            post["euros"] = json!({ "cents": 120 * euros });
+        }
     }
     service.audit();
 }
