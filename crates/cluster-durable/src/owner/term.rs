@@ -6,7 +6,8 @@
 //! 1. It begins with a fence in the store, after which no commit of an earlier owner applies.
 //! 2. Before a planned move it winds down: running messages end, no others start, and requests go on.
 //! 3. When it stops, all turns that have not been staged are cancelled. Those that have are still committed.
-//! 4. When it ends, whoever still waits for a commit is told that the outcome is unknown.
+//! 4. When it ends, whoever still waits for a commit is told that the outcome is unknown. The node announces that it
+//!    has survived the term, so that no later owner takes the runs that were cut short for crashes.
 //!
 //! A shard's *head* in the store has its owner's `token`, or 0 if it never had one, and the number of its last
 //! committed turn as `sequence`.
@@ -80,5 +81,6 @@ impl Drop for TermGuard {
         self.stop();
         self.group.shards.remove(&self.shard);
         self.shard.close(&Refusal::Unknown("the owner lost the key's shard before its commit ended".into()));
+        self.group.database.identity.announce_survival(self.shard.index(), self.shard.last_commits());
     }
 }

@@ -123,7 +123,9 @@ fn simulation_of(arbiter: Arbiter, way: Way, bug: Option<Bug>) -> Simulation {
 
 #[test]
 fn durable_state_is_linearizable_and_conserves_money() {
-    simulation(Arbiter::Voters, None).seeds(0..6).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+    // In the last, fences without an answer come between the owners of a shard that has marked messages.
+    let seeds = (0..6).chain([70_015]);
+    simulation(Arbiter::Voters, None).seeds(seeds).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]

@@ -204,6 +204,37 @@ fn a_call_that_one_orderly_stop_after_another_cuts_short_is_not_taken_for_a_cras
 }
 
 #[test]
+fn a_call_whose_owners_lose_the_store_one_after_another_is_not_taken_for_a_crash() {
+    let faults = [StoreFault::Down, StoreFault::LostReplies { one_in: 1 }, StoreFault::Slow(20 * S)];
+    for fault in faults {
+        let mut fleet = Fleet::without_servers(1, LATENCY, Methods::All);
+        fleet.settings.message_drain_time = 105 * S;
+        let entity = Billed::default();
+        let pools = Vec::from_iter((1..=4).map(|node| {
+            let pool = fleet.store.pool(4);
+            fleet.start_on(node, entity.clone(), 1, Arc::new(pool.clone())).unwrap();
+            (node, pool)
+        }));
+        fleet.world.run_for(12 * S);
+        fleet.send_all([tell("k", &[Step::Wait(100 * S), append("a")]), tell("k", &[append("b")])], 2);
+        fleet.world.run_for(2 * S);
+        for calls in 2..=4 {
+            let owner = fleet.caller.owner("k").unwrap();
+            let (node, pool) = pools.iter().find(|(node, _)| *fleet.world.name(*node) == owner).unwrap();
+            pool.set_pool_fault(Some(fault));
+            // Only the next owner can answer this.
+            fleet.world.block_on(fleet.caller.ask("sender", vec![append("x")], 60 * S)).unwrap();
+            fleet.world.run_for(2 * S);
+            assert_eq!(*entity.0.lock().unwrap(), vec![1; calls], "{fault:?}");
+            // Otherwise the node would be offered the shard again.
+            fleet.world.leave(*node);
+        }
+        fleet.drain_to(0, 105 * S);
+        assert_eq!((fleet.text("k"), entity.0.lock().unwrap().clone()), ("ab".into(), vec![1; 4]), "{fault:?}");
+    }
+}
+
+#[test]
 fn long_calls_are_made_once_through_a_rollout_and_back_and_are_not_late() {
     let mut trial = Trial::new(32, |settings| settings.message_drain_time = 60 * S);
     for node in 1..=2 {

@@ -3,20 +3,23 @@
 //!
 //! A group's *origin* tells its copies in different databases apart. Each member announces one byte that says whether
 //! it has served, and then its origin in eight big-endian bytes. Released nodes read these bytes and must pick the same
-//! winner, so neither these bytes nor the rule in `check` can change.
+//! winner, so neither these bytes nor the rule in `check` can change. An `Appendix` may follow, which they skip.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_manager::shards::ShardHost;
 use cluster_manager::{Cluster, NodeId};
+use serde::{Deserialize, Serialize};
 
 use crate::sync::lock;
 
-/// The length of the flag and the origin. The *lives* (ids of runs of processes) that a member vouches for follow, and
-/// released nodes skip them.
+/// The length of the flag and the origin.
 const HEADER_LEN: usize = 9;
+
+/// Each takes about ten bytes of gossip.
+const SURVIVED_MAX: usize = 256;
 
 /// A server that is later than 0.6.0 also sets the `strict` flag under this name, which is that of no group.
 const AFTER_0_6_0: &str = "cluster-durable after 0.6.0";
@@ -27,8 +30,23 @@ pub(crate) struct StoreIdentity {
     after_0_6_0: ShardHost,
     origin: u64,
     has_served: AtomicBool,
-    /// The encoded lives that this node vouches for. The lock also keeps concurrent announcements in order.
-    vouched: Mutex<Vec<u8>>,
+    /// The lock also keeps concurrent announcements in order.
+    appendix: Mutex<Appendix>,
+}
+
+/// What a member knows about the store that the store itself cannot show. It is in postcard, and left out if empty.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct Appendix {
+    /// The *lives* (ids of runs of processes) that use the member's database.
+    vouched: BTreeSet<u64>,
+    /// The last commits of the member's terms that have ended, as shard and sequence number, oldest first.
+    survived: VecDeque<(u32, u64)>,
+}
+
+impl Appendix {
+    fn of(announcement: &[u8]) -> Self {
+        announcement.get(HEADER_LEN..).and_then(|bytes| postcard::from_bytes(bytes).ok()).unwrap_or_default()
+    }
 }
 
 /// Whether the member has served, and its origin.
@@ -48,7 +66,7 @@ impl StoreIdentity {
         after_0_6_0.announce_strict();
         // This separate flag tells owners not to ignore unknown fields in this node's requests.
         host.announce_strict();
-        let own = Self { host, after_0_6_0, origin, has_served: AtomicBool::new(false), vouched: Mutex::default() };
+        let own = Self { host, after_0_6_0, origin, has_served: AtomicBool::new(false), appendix: Mutex::default() };
         own.publish();
         own
     }
@@ -62,7 +80,7 @@ impl StoreIdentity {
     /// Announces that the processes with these lives use this node's database. The origin cannot show that, because a
     /// copy of the database has the same. `arbiter::allowlist` uses this.
     pub(crate) fn vouch_for(&self, lives: &BTreeSet<u64>) {
-        *lock(&self.vouched) = lives.iter().flat_map(|life| life.to_be_bytes()).collect();
+        lock(&self.appendix).vouched.clone_from(lives);
         self.publish();
     }
 
@@ -70,14 +88,33 @@ impl StoreIdentity {
     pub(crate) fn vouched_by(&self, lives: &BTreeSet<u64>) -> BTreeSet<u64> {
         let entries = self.host.stores();
         let trusted = entries.iter().filter(|entry| lives.contains(&entry.life.get()));
-        let encoded = trusted.filter_map(|entry| entry.value.get(HEADER_LEN..)).flat_map(|list| list.chunks(8));
-        encoded.filter_map(|life| life.try_into().ok()).map(u64::from_be_bytes).collect()
+        trusted.flat_map(|entry| Appendix::of(&entry.value).vouched).collect()
+    }
+
+    /// Announces that this process has outlived a term whose last commit in the store is one of these. The store may be
+    /// the reason for the term's end, so it cannot carry this news.
+    pub(crate) fn announce_survival(&self, shard: u32, last_commits: impl IntoIterator<Item = u64>) {
+        let mut appendix = lock(&self.appendix);
+        let survived = &mut appendix.survived;
+        survived.extend(last_commits.into_iter().map(|sequence| (shard, sequence)));
+        survived.drain(..survived.len().saturating_sub(SURVIVED_MAX));
+        drop(appendix);
+        self.publish();
+    }
+
+    /// Whether a member has announced that it has outlived the term that ended with this commit.
+    pub(crate) fn has_survivor(&self, shard: u32, sequence: u64) -> bool {
+        self.host.stores().iter().any(|entry| Appendix::of(&entry.value).survived.contains(&(shard, sequence)))
     }
 
     fn publish(&self) {
-        let vouched = lock(&self.vouched);
+        let appendix = lock(&self.appendix);
         let has_served = self.has_served.load(Ordering::Relaxed);
-        self.host.announce_store([&[has_served.into()][..], &self.origin.to_be_bytes(), &vouched].concat());
+        let mut announcement = [&[has_served.into()][..], &self.origin.to_be_bytes()].concat();
+        if *appendix != Appendix::default() {
+            announcement.extend(postcard::to_stdvec(&*appendix).expect("it has only numbers"));
+        }
+        self.host.announce_store(announcement);
     }
 
     /// Fails if another member's store wins. A store in use wins over an unused one, and otherwise the older wins,

@@ -133,6 +133,11 @@ async fn consume(group: &GroupContext, shard: &Arc<LoadedShard>, run: &mut Run) 
     let key = run.message.key.clone();
     let lock = shard.keys.get_for_message(key.as_bytes());
     let access = &mut KeyAccess::new(group, shard, &key, &lock, Priority::Message { due: run.message.position.due });
+    let counts_crash = matches!(run.crash_check, CrashCheck::Wait | CrashCheck::Postpone { .. })
+        && matches!(Mark::of(&run.message), Some(Mark::Running(_)));
+    if counts_crash && group.database.identity.has_survivor(shard.index(), shard.inherited_sequence()) {
+        run.crash_check = CrashCheck::Mark;
+    }
     match run.crash_check {
         CrashCheck::None => {}
         // The row says that the message runs, so that the next owner knows if the run ends this process.

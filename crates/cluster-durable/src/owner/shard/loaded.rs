@@ -7,7 +7,7 @@
 //! journal and the waiters share one lock, and the waiters stay sorted by turn. A waiter must hear of success only
 //! after the store has confirmed its turn. Closing refuses all waiters that are left.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -46,6 +46,8 @@ pub(crate) struct LoadedShard {
     first: Head,
     /// The last turn that the store has confirmed.
     committed: AtomicU64,
+    /// The last turn that was sent to the store.
+    sent: AtomicU64,
     since: Instant,
     /// The state is `None` once the shard has closed.
     state: Mutex<Option<State>>,
@@ -96,6 +98,7 @@ impl LoadedShard {
             lease,
             first,
             committed: first.sequence.into(),
+            sent: first.sequence.into(),
             since: Instant::now(),
             state: Mutex::new(Some(State { journal, waiting: VecDeque::new(), failure: None })),
             stopping: CancellationToken::new(),
@@ -137,6 +140,17 @@ impl LoadedShard {
     /// The head that a read of the store must show at least, or its answer is stale.
     pub(crate) fn known(&self) -> KnownHead {
         KnownHead { shard: self.index(), token: self.token(), sequence: self.committed.load(Ordering::Relaxed) }
+    }
+
+    /// The number of the last turn that an earlier term has committed.
+    pub(crate) const fn inherited_sequence(&self) -> u64 {
+        self.first.sequence
+    }
+
+    /// The turns of this term at which the store's head may stand. There are two while a commit is unconfirmed.
+    pub(crate) fn last_commits(&self) -> BTreeSet<u64> {
+        let turns = [&self.committed, &self.sent].map(|turn| turn.load(Ordering::Relaxed));
+        turns.into_iter().filter(|turn| *turn > self.first.sequence).collect()
     }
 
     /// Whether the lease is still valid, so that no other member can have been granted the shard.
@@ -189,6 +203,7 @@ impl LoadedShard {
     pub(crate) fn begin_commit(&self) -> Option<(Arc<Commit>, Size)> {
         let mut state = lock(&self.state);
         let State { journal, waiting, .. } = state.as_mut()?;
+        self.sent.store(journal.last_turn(), Ordering::Relaxed);
         let weights = waiting.iter().map(|waiter| waiter.permit.weight()).filter(|weight| *weight > 0);
         Some((journal.begin_commit(self.clock()), Size { items: weights.clone().count(), weight: weights.sum() }))
     }
