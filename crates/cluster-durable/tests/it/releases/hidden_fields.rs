@@ -13,6 +13,7 @@ use crate::fleet::{S, SHARDS};
 
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Sent {
+    #[serde(default, skip_serializing_if = "is_default")]
     note: u32,
 }
 
