@@ -15,8 +15,8 @@ mod crates;
 mod databases;
 mod descriptors;
 mod drift;
-#[cfg(test)]
 mod failed_tests;
+#[cfg(test)]
 mod features;
 mod full_size;
 mod idle;
