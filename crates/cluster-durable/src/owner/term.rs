@@ -13,6 +13,7 @@
 //! committed turn as `sequence`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use cluster_shards::Shard;
 
@@ -74,6 +75,16 @@ impl TermGuard {
         }
         shard.stopping.cancel();
     }
+
+    /// The announcement is bounded, so it has only the terms that may leave their own marks, or an earlier survivor's.
+    fn announce_survival(&self) {
+        let Self { group, shard } = self;
+        let identity = &group.database.identity;
+        if shard.has_marked.load(Ordering::Relaxed) || identity.has_survivor(shard.index(), shard.inherited_sequence())
+        {
+            identity.announce_survival(shard.index(), shard.last_commits());
+        }
+    }
 }
 
 impl Drop for TermGuard {
@@ -81,6 +92,6 @@ impl Drop for TermGuard {
         self.stop();
         self.group.shards.remove(&self.shard);
         self.shard.close(&Refusal::Unknown("the owner lost the key's shard before its commit ended".into()));
-        self.group.database.identity.announce_survival(self.shard.index(), self.shard.last_commits());
+        self.announce_survival();
     }
 }

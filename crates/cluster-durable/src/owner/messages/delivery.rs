@@ -15,6 +15,7 @@
 //! there. A *request* shares the key's lock, but is not stored, and has a caller that waits.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
@@ -96,8 +97,10 @@ async fn deliver(group: &GroupContext, shard: &Arc<LoadedShard>, mut run: Run, r
         Some(Err(Halt::Parked(wait))) => {
             drop(running);
             group.scheduler.update(|scheduler| scheduler.park(&mut run.ticket));
-            // Unlike a pause, the wait for a state may never end.
-            if let Wait::ReadableState = wait {
+            // Unlike a pause, the wait for a state may never end. But a mark moves a timer's row behind the others of its
+            // time, so only the mailbox knows that it is first.
+            let is_marked_timer = !run.message.position.is_plain() && Mark::of(&run.message).is_some();
+            if matches!(wait, Wait::ReadableState) && !is_marked_timer {
                 group.scheduler.update(|scheduler| scheduler.evict(&mut run));
             }
             shard.stopping.run_until_cancelled(Box::pin(wait_parked(group, shard, &run, wait))).await;
@@ -144,6 +147,7 @@ async fn consume(group: &GroupContext, shard: &Arc<LoadedShard>, run: &mut Run) 
         CrashCheck::Mark => {
             // A message that cannot begin must not be found marked.
             check_readable(access, run).await?;
+            shard.has_marked.store(true, Ordering::Relaxed);
             commit_mark(access, retries::marked(&run.message), run).await?;
             run.crash_check = CrashCheck::None;
         }

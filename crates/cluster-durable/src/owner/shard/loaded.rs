@@ -8,7 +8,7 @@
 //! after the store has confirmed its turn. Closing refuses all waiters that are left.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use cluster_shards::Shard;
@@ -55,6 +55,8 @@ pub(crate) struct LoadedShard {
     pub(crate) stopping: CancellationToken,
     /// Tracks the messages that run, or wait for their commit.
     pub(crate) messages: TaskTracker,
+    /// Whether a message has been marked in this term, for the detection of crashes.
+    pub(crate) has_marked: AtomicBool,
     pub(crate) keys: KeyLocks,
     /// These locks serialize the attempts that have the same request id.
     pub(crate) ids: KeyLocks,
@@ -103,6 +105,7 @@ impl LoadedShard {
             state: Mutex::new(Some(State { journal, waiting: VecDeque::new(), failure: None })),
             stopping: CancellationToken::new(),
             messages: TaskTracker::new(),
+            has_marked: AtomicBool::new(false),
             keys: KeyLocks::default(),
             ids: KeyLocks::default(),
             watchers: Semaphore::new(WATCHERS_MAX),
