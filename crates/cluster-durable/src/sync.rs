@@ -1,7 +1,42 @@
-//! Locks a mutex without regard to poisoning, so that one task's panic does not spread to all that share the mutex.
+//! Locking and yielding, in forms that keep one task's panic or blocking from spreading to other tasks.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 
+/// Locks a mutex without regard to poisoning.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Moves this task to the back of its thread's run queue, where another thread can steal it.
+///
+/// tokio's `yield_now` keeps the task where no other thread can reach it. So a handler that then blocks the thread, or
+/// computes for long, would stop the task too.
+pub(crate) async fn requeue() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_requeued_task_goes_on_while_the_next_one_blocks_its_thread() {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let yielding = tokio::spawn(async move {
+            let blocking = tokio::spawn(async move { receiver.recv_timeout(Duration::from_secs(20)) });
+            super::requeue().await;
+            let _ = sender.send(());
+            blocking.await.unwrap()
+        });
+        assert_eq!(yielding.await.unwrap(), Ok(()));
+    }
 }

@@ -25,7 +25,7 @@ use crate::owner::shard::freshness::KnownHead;
 use crate::planted::Bug;
 use crate::store::calls::pause_after;
 use crate::store::{Found, Lookup};
-use crate::sync::lock;
+use crate::sync::{lock, requeue};
 use crate::wire::Refusal;
 
 /// The rows in a batch if the store cannot leave out long bodies, so that each row may take 1 MiB.
@@ -199,7 +199,7 @@ impl Reader {
             let Some(batch) = next else {
                 self.wake[lane as usize].notified().await;
                 // Requests that have arrived already join the batch.
-                tokio::task::yield_now().await;
+                requeue().await;
                 continue;
             };
             let weight = batch.entries.iter().map(|entry| entry.size).sum();
