@@ -28,11 +28,13 @@ pub(crate) async fn requeue() {
 mod tests {
     use std::time::Duration;
 
+    use tokio_util::task::TaskTracker;
+
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_requeued_task_goes_on_while_the_next_one_blocks_its_thread() {
-        let (sender, receiver) = std::sync::mpsc::channel();
-        let yielding = tokio::spawn(async move {
-            let blocking = tokio::spawn(async move { receiver.recv_timeout(Duration::from_secs(20)) });
+        let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+        let yielding = TaskTracker::new().spawn(async move {
+            let blocking = TaskTracker::new().spawn(async move { receiver.recv_timeout(Duration::from_secs(20)) });
             super::requeue().await;
             let _ = sender.send(());
             blocking.await.unwrap()
