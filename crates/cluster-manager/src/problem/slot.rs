@@ -1,6 +1,7 @@
 //! Problems that an application or a library adds to its node's health. They are stored, not asked for, so health
 //! answers even while their owner hangs.
 
+use std::cmp::Reverse;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::{Problem, ProblemKind};
@@ -72,17 +73,15 @@ impl Slots {
         ProblemSlot { kind, content }
     }
 
-    /// The problems, and the highest of their severities.
+    /// The problems, and the highest of their severities. The most severe come first, and among equals the oldest slots.
     pub(crate) fn read(&self) -> (Vec<Problem>, Severity) {
-        let mut problems = Vec::new();
-        let mut highest = Severity::Warning;
+        let mut problems: Vec<(Severity, Problem)> = Vec::new();
         for slot in lock(&self.0).iter().filter_map(Weak::upgrade) {
-            if let Some((severity, problem)) = lock(&slot).clone() {
-                highest = highest.max(severity);
-                problems.push(problem);
-            }
+            problems.extend(lock(&slot).clone());
         }
-        (problems, highest)
+        problems.sort_by_key(|(severity, _)| Reverse(*severity));
+        let highest = problems.first().map_or(Severity::Warning, |(severity, _)| *severity);
+        (problems.into_iter().map(|(_, problem)| problem).collect(), highest)
     }
 }
 

@@ -7,7 +7,7 @@ use cluster_pool::Way;
 
 use super::Health;
 use crate::keys::KEYS_AWAITED;
-use crate::problem::{Problem, ProblemKind as Kind};
+use crate::problem::{Problem, ProblemKind as Kind, Severity};
 
 /// How soon an expiry is reported: a week ahead, to leave more time than a weekend. Certificates that last a day or an
 /// hour are reported in their last quarter; in their last twentieth if they are renewed automatically, because some
@@ -36,6 +36,10 @@ impl Health {
     /// The same [problems](Self::problems), each with a kind that programs can rely on.
     #[must_use]
     pub fn diagnose(&self) -> Vec<Problem> {
+        // Readers take the first problem for the cause, so a mere warning must not come before it.
+        let has_other_cause = !self.is_ready() && self.reported_severity == Severity::Warning;
+        let (reported_first, reported_last) =
+            if has_other_cause { (Vec::new(), self.reported.clone()) } else { (self.reported.clone(), Vec::new()) };
         match (self.loop_answers, self.leaving) {
             (false, true) => vec![Kind::STOPPED.with("the node has stopped")],
             (false, false) => {
@@ -47,7 +51,7 @@ impl Health {
             }
             (true, _) => [
                 self.fatal(),
-                self.reported.clone(),
+                reported_first,
                 self.membership(),
                 self.machine(),
                 self.trust(),
@@ -55,6 +59,7 @@ impl Health {
                 self.links(),
                 self.key_problems(),
                 self.stall_problems(),
+                reported_last,
             ]
             .concat(),
         }
