@@ -82,7 +82,7 @@ impl Database {
             store: Arc::clone(clock.store()),
             clock,
             group,
-            identity: Arc::new(StoreIdentity::announce(cluster, host, group.origin)),
+            identity: Arc::new(StoreIdentity::announce(host, group.origin)),
             has_voters: settings.arbiter != Some(Arbiter::Store),
             has_services: version.is_some(),
             answers: AtomicU64::new(0),

@@ -9,8 +9,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use cluster_manager::NodeId;
 use cluster_manager::shards::ShardHost;
-use cluster_manager::{Cluster, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::sync::lock;
@@ -21,13 +21,12 @@ const HEADER_LEN: usize = 9;
 /// Each takes about ten bytes of gossip.
 const SURVIVED_MAX: usize = 256;
 
-/// A server that is later than 0.6.0 also sets the `strict` flag under this name, which is that of no group.
-const AFTER_0_6_0: &str = "cluster-durable after 0.6.0";
+/// The value of the `strict` key of a server that is later than 0.6.0, which leaves it empty.
+const AFTER_0_6_0: u8 = 1;
 
 /// This node's announcement of its store.
 pub(crate) struct StoreIdentity {
     host: ShardHost,
-    after_0_6_0: ShardHost,
     origin: u64,
     has_served: AtomicBool,
     /// The lock also keeps concurrent announcements in order.
@@ -61,12 +60,10 @@ pub(crate) fn announced_origins(host: &ShardHost) -> Vec<u64> {
 }
 
 impl StoreIdentity {
-    pub(crate) fn announce(cluster: &Cluster, host: ShardHost, origin: u64) -> Self {
-        let after_0_6_0 = cluster.shard_host(AFTER_0_6_0).expect("the name is valid");
-        after_0_6_0.announce_strict();
+    pub(crate) fn announce(host: ShardHost, origin: u64) -> Self {
         // This separate flag tells owners not to ignore unknown fields in this node's requests.
-        host.announce_strict();
-        let own = Self { host, after_0_6_0, origin, has_served: AtomicBool::new(false), appendix: Mutex::default() };
+        host.announce_strict_version(AFTER_0_6_0);
+        let own = Self { host, origin, has_served: AtomicBool::new(false), appendix: Mutex::default() };
         own.publish();
         own
     }
@@ -74,7 +71,7 @@ impl StoreIdentity {
     /// Whether a member has a later release of this crate than 0.6.0. Only such a caller lists the fields that it never
     /// reads in every part of a request.
     pub(crate) fn is_after_0_6_0(&self, member: &NodeId) -> bool {
-        self.after_0_6_0.is_strict(member)
+        self.host.strict_version(member) >= AFTER_0_6_0
     }
 
     /// Announces that the processes with these lives use this node's database. The origin cannot show that, because a
