@@ -20,6 +20,7 @@ mod weak;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use cluster_gossip::{BroadcastError, ForgetError, MemberTable};
 use cluster_pool::identity::{CredentialsSource, TokenSource, Validity};
@@ -364,6 +365,15 @@ impl Cluster {
         let member = self.member(node.as_str()).filter(|member| member.state.is_live());
         let member = member.ok_or_else(|| PoolError::NotAMember { node: node.clone() })?;
         self.0.pool.get_or_create(node, member.addr).await
+    }
+
+    /// Dials an address, and returns the life of the process that answers there, without making it a member.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    #[doc(hidden)]
+    pub async fn life_at(&self, addr: SocketAddr, timeout: Duration) -> Option<Life> {
+        self.0.pool.who_is_at(addr, timeout).await.map(|hello| hello.life)
     }
 
     /// The current links of a class, one per member.

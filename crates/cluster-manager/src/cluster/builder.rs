@@ -1,6 +1,6 @@
 //! Builds and starts a node from credentials and settings.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
@@ -213,6 +213,14 @@ impl ClusterBuilder {
             self.found_ip = Some(anywhere(pin!(search.wait())).await?);
         }
         Ok(self)
+    }
+
+    /// Advertises these addresses with the bound port, as if they had been found.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn found_addresses(mut self, ip: IpAddr, also: Option<IpAddr>) -> Self {
+        self.found_ip = Some(Found { ip, also });
+        self
     }
 
     /// `None` if there is no address to find.

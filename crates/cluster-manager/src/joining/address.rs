@@ -1,7 +1,10 @@
 //! A node's own addresses: the one to bind by default, and those that are surely its own.
 
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
+use super::address_search::{AddressSearch, is_host_local};
+use super::interfaces;
 use crate::join::Seed;
 
 /// The default port on every interface: of both families, if the system has IPv6.
@@ -11,6 +14,46 @@ pub fn everywhere() -> SocketAddr {
     let has_ipv6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
     let ip = if has_ipv6 { IpAddr::V6(Ipv6Addr::UNSPECIFIED) } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
     SocketAddr::new(ip, Seed::DEFAULT_PORT)
+}
+
+/// An address of this machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct MachineAddress {
+    /// The name of its interface.
+    pub interface: String,
+    /// The address.
+    pub ip: IpAddr,
+    /// Whether it is on loopback or on a bridge for containers, which other machines do not reach.
+    pub is_host_local: bool,
+}
+
+/// The machine's addresses in the system's order, without those that are link-local or expire.
+///
+/// # Errors
+/// The system does not list them.
+#[doc(hidden)]
+pub fn of_machine() -> io::Result<Vec<MachineAddress>> {
+    let lasting = interfaces::list_with_loopback()?.into_iter().filter(|own| !own.is_expiring);
+    let addresses = lasting.map(|own| MachineAddress {
+        is_host_local: own.ip.is_loopback() || is_host_local(&own.interface),
+        ip: own.ip,
+        interface: own.interface,
+    });
+    Ok(addresses.collect())
+}
+
+/// The first and second address that `ClusterBuilder::wait_for_network` would find. It needs a runtime of tokio.
+///
+/// # Errors
+/// The machine has several addresses, and no seed can tell which one others reach.
+///
+/// # Cancel safety
+/// Safe.
+#[doc(hidden)]
+pub async fn search(bound: IpAddr, seeds: Vec<Seed>) -> Result<(IpAddr, Option<IpAddr>), AddressError> {
+    let found = AddressSearch::new(bound, seeds).wait().await?;
+    Ok((found.ip, found.also))
 }
 
 /// No route to a seed tells which address to advertise, and the machine does not have exactly one.

@@ -163,7 +163,7 @@ fn source_towards(there: SocketAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip().to_canonical())
 }
 
-fn is_host_local(interface: &str) -> bool {
+pub(super) fn is_host_local(interface: &str) -> bool {
     // Docker names a network's bridge after its id. A name such as `br-lan` is the machine's own network.
     let is_id = |id: &str| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     HOST_LOCAL.iter().any(|start| interface.starts_with(start)) || interface.strip_prefix("br-").is_some_and(is_id)

@@ -22,10 +22,14 @@ pub(super) struct Address {
 
 /// All but loopback and link-local ones, in the system's order, which has an interface's primary IPv4 address first.
 pub(super) fn list() -> io::Result<Vec<Address>> {
+    Ok(list_with_loopback()?.into_iter().filter(|own| !own.ip.is_loopback()).collect())
+}
+
+pub(super) fn list_with_loopback() -> io::Result<Vec<Address>> {
     // Only Linux has this table. A sandbox may hide `/proc/net`, but leaves the process its own directory.
     let table = std::fs::read_to_string("/proc/self/net/if_inet6").unwrap_or_default();
     let expiring = Vec::from_iter(table.lines().filter_map(expiring_in));
-    let usable = if_addrs::get_if_addrs()?.into_iter().filter(|at| !at.is_loopback() && !at.is_link_local());
+    let usable = if_addrs::get_if_addrs()?.into_iter().filter(|at| !at.is_link_local());
     let addresses = usable.map(|at| Address {
         ip: at.ip(),
         prefix_len: match &at.addr {
