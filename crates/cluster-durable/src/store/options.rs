@@ -35,7 +35,7 @@ impl Options {
     }
 
     /// Asks for the password before each new connection, instead of taking it from the URL or a file. The callback and the
-    /// call that needs it share five seconds. Its error is logged.
+    /// login share a minute. Its error is logged.
     #[must_use]
     pub fn password<F>(mut self, callback: impl Fn() -> F + Send + Sync + 'static) -> Self
     where

@@ -10,12 +10,14 @@
 
 mod answers;
 mod arguments;
+mod bulkhead;
 mod connector;
 mod errors;
 mod fields;
 mod inspection;
 mod password;
-mod quota;
+mod pool;
+mod progress;
 mod schema;
 mod server;
 mod statements;
@@ -27,11 +29,12 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use deadpool::managed::{Object, Pool, PoolError, QueueMode};
-use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared};
+use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::{Instant, timeout};
+use tokio_postgres::Row;
 use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Row};
 
 use super::sql::{self, Access, Dialect, Sql, Statement};
 use super::{
@@ -41,19 +44,24 @@ use super::{
 use crate::sync::lock;
 use answers::{column, heads};
 use arguments::Arguments;
-use connector::{Canceller, Connector};
+use bulkhead::Bulkhead;
+use connector::Connector;
 use errors::describe;
 use inspection::Inspection;
-use quota::{CONNECTIONS, Quota};
+use pool::{InUse, Pool};
 use schema::Schema;
 use target::Target;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The time for inspecting the tables and running their migrations. Those that have ended by then are not repeated.
+const MIGRATION_TIMEOUT: Duration = Duration::from_secs(30);
+
+type Migrating = Shared<BoxFuture<'static, Result<(), StoreError>>>;
+
 struct Postgres {
-    pool: Pool<Connector>,
-    /// Keeps a connection for heartbeats, and uses fewer connections while the server refuses more.
-    quota: Quota,
+    pool: Arc<Pool>,
+    bulkhead: Bulkhead,
     /// Admits one transaction of operators at a time, so that they leave the other connections to commits.
     scans: Semaphore,
     /// What the polls have learned about a missing index or an old snapshot, for health.
@@ -65,48 +73,8 @@ struct Postgres {
     /// Where `psql` would read the URL in another way, which may explain a failed start.
     warnings: Vec<String>,
     migrated: OnceCell<()>,
-    /// The statements of dropped calls. The server does not notice a closed connection while one waits for a standby.
-    abandoned: Mutex<Vec<Canceller>>,
-}
-
-/// A connection during a call. Dropping the guard closes the connection, unless [`Self::end`] has returned it to the
-/// pool. After a call that got no answer, the next would wait behind it.
-struct InUse<'a> {
-    store: &'a Postgres,
-    connection: Option<Object<Connector>>,
-    _permit: SemaphorePermit<'a>,
-}
-
-impl InUse<'_> {
-    fn client(&self) -> &Client {
-        &self.connection.as_ref().expect("it has not ended").client
-    }
-
-    fn close(&mut self) {
-        if let Some(connection) = self.connection.take() {
-            lock(&self.store.abandoned).push(Object::take(connection).canceller());
-        }
-    }
-
-    fn end<T>(mut self, outcome: Result<T, StoreError>) -> Result<T, StoreError> {
-        match &outcome {
-            // The drop retires the other connections too, since they may lead to the same server.
-            Err(error) if error.kind() == StoreErrorKind::ReadOnly => {}
-            Err(error) if !errors::leaves_session_usable(error) => self.close(),
-            _ => drop(self.connection.take()),
-        }
-        outcome.map_err(|error| error.at(&self.store.name))
-    }
-}
-
-impl Drop for InUse<'_> {
-    fn drop(&mut self) {
-        // A call that was given up may have waited on a former primary, as each of the other connections would.
-        if self.connection.is_some() {
-            self.store.reconnect();
-            self.close();
-        }
-    }
+    /// Migrating takes many round trips, so the next call resumes it if its own is dropped.
+    migrating: Mutex<Option<Migrating>>,
 }
 
 pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Sql>, StoreError> {
@@ -119,23 +87,23 @@ pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Sql>,
     for warning in &warnings {
         tracing::warn!(store = name, warning, "psql would read the store's URL differently");
     }
-    // The server process that was used last is still in the processor's caches.
-    let pool = Pool::builder(Connector::new(target).await?).max_size(CONNECTIONS).queue_mode(QueueMode::Lifo).build();
-    let pool = pool.expect("it has no timeouts");
     let store = Postgres {
-        pool,
-        quota: Quota::new(),
+        pool: Pool::new(name.clone(), Connector::new(target).await?),
+        bulkhead: Bulkhead::new(),
         scans: Semaphore::new(1),
         inspection: Mutex::default(),
         name,
         schema,
         warnings,
         migrated: OnceCell::new(),
-        abandoned: Mutex::default(),
+        migrating: Mutex::default(),
     };
     if !options.is_lazy {
-        let silence = StoreErrorKind::Unreachable.with(format!("no answer within {CONNECT_TIMEOUT:?}")).at(&store.name);
-        timeout(CONNECT_TIMEOUT, store.migrate()).await.unwrap_or(Err(silence))?;
+        let silence = |_elapsed| {
+            let cause = store.pool.slow_attempt().map(|cause| format!(": {cause}")).unwrap_or_default();
+            StoreErrorKind::Unreachable.with(format!("no answer within {CONNECT_TIMEOUT:?}{cause}")).at(&store.name)
+        };
+        timeout(CONNECT_TIMEOUT, store.migrate()).await.map_err(silence)??;
     }
     Ok(Arc::new(store))
 }
@@ -153,38 +121,36 @@ pub(super) fn remote_hosts(url: &str) -> Vec<String> {
 }
 
 impl Postgres {
-    async fn connection(&self) -> Result<InUse<'_>, StoreError> {
-        let abandoned = lock(&self.abandoned).pop();
-        if let Some(statement) = abandoned {
-            statement.cancel().await;
-        }
-        loop {
-            let permit = self.quota.acquire().await;
-            let error = match self.pool.get().await {
-                Ok(connection) => return Ok(InUse { store: self, connection: Some(connection), _permit: permit }),
-                Err(PoolError::Backend(error)) => error.at(&self.name),
-                Err(other) => StoreErrorKind::Other.with(other.to_string()),
-            };
-            // If the server is full, the call waits for a connection that is open, unless this was the last permit.
-            if !(errors::is_one_too_many(&error) && self.quota.withhold(permit)) {
-                return Err(error);
-            }
-        }
-    }
-
     async fn migrate(&self) -> Result<(), StoreError> {
         let migrate = || async {
-            let in_use = self.connection().await?;
-            let outcome = schema::migrate(in_use.client(), self.schema.as_ref(), &self.name).await;
-            in_use.end(outcome)
+            let unfinished = lock(&self.migrating).clone();
+            let migrating = match unfinished {
+                Some(migrating) => migrating,
+                None => self.begin_migrating(self.pool.acquire().await?),
+            };
+            let outcome = migrating.await;
+            *lock(&self.migrating) = None;
+            outcome
         };
-        let migrated = self.migrated.get_or_try_init(migrate).await.copied();
+        let migrated = self.pool.explaining(self.migrated.get_or_try_init(migrate)).await.copied();
         migrated.map_err(|error| self.warnings.iter().fold(error, |error, warning| error.advising(warning)))
+    }
+
+    fn begin_migrating(&self, in_use: InUse) -> Migrating {
+        let schema = self.schema.clone();
+        let name = self.name.clone();
+        let migrate = async move {
+            let ended = timeout(MIGRATION_TIMEOUT, schema::migrate(in_use.client(), schema.as_ref(), &name)).await;
+            let silence =
+                format!("its tables were not migrated within {MIGRATION_TIMEOUT:?}: see its load and its locks");
+            in_use.end(ended.unwrap_or_else(|_elapsed| Err(StoreErrorKind::Unreachable.with(silence))))
+        };
+        lock(&self.migrating).insert(migrate.boxed().shared()).clone()
     }
 
     /// Makes an *ordinary* call, which is any but a heartbeat. `outputs` counts the parameters that only return values.
     async fn call(&self, procedure: &str, arguments: Arguments<'_>, outputs: usize) -> Result<Row, StoreError> {
-        let _admitted = self.quota.admit_ordinary_call().await;
+        let _admitted = self.pool.explaining(self.bulkhead.admit_ordinary_call()).await;
         self.call_now(procedure, arguments, outputs).await
     }
 
@@ -201,7 +167,7 @@ impl Postgres {
         }
         let statement = format!("CALL {qualifier}{procedure}({}{})", slots.join(", "), ", NULL".repeat(outputs));
         let typed = Vec::from_iter(arguments.0.iter().map(|(value, kind)| (&**value as _, kind.clone())));
-        let in_use = self.connection().await?;
+        let in_use = self.pool.acquire().await?.for_one_statement();
         let rows = in_use.client().query_typed(&statement, &typed).await.map_err(describe);
         in_use.end(rows)?.pop().ok_or_else(|| StoreErrorKind::Other.with(format!("`{procedure}` returned no row")))
     }
@@ -215,8 +181,8 @@ impl Sql for Postgres {
 
     async fn transact(&self, _: Access, all: Vec<Statement>) -> io::Result<Vec<Vec<sql::Row>>> {
         let _only_scan = self.scans.acquire().await;
-        let _admitted = self.quota.admit_ordinary_call().await;
-        let in_use = self.connection().await?;
+        let _admitted = self.bulkhead.admit_ordinary_call().await;
+        let in_use = self.pool.acquire().await?;
         let rows = statements::transact(in_use.client(), self.schema.as_ref(), all).await;
         Ok(in_use.end(rows)?)
     }
@@ -280,7 +246,7 @@ impl Store for Postgres {
         if inspects {
             inspection.handle_findings(Instant::now(), column(&row, "_has_index")?, column(&row, "_oldest")?);
         }
-        let hindrance = inspection.hindrance().or_else(|| self.quota.hindrance());
+        let hindrance = inspection.hindrance().or_else(|| self.pool.hindrance());
         Ok(Polled {
             first: answers::first(&row, after)?,
             clock: Some(column::<i64>(&row, "_clock")? as u64),
@@ -313,7 +279,7 @@ impl Store for Postgres {
     }
 
     fn reconnect(&self) {
-        self.pool.manager().retire_connections();
+        self.pool.retire_connections();
     }
 
     fn limits_bytes(&self) -> bool {
@@ -321,7 +287,7 @@ impl Store for Postgres {
     }
 
     async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
-        self.quota.reserve_for_heartbeats();
+        self.bulkhead.reserve_for_heartbeats();
         Ok(answers::ruling(&self.call_now("durable_arbitrate", arguments::of_heartbeat(heartbeat), 7).await?)?)
     }
 }

@@ -30,6 +30,7 @@ mod readers;
 mod released;
 mod releases;
 mod replicas;
+mod slow_connections;
 mod stale;
 mod standbys;
 mod starting;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use cluster_durable::store::Store;
+use cluster_durable::store::{self, Arbiter, Options, Store};
 use cluster_durable::{Durable, Settings};
 use cluster_manager::{Cluster, Roster};
 use tracing::subscriber::DefaultGuard;
@@ -23,6 +23,14 @@ impl Node {
         settings.cache_bytes = 0;
         texts.serve(Texts, store, settings).await.unwrap();
         Self { cluster, texts }
+    }
+
+    /// Starts a node that waits for its store, and has it as the arbiter.
+    pub(crate) async fn start_as_replica(url: &str, options: Options) -> Self {
+        let mut settings = Settings::default();
+        settings.arbiter = Some(Arbiter::Store);
+        settings.waits_for_store = true;
+        Self::start(store::connect_with(url, options.lazy()).await.unwrap(), settings).await
     }
 
     pub(crate) async fn ask(&self, key: &str, steps: &[Step]) -> usize {

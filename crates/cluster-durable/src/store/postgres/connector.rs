@@ -5,13 +5,11 @@
 //! connection at that warning, and the call fails and is repeated.
 
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::pool::in_words;
-use deadpool::managed::{Manager, Metrics, RecycleError, RecycleResult};
 use futures_util::TryFutureExt as _;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use rustls::RootCertStore;
@@ -25,6 +23,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::errors::{describe, is_refused_by_rule};
+use super::progress::{Progress, Step};
 use super::schema::texts;
 use super::server::Server;
 use super::target::Target;
@@ -37,7 +36,7 @@ const VERSION_MIN: u32 = 12;
 /// The server's routine that warns of a cancelled wait. The warning has no code of its own, and its text is translated.
 const STANDBY_WAIT: &str = "SyncRepWaitForLSN";
 
-/// How long the other hosts may still take after one has refused.
+/// How long the other hosts may still take after one has refused for a reason that will not pass.
 const AFTER_REFUSAL: Duration = Duration::from_secs(4);
 
 /// How much longer the other hosts may take than the first that accepts writes, which may be a former primary.
@@ -52,8 +51,6 @@ pub(super) struct Connector {
     /// The parsed connection string.
     target: Target,
     system_roots: Arc<RootCertStore>,
-    /// Connections of an earlier generation are not used again.
-    generation: AtomicU64,
     refused: Mutex<Option<Refused>>,
 }
 
@@ -65,11 +62,12 @@ struct Refused {
     pause: Duration,
 }
 
-/// What the client presents to one host.
+/// What the client presents to one host, and where it times its steps.
 #[derive(Clone, Copy)]
 struct Login<'a> {
     password: Option<&'a [u8]>,
     tls: &'a MakeRustlsConnect,
+    progress: &'a Progress,
 }
 
 /// Orders the servers that accept writes: by the timeline, which each promotion raises, and then by the URL's order.
@@ -78,7 +76,6 @@ type Rank = (u32, usize);
 pub(super) struct Connection {
     pub(super) client: Client,
     tls: MakeRustlsConnect,
-    generation: u64,
     _driver: AbortOnDropHandle<()>,
 }
 
@@ -97,29 +94,6 @@ impl Canceller {
     }
 }
 
-impl Manager for Connector {
-    type Type = Connection;
-    type Error = StoreError;
-
-    async fn create(&self) -> Result<Connection, StoreError> {
-        let passwords = self.target.password.current(&self.target.servers, &self.target.common).await?;
-        let pause = match lock(&self.refused).as_ref().filter(|last| last.passwords == passwords) {
-            Some(last) if last.at.elapsed() < last.pause => return Err(last.error.clone()),
-            last => LOGIN_BACKOFF.after(last.map_or(Duration::ZERO, |last| last.pause)),
-        };
-        let outcome = self.find_primary(&passwords).await;
-        let refusal = outcome.as_ref().err().filter(|error| error.kind() == StoreErrorKind::Login);
-        *lock(&self.refused) =
-            refusal.map(|error| Refused { passwords, error: error.clone(), at: Instant::now(), pause });
-        outcome
-    }
-
-    async fn recycle(&self, connection: &mut Connection, _: &Metrics) -> RecycleResult<StoreError> {
-        let is_retired = connection.generation != self.generation.load(Ordering::Relaxed);
-        if is_retired || connection.client.is_closed() { Err(RecycleError::message("it has ended")) } else { Ok(()) }
-    }
-}
-
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StoreError> {
     spawn_blocking(work).await.map_err(|error| StoreErrorKind::Other.with(error.to_string()))
 }
@@ -129,12 +103,22 @@ impl Connector {
     pub(super) async fn new(target: Target) -> Result<Self, StoreError> {
         let tls = target.tls.clone();
         let system_roots = blocking(move || tls.system_roots()).await?;
-        let connector = Self { target, system_roots, generation: AtomicU64::new(0), refused: Mutex::default() };
+        let connector = Self { target, system_roots, refused: Mutex::default() };
         connector.tls().await.map(|_| connector)
     }
 
-    pub(super) fn retire_connections(&self) {
-        self.generation.fetch_add(1, Ordering::Relaxed);
+    pub(super) async fn connect(&self, progress: &Progress) -> Result<Connection, StoreError> {
+        let Target { password, servers, common, .. } = &self.target;
+        let passwords = progress.time(Step::Password, password.current(servers, common)).await?;
+        let pause = match lock(&self.refused).as_ref().filter(|last| last.passwords == passwords) {
+            Some(last) if last.at.elapsed() < last.pause => return Err(last.error.clone()),
+            last => LOGIN_BACKOFF.after(last.map_or(Duration::ZERO, |last| last.pause)),
+        };
+        let outcome = self.find_primary(&passwords, progress).await;
+        let refusal = outcome.as_ref().err().filter(|error| error.kind() == StoreErrorKind::Login);
+        *lock(&self.refused) =
+            refusal.map(|error| Refused { passwords, error: error.clone(), at: Instant::now(), pause });
+        outcome
     }
 
     async fn tls(&self) -> Result<MakeRustlsConnect, StoreError> {
@@ -145,12 +129,12 @@ impl Connector {
     }
 
     /// Dials all hosts at once: the driver would wait for ever for one that hangs after accepting the connection.
-    async fn find_primary(&self, passwords: &[Option<Vec<u8>>]) -> Result<Connection, StoreError> {
-        let tls = self.tls().await?;
+    async fn find_primary(&self, passwords: &[Option<Vec<u8>>], progress: &Progress) -> Result<Connection, StoreError> {
+        let tls = progress.time(Step::TlsFiles, self.tls()).await?;
         let began = Instant::now();
         let mut attempts = FuturesUnordered::new();
         for (index, password) in passwords.iter().enumerate() {
-            attempts.push(self.candidate(index, Login { password: password.as_deref(), tls: &tls }));
+            attempts.push(self.candidate(index, Login { password: password.as_deref(), tls: &tls, progress }));
         }
         let mut candidates = Vec::new();
         let mut errors = Vec::new();
@@ -169,8 +153,10 @@ impl Connector {
                     candidates.push(candidate);
                 }
                 Some(Err(error)) => {
-                    deadline =
-                        deadline.or_else(|| Some(Instant::now() + AFTER_REFUSAL).filter(|_| error.code().is_some()));
+                    // A standby that is starting must not cut short a slow login at the primary.
+                    if error.code().is_some() && !error.kind().is_transient() {
+                        deadline.get_or_insert(Instant::now() + AFTER_REFUSAL);
+                    }
                     errors.push(error);
                 }
                 None => break,
@@ -197,8 +183,9 @@ impl Connector {
     /// Tries the host's addresses in turn, since a name may stand for the primary and its standbys.
     async fn first_writable(&self, server: &Server, login: Login<'_>) -> Result<Connection, StoreError> {
         let mut errors = Vec::new();
-        for server in resolve(server).await? {
-            match self.log_in(&server, login).and_then(check_server).await {
+        for server in login.progress.time(Step::LookUp, resolve(server)).await? {
+            let check = |connection| login.progress.time(Step::FirstStatement, check_server(connection));
+            match login.progress.time(Step::Login, self.log_in(&server, login)).and_then(check).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) if is_wrong_password(&error) => return Err(error),
                 Err(error) => errors.push(error),
@@ -241,10 +228,9 @@ impl Connector {
         if let Some(password) = login.password {
             config.password(password);
         }
-        let generation = self.generation.load(Ordering::Relaxed);
         let (client, connection) = config.connect(login.tls.clone()).await.map_err(describe)?;
         let _driver = AbortOnDropHandle::new(tokio::spawn(drive(connection)));
-        Ok(Connection { client, tls: login.tls.clone(), generation, _driver })
+        Ok(Connection { client, tls: login.tls.clone(), _driver })
     }
 }
 
