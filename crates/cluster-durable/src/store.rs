@@ -136,6 +136,9 @@ fn has_keywords(url: &str) -> bool {
 /// effect all the same, also later. No lock should outlast a process that is stopped in the middle of a call. All
 /// numbers are below 2<sup>63</sup>.
 ///
+/// A [`Head`] and the rows of its commit must become visible together, also after a call that has failed. Two-phase commit
+/// without a snapshot across servers does not ensure that, and a new owner would overwrite acknowledged changes.
+///
 /// Implement the provided methods too if you can, and test them with [`check_proofs`], [`check_arbitration`] and
 /// [`check_services`]. A store that wraps another should pass them on. Without them, its groups need voters, each answer is taken
 /// to be current although a replica or a former primary may have given it, and large states and backlogs delay other keys more.

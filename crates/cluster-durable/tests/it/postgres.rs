@@ -317,3 +317,35 @@ async fn a_host_that_hangs_does_not_hide_the_other() {
     let error = format!("{:?}", store::connect(&url).await.err().unwrap());
     assert!(error.contains("role \"nobody\" does not exist"), "{error}");
 }
+
+/// Accepts one login with these parameters, and hangs up at the first statement.
+async fn greet(listener: UnixListener, parameters: &[(&str, &str)]) {
+    let message = |kind: u8, body: &[u8]| [&[kind][..], &(body.len() as u32 + 4).to_be_bytes(), body].concat();
+    let (mut client, _) = listener.accept().await.unwrap();
+    let len = client.read_u32().await.unwrap();
+    client.read_exact(&mut vec![0; len as usize - 4]).await.unwrap();
+    let mut greeting = message(b'R', &[0; 4]);
+    for (name, value) in parameters {
+        greeting.extend(message(b'S', format!("{name}\0{value}\0").as_bytes()));
+    }
+    greeting.extend(message(b'Z', b"I"));
+    client.write_all(&greeting).await.unwrap();
+    let _statement = client.read_u8().await;
+}
+
+#[tokio::test]
+async fn an_engine_that_cannot_work_is_refused_by_name() {
+    for (engine, parameters) in [
+        ("CockroachDB", &[("server_version", "13.0.0"), ("crdb_version", "CockroachDB CCL v25.4.0")][..]),
+        ("YugabyteDB", &[("server_version", "11.2-YB-2024.2.0.0-b0")]),
+        ("YugabyteDB", &[("server_version", "15.12-YB-2025.1.0.0-b0")]),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let listener = UnixListener::bind(dir.path().join(SOCKET)).unwrap();
+        let url = format!("postgres://u@/d?host={}", dir.path().display());
+        let (outcome, ()) = tokio::join!(store::connect(&url), greet(listener, parameters));
+        let error = outcome.err().unwrap();
+        let cause = store::StoreError::find(&error).unwrap();
+        assert!(cause.to_string().contains(engine) && !cause.kind().is_transient(), "{cause}");
+    }
+}

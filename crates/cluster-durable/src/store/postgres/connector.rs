@@ -229,9 +229,23 @@ impl Connector {
             config.password(password);
         }
         let (client, connection) = config.connect(login.tls.clone()).await.map_err(describe)?;
+        if let Some(engine) = unsupported_engine(|name| connection.parameter(name)) {
+            return Err(StoreErrorKind::Invalid.with(format!(
+                "it is {engine}, which lacks features that the store's procedures need: use PostgreSQL {VERSION_MIN} or later"
+            )));
+        }
         let _driver = AbortOnDropHandle::new(tokio::spawn(drive(connection)));
         Ok(Connection { client, tls: login.tls.clone(), _driver })
     }
+}
+
+/// Recognises an engine by the parameters of its greeting, since it may fail even the first statement.
+fn unsupported_engine<'a>(parameter: impl Fn(&str) -> Option<&'a str>) -> Option<&'static str> {
+    if parameter("crdb_version").is_some() {
+        return Some("CockroachDB");
+    }
+    // YugabyteDB has no `ctid`, so it might serve without ever deleting a receipt.
+    parameter("server_version")?.contains("-YB-").then_some("YugabyteDB")
 }
 
 fn is_wrong_password(error: &StoreError) -> bool {
