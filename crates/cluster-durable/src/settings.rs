@@ -33,7 +33,7 @@ pub struct Settings {
     pub message_drain_time: Duration,
     /// Whether `serve` returns although the store is down or starting. The node is then unready, says why, and begins to
     /// serve when the store answers. Open the store [lazily](crate::store::Options::lazy) for that. Default: false.
-    /// A node from `start` always waits.
+    /// It also waits for a missing grant on PostgreSQL. A node from `start` always waits.
     pub waits_for_store: bool,
     /// What decides which node serves each shard. It must be the same on all nodes, and the store records it. Default: `None`,
     /// which means the store on a node from `start`, and the voters on any other.

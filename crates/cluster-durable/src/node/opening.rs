@@ -82,7 +82,7 @@ impl Opening {
                     spawn_until_draining(cluster, &address, health.keep());
                     return self.start(cluster, opened);
                 }
-                Err(error) if may_wait && is_transient(&error) => break health.show(&error),
+                Err(error) if may_wait && may_pass(&error) => break health.show(&error),
                 Err(error) if Instant::now() >= give_up => return Err(DurableError::Store(error)),
                 Err(_) => sleep(PAUSE_MIN).await,
             }
@@ -158,8 +158,8 @@ impl Opening {
 }
 
 /// An error without a `StoreError` says nothing of its cause, so waiting may help.
-fn is_transient(error: &io::Error) -> bool {
-    StoreError::find(error).is_none_or(|cause| cause.kind().is_transient())
+fn may_pass(error: &io::Error) -> bool {
+    StoreError::find(error).is_none_or(|cause| cause.kind().is_transient() || cause.is_missing_grant())
 }
 
 fn spawn_until_draining(cluster: &Cluster, address: &Address, work: impl Future<Output = ()> + Send + 'static) {

@@ -81,6 +81,11 @@ impl StoreError {
         self.code.as_deref()
     }
 
+    /// Whether PostgreSQL misses a grant, which its owner can give while the node runs.
+    pub(crate) fn is_missing_grant(&self) -> bool {
+        self.code() == Some("42501")
+    }
+
     /// Puts the name of the store or the schema before the text.
     #[cfg(any(feature = "postgres", feature = "sqlite"))]
     pub(super) fn at(self, context: &str) -> Self {

@@ -18,6 +18,7 @@ mod inspection;
 mod password;
 mod pool;
 mod progress;
+mod rights;
 mod schema;
 mod server;
 mod statements;
@@ -148,6 +149,13 @@ impl Postgres {
         lock(&self.migrating).insert(migrate.boxed().shared()).clone()
     }
 
+    async fn check_rights(&self) -> Result<(), StoreError> {
+        let _admitted = self.bulkhead.admit_ordinary_call().await;
+        let in_use = self.pool.acquire().await?.for_one_statement();
+        let outcome = rights::check(in_use.client(), self.schema.as_ref()).await;
+        in_use.end(outcome)
+    }
+
     /// Makes an *ordinary* call, which is any but a heartbeat. `outputs` counts the parameters that only return values.
     async fn call(&self, procedure: &str, arguments: Arguments<'_>, outputs: usize) -> Result<Row, StoreError> {
         let _admitted = self.pool.explaining(self.bulkhead.admit_ordinary_call()).await;
@@ -192,6 +200,9 @@ impl Sql for Postgres {
 impl Store for Postgres {
     async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group> {
         self.migrate().await?;
+        self.check_rights().await?;
+        // Even an empty commit for no group runs its inserts, and so finds tables that refuse them for another reason.
+        self.commit(Group { id: 0, shards, origin }, &[]).await?;
         let row = self
             .call("durable_open", Arguments::default().with(name, Type::TEXT).int(shards).bigint(origin), 1)
             .await?;

@@ -30,6 +30,7 @@ mod readers;
 mod released;
 mod releases;
 mod replicas;
+mod rights;
 mod slow_connections;
 mod stale;
 mod standbys;

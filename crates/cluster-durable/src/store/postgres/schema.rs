@@ -57,6 +57,11 @@ impl fmt::Display for Schema {
     }
 }
 
+/// The names of all that the migrations create.
+pub(super) fn objects() -> impl Iterator<Item = &'static str> {
+    MIGRATIONS.iter().flat_map(Migration::objects)
+}
+
 /// The first column of a query's rows, without NULLs, from the primary also behind a pooler that balances reads.
 pub(super) async fn texts(client: &Client, path: Option<&Schema>, query: &str) -> Result<Vec<String>, StoreError> {
     let set = path.map(|schema| format!("SET LOCAL search_path = {schema};")).unwrap_or_default();

@@ -1,0 +1,69 @@
+//! Finds the rights that a node's user lacks, before the node serves.
+//!
+//! PostgreSQL checks a right only when a statement needs it, which may be days after a rollout has replaced the last node
+//! that had it. The arbiter's own tables are left to `durable_arbitrate`, since nodes with voters need no right on them.
+
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use super::schema::{self, Schema, texts};
+use crate::store::{StoreError, StoreErrorKind};
+
+/// "Tables and rights" in `docs/durable.md` must grant these.
+const TABLES: [(&str, &str); 7] = [
+    ("durable_groups", "SELECT, INSERT"),
+    ("durable_versions", "SELECT, INSERT"),
+    ("durable_shards", "SELECT, INSERT, UPDATE"),
+    ("durable_owners", "SELECT"),
+    ("durable_states", "SELECT, INSERT, UPDATE, DELETE"),
+    ("durable_receipts", "SELECT, INSERT, DELETE"),
+    ("durable_messages", "SELECT, INSERT, DELETE"),
+];
+
+/// The routines that serve only older nodes, a trigger or reports.
+const NEVER_CALLED: [&str; 9] = [
+    "durable_check_fence",
+    "durable_commit",
+    "durable_commit_all",
+    "durable_due",
+    "durable_due_pages",
+    "durable_find",
+    "durable_json",
+    "durable_read",
+    "durable_text",
+];
+
+pub(super) async fn check(client: &Client, schema: Option<&Schema>) -> Result<(), StoreError> {
+    let missing = texts(client, schema, &query()).await?;
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let mut error = StoreErrorKind::Denied.with(missing.join("; "));
+    error.code = Some(SqlState::INSUFFICIENT_PRIVILEGE.code().to_owned());
+    Err(error)
+}
+
+/// Asks for one sentence about each object, which begins as the server's own error would.
+fn query() -> String {
+    let tables = TABLES.map(|(table, rights)| format!("('{table}'::regclass, '{{{rights}}}'::text[])")).join(", ");
+    let routines = Vec::from_iter(schema::objects().filter(|name| !NEVER_CALLED.contains(name))).join(",");
+    // A right on single columns can suffice. Row-level security without any policy hides all rows and refuses new ones.
+    format!(
+        "WITH needed (relation, rights) AS (VALUES {tables})
+        SELECT format('permission denied for table %s: run `GRANT %s ON %s.%1$s TO %4$I`',
+                relname, string_agg(privilege, ', '), relnamespace::regnamespace, current_user)
+            FROM needed JOIN pg_class ON oid = relation, unnest(rights) AS privilege
+            WHERE NOT CASE privilege WHEN 'DELETE' THEN has_table_privilege(oid, privilege)
+                ELSE has_any_column_privilege(oid, privilege) END
+            GROUP BY relname, relnamespace
+        UNION ALL SELECT format('row-level security closes table %s: add a policy for %I', relation, current_user)
+            FROM needed
+            WHERE row_security_active(relation::oid) AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = relation)
+        UNION ALL SELECT format('permission denied for routines: run `GRANT EXECUTE ON ROUTINE %s TO %I`',
+                string_agg(format('%s.%s', pronamespace::regnamespace, proname), ', ' ORDER BY proname), current_user)
+            FROM pg_proc
+            WHERE proname = ANY ('{{{routines}}}') AND pg_function_is_visible(oid)
+                AND NOT has_function_privilege(oid, 'EXECUTE')
+            HAVING count(*) > 0"
+    )
+}
