@@ -1,6 +1,7 @@
 //! The figures of `docs/performance.md`. This process calls, three others serve, and PostgreSQL syncs its commits.
 
 mod bad_days;
+mod idle;
 mod operator;
 mod orders;
 mod timers;
@@ -38,7 +39,7 @@ const SHORT_WARM_UP: Duration = Duration::from_secs(2);
 #[derive(Args)]
 pub(crate) struct Options {
     /// What to measure
-    #[arg(default_values = ["start", "arbiters", "writes", "kill", "http", "size", "messages", "overload", "backlog", "orders", "pages", "timers"])]
+    #[arg(default_values = ["start", "arbiters", "writes", "kill", "http", "size", "messages", "overload", "backlog", "orders", "pages", "timers", "idle"])]
     parts: Vec<Part>,
     /// The programs `restate-server` and that of bench/restate, to compare with. This needs a network namespace
     #[arg(long, num_args = 2, value_names = ["SERVER", "SERVICE"])]
@@ -46,6 +47,9 @@ pub(crate) struct Options {
     /// The program of bench/dbos, to compare orders with
     #[arg(long, value_name = "PROGRAM")]
     dbos: Option<PathBuf>,
+    /// The program `wallet` of another build, to compare idle traffic with
+    #[arg(long, value_name = "PROGRAM")]
+    other: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -74,6 +78,8 @@ enum Part {
     Pages,
     /// Twenty successive timers of 50 ms for one key
     Timers,
+    /// The traffic between three idle replicas and their database
+    Idle,
     /// Listings and an export, with up to a million keys and timers. Build `cluster-durable` beside this program first
     Operator,
 }
@@ -103,6 +109,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
             Part::Orders => orders::run(options.dbos.as_deref()).await?,
             Part::Pages => orders::pages().await?,
             Part::Timers => timers::run().await?,
+            Part::Idle => idle::run(options.other.as_deref()).await?,
             Part::Operator => operator::run().await?,
         }
     }

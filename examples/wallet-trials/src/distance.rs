@@ -1,7 +1,9 @@
-//! Puts a database at a distance, and stalls the way to it.
+//! Puts a database at a distance, stalls the way to it, and counts the bytes on that way.
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use outside_tools::postgres::Postgres;
@@ -21,13 +23,21 @@ const PIECES_MAX: usize = 256;
 pub(crate) struct Distance {
     dir: TempDir,
     stalled_until: watch::Sender<Instant>,
+    traffic: Arc<Traffic>,
     _tasks: JoinSet<()>,
+}
+
+#[derive(Default)]
+struct Traffic {
+    calls: AtomicU64,
+    answers: AtomicU64,
 }
 
 #[derive(Clone)]
 struct Way {
     delay: Duration,
     stalled_until: watch::Receiver<Instant>,
+    traffic: Arc<Traffic>,
 }
 
 impl Distance {
@@ -35,7 +45,9 @@ impl Distance {
         let dir = tempfile::tempdir()?;
         let listener = UnixListener::bind(dir.path().join(SOCKET))?;
         let (stalled_until, stalls) = watch::channel(Instant::now());
-        let (server, way) = (database.host().join(SOCKET), Way { delay: round_trip / 2, stalled_until: stalls });
+        let server = database.host().join(SOCKET);
+        let traffic = Arc::new(Traffic::default());
+        let way = Way { delay: round_trip / 2, stalled_until: stalls, traffic: Arc::clone(&traffic) };
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
@@ -44,11 +56,16 @@ impl Distance {
                 connections.spawn(way.clone().connect(client, server.clone()));
             }
         });
-        Ok(Self { dir, stalled_until, _tasks: tasks })
+        Ok(Self { dir, stalled_until, traffic, _tasks: tasks })
     }
 
     pub(crate) fn url(&self) -> String {
         format!("postgres://postgres@/postgres?host={}", self.dir.path().display())
+    }
+
+    /// The bytes of calls and of answers since this was last asked.
+    pub(crate) fn take_traffic(&self) -> [u64; 2] {
+        [&self.traffic.calls, &self.traffic.answers].map(|bytes| bytes.swap(0, Ordering::Relaxed))
     }
 
     pub(crate) fn stall(&self, span: Duration) {
@@ -60,10 +77,12 @@ impl Way {
     async fn connect(self, client: UnixStream, server: PathBuf) -> io::Result<()> {
         let (from_client, to_client) = client.into_split();
         let (from_server, to_server) = UnixStream::connect(server).await?.into_split();
-        tokio::try_join!(self.carry(from_client, to_server), self.carry(from_server, to_client)).map(drop)
+        let calls = self.carry(from_client, to_server, &self.traffic.calls);
+        let answers = self.carry(from_server, to_client, &self.traffic.answers);
+        tokio::try_join!(calls, answers).map(drop)
     }
 
-    async fn carry(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> io::Result<()> {
+    async fn carry(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf, bytes: &AtomicU64) -> io::Result<()> {
         let (sender, mut pieces) = mpsc::channel(PIECES_MAX);
         let read = async move {
             loop {
@@ -78,6 +97,7 @@ impl Way {
                 let arrives = (sent + self.delay).max(*self.stalled_until.borrow());
                 sleep_until(arrives).await;
                 to.write_all(&piece).await?;
+                bytes.fetch_add(piece.len() as u64, Ordering::Relaxed);
             }
             Ok(())
         };

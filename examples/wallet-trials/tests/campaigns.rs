@@ -44,3 +44,12 @@ fn the_manuals_runbook_moves_a_group_from_voters_to_the_store_and_back() {
     skip_without!(POSTGRES);
     passes_its_audit(&["platform", "arbiters"]);
 }
+
+#[test]
+fn three_idle_replicas_draw_less_than_5_gb_of_answers_a_month() {
+    skip_without!(POSTGRES);
+    let output = Command::new(env!("CARGO_BIN_EXE_wallet")).args(["bench", "idle"]).output().unwrap();
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let figure = text.split_once(" GB of answers").and_then(|(before, _)| before.rsplit(' ').next()?.parse().ok());
+    assert!(figure.is_some_and(|gigabytes: f64| gigabytes > 0.0 && gigabytes < 5.0), "{text}");
+}

@@ -1,4 +1,4 @@
--- Plans that do not depend on statistics, pages with a limit in bytes, and proof that a group is missing.
+-- Plans that do not depend on statistics, pages with a limit in bytes, proof that a group is missing, and short answers.
 -- Nodes of 0.6.0 and earlier ignore all of it.
 --
 -- After ANALYZE has seen one row or one key, the primary key looks as good for finding a key's messages as the index by key,
@@ -7,7 +7,8 @@
 
 INSERT INTO durable_migrations VALUES (6) ON CONFLICT DO NOTHING;
 
--- As `durable_commit_all`, except for the statement that withdraws messages through the index by key.
+-- As `durable_commit_all`, except for the statement that withdraws messages through the index by key. It returns no heads
+-- if all commits have applied, since the caller knows them then.
 CREATE OR REPLACE PROCEDURE durable_commit_indexed(
     _group int, _shards int[], _tokens bigint[], _expected bigint[], _sequences bigint[], _clocks bigint[], _versions bigint[],
     _state_of int[], _state_keys bytea[], _state_bodies bytea[],
@@ -99,6 +100,7 @@ BEGIN
     IF _version > 1 THEN
         INSERT INTO durable_versions VALUES (_group, _version) ON CONFLICT DO NOTHING;
     END IF;
+    IF true = ALL (_applies) THEN _heads := NULL; END IF;
     COMMIT;
 END $$;
 
@@ -140,5 +142,88 @@ CREATE OR REPLACE PROCEDURE durable_find_proven(
         PERFORM FROM durable_shards ORDER BY group_id, shard LIMIT 1 FOR KEY SHARE;
     END IF;
     SELECT coalesce(max(version), 1) INTO _version FROM durable_versions WHERE group_id = _group;
+    COMMIT;
+END $$;
+
+-- Each answer of the server describes all parameters and columns of its statement, which is most of what an idle node receives.
+-- So the next two procedures wrap the calls of an idle node: they take one object of JSON, and return one column with a name of
+-- one letter. Numbers in it are big-endian, and bytes follow their length. The inner call commits, which ends a local
+-- search_path, so only built-in functions may follow it.
+
+-- As `durable_due_first`. It returns the clock, the findings of an inspection, and each message's index, time, id and key.
+CREATE OR REPLACE PROCEDURE durable_due_packed(_arguments text, INOUT a bytea) LANGUAGE plpgsql AS $$
+DECLARE
+    _call record;
+    _found int[];
+    _dues bigint[];
+    _ids bytea[];
+    _keys bytea[];
+    _clock bigint;
+    _has_index boolean;
+    _oldest text;
+    _holder bytea;
+BEGIN
+    SELECT * INTO _call FROM json_to_record(_arguments::json)
+        AS r (inspects boolean, group_ids int[], shards int[], dues bigint[], ids bytea[], timers bigint, plain bigint);
+    CALL durable_due_first(
+        _call.inspects, _call.group_ids, _call.shards, _call.dues, _call.ids, _call.timers, _call.plain,
+        _found, _dues, _ids, _keys, _clock, _has_index, _oldest);
+    a := int8send(_clock);
+    IF _call.inspects THEN
+        _holder := textsend(coalesce(_oldest, ''));
+        a := a || boolsend(_has_index) || int4send(length(_holder)) || _holder;
+    END IF;
+    IF _found IS NOT NULL THEN
+        a := a || (
+            SELECT string_agg(int4send(n - 1) || int8send(due) || int4send(length(id)) || id || int4send(length(key)) || key, '')
+            FROM unnest(_found, _dues, _ids, _keys) AS r (n, due, id, key));
+    END IF;
+    COMMIT;
+END $$;
+
+-- As `durable_arbitrate`, with -1 for a missing number. It returns the previous beat, and no more if the heartbeat is ignored.
+-- Then come the tokens, the arbiters, and whether the revision is new. If so, the revision and each row's id, beat, first revision
+-- and body follow. Otherwise the watched beats do, in the order of the call.
+CREATE OR REPLACE PROCEDURE durable_arbitrate_packed(_arguments text, INOUT a bytea) LANGUAGE plpgsql AS $$
+DECLARE
+    _call record;
+    _revision bigint;
+    _previous bigint;
+    _tokens bigint[];
+    _arbiters int[];
+    _ids bigint[];
+    _beats bigint[];
+    _since bigint[];
+    _bodies bytea[];
+BEGIN
+    SELECT * INTO _call FROM json_to_record(_arguments::json) AS r (
+        id bigint, beat bigint, is_new boolean, name text, body bytea, watched bigint[], evicted bigint[], evicted_beats bigint[],
+        adopted int[], asked int[], released_groups int[], released_shards int[],
+        claimed_groups int[], claimed_shards int[], claimed_after bigint[], token_floor bigint, revision bigint);
+    _revision := _call.revision;
+    CALL durable_arbitrate(
+        _call.id, _call.beat, _call.is_new, _call.name, _call.body, _call.watched, _call.evicted, _call.evicted_beats,
+        _call.adopted, _call.asked, _call.released_groups, _call.released_shards,
+        _call.claimed_groups, _call.claimed_shards, _call.claimed_after, _call.token_floor,
+        _revision, _previous, _tokens, _arbiters, _ids, _beats, _since, _bodies);
+    a := int8send(coalesce(_previous, -1));
+    IF _previous < _call.beat THEN
+        FOR i IN 1 .. cardinality(_call.claimed_groups) LOOP
+            a := a || int8send(coalesce(_tokens[i], -1));
+        END LOOP;
+        FOR i IN 1 .. cardinality(_call.asked) LOOP
+            a := a || int4send(_arbiters[i]);
+        END LOOP;
+        IF _revision = _call.revision THEN
+            a := a || boolsend(false);
+            FOR i IN 1 .. cardinality(_call.watched) LOOP
+                a := a || int8send(coalesce(_beats[array_position(_ids, _call.watched[i])], -1));
+            END LOOP;
+        ELSE
+            a := a || boolsend(true) || int8send(_revision) || (
+                SELECT coalesce(string_agg(int8send(id) || int8send(beat) || int8send(since) || int4send(length(body)) || body, ''), '')
+                FROM unnest(_ids, _beats, _since, _bodies) AS r (id, beat, since, body));
+        END IF;
+    END IF;
     COMMIT;
 END $$;

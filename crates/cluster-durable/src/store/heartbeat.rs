@@ -5,8 +5,8 @@
 //! each other's beats.
 //!
 //! A *token* is a fencing token, which rises with each claim of a shard. A shard's *head* is the row that its commits
-//! compare and set. A new field needs `sqlite/arbiter.rs`, `simulated/arbiter.rs`, and for PostgreSQL a migration,
-//! `postgres/arguments.rs` and `postgres/answers.rs`.
+//! compare and set. A new field needs `sqlite/arbiter.rs`, `simulated/arbiter.rs`, and for PostgreSQL a migration and
+//! `postgres/packed.rs`.
 
 use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@
 //!
 //! [`Store`] has each method's contract. To change a call's parameters, add a procedure in a new migration, since older
 //! nodes still call the old one. List that in `schema.rs`, and adapt `arguments.rs`, `answers.rs` and the count of
-//! outputs here.
+//! outputs here. `packed.rs` has both directions of polls and heartbeats.
 
 mod answers;
 mod arguments;
@@ -15,6 +15,7 @@ mod connector;
 mod errors;
 mod fields;
 mod inspection;
+mod packed;
 mod password;
 mod pool;
 mod progress;
@@ -237,7 +238,10 @@ impl Store for Postgres {
     }
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
-        Ok(heads(&self.call("durable_commit_indexed", arguments::of_commits(group, commits), 1).await?, "_heads")?)
+        let row = self.call("durable_commit_indexed", arguments::of_commits(group, commits), 1).await?;
+        let heads = heads(&row, "_heads")?;
+        let have_all_applied = heads.is_empty();
+        Ok(if have_all_applied { commits.iter().map(|commit| commit.head).collect() } else { heads })
     }
 
     async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
@@ -252,15 +256,16 @@ impl Store for Postgres {
 
     async fn poll(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
         let inspects = lock(&self.inspection).is_due(Instant::now());
-        let row = self.call("durable_due_first", arguments::of_poll(inspects, after, now), 7).await?;
+        let row = self.call("durable_due_packed", packed::encode_poll(inspects, after, now), 1).await?;
+        let answer = packed::decode_poll(&row, inspects, after)?;
         let mut inspection = lock(&self.inspection);
-        if inspects {
-            inspection.handle_findings(Instant::now(), column(&row, "_has_index")?, column(&row, "_oldest")?);
+        if let Some((has_index, oldest)) = answer.findings {
+            inspection.handle_findings(Instant::now(), has_index, oldest);
         }
         let hindrance = inspection.hindrance().or_else(|| self.pool.hindrance());
         Ok(Polled {
-            first: answers::first(&row, after)?,
-            clock: Some(column::<i64>(&row, "_clock")? as u64),
+            first: answer.first,
+            clock: Some(answer.clock),
             hindrance: hindrance.map(|text| format!("{}: {text}", self.name)),
         })
     }
@@ -299,6 +304,7 @@ impl Store for Postgres {
 
     async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
         self.bulkhead.reserve_for_heartbeats();
-        Ok(answers::ruling(&self.call_now("durable_arbitrate", arguments::of_heartbeat(heartbeat), 7).await?)?)
+        let row = self.call_now("durable_arbitrate_packed", packed::encode_heartbeat(heartbeat), 1).await?;
+        Ok(packed::decode_ruling(&row, heartbeat)?)
     }
 }

@@ -5,15 +5,11 @@
 //!
 //! A new column needs a new migration, and a higher count of outputs at the call in `postgres.rs`.
 
-use std::collections::BTreeMap;
-
 use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
 
 use super::errors::describe;
-use crate::store::{
-    Arbiter, Bytes, Found, Group, Head, Message, NodeRow, Page, Position, Ruling, Scans, StoreError, body_bytes,
-};
+use crate::store::{Bytes, Found, Group, Head, Message, Page, Position, Scans, StoreError, body_bytes};
 
 pub(super) fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T, StoreError> {
     row.try_get(name).map_err(describe)
@@ -52,10 +48,10 @@ pub(super) fn found(row: &Row) -> Result<Vec<Found>, StoreError> {
     Ok(rows.collect())
 }
 
-/// The times, ids and keys of messages, each with its index in the call. The column `indexes` counts those from 1.
-fn headers(row: &Row, indexes: &str) -> Result<impl Iterator<Item = (usize, u64, Bytes, String)>, StoreError> {
+/// The times, ids and keys of messages, each with the index of its scan. The server counts those from 1.
+fn headers(row: &Row) -> Result<impl Iterator<Item = (usize, u64, Bytes, String)>, StoreError> {
     let all =
-        list::<i32>(row, indexes)?.zip(list::<i64>(row, "_dues")?).zip(list(row, "_ids")?.zip(list(row, "_keys")?));
+        list::<i32>(row, "_scans")?.zip(list::<i64>(row, "_dues")?).zip(list(row, "_ids")?.zip(list(row, "_keys")?));
     Ok(all.map(|((index, due), (id, key))| {
         (index as usize - 1, due as u64, Bytes::copy_from_slice(id), String::from_utf8_lossy(key).into_owned())
     }))
@@ -67,7 +63,7 @@ pub(super) fn pages(row: &Row, scans: &Scans) -> Result<Vec<Page>, StoreError> {
     let mut pages = vec![Page { is_by_key: column(row, "_is_by_key")?, ..Page::default() }; scans.scans.len()];
     let bodies = list(row, "_bodies")?.map(Bytes::copy_from_slice);
     let contents = list::<i32>(row, "_kinds")?.zip(list::<i32>(row, "_failures")?.zip(bodies));
-    for ((index, due, id, key), (kind, (failures, body))) in headers(row, "_scans")?.zip(contents) {
+    for ((index, due, id, key), (kind, (failures, body))) in headers(row)?.zip(contents) {
         let page = &mut pages[index];
         let position = Position { shard: scans.scans[index].after.shard, due, id };
         // A row is a message (0), the position at which the scan has stopped (1), or an earlier message of a key.
@@ -86,35 +82,4 @@ pub(super) fn pages(row: &Row, scans: &Scans) -> Result<Vec<Page>, StoreError> {
         }
     }
     Ok(pages)
-}
-
-/// Decodes `durable_arbitrate`, which answers a node's heartbeat.
-pub(super) fn ruling(row: &Row) -> Result<Ruling, StoreError> {
-    let optional = |number: Option<i64>| number.map(|number| number as u64);
-    let numbers = |name| list::<i64>(row, name).map(|all| all.map(|number| number as u64));
-    let arbiter = |code: i32| match code {
-        0 => None,
-        1 => Some(Arbiter::Voters),
-        _ => Some(Arbiter::Store),
-    };
-    let node = |(since, body)| NodeRow { since, body: Bytes::copy_from_slice(body) };
-    let rows = BTreeMap::from_iter(numbers("_ids")?.zip(numbers("_since")?.zip(list(row, "_bodies")?).map(node)));
-    Ok(Ruling {
-        previous: optional(column(row, "_previous")?),
-        tokens: list(row, "_tokens")?.map(optional).collect(),
-        arbiters: list(row, "_arbiters")?.map(arbiter).collect(),
-        revision: optional(column(row, "_revision")?).unwrap_or(0),
-        // No rows means that none were sent, since they include the node's own unless it has just left.
-        rows: (!rows.is_empty()).then_some(rows),
-        beats: numbers("_ids")?.zip(numbers("_beats")?).collect(),
-    })
-}
-
-/// Decodes `durable_due_first`: the position and the key of the first due message behind each of `after`.
-pub(super) fn first(row: &Row, after: &[(Group, Position)]) -> Result<Vec<Option<(Position, String)>>, StoreError> {
-    let mut first = vec![None; after.len()];
-    for (index, due, id, key) in headers(row, "_found")? {
-        first[index] = Some((Position { shard: after[index].1.shard, due, id }, key));
-    }
-    Ok(first)
 }

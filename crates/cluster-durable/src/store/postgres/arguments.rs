@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use tokio_postgres::types::{ToSql, Type};
 
-use crate::store::{Commit, Group, Heartbeat, Now, Position, Scans, pointers};
+use crate::store::{Commit, Group, Now, Position, Scans, pointers};
 
 /// The arguments of a statement, with their types.
 #[derive(Default)]
@@ -72,37 +72,6 @@ pub(super) fn of_scans(group: Group, all: &Scans) -> Arguments<'_> {
         .now(all.now)
         .byteas(all.skipped.iter().map(String::as_bytes))
         .with(bytes_max, Type::INT8_ARRAY)
-}
-
-/// The arguments of `durable_due_first`. With `inspects`, the server also looks for a missing index and an old
-/// snapshot.
-pub(super) fn of_poll(inspects: bool, after: &[(Group, Position)], now: Now) -> Arguments<'_> {
-    let groups = after.iter().map(|(group, _)| group.id);
-    Arguments::default().with(inspects, Type::BOOL).ints(groups).positions(after.iter().map(|(_, at)| at)).now(now)
-}
-
-/// The arguments of `durable_arbitrate`.
-pub(super) fn of_heartbeat(heartbeat: &Heartbeat) -> Arguments<'_> {
-    let Heartbeat { released, claimed, evicted, .. } = heartbeat;
-    let optional = |number: Option<u64>| number.map(|number| number as i64);
-    Arguments::default()
-        .bigint(heartbeat.id)
-        .bigint(heartbeat.beat)
-        .with(heartbeat.is_new, Type::BOOL)
-        .with(&heartbeat.name, Type::TEXT)
-        .with(heartbeat.body.as_deref(), Type::BYTEA)
-        .bigints(heartbeat.watched.iter().copied())
-        .bigints(evicted.keys().copied())
-        .bigints(evicted.values().copied())
-        .ints(heartbeat.adopted.iter().map(|group| group.id))
-        .ints(heartbeat.asked.iter().map(|group| group.id))
-        .ints(released.iter().map(|(group, _)| group.id))
-        .ints(released.iter().map(|(_, shard)| *shard))
-        .ints(claimed.iter().map(|claim| claim.group.id))
-        .ints(claimed.iter().map(|claim| claim.shard))
-        .with(Vec::from_iter(claimed.iter().map(|claim| optional(claim.after))), Type::INT8_ARRAY)
-        .bigint(heartbeat.token_floor)
-        .with(optional(heartbeat.revision), Type::INT8)
 }
 
 /// The rows of one kind in all commits, each with the index of its commit, counted from 1.
