@@ -15,6 +15,8 @@ mod conformance;
 mod error;
 mod heartbeat;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod leftovers;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod migrations;
 mod options;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
@@ -84,6 +86,9 @@ pub(crate) async fn connect_sql(url: &str, options: Options) -> Result<Arc<dyn s
         None if is_postgres(url) => postgres::connect(url, options).await,
         #[cfg(not(feature = "postgres"))]
         None if is_postgres(url) => invalid("build cluster-durable with its feature `postgres`"),
+        None if url.starts_with(['"', '\'']) => invalid(
+            "its URL begins with a quote but does not end with one: close the quote, and remove any comment after it",
+        ),
         None => invalid("its URL must be `postgres://USER:PASSWORD@HOST/DATABASE` or `sqlite:PATH`"),
     };
     connected.map_err(|error| DurableError::Store(error.into()))

@@ -231,3 +231,14 @@ async fn two_clusters_on_one_group_are_reported() {
     .await;
     assert_eq!(log.text().matches("created an empty group").count(), 1);
 }
+
+#[tokio::test]
+async fn a_comment_after_the_name_of_a_schema_creates_nothing_unless_the_schema_exists() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let url = format!("{}&schema=shop # the store", server.url());
+    let error = refusal(&url).await;
+    assert!(error.contains("a comment"), "{error}");
+    server.sql("CREATE SCHEMA \"shop # the store\"").await.unwrap();
+    store::connect(&url).await.unwrap();
+}

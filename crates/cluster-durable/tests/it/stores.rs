@@ -158,3 +158,37 @@ async fn an_error_that_main_returns_is_printed_in_words() {
     let error = store::connect("mysql://localhost/d").await.err().unwrap();
     assert!(format!("{error:?}").starts_with("the store cannot be used: its URL must be"), "{error:?}");
 }
+
+#[tokio::test]
+async fn what_an_env_file_leaves_in_a_path_is_named_and_creates_nothing_unless_the_file_exists() {
+    let dir = tempfile::Builder::new().prefix("disk #2 ").tempdir().unwrap();
+    let url = |name: &str| format!("sqlite:{}/{name}", dir.path().display());
+    for (url, cause) in [
+        (url("wallet.db # the store"), "a comment"),
+        (url("wallet.db\t#store"), "a comment"),
+        (url("wallet.db# the store"), "a comment"),
+        (url("wallet.db ; the store"), "a comment"),
+        (url("wallet.db # see docs/store.md"), "a comment"),
+        (url("wallet.db # really?"), "a comment"),
+        (url("wallet.db?mode=rwc # the store"), "a comment"),
+        (format!("\"{}\" # the store", url("wallet.db")), "any comment"),
+        (url("wallet.db\""), "a quote"),
+        (url("“wallet.db”"), "a quote"),
+        (url(" wallet.db"), "a space"),
+        (url("wallet.db;"), "a separator"),
+        (url("wallet.db\rPORT=80"), "a line break"),
+        (url("wallet.db\u{200b}"), "invisible"),
+        (url("${STAGE}.db"), "a variable"),
+        (url("wallet-$STAGE.db"), "a variable"),
+    ] {
+        let words = refusal(&url).await;
+        assert!(words.contains(cause), "{url}: {words}");
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 0, "{url}");
+    }
+    for name in ["my wallet.db", "wallet#2.db", "ann's.db", "US$.db"] {
+        store::connect(&url(name)).await.unwrap();
+    }
+    store::connect(&url("wallet.db # the store?mode=rwc")).await.unwrap().open("g", 1, 7).await.unwrap();
+    let existing = store::connect(&url("wallet.db # the store")).await.unwrap();
+    assert_eq!(existing.open("g", 1, 8).await.unwrap().origin, 7);
+}

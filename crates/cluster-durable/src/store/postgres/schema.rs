@@ -9,7 +9,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::errors::describe;
 use crate::store::migrations::{Catalog, Migration};
-use crate::store::{StoreError, StoreErrorKind};
+use crate::store::{StoreError, StoreErrorKind, leftovers};
 
 /// Append a new migration here, and never edit a released one. Its SQL must be repeatable, and insert its own number
 /// into `durable_migrations`.
@@ -91,6 +91,12 @@ pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &st
     let pending = catalog.pending(&MIGRATIONS).map_err(|error| error.at(&format!("the schema {schema}")))?;
     for (done, migration) in pending.iter().enumerate() {
         let is_missing = done == 0 && texts(client, path, "SELECT current_schema()").await?.is_empty();
+        if is_missing && let Some(leftover) = leftovers::find(&schema.0) {
+            return Err(StoreErrorKind::Invalid.with(format!(
+                "the schema {schema} does not exist, and is not created because its name {leftover}: correct the URL, or \
+                 create the schema if you mean that name"
+            )));
+        }
         let outcome = client.batch_execute(&script(migration, &schema, is_missing)).await;
         outcome.map_err(|error| explain(describe(error), &schema, is_missing, &pending[done..]))?;
         tracing::warn!(

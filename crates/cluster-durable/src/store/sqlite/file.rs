@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::store::{StoreError, StoreErrorKind};
+use crate::store::{StoreError, StoreErrorKind, leftovers};
 
 /// Linux's limit. A longer text is no path, and is not repeated in an error.
 const PATH_LEN_MAX: usize = 4_096;
@@ -12,6 +12,8 @@ const PATH_LEN_MAX: usize = 4_096;
 pub(super) struct Url {
     pub(super) path: String,
     pub(super) may_create: bool,
+    /// What the path seems to hold by mistake. Such a file is created only with an explicit `?mode=rwc`.
+    leftover: Option<&'static str>,
 }
 
 pub(super) fn is_no_file() -> StoreError {
@@ -24,10 +26,14 @@ impl Url {
         if text.len() > PATH_LEN_MAX {
             return Err(StoreErrorKind::Invalid.with(format!("the path of SQLite is longer than {PATH_LEN_MAX} bytes")));
         }
-        let (path, query) = text.split_once('?').unwrap_or((text, "mode=rwc"));
-        let url = Self { path: path.to_owned(), may_create: query == "mode=rwc" };
-        if !url.may_create && query != "mode=rw" {
-            let advice = "name a file, with no option but `?mode=rw` if it must exist, or `?mode=rwc`";
+        let (path, query) = text.split_once('?').map_or((text, None), |(path, query)| (path, Some(query)));
+        let leftover = if query.is_none() { leftovers::find(below_existing_directory(path)) } else { None };
+        let url = Self { path: path.to_owned(), may_create: query != Some("mode=rw") && leftover.is_none(), leftover };
+        if !matches!(query, None | Some("mode=rw" | "mode=rwc")) {
+            let advice = match leftovers::has_comment(text) {
+                true => "its URL has a comment, which needs a line of its own in an env file",
+                false => "name a file, with no option but `?mode=rw` if it must exist, or `?mode=rwc`",
+            };
             return Err(StoreErrorKind::Invalid.with(advice).at(&url.name()));
         }
         if path.contains('%') {
@@ -39,6 +45,12 @@ impl Url {
     /// Says if the path is missing. SQLite's error is the same whatever keeps it from opening a file.
     pub(super) fn explain(&self, error: StoreError) -> StoreError {
         let Ok(path) = std::path::absolute(&self.path) else { return error };
+        if let Some(leftover) = self.leftover.filter(|_| !path.exists()) {
+            return StoreErrorKind::Invalid.with(format!(
+                "the file does not exist, and is not created because its name {leftover}: correct the URL, or add \
+                 `?mode=rwc` if you mean that name"
+            ));
+        }
         let needed = if self.may_create { path.parent().unwrap_or(&path) } else { &path };
         let is_missing = !self.path.starts_with("file:") && matches!(needed.try_exists(), Ok(false));
         if is_missing { error.advising(&format!("{needed:?} does not exist")) } else { error }
@@ -48,6 +60,13 @@ impl Url {
     pub(super) fn name(&self) -> String {
         format!("SQLite at {:?}", self.path)
     }
+}
+
+/// The end of a path. The name of a directory that exists is no mistake, whatever it holds.
+fn below_existing_directory(path: &str) -> &str {
+    let path = path.strip_prefix("file:").unwrap_or(path);
+    let mut splits = path.rmatch_indices(std::path::is_separator).map(|(at, _)| path.split_at(at + 1));
+    splits.find(|(directory, _)| Path::new(directory).is_dir()).map_or(path, |(_, rest)| rest)
 }
 
 /// The database and its log. SQLite goes on writing to files that were deleted, and reports success.
