@@ -51,6 +51,11 @@ impl Catalog {
         self.0.contains(fact)
     }
 
+    /// Whether the database has never been a store.
+    pub(super) fn is_new(&self) -> bool {
+        !self.has("format 1")
+    }
+
     /// Asks what is in the tables that exist. Each row has one text.
     pub(super) fn query(&self) -> String {
         let mut parts = vec!["SELECT 'database'"];

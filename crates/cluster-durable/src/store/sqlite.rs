@@ -160,8 +160,8 @@ fn migrate(db: &mut Connection, path: &str) -> Result<(), StoreError> {
     let pending = catalog.pending(&MIGRATIONS)?;
     pending.iter().try_for_each(|migration| transaction.execute_batch(migration.sql)).map_err(describe)?;
     transaction.commit().map_err(describe)?;
-    for migration in pending {
-        tracing::warn!(file = path, migration = migration.file, "created tables in the store");
+    if let Some(last) = pending.last() {
+        tracing::warn!(file = path, is_new = catalog.is_new(), migration = last.file, "created tables in the store");
     }
     Ok(())
 }

@@ -242,3 +242,27 @@ async fn a_comment_after_the_name_of_a_schema_creates_nothing_unless_the_schema_
     server.sql("CREATE SCHEMA \"shop # the store\"").await.unwrap();
     store::connect(&url).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_first_start_or_an_upgrade_warns_once_and_a_later_start_not_at_all() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    server.sql(OF_0_5_0).await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("old.db"), include_bytes!("../../../../compat/0.5.0/stored/wallet.db")).unwrap();
+    let file = |name| format!("sqlite:{}/{name}", dir.path().display());
+    for (url, name, is_new) in [
+        (file("new.db"), "new.db", true),
+        (file("old.db"), "old.db", false),
+        (server.url() + "&schema=shop", "shop", true),
+        (server.url(), "public", false),
+    ] {
+        let (log, _guard) = Log::capture_at(tracing::Level::WARN);
+        for _ in 0..2 {
+            store::connect(&url).await.unwrap();
+        }
+        let text = log.text();
+        assert_eq!(text.lines().count(), 1, "{text}");
+        assert!(text.contains(name) && text.contains(&format!("is_new={is_new}")), "{text}");
+    }
+}

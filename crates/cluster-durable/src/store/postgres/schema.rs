@@ -99,11 +99,14 @@ pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &st
         }
         let outcome = client.batch_execute(&script(migration, &schema, is_missing)).await;
         outcome.map_err(|error| explain(describe(error), &schema, is_missing, &pending[done..]))?;
+    }
+    if let Some(last) = pending.last() {
         tracing::warn!(
             store,
             database,
             schema = schema.0,
-            migration = migration.file,
+            is_new = catalog.is_new(),
+            migration = last.file,
             "created tables and procedures in the store"
         );
     }
