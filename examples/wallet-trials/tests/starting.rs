@@ -108,6 +108,7 @@ async fn half_of_the_settings_is_an_error_that_creates_nothing() {
         (&[("CLUSTER_TOKEN", token.as_str())][..], "DATABASE_URL is missing"),
         (&[("CLUSTER_TOKEN", &token), ("DATABASE_URL", " \"\"")], "DATABASE_URL is missing"),
         (&[("CLUSTER_TOKEN_FILE", "token")], "DATABASE_URL is missing"),
+        (&[("DATABASE_URL", "sqlite:wallet.db # the store")], "has a comment"),
         (&[("DATABASE_URL", server)], "CLUSTER_TOKEN is missing"),
         (&[("DATABASE_URL", server), ("CLUSTER_TOKEN", "")], "CLUSTER_TOKEN is missing"),
         (&[("DATABASE_URL", server), ("CLUSTER_TOKEN", "secret")], "CLUSTER_TOKEN: it is not a token"),
@@ -119,4 +120,45 @@ async fn half_of_the_settings_is_an_error_that_creates_nothing() {
         assert!(output.status.code() == Some(2) && error.contains(words) && !error.contains("secret"), "{error}");
         assert_eq!(std::fs::read_dir(processes.dir()).unwrap().count(), 0);
     }
+}
+
+/// Runs a wallet that has a token and this settings file for one deposit. Returns the reply and the log.
+async fn deposit_with_settings(processes: &mut Processes, settings: &str, variables: &[(&str, &str)]) -> [String; 2] {
+    std::fs::write(processes.dir().join("cluster.toml"), format!("bind = '127.0.0.1:0'\n{settings}")).unwrap();
+    let mut command = wallet(processes, variables);
+    command.env("CLUSTER_CONFIG", "cluster.toml").env("CLUSTER_TOKEN", Token::from_bytes([7; 32]).reveal());
+    processes.spawn("a", &mut command).unwrap();
+    let reply = deposit(&processes.first_line("a").await.unwrap()).await;
+    processes.signal("a", Signal::TERM).unwrap();
+    processes.wait("a").await.unwrap();
+    [reply, processes.log("a").unwrap()]
+}
+
+const OWN_VOTER: &str = "name = 'a'\nroster = ['a']\nstate = 'a.json'";
+
+#[tokio::test]
+async fn a_settings_file_creates_no_file_beside_a_url() {
+    let url = ("DATABASE_URL", "sqlite:chosen.db");
+    for (settings, variables) in [
+        ("zone = 'a'", &[url][..]),
+        ("", &[url, ("CLUSTER_STATE", "a.json")]),
+        (OWN_VOTER, &[url, ("WALLET_ARBITER", "voters")]),
+    ] {
+        let mut processes = Processes::new().unwrap();
+        let [reply, log] = deposit_with_settings(&mut processes, settings, variables).await;
+        assert!(processes.dir().join("chosen.db").exists() && !processes.dir().join("wallet.db").exists(), "{log}");
+        assert!(reply.contains(r#""balance":5"#), "{reply}\n{log}");
+    }
+}
+
+#[tokio::test]
+async fn an_existing_file_of_voters_is_served_with_a_warning_if_the_url_names_another_store() {
+    let mut processes = Processes::new().unwrap();
+    let [_, log] = deposit_with_settings(&mut processes, OWN_VOTER, &[("DATABASE_URL", "sqlite:./wallet.db")]).await;
+    assert!(!log.contains("DATABASE_URL"), "{log}");
+    let url = format!("postgres://app:s3cret@/app?host={}", processes.dir().display());
+    let [reply, log] = deposit_with_settings(&mut processes, OWN_VOTER, &[("DATABASE_URL", &url)]).await;
+    assert!(reply.contains(r#""balance":10"#), "{reply}\n{log}");
+    let names_both = |line: &str| ["WARN", "wallet.db", "DATABASE_URL"].iter().all(|word| line.contains(word));
+    assert!(log.lines().any(names_both) && !log.contains("s3cret"), "{log}");
 }
