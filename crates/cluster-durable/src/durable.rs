@@ -82,7 +82,7 @@ impl<E: Entity> Durable<E> {
     /// [send messages to each other](crate::Turn::send_to), make all their handles before you serve the first.
     ///
     /// Choose about ten `shards` for each member that you expect ever to have, since each shard in a commit costs one row.
-    /// The store keeps their number, and only an export and an import of the stopped group can change it.
+    /// The store keeps their number, and `cluster-durable move` changes it while the store is stopped.
     ///
     /// # Errors
     /// The name or the number of shards is invalid.

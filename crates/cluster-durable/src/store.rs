@@ -11,6 +11,7 @@
 // `postgres.rs`, `sqlite.rs` and `simulated.rs` under `store/`, and check it in `conformance.rs`.
 
 pub(crate) mod calls;
+pub(crate) mod closure;
 mod conformance;
 mod error;
 mod heartbeat;
@@ -20,11 +21,13 @@ mod leftovers;
 mod migrations;
 mod options;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-mod pointers;
+pub(crate) mod pointers;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod scans;
 mod selection;
+#[cfg(feature = "tool")]
+pub(crate) mod session;
 #[cfg(feature = "sim")]
 mod simulated;
 #[cfg_attr(not(feature = "tool"), allow(dead_code, reason = "which parts are used depends on the stores"))]
@@ -74,7 +77,7 @@ pub async fn connect_with(url: &str, options: Options) -> Result<Arc<dyn Store>,
 
 #[cfg_attr(not(any(feature = "postgres", feature = "sqlite")), expect(clippy::unused_async))]
 #[cfg_attr(not(feature = "postgres"), expect(unused_variables, reason = "a file needs no options"))]
-pub(crate) async fn connect_sql(url: &str, options: Options) -> Result<Arc<dyn sql::Sql>, DurableError> {
+async fn connect_sql(url: &str, options: Options) -> Result<Arc<dyn sql::Sql>, DurableError> {
     let url = unquoted(url);
     let invalid = |text: &str| Err(StoreErrorKind::Invalid.with(text));
     let connected = match url.strip_prefix("sqlite:") {
@@ -86,12 +89,18 @@ pub(crate) async fn connect_sql(url: &str, options: Options) -> Result<Arc<dyn s
         None if is_postgres(url) => postgres::connect(url, options).await,
         #[cfg(not(feature = "postgres"))]
         None if is_postgres(url) => invalid("build cluster-durable with its feature `postgres`"),
-        None if url.starts_with(['"', '\'']) => invalid(
-            "its URL begins with a quote but does not end with one: close the quote, and remove any comment after it",
-        ),
-        None => invalid("its URL must be `postgres://USER:PASSWORD@HOST/DATABASE` or `sqlite:PATH`"),
+        None => invalid(why_unknown(url)),
     };
     connected.map_err(|error| DurableError::Store(error.into()))
+}
+
+/// Explains a URL that is of neither store.
+fn why_unknown(url: &str) -> &'static str {
+    if url.starts_with(['"', '\'']) {
+        "its URL begins with a quote but does not end with one: close the quote, and remove any comment after it"
+    } else {
+        "its URL must be `postgres://USER:PASSWORD@HOST/DATABASE` or `sqlite:PATH`"
+    }
 }
 
 /// Removes the spaces and quotes around a URL. Docker's `--env-file` leaves the quotes in a value.
@@ -255,7 +264,8 @@ impl<T> Proven<T> {
 pub struct Group {
     /// The number that the store has chosen for the group.
     pub id: u32,
-    /// The number of its shards.
+    /// The number of its shards. It is 0 while the program `cluster-durable` keeps the group's name closed, as during a
+    /// move. [`Store::find`] does not return such a group.
     pub shards: u32,
     /// Identifies the process that created it, so that members can tell different databases apart.
     pub origin: u64,

@@ -1,22 +1,27 @@
-//! The program `cluster-durable`, which lists, exports, imports and removes groups while no node serves them.
+//! The program `cluster-durable`, which backs up, restores and moves stores, and exports, imports and removes groups.
 //!
-//! This file has the command line and the steps of each command. An export takes no lock: it checks before and after
-//! that the group stands still. A command may be interrupted at any point, and no node then sees half a group.
-//! `docs/durable-data.md` has the runbooks.
-//!
-//! `Archive` runs the SQL. An import fills a group that is hidden from nodes until `publish`. `hide` and
-//! `abandon_import` mark a group as removed, and `sweep` deletes the rows of all such groups. A shard's *head* is the
-//! row that each of its commits changes.
+//! This file has the command line, and `docs/durable-data.md` has the runbooks. A command may be killed at any point,
+//! and no node then sees half a group. `roles.rs` says how a store records what is unfinished.
 
 mod archive;
+mod backup;
+mod change;
 mod file;
 mod group;
+mod listing;
+mod loader;
+mod moving;
 mod progress;
 mod quiescence;
+mod removal;
+mod restore;
+mod roles;
 mod rows;
+mod snapshot;
+mod streams;
+mod undo;
 
-use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, IsTerminal as _, Read, Write};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -24,14 +29,7 @@ use clap::{Args, Parser, Subcommand};
 use cluster_manager::pool::in_words;
 use cluster_manager::shards::SHARDS_MAX;
 
-use crate::store::Options;
-use archive::Archive;
-use file::{Reader, Writer};
-use group::{Counts, GroupRow, Header};
-use progress::Progress;
-use rows::Table;
-
-/// Exports, imports and removes the groups of a store of durable state
+/// Backs up, restores and moves a store of durable state
 #[derive(Debug, Parser)]
 #[command(name = "cluster-durable", version, arg_required_else_help = true)]
 struct Cli {
@@ -44,8 +42,56 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List the groups, and count their rows
+    #[command(flatten)]
+    OnStore(StoreCommand),
+    /// Check that a backup or an export is whole, and list its groups. This needs no store
+    Verify {
+        /// With -, it comes from standard input
+        file: PathBuf,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+enum StoreCommand {
+    /// List the groups, count their rows, and show what is unfinished
     Groups,
+    /// Write all groups, as they are at one moment, to a new file. The nodes may run
+    Backup {
+        /// With -, it goes to standard output
+        file: PathBuf,
+    },
+    /// Create all groups of a backup. No node sees one before all are whole
+    Restore {
+        /// With -, it comes from standard input
+        file: PathBuf,
+        /// Delete all groups that the store has now, once the backup has been loaded. They must be stopped
+        #[arg(long)]
+        replace: bool,
+    },
+    /// Move all groups of a stopped store to another store, or to other numbers of shards. If it is interrupted, run it again
+    Move {
+        /// The new store [default: the same]
+        #[arg(long, value_name = "URL", required_unless_present = "shards")]
+        to: Option<String>,
+        /// A group's number of shards from now on, which your program must then give too. Repeat it for other groups
+        #[arg(long, value_name = "GROUP=COUNT", value_parser = shards_of_group)]
+        shards: Vec<(String, u32)>,
+    },
+    /// Take back the store's last move, unless a node has served its target
+    UndoMove {
+        /// The move's target [default: the same store]
+        #[arg(long, value_name = "URL")]
+        to: Option<String>,
+        /// Reopen this store without closing the target. You promise that no node can ever serve the target again
+        #[arg(long, conflicts_with = "to")]
+        target_is_lost: bool,
+    },
+    /// Delete the old rows that a finished move has kept. That move can then no longer be undone
+    Prune {
+        /// Do it. Without this, it only says what would be deleted
+        #[arg(long)]
+        yes: bool,
+    },
     /// Write a stopped group to a new file, with its states, remembered ids, messages and timers
     Export {
         #[command(flatten)]
@@ -61,7 +107,7 @@ enum Command {
         #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=i64::from(SHARDS_MAX)))]
         shards: Option<u32>,
     },
-    /// Delete a stopped group with all its data
+    /// Delete a stopped group with all its data, or free a name that is closed
     Remove {
         #[command(flatten)]
         source: Source,
@@ -80,6 +126,13 @@ struct Source {
     beside_others: bool,
 }
 
+fn shards_of_group(text: &str) -> Result<(String, u32), String> {
+    let parsed = text.rsplit_once('=').and_then(|(name, count)| Some((name.to_owned(), count.parse().ok()?)));
+    parsed
+        .filter(|(_, count)| (1..=SHARDS_MAX).contains(count))
+        .ok_or_else(|| format!("give a group and a number from 1 to {SHARDS_MAX}, as in accounts=128"))
+}
+
 fn failed(text: impl Into<String>) -> io::Error {
     io::Error::other(text.into())
 }
@@ -88,22 +141,31 @@ fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| failed(format!("{}: {error}", path.display()))
 }
 
-/// Writes to standard error, since standard output may be the export.
-#[expect(clippy::print_stderr, reason = "this is a program for people")]
+/// Writes to standard error, since standard output may be a backup. A closed terminal does not stop the work.
 fn say(line: &str) {
-    eprintln!("{line}");
+    let _ = writeln!(io::stderr(), "{line}");
 }
 
 /// Runs the program, which exits with 1 if it has failed, and with 2 if it was not understood.
 #[must_use]
 pub fn main() -> ExitCode {
     let Cli { store, command } = Cli::parse();
-    let Some(url) = store else {
-        say("error: name the store with --store, or in DATABASE_URL");
-        return ExitCode::from(2);
+    let log = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(io::stderr);
+    log.with_ansi(false).log_internal_errors(false).without_time().with_target(false).init();
+    let outcome = match (command, store) {
+        (Command::Verify { file }, _) => listing::verify(&file),
+        (Command::OnStore(command), Some(url)) => {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            runtime.and_then(|runtime| runtime.block_on(run(&url, command)))
+        }
+        (Command::OnStore(_), None) => {
+            say(
+                "error: name the store with --store, or in DATABASE_URL; a service that has no URL uses sqlite:durable.db",
+            );
+            return ExitCode::from(2);
+        }
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    match runtime.and_then(|runtime| runtime.block_on(run(&url, command))) {
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             say(&format!("error: {}", in_words(&error)));
@@ -112,135 +174,17 @@ pub fn main() -> ExitCode {
     }
 }
 
-async fn run(url: &str, command: Command) -> io::Result<()> {
+async fn run(url: &str, command: StoreCommand) -> io::Result<()> {
     match command {
-        Command::Groups => list(&Archive::existing(url).await?).await,
-        Command::Export { source, file } => export(&Archive::existing(url).await?, &source, &file).await,
-        Command::Import { file, shards } => import(url, &file, shards).await,
-        Command::Remove { source, yes } => remove(&Archive::existing(url).await?, &source, yes).await,
+        StoreCommand::Groups => listing::groups(url).await,
+        StoreCommand::Backup { file } => backup::backup(url, &file).await,
+        StoreCommand::Restore { file, replace } => restore::restore(url, &file, replace).await,
+        StoreCommand::Move { to, shards } => moving::run(url, to.as_deref(), &shards).await,
+        StoreCommand::UndoMove { target_is_lost: true, .. } => undo::without_target(url).await,
+        StoreCommand::UndoMove { to, .. } => undo::run(url, to.as_deref().unwrap_or(url)).await,
+        StoreCommand::Prune { yes } => removal::prune(url, yes).await,
+        StoreCommand::Export { source, file } => backup::export(url, &source, &file).await,
+        StoreCommand::Import { file, shards } => restore::import(url, &file, shards).await,
+        StoreCommand::Remove { source, yes } => removal::remove(url, &source, yes).await,
     }
-}
-
-async fn list(archive: &Archive) -> io::Result<()> {
-    let groups = archive.groups().await?;
-    if groups.is_empty() {
-        say("the store has no group");
-    }
-    for GroupRow { name, id, shards, .. } in groups {
-        let counts = archive.count(id).await?;
-        writeln!(io::stdout(), "{name}: {shards} shards, {counts}")?;
-    }
-    Ok(())
-}
-
-fn is_standard_stream(path: &Path) -> bool {
-    path == Path::new("-")
-}
-
-fn open(path: &Path) -> io::Result<Box<dyn Read>> {
-    if is_standard_stream(path) {
-        return Ok(Box::new(io::stdin().lock()));
-    }
-    Ok(Box::new(BufReader::new(File::open(path).map_err(at(path))?)))
-}
-
-/// Creates a new file that only its owner can read.
-fn create(path: &Path) -> io::Result<File> {
-    let mut options = File::options();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options.write(true).create_new(true).open(path).map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => failed(format!("{} exists: remove it, or name another file", path.display())),
-        _ => at(path)(error),
-    })
-}
-
-async fn export(archive: &Archive, source: &Source, path: &Path) -> io::Result<()> {
-    let group = archive.find(&source.group).await?;
-    let counts = if is_standard_stream(path) {
-        if io::stdout().is_terminal() {
-            return Err(failed("an export is no text: name a file, or pipe it to a program"));
-        }
-        write_group(archive, source, &group, io::stdout().lock()).await?
-    } else {
-        let file = create(path)?;
-        let written = write_group(archive, source, &group, &file).await;
-        // A file that a signal leaves behind lacks its end, so no import takes it.
-        written.and_then(|counts| file.sync_all().map(|()| counts)).inspect_err(|_| drop(fs::remove_file(path)))?
-    };
-    say(&format!("exported {}: {counts}", group.name));
-    Ok(())
-}
-
-async fn write_group(archive: &Archive, source: &Source, group: &GroupRow, output: impl Write) -> io::Result<Counts> {
-    let shards = quiescence::check_unserved(archive, group, source.beside_others).await?;
-    let counts = archive.count(group.id).await?;
-    let header = Header::new(group, &shards, counts);
-    let mut writer = Writer::create(BufWriter::new(output), &header)?;
-    let mut progress = Progress::new("exported", counts.total());
-    for table in Table::ALL {
-        let mut after = None;
-        while progress.done() <= counts.total()
-            && let Some(page) = archive.read(group.id, table, after.as_ref()).await?
-        {
-            writer.write(&Vec::from_iter(page.iter().map(|row| table.item(row, &shards))))?;
-            progress.add(page.len());
-            after = page.into_iter().next_back();
-        }
-    }
-    // Every change moves a head, except for a message from another group.
-    let is_unchanged = archive.shards(group.id).await? == shards && archive.count(group.id).await? == counts;
-    if !is_unchanged || progress.done() != counts.total() {
-        return Err(failed(
-            "the group has changed meanwhile: stop all nodes that serve it or send to it, and try again",
-        ));
-    }
-    writer.finish().map(|()| counts)
-}
-
-async fn import(url: &str, path: &Path, shards: Option<u32>) -> io::Result<()> {
-    // The file is checked first, so that a wrong one creates no store.
-    let (mut reader, header) = Reader::open(open(path)?).map_err(at(path))?;
-    let archive = Archive::connect(url, Options::default()).await?;
-    let header = Header { shards: shards.unwrap_or(header.shards), ..header };
-    let Header { name, counts, .. } = &header;
-    if archive.groups().await?.iter().any(|group| group.name == *name) {
-        let advice = "see `cluster-durable groups`, and remove it first if that is meant";
-        return Err(failed(format!("the store has a group {name:?} already: {advice}")));
-    }
-    let id = archive.begin_import(&header).await?;
-    let imported = async {
-        archive.sweep().await?;
-        let mut progress = Progress::new("imported", counts.total());
-        while let Some(items) = reader.read().map_err(at(path))? {
-            progress.add(items.len());
-            archive.write(rows::insertions(id, &header, items)).await?;
-        }
-        archive.publish(id, &header).await
-    };
-    if let Err(error) = imported.await {
-        // If the clean-up fails too, the next import finishes it.
-        let _ = archive.abandon_import(name, Some(id)).await.and(archive.sweep().await);
-        return Err(error);
-    }
-    say(&format!("imported {name} into {} shards: {counts}", header.shards));
-    Ok(())
-}
-
-async fn remove(archive: &Archive, source: &Source, is_confirmed: bool) -> io::Result<()> {
-    // An interrupted import or removal leaves hidden rows, which must go even if no group is found below.
-    if is_confirmed {
-        archive.abandon_import(&source.group, None).await?;
-        archive.sweep().await?;
-    }
-    let group = archive.find(&source.group).await?;
-    let counts = archive.count(group.id).await?;
-    if !is_confirmed {
-        return Err(failed(format!("the group {:?} has {counts}: add --yes to delete them for good", group.name)));
-    }
-    quiescence::check_unserved(archive, &group, source.beside_others).await?;
-    archive.hide(group.id).await?;
-    archive.sweep().await?;
-    say(&format!("removed {}: {counts}", group.name));
-    Ok(())
 }

@@ -16,7 +16,7 @@ use payouts::{Pay, Payouts};
 /// The name of the group.
 pub const GROUP: &str = "accounts";
 
-/// Its number of shards, which only an export and an import can change.
+/// Its number of shards, which the store keeps until `cluster-durable move` changes it.
 pub const SHARDS: u32 = 32;
 
 /// The state of one key.

@@ -11,7 +11,7 @@ use crate::{Command, Wallet};
 /// The name of the group.
 pub const GROUP: &str = "payouts";
 
-/// Its number of shards, which only an export and an import can change.
+/// Its number of shards, which the store keeps until `cluster-durable move` changes it.
 pub const SHARDS: u32 = 8;
 
 /// With their growing pauses, they last for about a quarter of an hour.

@@ -35,7 +35,7 @@ pub struct Options {
     /// Where payouts are posted, as http://HOST/PATH. Give it to all nodes, and only once none will run an older wallet again
     #[arg(long = "provider", value_name = "URL", env = "WALLET_PROVIDER", value_parser = http_url)]
     pub provider_url: Option<Uri>,
-    /// The number of the accounts' shards. Give another only after `cluster-durable import --shards`
+    /// The number of the accounts' shards. Give another only after `cluster-durable move --shards`
     #[arg(long, env = "WALLET_SHARDS", default_value_t = SHARDS)]
     pub shards: u32,
     /// The memory for cached accounts

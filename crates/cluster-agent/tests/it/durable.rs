@@ -1,6 +1,7 @@
 //! An operator's work on real wallets. The runbooks of `docs/durable-data.md` are run as they are written.
 
 mod alerts;
+mod backups;
 pub(crate) mod wallets;
 
 use outside_tools::postgres::Postgres;
@@ -115,7 +116,7 @@ async fn one_damaged_state_is_copied_from_a_backup_and_another_is_deleted_while_
     wallets.set("SCRATCH_URL", &scratch.url()).start(&["a"]).await;
     wallets.apply("ann", "1", &deposit(100));
     wallets.apply("o'bob", "1", &deposit(7));
-    wallets.follow("On PostgreSQL", 0).await.unwrap();
+    wallets.follow("Backup and restore", 0).await.unwrap();
     wallets.stop().await;
     let damage = "UPDATE durable_states SET body = 'x' WHERE key <> 'ann';
         INSERT INTO durable_states SELECT id, 'cy', 'x' FROM durable_groups WHERE name = 'accounts'";
@@ -226,41 +227,13 @@ async fn the_page_turns_red_when_the_database_of_replicas_is_down() {
     browser.check_fit("durable-outage-replicas");
 }
 
-async fn back_up_and_restore(mut wallets: Wallets, title: &str) {
-    wallets.start(&["a"]).await;
-    let first = wallets.apply("ann", "before", &deposit(100));
-    wallets.apply("ann", "hold", &json!({ "hold": { "amount": 30, "seconds": 4 } }));
-    wallets.follow(title, 0).await.unwrap();
-    wallets.apply("ann", "after", &deposit(5));
-    within(TIMEOUT, || has(wallets.balance("ann").to_string(), "105"));
-
-    wallets.follow(title, 1).await.unwrap();
-    within(TIMEOUT, || has(wallets.balance("ann").to_string(), "100"));
-    assert_eq!(wallets.apply("ann", "before", &deposit(100)), first, "an id from before the backup is remembered");
-    assert_eq!(wallets.apply("ann", "after", &deposit(5))["balance"], 105, "a later one is applied anew");
-}
-
-#[tokio::test]
-async fn a_backup_of_a_running_sqlite_brings_back_states_ids_and_timers() {
-    skip_without!(SQLITE);
-    let Some(wallets) = Wallets::on_sqlite() else { return };
-    back_up_and_restore(wallets, "On SQLite").await;
-}
-
-#[tokio::test]
-async fn a_backup_of_a_running_postgres_brings_back_states_ids_and_timers() {
-    skip_without!(POSTGRES);
-    let server = Postgres::new().await.unwrap();
-    let Some(wallets) = Wallets::on(&server.url()) else { return };
-    back_up_and_restore(wallets, "On PostgreSQL").await;
-}
-
 #[tokio::test]
 async fn a_wallet_moves_from_sqlite_to_postgres_and_to_more_shards() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
-    let Some(mut wallets) = Wallets::on_sqlite() else { return };
+    let Some(mut wallets) = Wallets::as_in_guide() else { return };
     wallets.start(&["a"]).await;
+    wallets.follow("The program `cluster-durable`", 0).await.unwrap();
     let name = |number: u32| format!("account {}", number % 40);
     let replies = Vec::from_iter((0..40).map(|number| wallets.apply(&name(number), "first", &deposit(1_000))));
     for number in 0..40 {
@@ -271,7 +244,7 @@ async fn a_wallet_moves_from_sqlite_to_postgres_and_to_more_shards() {
         wallets.apply(&name(number), "hold", &json!({ "hold": { "amount": 500, "seconds": 12 } }));
     }
 
-    wallets.set("DATABASE_URL", &server.url()).set("WALLET_SHARDS", "128");
+    wallets.set("NEW_URL", &server.url()).set("WALLET_SHARDS", "128");
     let said = wallets.follow("Moving a group", 0).await.unwrap();
     has(said, "imported accounts into 128 shards: 40 states, 240 rows of remembered ids, 40 messages and timers")
         .unwrap();
@@ -283,5 +256,6 @@ async fn a_wallet_moves_from_sqlite_to_postgres_and_to_more_shards() {
     for number in 0..40 {
         assert_eq!(wallets.balance(&name(number)), u64::from(1_000 - number + (number + 39) % 40));
     }
+    wallets.set("DATABASE_URL", "sqlite:durable.db");
     has(wallets.follow("Removing a group", 0).await.unwrap(), "removed accounts: 40 states").unwrap();
 }

@@ -1,8 +1,8 @@
 //! Opens a group in its store, with retries, and then starts to serve it.
 //!
-//! Two things can keep a group from being served: the store is down, or a later `Entity::VERSION` has written it. A node
-//! with `Settings::waits_for_store` then stays unready, and keeps trying in the background. Any other node returns the
-//! store's error after five seconds, and only warns of a later version.
+//! Three things can keep a group from being served: the store is down, a restore or a move has closed the group's name,
+//! or a later `Entity::VERSION` has written it. A node with `Settings::waits_for_store` then stays unready, and keeps
+//! trying in the background. Any other node returns an error after five seconds, and only warns of a later version.
 //!
 //! The *arbiter* decides which node owns each shard, and is either the cluster's voters or the store. A *replica* is a
 //! node that `crate::start` has started. The groups of one store share the arbiter's context and a `Poller`, which
@@ -31,6 +31,7 @@ use crate::owner::database::{Database, Opened};
 use crate::owner::messages::poller::Poller;
 use crate::settings::Settings;
 use crate::store::calls::{TIMEOUT, bounded};
+use crate::store::closure::Closure;
 use crate::store::{Arbiter, Store, StoreError, StoreErrorKind};
 
 /// Users' log filters name this target, so it does not follow the module's path.
@@ -113,6 +114,11 @@ impl Opening {
     async fn open(&self, life: u64) -> io::Result<Opened> {
         let Address { name, count, .. } = &*self.address;
         let group = bounded(self.store.open(name, *count, life)).await?;
+        if let Some(reason) = Closure::of(group) {
+            return Err(StoreErrorKind::Unavailable
+                .with(format!("the group {name:?} is closed, because {reason}"))
+                .into());
+        }
         let version = match bounded(self.store.find(name)).await {
             // A store need not implement `find`. Its group is then served without a check of the version.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => None,
@@ -134,7 +140,7 @@ impl Opening {
         let Address { name, count, host, .. } = &*address;
         if opened.group.shards != *count {
             let text = format!(
-                "it has the group {name:?} with {0} shards, not {count}, and that cannot change in place: give {0}, or see \"Moving a group\" in docs/durable-data.md",
+                "it has the group {name:?} with {0} shards, not {count}, and that cannot change in place: give {0}, or see \"Moving a store\" in docs/durable-data.md",
                 opened.group.shards
             );
             return Err(DurableError::Store(StoreErrorKind::Invalid.with(text).into()));

@@ -13,10 +13,10 @@ use super::{Bytes, Commit};
 const POINTER: u8 = 255;
 
 /// The length of the prefix that all pointers of a key share.
-pub(super) const PREFIX_LEN: usize = 17;
+pub(crate) const PREFIX_LEN: usize = 17;
 
 /// The length of all that precedes the receipt's id.
-pub(super) const HEAD_LEN: usize = PREFIX_LEN + 8;
+pub(crate) const HEAD_LEN: usize = PREFIX_LEN + 8;
 
 /// The start of the key's pointers in this commit. Its pointers of earlier commits sort before that.
 pub(super) fn head(commit: &Commit, key: &str) -> Bytes {

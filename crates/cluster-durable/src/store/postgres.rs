@@ -22,6 +22,8 @@ mod progress;
 mod rights;
 mod schema;
 mod server;
+#[cfg(feature = "tool")]
+pub(super) mod session;
 mod statements;
 mod target;
 mod tls;
@@ -38,7 +40,7 @@ use tokio::time::{Instant, timeout};
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use super::sql::{self, Access, Dialect, Sql, Statement};
+use super::sql::{self, Dialect, Sql, Statement};
 use super::{
     Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Options, Page, Polled, Position, Proven,
     Ruling, Scans, Selected, Selection, Store, StoreError, StoreErrorKind, async_trait,
@@ -79,16 +81,22 @@ struct Postgres {
     migrating: Mutex<Option<Migrating>>,
 }
 
-pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Sql>, StoreError> {
+/// Parses a URL and logs its warnings. Also returns the store's name.
+fn target_of(url: &str) -> Result<(Target, String), StoreError> {
     let wrong = |why| StoreErrorKind::Invalid.with(format!("the URL of PostgreSQL is wrong: {why}"));
-    let mut target = Target::parse(url, &|name| std::env::var(name).ok()).map_err(wrong)?;
-    target.password.callback = options.password;
+    let target = Target::parse(url, &|name| std::env::var(name).ok()).map_err(wrong)?;
     let name = format!("PostgreSQL at {}", target.hosts());
-    let schema = target.schema.take();
-    let warnings = std::mem::take(&mut target.warnings);
-    for warning in &warnings {
+    for warning in &target.warnings {
         tracing::warn!(store = name, warning, "psql would read the store's URL differently");
     }
+    Ok((target, name))
+}
+
+pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Sql>, StoreError> {
+    let (mut target, name) = target_of(url)?;
+    target.password.callback = options.password;
+    let schema = target.schema.take();
+    let warnings = std::mem::take(&mut target.warnings);
     let store = Postgres {
         pool: Pool::new(name.clone(), Connector::new(target).await?),
         bulkhead: Bulkhead::new(),
@@ -188,7 +196,7 @@ impl Sql for Postgres {
         Dialect::Postgres
     }
 
-    async fn transact(&self, _: Access, all: Vec<Statement>) -> io::Result<Vec<Vec<sql::Row>>> {
+    async fn transact(&self, all: Vec<Statement>) -> io::Result<Vec<Vec<sql::Row>>> {
         let _only_scan = self.scans.acquire().await;
         let _admitted = self.bulkhead.admit_ordinary_call().await;
         let in_use = self.pool.acquire().await?;
@@ -278,7 +286,7 @@ impl Store for Postgres {
     async fn find(&self, name: &str) -> io::Result<Option<(Group, u32)>> {
         self.migrate().await?;
         let row = self.call("durable_find_proven", Arguments::default().with(name, Type::TEXT), 4).await?;
-        if column::<Option<i32>>(&row, "_group")?.is_none() {
+        if column::<Option<i32>>(&row, "_shards")?.is_none_or(|shards| shards == 0) {
             return Ok(None);
         }
         Ok(Some((answers::group(&row)?, column::<i64>(&row, "_version")? as u32)))

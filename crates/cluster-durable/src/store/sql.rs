@@ -3,6 +3,7 @@
 //! These statements are rare, so they are sent as text and need no migration. A text must be valid on both PostgreSQL
 //! and SQLite, unless it asks for the [`Dialect`]. Keys, ids and names are always bound as values.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use super::{Bytes, Group, Message, Position, Selected, Selection, Store, async_trait};
@@ -13,11 +14,26 @@ pub(crate) enum Dialect {
     Sqlite,
 }
 
-/// Whether a transaction writes. SQLite chooses the connection by this, and PostgreSQL ignores it.
+/// The kinds of transaction in a session of the program `cluster-durable`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
-    Read,
+pub(crate) enum Transaction {
+    /// It only reads, and sees one moment.
+    Snapshot,
     Write,
+    /// Nobody else creates or renames a group meanwhile.
+    LockNames,
+    /// Nobody else creates, renames, fences or commits to a group meanwhile.
+    LockCommits,
+}
+
+/// What such a session has found at its URL.
+pub(crate) struct Survey {
+    /// The file, or the server with the database and the schema.
+    pub(crate) name: String,
+    /// Whether a warning has said that the URL may have been meant for other tables.
+    pub(crate) is_ambiguous: bool,
+    /// Includes the names of the store's tables.
+    pub(crate) objects: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,8 +61,8 @@ pub(crate) struct Row(pub(crate) Vec<Value>);
 pub(crate) trait Sql: Store {
     fn dialect(&self) -> Dialect;
 
-    /// Runs the statements in one transaction, and returns the rows of each.
-    async fn transact(&self, access: Access, statements: Vec<Statement>) -> io::Result<Vec<Vec<Row>>>;
+    /// Runs statements that only read in one transaction, and returns the rows of each.
+    async fn transact(&self, statements: Vec<Statement>) -> io::Result<Vec<Vec<Row>>>;
 }
 
 impl From<u32> for Value {
@@ -98,6 +114,11 @@ impl Row {
 
     pub(crate) fn blob(&self, column: usize) -> Bytes {
         if let Some(Value::Blob(bytes)) = self.0.get(column) { bytes.clone() } else { Bytes::new() }
+    }
+
+    /// As [`blob`](Self::blob), but leaves the column empty, which saves an allocation.
+    pub(crate) fn take(&mut self, column: usize) -> Bytes {
+        if let Some(Value::Blob(bytes)) = self.0.get_mut(column) { std::mem::take(bytes) } else { Bytes::new() }
     }
 
     pub(crate) fn text(&self, column: usize) -> String {
@@ -178,7 +199,7 @@ async fn read(store: &impl Sql, plan: Plan, statement: Statement) -> io::Result<
         settings = settings.then(&format!(", set_config('enable_{method}', 'off', true)"), []);
     }
     let statements = if store.dialect() == Dialect::Postgres { vec![settings, statement] } else { vec![statement] };
-    Ok(store.transact(Access::Read, statements).await?.pop().unwrap_or_default())
+    Ok(store.transact(statements).await?.pop().unwrap_or_default())
 }
 
 /// No index is kept for operators, so this statement scans the group's messages unless it names a key, or shards and a

@@ -12,6 +12,8 @@ mod arbiter;
 mod commits;
 mod file;
 mod messages;
+#[cfg(feature = "tool")]
+pub(super) mod session;
 mod statements;
 
 use std::io;
@@ -22,8 +24,9 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, Result,
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
+use super::closure::HEAD_IS_GONE;
 use super::migrations::{Catalog, Migration};
-use super::sql::{self, Access, Dialect, Sql, Statement};
+use super::sql::{self, Dialect, Sql, Statement};
 use super::{
     Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Page, Polled, Position, Proven, Ruling, Scans,
     Selected, Selection, Store, StoreError, StoreErrorKind, async_trait,
@@ -65,7 +68,7 @@ pub(super) async fn connect(text: &str) -> Result<Arc<dyn Sql>, StoreError> {
     Ok(Arc::new(opened.map_err(|error| error.at(&name))?))
 }
 
-#[cfg(feature = "node")]
+#[cfg(any(feature = "node", feature = "tool"))]
 pub(super) fn path_of(text: &str) -> &str {
     let path = text.split_once('?').map_or(text, |(path, _)| path);
     path.strip_prefix("file:").unwrap_or(path)
@@ -100,7 +103,8 @@ fn describe(error: rusqlite::Error) -> StoreError {
     };
     let mut described = kind.with(error.to_string());
     described.code = error.sqlite_error().map(|cause| cause.extended_code.to_string());
-    described
+    // The calls insist only on the rows of a group and of its shards.
+    if matches!(error, rusqlite::Error::QueryReturnedNoRows) { described.advising(HEAD_IS_GONE) } else { described }
 }
 
 /// SQLite's own handler backs off to 100 ms, so a busy writer would starve the other processes.
@@ -148,15 +152,19 @@ impl Session {
     }
 }
 
-fn migrate(db: &mut Connection, path: &str) -> Result<(), StoreError> {
-    let transaction = db.transaction_with_behavior(TransactionBehavior::Immediate).map_err(describe)?;
-    let texts =
-        |query: &str| transaction.prepare(query)?.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>>>();
+fn catalog(db: &Connection) -> Result<Catalog> {
+    let texts = |query: &str| db.prepare(query)?.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>>>();
     // The names come from a query, because the connection's copy of the schema may be older than another process's
     // tables.
-    let names = texts("SELECT name FROM sqlite_schema WHERE name LIKE 'durable%'").map_err(describe)?;
+    let names = texts("SELECT name FROM sqlite_schema WHERE name LIKE 'durable%'")?;
     let mut catalog = Catalog(names.into_iter().collect());
-    catalog.0.extend(texts(&catalog.query()).map_err(describe)?);
+    catalog.0.extend(texts(&catalog.query())?);
+    Ok(catalog)
+}
+
+fn migrate(db: &mut Connection, path: &str) -> Result<(), StoreError> {
+    let transaction = db.transaction_with_behavior(TransactionBehavior::Immediate).map_err(describe)?;
+    let catalog = catalog(&transaction).map_err(describe)?;
     let pending = catalog.pending(&MIGRATIONS)?;
     pending.iter().try_for_each(|migration| transaction.execute_batch(migration.sql)).map_err(describe)?;
     transaction.commit().map_err(describe)?;
@@ -258,9 +266,8 @@ impl Sql for Sqlite {
         Dialect::Sqlite
     }
 
-    async fn transact(&self, access: Access, all: Vec<Statement>) -> io::Result<Vec<Vec<sql::Row>>> {
-        let session = if access == Access::Write { &self.writer } else { &self.scanner };
-        session.transact(move |db| all.iter().map(|statement| statements::run(db, statement)).collect()).await
+    async fn transact(&self, all: Vec<Statement>) -> io::Result<Vec<Vec<sql::Row>>> {
+        self.scanner.transact(move |db| all.iter().map(|statement| statements::run(db, statement)).collect()).await
     }
 }
 
@@ -336,7 +343,8 @@ impl Store for Sqlite {
 
     async fn find(&self, name: &str) -> io::Result<Option<(Group, u32)>> {
         let name = name.to_owned();
-        self.reader.transact(move |db| find_group(db, &name).optional()).await
+        let found = self.reader.transact(move |db| find_group(db, &name).optional()).await?;
+        Ok(found.filter(|(group, _)| group.shards > 0))
     }
 
     async fn list(&self, group: Group, shard: u32, from: &str, limit: u32) -> io::Result<Proven<String>> {

@@ -1,21 +1,11 @@
-//! What describes a whole group, in a store and at the head of an export.
+//! What describes a whole group, in a store and at the head of a file.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::roles::GroupRow;
 use crate::store::Head;
-
-#[derive(Debug, Clone)]
-pub(super) struct GroupRow {
-    pub(super) name: String,
-    pub(super) id: u32,
-    pub(super) shards: u32,
-    /// The number by which nodes tell apart groups of one name in different databases.
-    pub(super) origin: u64,
-    /// The highest `Entity::VERSION` that has been committed, which is at least 1.
-    pub(super) version: u32,
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ShardRow {
@@ -54,12 +44,13 @@ impl fmt::Display for Counts {
     }
 }
 
-/// The first frame of an export. The order of these fields, and of those of [`Counts`], is part of the file's format.
+/// A group in a file's first frame. The order of these fields, and of those of [`Counts`], is part of the file's format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Header {
     pub(super) name: String,
     pub(super) shards: u32,
     pub(super) origin: u64,
+    /// The highest `Entity::VERSION` that has been committed, which is at least 1.
     pub(super) version: u32,
     pub(super) is_store_arbiter: bool,
     /// The token, the sequence and the clock are the highest of any shard. All new shards begin there, so that no
@@ -71,18 +62,23 @@ pub(super) struct Header {
 }
 
 impl Header {
-    pub(super) fn new(group: &GroupRow, shards: &[ShardRow], counts: Counts) -> Self {
+    pub(super) fn new(group: &GroupRow, version: u32, shards: &[ShardRow], counts: Counts) -> Self {
         let highest = |part: fn(&ShardRow) -> u64| shards.iter().map(part).max().unwrap_or(0);
         Self {
             name: group.name.clone(),
-            shards: group.shards,
+            shards: shards.len() as u32,
             origin: group.origin,
-            version: group.version,
+            version,
             is_store_arbiter: shards.iter().any(|shard| shard.is_store_arbiter),
             token: highest(|shard| shard.head.token),
             sequence: highest(|shard| shard.head.sequence),
             clock: highest(|shard| shard.head.clock),
             counts,
         }
+    }
+
+    /// The head with which each shard of a copy begins.
+    pub(super) const fn head(&self) -> Head {
+        Head { token: self.token, sequence: self.sequence, clock: self.clock }
     }
 }

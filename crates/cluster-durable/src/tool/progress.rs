@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::group::Header;
+
 const INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Progress {
@@ -14,19 +16,16 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn new(verb: &'static str, total: u64) -> Self {
+    pub(super) fn new(verb: &'static str, groups: &[Header]) -> Self {
+        let total = groups.iter().map(|group| group.counts.total()).fold(0, u64::saturating_add);
         Self { verb, done: 0, total, said_at: Instant::now() }
     }
 
-    pub(super) fn add(&mut self, rows: usize) {
-        self.done += rows as u64;
+    pub(super) fn add_row(&mut self) {
+        self.done += 1;
         if self.said_at.elapsed() >= INTERVAL {
             self.said_at = Instant::now();
             super::say(&format!("{} {} of {} rows", self.verb, self.done, self.total));
         }
-    }
-
-    pub(super) const fn done(&self) -> u64 {
-        self.done
     }
 }

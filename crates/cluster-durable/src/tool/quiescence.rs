@@ -1,4 +1,4 @@
-//! Checks that no node serves a group, before it is exported or removed.
+//! Checks that no node serves a group, before it is exported, moved, replaced or removed.
 //!
 //! Voters leave no lease in the store. But even an idle owner commits now and then, so the check watches the shards'
 //! heads and their owners' beats for that long. It cannot see a node that is paused or cut off.
@@ -12,30 +12,42 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::archive::Archive;
-use super::group::{GroupRow, ShardRow};
-use super::{failed, say};
+use super::group::ShardRow;
+use super::roles::Role;
+use super::{Source, failed, say};
 use crate::owner::commit::sweeper::INTERVAL as SWEEP_INTERVAL;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 const MARGIN: Duration = Duration::from_secs(2);
 
-/// Returns the group's shards, or fails if it is served. Without `beside_others`, no group may be served, since any
-/// could send to it.
-pub(super) async fn check_unserved(
-    archive: &Archive,
-    group: &GroupRow,
-    beside_others: bool,
-) -> io::Result<Vec<ShardRow>> {
-    let all = archive.groups().await?;
+pub(super) async fn check_store(archive: &Archive) -> io::Result<()> {
+    find_served(archive, None).await?.map_or(Ok(()), |served| Err(failed(in_use(&served))))
+}
+
+/// Without `beside_others`, no group may be served, since any could send to this one.
+pub(super) async fn check_group(archive: &Archive, Source { group, beside_others }: &Source) -> io::Result<()> {
+    match find_served(archive, beside_others.then_some(group)).await? {
+        None => Ok(()),
+        Some(served) if served == *group => Err(failed(in_use(&served))),
+        Some(served) => {
+            Err(failed(format!("{}, or add --beside-others if it never sends to {group:?}", in_use(&served))))
+        }
+    }
+}
+
+/// The name of a group that is being served.
+async fn find_served(archive: &Archive, only: Option<&str>) -> io::Result<Option<String>> {
+    let shards_of = async |id: u32| archive.read(async |snapshot| snapshot.shards(id).await).await;
+    let all = archive.groups().await?.with(Role::Open);
     let mut watched = Vec::new();
-    for other in all.iter().filter(|other| !beside_others || other.id == group.id) {
-        let shards = archive.shards(other.id).await?;
+    for group in all.iter().filter(|group| only.is_none_or(|name| name == group.name)) {
+        let shards = shards_of(group.id).await?;
         if shards.iter().any(ShardRow::may_be_served) {
-            watched.push((other, shards));
+            watched.push((group, shards));
         }
     }
     if watched.is_empty() {
-        return archive.shards(group.id).await;
+        return Ok(None);
     }
     // The idle groups of a node take turns to commit.
     let span = SWEEP_INTERVAL * all.len() as u32 + MARGIN;
@@ -43,22 +55,18 @@ pub(super) async fn check_unserved(
     say(&format!("watching for up to {span:?} whether a node uses the store"));
     while Instant::now() < until {
         sleep(LOOK_INTERVAL).await;
-        for (other, before) in &watched {
-            if archive.shards(other.id).await? != *before {
-                return Err(in_use(other, group));
+        for (group, before) in &watched {
+            if shards_of(group.id).await? != *before {
+                return Ok(Some(group.name.clone()));
             }
         }
     }
     say(
         "no node has used it meanwhile; one that is only paused or cut off would not show, so make sure that all have ended",
     );
-    archive.shards(group.id).await
+    Ok(None)
 }
 
-fn in_use(served: &GroupRow, wanted: &GroupRow) -> io::Error {
-    let mut text = format!("the group {:?} is being served: stop its nodes first", served.name);
-    if served.id != wanted.id {
-        text += &format!(", or add --beside-others if it never sends to {:?}", wanted.name);
-    }
-    failed(text)
+fn in_use(served: &str) -> String {
+    format!("the group {served:?} is being served: stop its nodes first")
 }

@@ -132,18 +132,24 @@ async fn erasures_do_not_deadlock_with_the_sweep_that_finishes_earlier_ones() {
     assert_eq!(server.sql("SELECT count(*), max(length(body)) FROM durable_receipts").await.unwrap(), "4002|0");
 }
 
-#[tokio::test]
-async fn it_conforms_behind_pgbouncer_in_transaction_mode() {
-    skip_without!(POSTGRES, PGBOUNCER);
-    let server = Postgres::new().await.unwrap();
+/// It pools transactions, at the port 6432 in the server's directory.
+pub(crate) async fn start_pgbouncer(server: &Postgres) -> tokio::process::Child {
     let dir = server.host().display();
     let settings = format!(
         "[databases]\npostgres = host={dir} user=postgres\n[pgbouncer]\nunix_socket_dir = {dir}\nlisten_port = 6432\n\
          auth_type = any\npool_mode = transaction\ndefault_pool_size = 2\nserver_reset_query_always = 1\n"
     );
     fs::write(server.host().join("pooler.ini"), settings).unwrap();
-    let _pooler = server.other_program("pgbouncer").args(["-q", "pooler.ini"]).kill_on_drop(true).spawn().unwrap();
+    let pooler = server.other_program("pgbouncer").args(["-q", "pooler.ini"]).kill_on_drop(true).spawn().unwrap();
     until(async || UnixStream::connect(server.host().join(".s.PGSQL.6432")).await.is_ok()).await;
+    pooler
+}
+
+#[tokio::test]
+async fn it_conforms_behind_pgbouncer_in_transaction_mode() {
+    skip_without!(POSTGRES, PGBOUNCER);
+    let server = Postgres::new().await.unwrap();
+    let _pooler = start_pgbouncer(&server).await;
     // Both use the same two sessions, and the same names.
     for schema in ["", "&schema=staging"] {
         let store = store::connect(&format!("{}&port=6432{schema}", server.url())).await.unwrap();

@@ -1,5 +1,10 @@
 //! The program `cluster-durable`, on real stores.
 
+mod backups;
+mod conventions;
+mod moves;
+mod rig;
+
 use std::io::Write as _;
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;

@@ -23,6 +23,8 @@ pub(crate) struct Wallets {
     variables: BTreeMap<String, String>,
     /// By name: the addresses of its routes, and of its admin interface.
     nodes: BTreeMap<String, (String, String)>,
+    /// Whether nodes start as in the guide, without a name, a token or an address for the admin interface.
+    is_plain: bool,
 }
 
 fn programs() -> &'static Path {
@@ -51,9 +53,22 @@ impl Wallets {
         let postgres = Postgres::find().unwrap_or_default();
         let path = format!("{}:{}:{}", programs().display(), postgres.display(), std::env::var("PATH").unwrap());
         let (processes, token) = (Processes::new().unwrap(), new_token());
-        let mut wallets = Self { processes, token, variables: BTreeMap::new(), nodes: BTreeMap::new() };
+        let mut wallets =
+            Self { processes, token, variables: BTreeMap::new(), nodes: BTreeMap::new(), is_plain: false };
         wallets.set("PATH", &path).set("DATABASE_URL", url).set("CLUSTER_ADMIN_ROLE", "operate");
         Some(wallets)
+    }
+
+    /// Its nodes get a free port, and only the variables that the test sets. The shell asks at the default socket.
+    pub(super) fn as_in_guide() -> Option<Self> {
+        let mut wallets = Self::on_sqlite()?;
+        wallets.variables.retain(|name, _| name == "PATH");
+        Some(Self { is_plain: true, ..wallets })
+    }
+
+    /// Nodes on PostgreSQL need a token, and would listen beyond loopback if they started plainly.
+    pub(super) fn use_postgres(&mut self, url: &str) {
+        self.set("DATABASE_URL", url).is_plain = false;
     }
 
     pub(crate) fn set(&mut self, name: &str, value: &str) -> &mut Self {
@@ -73,22 +88,33 @@ impl Wallets {
         command
     }
 
-    /// Returns the address of its admin interface.
+    /// Returns the address of its admin interface, or that of its probes if it starts plainly.
     pub(super) async fn launch(&mut self, name: &str) -> String {
         let mut command = self.command("wallet");
-        command.args(["serve", "--http=127.0.0.1:0"]).stdout(Stdio::piped()).env("CLUSTER_TOKEN", &self.token);
+        command.args(["serve", "--http=127.0.0.1:0"]).stdout(Stdio::piped());
+        if self.is_plain {
+            let routes = self.spawn(name, command).await;
+            self.nodes.insert(name.into(), (routes.clone(), routes.clone()));
+            return routes;
+        }
+        command.env("CLUSTER_TOKEN", &self.token);
         command.envs([("CLUSTER_NAME", name), ("CLUSTER_BIND", "127.0.0.1:0"), ("CLUSTER_ADMIN", "127.0.0.1:0")]);
         command.env("CLUSTER_LOG", "warn,cluster::node=info");
         if self.variables.contains_key("CLUSTER_ROSTER") {
             command.env("CLUSTER_STATE", format!("{name}.json"));
         }
-        self.processes.spawn(name, &mut command.into()).unwrap();
-        let routes = self.processes.first_line(name).await.unwrap().replace("http://", "");
+        let routes = self.spawn(name, command).await;
         within(TIMEOUT, || has(self.processes.log(name).unwrap(), "admin=[\""));
         let log = self.processes.log(name).unwrap();
         let admin = log.split("admin=[\"").nth(1).unwrap().split('"').next().unwrap().to_owned();
         self.nodes.insert(name.into(), (routes, admin.clone()));
         admin
+    }
+
+    /// Returns the address of its routes.
+    async fn spawn(&mut self, name: &str, command: Command) -> String {
+        self.processes.spawn(name, &mut command.into()).unwrap();
+        self.processes.first_line(name).await.unwrap().replace("http://", "")
     }
 
     /// Waits until they are ready. The shell asks the first node.
@@ -97,8 +123,10 @@ impl Wallets {
             let admin = self.launch(name).await;
             within(TIMEOUT, || has(get(&admin, "/readyz").1, "\"ready\":true"));
         }
-        let first = self.nodes.values().next().unwrap().1.clone();
-        self.set("CLUSTER_ADMIN", &first);
+        if !self.is_plain {
+            let first = self.nodes.values().next().unwrap().1.clone();
+            self.set("CLUSTER_ADMIN", &first);
+        }
     }
 
     pub(crate) async fn stop(&mut self) {
@@ -139,6 +167,14 @@ impl Wallets {
         for line in section.split("```").nth(2 * block + 1).unwrap().lines().skip(1) {
             match line {
                 "# Stop all nodes." => self.stop().await,
+                _ if line.starts_with("export ") => {
+                    let (name, value) = line["export ".len()..].split_once('=').unwrap();
+                    self.set(name, value);
+                }
+                _ if line.starts_with("# Start the nodes with the new URL") => {
+                    self.use_postgres(&self.variables["NEW_URL"].clone());
+                    self.start(&["next"]).await;
+                }
                 _ if line.starts_with("# Start the nodes") => self.start(&["next"]).await,
                 _ => said += &self.shell(line).map_err(|error| format!("{said}{error}"))?,
             }
@@ -164,11 +200,19 @@ impl Wallets {
     }
 
     pub(crate) fn apply(&self, account: &str, id: &str, command: &Value) -> Value {
-        self.call(account, ("POST", id), &command.to_string()).unwrap()
+        self.try_apply(account, id, command).unwrap()
+    }
+
+    pub(super) fn try_apply(&self, account: &str, id: &str, command: &Value) -> Result<Value, String> {
+        self.call(account, ("POST", id), &command.to_string())
+    }
+
+    pub(super) fn account(&self, account: &str) -> Result<Value, String> {
+        self.call(account, ("GET", "none"), "")
     }
 
     pub(super) fn try_balance(&self, account: &str) -> Result<u64, String> {
-        Ok(self.call(account, ("GET", "none"), "")?["balance"].as_u64().unwrap())
+        Ok(self.account(account)?["balance"].as_u64().unwrap())
     }
 
     pub(super) fn balance(&self, account: &str) -> u64 {

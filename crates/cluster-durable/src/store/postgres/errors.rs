@@ -9,7 +9,11 @@ use std::io;
 use cluster_manager::pool::in_words;
 use tokio_postgres::Error;
 
+use crate::store::closure::HEAD_IS_GONE;
 use crate::store::{StoreError, StoreErrorKind};
+
+/// The procedures insist only on the rows of a group and of its shards.
+const NO_DATA_FOUND: &str = "P0002";
 
 /// Converts an error without the server's details, which can hold the values of a row.
 pub(super) fn describe(error: Error) -> StoreError {
@@ -17,7 +21,7 @@ pub(super) fn describe(error: Error) -> StoreError {
     let code = refusal.code().code();
     let mut described = kind_of(code, refusal.message()).with(refusal.message());
     described.code = Some(code.to_owned());
-    described
+    if code == NO_DATA_FOUND { described.advising(HEAD_IS_GONE) } else { described }
 }
 
 /// Whether `pg_hba.conf` or a pooler has refused this kind of connection.

@@ -27,7 +27,7 @@ use crate::sync::lock;
 pub(super) const CONNECTIONS: usize = 4;
 
 /// By default, PostgreSQL ends a login after this time too.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The oldest overdue attempts go on, up to this number.
 const OVERDUE_MAX: usize = CONNECTIONS;

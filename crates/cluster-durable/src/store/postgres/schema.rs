@@ -13,7 +13,7 @@ use crate::store::{StoreError, StoreErrorKind, leftovers};
 
 /// Append a new migration here, and never edit a released one. Its SQL must be repeatable, and insert its own number
 /// into `durable_migrations`.
-static MIGRATIONS: [Migration; 6] = [
+pub(super) static MIGRATIONS: [Migration; 6] = [
     Migration { file: "0001_format_1.sql", sql: include_str!("../../../migrations/postgres/0001_format_1.sql") },
     Migration {
         file: "0002_proven_reads.sql",
@@ -73,12 +73,8 @@ pub(super) async fn texts(client: &Client, path: Option<&Schema>, query: &str) -
     Ok(messages.iter().filter_map(text).collect())
 }
 
-pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &str) -> Result<(), StoreError> {
-    let schema = match chosen {
-        Some(schema) => schema.clone(),
-        None => find_in_path(client, store).await?,
-    };
-    let path = Some(&schema);
+pub(super) async fn catalog(client: &Client, schema: &Schema) -> Result<Catalog, StoreError> {
+    let path = Some(schema);
     let mut catalog = Catalog(texts(client, path, OBJECTS).await?.into_iter().collect());
     let rows = texts(client, path, &catalog.query()).await.map_err(|error| match error.kind() {
         StoreErrorKind::Denied => error.advising("\"Tables and rights\" in docs/durable.md has the grants"),
@@ -87,6 +83,16 @@ pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &st
     catalog.0.extend(rows);
     // The rows may record a migration that another node has run meanwhile, whose tables would then seem lost.
     catalog.0.extend(texts(client, path, OBJECTS).await?);
+    Ok(catalog)
+}
+
+pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &str) -> Result<(), StoreError> {
+    let schema = match chosen {
+        Some(schema) => schema.clone(),
+        None => find_in_path(client, store).await?.0,
+    };
+    let path = Some(&schema);
+    let catalog = catalog(client, &schema).await?;
     let database = texts(client, None, "SELECT current_database()").await?.concat();
     let pending = catalog.pending(&MIGRATIONS).map_err(|error| error.at(&format!("the schema {schema}")))?;
     for (done, migration) in pending.iter().enumerate() {
@@ -115,7 +121,8 @@ pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &st
 }
 
 /// The first schema of the user's path that has the tables, or else the one in which PostgreSQL would create them.
-async fn find_in_path(client: &Client, store: &str) -> Result<Schema, StoreError> {
+/// Also says whether the path begins with that schema.
+pub(super) async fn find_in_path(client: &Client, store: &str) -> Result<(Schema, bool), StoreError> {
     let tables = Vec::from_iter(MIGRATIONS[0].objects()).join(",");
     let query = format!(
         "SELECT nspname FROM unnest('{{{tables}}}'::text[]) WITH ORDINALITY AS t (name, rank), pg_class c, pg_namespace n
@@ -133,7 +140,8 @@ async fn find_in_path(client: &Client, store: &str) -> Result<Schema, StoreError
         tracing::warn!(store, problem, "the store may be that of another program");
     }
     let nowhere = || StoreErrorKind::Invalid.with("no schema of its search_path exists: add `schema=NAME` to the URL");
-    used.or(first).map(Schema).ok_or_else(nowhere)
+    let is_first = used.is_none() || used == first;
+    Ok((used.or(first).map(Schema).ok_or_else(nowhere)?, is_first))
 }
 
 /// Wraps a migration in its lock. Nodes that start together take turns, and all but the first find the work done.

@@ -33,7 +33,7 @@ pub(super) async fn transact(
     ended.map_err(describe).map(|()| rows)
 }
 
-async fn run(client: &Client, Statement { text, values }: Statement) -> Result<Vec<Row>, StoreError> {
+pub(super) async fn run(client: &Client, Statement { text, values }: Statement) -> Result<Vec<Row>, StoreError> {
     let mut parts = text.split('?');
     let first = parts.next().unwrap_or_default().to_owned();
     let text = (1..).zip(parts).fold(first, |text, (number, part)| text + &format!("${number}{part}"));
@@ -44,9 +44,11 @@ async fn run(client: &Client, Statement { text, values }: Statement) -> Result<V
     });
     let typed = Vec::from_iter(arguments.0.iter().map(|(value, kind)| (&**value as _, kind.clone())));
     let rows = client.query_typed(&text, &typed).await.map_err(describe)?;
-    let row =
-        |row: &tokio_postgres::Row| (0..row.len()).map(|column| value(row, column)).collect::<Result<_, _>>().map(Row);
-    rows.iter().map(row).collect::<Result<_, _>>().map_err(describe)
+    rows.iter().map(convert).collect::<Result<_, _>>().map_err(describe)
+}
+
+pub(super) fn convert(row: &tokio_postgres::Row) -> Result<Row, tokio_postgres::Error> {
+    (0..row.len()).map(|column| value(row, column)).collect::<Result<_, _>>().map(Row)
 }
 
 fn value(row: &tokio_postgres::Row, column: usize) -> Result<Value, tokio_postgres::Error> {

@@ -107,6 +107,9 @@ pub(super) struct Target {
     pub(super) password: Password,
     pub(super) schema: Option<Schema>,
     pub(super) warnings: Vec<String>,
+    /// Whether one of the warnings means that `psql` may reach other tables.
+    #[cfg_attr(not(feature = "tool"), expect(dead_code, reason = "a node only warns"))]
+    pub(super) is_ambiguous: bool,
 }
 
 impl Target {
@@ -133,6 +136,7 @@ impl Target {
             prefers_last = joined.is_some();
             warnings.extend(joined);
         }
+        let is_ambiguous = fields.has_late_at || prefers_last || leads_elsewhere(variables, &fields);
         refuse_unsupported(&mut fields)?;
         let servers = servers(&mut fields)?;
         let locality = match &servers {
@@ -145,7 +149,7 @@ impl Target {
         let schema = fields.take("schema").map(Schema::new).transpose()?;
         let common = common(&mut fields)?;
         fields.finish()?;
-        Ok(Self { servers, prefers_last, common, tls, password, schema, warnings })
+        Ok(Self { servers, prefers_last, common, tls, password, schema, warnings, is_ambiguous })
     }
 
     /// The hosts, for errors.
@@ -163,6 +167,11 @@ fn fill_from(variables: Variables<'_>, fields: &mut Fields) {
     }
 }
 
+/// Whether a variable that is not read would decide which tables libpq reaches.
+fn leads_elsewhere(variables: Variables<'_>, fields: &Fields) -> bool {
+    VARIABLES[..7].iter().any(|(key, variable)| !fields.has(key) && variables(variable).is_some())
+}
+
 /// Warns of the variables that libpq would read.
 fn unread(variables: Variables<'_>, fields: &Fields) -> Result<Option<String>, String> {
     let is_unread = |(key, variable): &(&str, &str)| !fields.has(key) && variables(variable).is_some();
@@ -170,9 +179,8 @@ fn unread(variables: Variables<'_>, fields: &Fields) -> Result<Option<String>, S
     let warning = (!names.is_empty()).then(|| format!("variables are not read without {LIKE_LIBPQ}: {names}"));
     // 0.5.0 refused such a string, so nothing speaks for another server than libpq's.
     let is_new_form = !fields.is_url || !(fields.has("host") || fields.has("hostaddr"));
-    let leads_elsewhere = VARIABLES[..7].iter().any(is_unread);
     match warning {
-        Some(warning) if is_new_form && leads_elsewhere => Err(warning),
+        Some(warning) if is_new_form && leads_elsewhere(variables, fields) => Err(warning),
         warning => Ok(warning),
     }
 }

@@ -73,7 +73,7 @@ fn beat_of(db: &Connection, id: u64) -> Result<Option<u64>> {
 fn claim(db: &Connection, id: i64, claim: &Claim, floor: u64) -> Result<Option<u64>> {
     let mut update = db.prepare_cached(
         "UPDATE durable_owners SET node = ?1,
-            token = 1 + max(token, ?2, (SELECT token FROM durable_shards WHERE group_id = ?3 AND shard = ?4))
+            token = 1 + max(token, ?2, coalesce((SELECT token FROM durable_shards WHERE group_id = ?3 AND shard = ?4), 0))
         WHERE group_id = ?3 AND shard = ?4
             AND (node = ?1 OR token = ?5 OR NOT EXISTS (SELECT 1 FROM durable_nodes WHERE id = node))
         RETURNING token",

@@ -42,6 +42,11 @@ impl Url {
         Ok(url)
     }
 
+    #[cfg(feature = "tool")]
+    pub(super) const fn of_existing(path: String) -> Self {
+        Self { path, may_create: false, leftover: None }
+    }
+
     /// Says if the path is missing. SQLite's error is the same whatever keeps it from opening a file.
     pub(super) fn explain(&self, error: StoreError) -> StoreError {
         let Ok(path) = std::path::absolute(&self.path) else { return error };

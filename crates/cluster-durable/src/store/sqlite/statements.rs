@@ -10,16 +10,20 @@ use crate::store::Bytes;
 use crate::store::sql::{Row, Statement, Value};
 
 pub(super) fn run(db: &Connection, Statement { text, values }: &Statement) -> Result<Vec<Row>> {
-    let values = values.iter().map(|value| match value {
+    db.prepare(text)?.query_map(params_from_iter(values.iter().map(parameter)), convert)?.collect()
+}
+
+pub(super) fn parameter(value: &Value) -> types::Value {
+    match value {
         Value::Number(number) => types::Value::Integer(*number as i64),
         Value::Text(text) => types::Value::Text(text.clone()),
         Value::Key(key) => types::Value::Text(String::from_utf8_lossy(key).into_owned()),
         Value::Blob(bytes) => types::Value::Blob(bytes.to_vec()),
-    });
-    let mut statement = db.prepare(text)?;
-    let columns = statement.column_count();
-    let row = |row: &rusqlite::Row<'_>| (0..columns).map(|column| value(row, column)).collect::<Result<_>>().map(Row);
-    statement.query_map(params_from_iter(values), row)?.collect()
+    }
+}
+
+pub(super) fn convert(row: &rusqlite::Row<'_>) -> Result<Row> {
+    (0..row.as_ref().column_count()).map(|column| value(row, column)).collect::<Result<_>>().map(Row)
 }
 
 fn value(row: &rusqlite::Row<'_>, column: usize) -> Result<Value> {

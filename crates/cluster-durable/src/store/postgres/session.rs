@@ -1,0 +1,140 @@
+//! The session of the program `cluster-durable` on PostgreSQL. `store/session.rs` has each method's contract.
+//!
+//! All settings and prepared statements end with their transaction, so a session passes a pooler in transaction mode.
+
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::{TryFutureExt as _, TryStreamExt as _};
+use tokio::time::timeout;
+use tokio_postgres::binary_copy::BinaryCopyInWriter;
+use tokio_postgres::types::{ToSql, Type};
+
+use super::connector::{Connection, Connector};
+use super::errors::describe;
+use super::pool::ATTEMPT_TIMEOUT;
+use super::progress::Progress;
+use super::schema::{self, Schema};
+use super::statements;
+use crate::store::sql::{Row, Statement, Survey, Transaction, Value};
+use crate::store::{StoreError, StoreErrorKind};
+
+/// The timeout is long, because one statement counts, sorts or deletes all rows of a table.
+const TIMEOUT: Duration = Duration::from_secs(1_800);
+
+/// A role's timeouts are meant for the service. With row security, a backup would silently lack rows. The connection
+/// needs the warning that a standby may lack a commit.
+const SETTINGS: &str = "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0;
+    SET LOCAL row_security = off; SET LOCAL jit = off; SET LOCAL client_min_messages = warning;
+    SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') IN ('off', 'local')";
+
+/// Nodes queue behind a lock, so neither the wait for it nor a program that is stopped while it has it may last.
+const LOCK_LIMITS: &str = "SET LOCAL lock_timeout = '4s'; SET LOCAL idle_in_transaction_session_timeout = '30s'";
+
+pub(crate) struct Session {
+    connection: Connection,
+    schema: Schema,
+    name: String,
+}
+
+async fn within<T>(limit: Duration, name: &str, call: impl Future<Output = Result<T, StoreError>>) -> io::Result<T> {
+    let silence = |_elapsed| Err(StoreErrorKind::Unreachable.with(format!("no answer within {limit:?}")));
+    timeout(limit, call).await.unwrap_or_else(silence).map_err(|error| error.at(name).into())
+}
+
+impl Session {
+    pub(crate) async fn open(url: &str) -> io::Result<(Self, Survey)> {
+        let (mut target, server) = super::target_of(url)?;
+        let chosen = target.schema.take();
+        // Two servers can have their sockets in one directory.
+        let server = match &target.servers[..] {
+            [only] if only.is_socket() => format!("{server}, port {}", only.port),
+            _ => server,
+        };
+        let is_url_ambiguous = target.is_ambiguous;
+        let open = async {
+            let connection = Connector::new(target).await?.connect(&Progress::default()).await?;
+            let client = &connection.client;
+            let (schema, is_first_in_path) = match chosen {
+                Some(schema) => (schema, true),
+                None => schema::find_in_path(client, &server).await?,
+            };
+            let database = schema::texts(client, None, "SELECT current_database()").await?.concat();
+            let name = format!("{server}, database {database:?}, schema {schema}");
+            let catalog = schema::catalog(client, &schema).await?;
+            catalog.pending(&schema::MIGRATIONS)?;
+            let is_ambiguous = is_url_ambiguous || !is_first_in_path;
+            let survey = Survey { name: name.clone(), is_ambiguous, objects: catalog.0 };
+            Ok((Self { connection, schema, name }, survey))
+        };
+        within(ATTEMPT_TIMEOUT, &server, open).await
+    }
+
+    async fn call<T>(&self, call: impl Future<Output = Result<T, tokio_postgres::Error>>) -> io::Result<T> {
+        within(TIMEOUT, &self.name, call.map_err(describe)).await
+    }
+
+    pub(crate) async fn migrate(&self) -> io::Result<()> {
+        within(TIMEOUT, &self.name, schema::migrate(&self.connection.client, Some(&self.schema), &self.name)).await
+    }
+
+    pub(crate) async fn begin(&self, kind: Transaction) -> io::Result<()> {
+        let isolation = if kind == Transaction::Snapshot { "REPEATABLE READ, READ ONLY" } else { "READ COMMITTED" };
+        // After a `DO`, a pooler that balances reads sends the rest to the primary.
+        let begin = format!("BEGIN ISOLATION LEVEL {isolation}; DO $$ BEGIN END $$");
+        self.execute(&format!("{begin}; SET LOCAL search_path = {}; {SETTINGS}", self.schema)).await?;
+        let locks = match kind {
+            Transaction::Snapshot | Transaction::Write => return Ok(()),
+            Transaction::LockNames => "LOCK durable_groups IN SHARE ROW EXCLUSIVE MODE",
+            // A commit reads its receivers' rows before it writes its head, so the first lock must stop readers too.
+            Transaction::LockCommits => "LOCK durable_groups; LOCK durable_shards IN EXCLUSIVE MODE",
+        };
+        let locks = format!("{LOCK_LIMITS}; {locks}");
+        let advice = "run this as the owner of the tables, and while no backup or other long transaction uses them";
+        let locked = self.connection.client.batch_execute(&locks).map_err(|error| describe(error).advising(advice));
+        within(TIMEOUT, &self.name, locked).await
+    }
+
+    pub(crate) async fn execute(&self, statements: &str) -> io::Result<()> {
+        self.call(self.connection.client.batch_execute(statements)).await
+    }
+
+    pub(crate) async fn query(&self, statement: Statement) -> io::Result<Vec<Row>> {
+        within(TIMEOUT, &self.name, statements::run(&self.connection.client, statement)).await
+    }
+
+    pub(crate) async fn stream(&self, query: &str, mut each: impl AsyncFnMut(Row) -> io::Result<()>) -> io::Result<()> {
+        let rows = self.connection.client.query_typed_raw(query, std::iter::empty::<(i32, Type)>());
+        let mut rows = pin!(self.call(rows).await?);
+        while let Some(row) = self.call(rows.try_next()).await? {
+            each(statements::convert(&row).map_err(describe)?).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn load(&self, table: &str, columns: &str, rows: impl Iterator<Item = Row>) -> io::Result<()> {
+        let client = &self.connection.client;
+        let copy = async {
+            let described = client.prepare(&format!("SELECT {columns} FROM {table}")).await?;
+            let types = Vec::from_iter(described.columns().iter().map(|column| column.type_().clone()));
+            let sink = client.copy_in(&format!("COPY {table} ({columns}) FROM STDIN (FORMAT binary)")).await?;
+            let mut writer = pin!(BinaryCopyInWriter::new(sink, &types));
+            for Row(values) in rows {
+                writer.as_mut().write_raw(values.iter().zip(&types).map(|(value, kind)| field(value, kind))).await?;
+            }
+            writer.finish().await
+        };
+        self.call(copy).await.map(drop)
+    }
+}
+
+/// A binary `COPY` converts nothing, so a number must have the width of its column.
+fn field<'a>(value: &'a Value, kind: &Type) -> Box<dyn ToSql + Sync + 'a> {
+    match value {
+        Value::Number(number) if *kind == Type::INT4 => Box::new(*number as i32),
+        Value::Number(number) => Box::new(*number as i64),
+        Value::Text(text) => Box::new(text),
+        Value::Blob(bytes) | Value::Key(bytes) => Box::new(&bytes[..]),
+    }
+}

@@ -1,0 +1,120 @@
+//! The session of the program `cluster-durable` on SQLite. `store/session.rs` has each method's contract.
+//!
+//! Its calls block, because that program has nothing else to do meanwhile.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use rusqlite::{Connection, OpenFlags, params_from_iter};
+
+use super::file::{self, Files, Url};
+use super::{MIGRATIONS, catalog, describe, migrate, open_file, path_of, statements, wait_for_lock};
+use crate::store::sql::{Row, Statement, Survey, Transaction};
+use crate::store::{StoreError, StoreErrorKind};
+
+pub(crate) struct Session {
+    connection: Connection,
+    /// Has the absolute path.
+    url: Url,
+    files: Files,
+}
+
+/// SQLite gives its log the mode of this file.
+fn create_private(path: &str) -> Result<(), StoreError> {
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    match options.write(true).create_new(true).open(path) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+            Err(StoreErrorKind::Invalid.with(error.to_string()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A connection that may write would apply a log that it finds. A read-only one would leave behind a log that it has
+/// had to create. So the mode depends on whether there is a log.
+fn open_for_reading(url: &Url) -> rusqlite::Result<Connection> {
+    let open = |mode| Connection::open_with_flags(&url.path, mode | OpenFlags::SQLITE_OPEN_URI);
+    let mut connection = open(OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+    let path = connection.path().unwrap_or_default();
+    let has_log = ["wal", "journal"].iter().any(|suffix| Path::new(&format!("{path}-{suffix}")).exists());
+    if !has_log {
+        connection = open(OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+    }
+    connection.busy_handler(Some(wait_for_lock))?;
+    connection.execute_batch("PRAGMA query_only = ON")?;
+    Ok(connection)
+}
+
+impl Session {
+    pub(crate) fn open(text: &str, may_create: bool) -> Result<(Self, Survey), StoreError> {
+        let mut url = Url::parse(text)?;
+        url.may_create &= may_create;
+        Self::survey(&url).map_err(|error| url.explain(error).at(&url.name()))
+    }
+
+    fn survey(url: &Url) -> Result<(Self, Survey), StoreError> {
+        if matches!(path_of(&url.path), "" | ":memory:") {
+            return Err(file::is_no_file());
+        }
+        let connection = if url.may_create {
+            create_private(path_of(&url.path))?;
+            open_file(url)
+        } else {
+            open_for_reading(url)
+        };
+        let connection = connection.map_err(describe)?;
+        let path = connection.path().filter(|path| !path.is_empty()).ok_or_else(file::is_no_file)?.to_owned();
+        let catalog = catalog(&connection).map_err(describe)?;
+        catalog.pending(&MIGRATIONS)?;
+        let files = Files::as_they_are(&path);
+        let url = Url::of_existing(path);
+        let survey = Survey { name: url.name(), is_ambiguous: false, objects: catalog.0 };
+        Ok((Self { connection, url, files }, survey))
+    }
+
+    fn named<T>(&self, outcome: rusqlite::Result<T>) -> io::Result<T> {
+        outcome.map_err(|error| describe(error).at(&self.url.name()).into())
+    }
+
+    pub(crate) fn migrate(&mut self) -> io::Result<()> {
+        self.connection = self.named(open_file(&self.url))?;
+        migrate(&mut self.connection, &self.url.path).map_err(|error| error.at(&self.url.name()))?;
+        self.files = Files::as_they_are(&self.url.path);
+        Ok(())
+    }
+
+    /// The file's one write lock serves for every kind of lock.
+    pub(crate) fn begin(&self, kind: Transaction) -> io::Result<()> {
+        self.execute(if kind == Transaction::Snapshot { "BEGIN" } else { "BEGIN IMMEDIATE" })
+    }
+
+    pub(crate) fn execute(&self, statements: &str) -> io::Result<()> {
+        self.named(self.connection.execute_batch(statements))?;
+        Ok(self.files.check()?)
+    }
+
+    pub(crate) fn query(&self, statement: &Statement) -> io::Result<Vec<Row>> {
+        self.named(statements::run(&self.connection, statement))
+    }
+
+    pub(crate) async fn stream(&self, query: &str, mut each: impl AsyncFnMut(Row) -> io::Result<()>) -> io::Result<()> {
+        let mut statement = self.named(self.connection.prepare(query))?;
+        for row in self.named(statement.query_map([], statements::convert))? {
+            each(self.named(row)?).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn load(&self, table: &str, columns: &str, rows: impl Iterator<Item = Row>) -> io::Result<()> {
+        let slots = Vec::from_iter(columns.split(',').map(|_| "?")).join(", ");
+        let mut insert =
+            self.named(self.connection.prepare(&format!("INSERT INTO {table} ({columns}) VALUES ({slots})")))?;
+        for Row(values) in rows {
+            self.named(insert.execute(params_from_iter(values.iter().map(statements::parameter))))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,208 @@
+//! What each row of `durable_groups` stands for. This file does no I/O.
+//!
+//! A *hidden* row has a name that no node accepts, which spells out its role. So one short transaction hides or
+//! publishes a group of any size, and the record of a move needs no table that older releases lack. These names are
+//! stored, and 0.6.0 knows those of imports and removals.
+
+use std::io;
+
+use super::failed;
+use crate::store::Group;
+use crate::store::closure::Closure;
+
+/// The first character of a hidden row's name.
+const HIDDEN: char = '\u{1}';
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// Nodes can serve it.
+    Open,
+    /// It has no data, and only keeps nodes from using its name.
+    Closed(Closure),
+    /// It is being filled, and gets its name once it is whole.
+    Staged,
+    /// Its data is left to the sweep. The row stays, because a paused node must not find another group under its id.
+    Removed,
+    /// It has the data that a move has taken out of service.
+    Source(MoveId, SourcePhase),
+    /// It has no data, and records that this store is a move's target. Once that is published, its origin is the id of
+    /// the new group.
+    Target(MoveId, TargetPhase),
+    /// A later release has hidden it.
+    Unknown,
+}
+
+/// A random number, by which the two sides of a move recognise each other whatever their URLs are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct MoveId(pub(super) u64);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SourcePhase {
+    Fenced,
+    /// The target has been published, so these rows may be pruned.
+    Retired,
+    Undoing,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TargetPhase {
+    /// The source may not know of the move yet, so another move may cancel it.
+    Planned,
+    Copying,
+    Published,
+    /// The move can never be published.
+    Cancelled,
+}
+
+impl Role {
+    /// The name that a group's row has in this role.
+    pub(super) fn label(self, name: &str) -> String {
+        let (MoveId(id), phase) = match self {
+            Self::Open | Self::Closed(_) | Self::Unknown => return name.to_owned(),
+            Self::Staged => return format!("{HIDDEN}importing {name}"),
+            Self::Removed => return format!("{HIDDEN}removed {name}"),
+            Self::Source(id, SourcePhase::Fenced) => (id, "fenced"),
+            Self::Source(id, SourcePhase::Retired) => (id, "retired"),
+            Self::Source(id, SourcePhase::Undoing) => (id, "undoing"),
+            Self::Target(id, TargetPhase::Planned) => (id, "planned"),
+            Self::Target(id, TargetPhase::Copying) => (id, "copying"),
+            Self::Target(id, TargetPhase::Published) => (id, "published"),
+            Self::Target(id, TargetPhase::Cancelled) => (id, "cancelled"),
+        };
+        format!("{HIDDEN}{phase} {id} {name}")
+    }
+
+    /// Takes a [label](Self::label) apart into the role and the group's name.
+    pub(super) fn parse(label: &str, group: Group) -> (Self, &str) {
+        match label.strip_prefix(HIDDEN) {
+            Some(hidden) => Self::parse_hidden(hidden).unwrap_or((Self::Unknown, label)),
+            None => (Closure::of(group).map_or(Self::Open, Self::Closed), label),
+        }
+    }
+
+    fn parse_hidden(label: &str) -> Option<(Self, &str)> {
+        let (phase, rest) = match label.split_once(' ')? {
+            ("importing", name) => return Some((Self::Staged, name)),
+            ("removed", name) => return Some((Self::Removed, name)),
+            of_move => of_move,
+        };
+        let (id, name) = rest.split_once(' ')?;
+        let id = MoveId(id.parse().ok()?);
+        let role = match phase {
+            "fenced" => Self::Source(id, SourcePhase::Fenced),
+            "retired" => Self::Source(id, SourcePhase::Retired),
+            "undoing" => Self::Source(id, SourcePhase::Undoing),
+            "planned" => Self::Target(id, TargetPhase::Planned),
+            "copying" => Self::Target(id, TargetPhase::Copying),
+            "published" => Self::Target(id, TargetPhase::Published),
+            "cancelled" => Self::Target(id, TargetPhase::Cancelled),
+            _ => return None,
+        };
+        Some((role, name))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct GroupRow {
+    /// The name by which nodes know the group, also while the row is hidden.
+    pub(super) name: String,
+    pub(super) role: Role,
+    pub(super) id: u32,
+    /// This is 0 unless the group is open.
+    pub(super) shards: u32,
+    /// The number by which nodes tell apart groups of one name in different databases.
+    pub(super) origin: u64,
+}
+
+/// All rows of a store at one moment, in the order of their groups' names.
+pub(super) struct Groups(pub(super) Vec<GroupRow>);
+
+impl Groups {
+    pub(super) fn with(&self, role: Role) -> Vec<GroupRow> {
+        self.0.iter().filter(|group| group.role == role).cloned().collect()
+    }
+
+    pub(super) fn named(&self, name: &str) -> impl Iterator<Item = &GroupRow> {
+        self.0.iter().filter(move |group| group.name == name && group.role != Role::Removed)
+    }
+
+    pub(super) fn has(&self, name: &str, role: Role) -> bool {
+        self.named(name).any(|group| group.role == role)
+    }
+
+    pub(super) fn is_staged(&self, id: u32) -> bool {
+        self.0.iter().any(|group| group.id == id && group.role == Role::Staged)
+    }
+
+    /// The row that nodes find under this name.
+    pub(super) fn visible(&self, name: &str) -> Option<&GroupRow> {
+        self.named(name).find(|group| matches!(group.role, Role::Open | Role::Closed(_)))
+    }
+
+    /// The open group of this name.
+    pub(super) fn find(&self, name: &str) -> io::Result<&GroupRow> {
+        let Some(group) = self.visible(name) else {
+            let known = Vec::from_iter(self.with(Role::Open).into_iter().map(|group| group.name));
+            let name = String::from_iter(name.chars().take(80));
+            return Err(failed(format!("the store has no group {name:?}, only {known:?}")));
+        };
+        check_not_closed(group).map(|()| group)
+    }
+
+    /// The open groups. Fails if there are none, or if a closed name shows that they are not the whole store.
+    pub(super) fn whole(&self) -> io::Result<Vec<GroupRow>> {
+        self.0.iter().try_for_each(check_not_closed)?;
+        let open = self.with(Role::Open);
+        if open.is_empty() { Err(failed("the store has no group: check its URL")) } else { Ok(open) }
+    }
+
+    /// The move whose source this store is. There is at most one, since a fence discards the rows of the last.
+    pub(super) fn outgoing(&self) -> Option<(MoveId, SourcePhase)> {
+        self.0.iter().find_map(|group| match group.role {
+            Role::Source(id, phase) => Some((id, phase)),
+            _ => None,
+        })
+    }
+
+    /// How far a move is, if this store is its target.
+    pub(super) fn incoming(&self, wanted: MoveId) -> Option<TargetPhase> {
+        self.0.iter().find_map(|group| match group.role {
+            Role::Target(id, phase) if id == wanted => Some(phase),
+            _ => None,
+        })
+    }
+
+    /// Fails if a move still needs this name, to finish or to be undone.
+    pub(super) fn check_no_move_needs(&self, name: &str) -> io::Result<()> {
+        for group in self.named(name) {
+            match group.role {
+                Role::Source(_, SourcePhase::Fenced | SourcePhase::Undoing) | Role::Target(_, TargetPhase::Copying) => {
+                    return Err(unfinished_move(name));
+                }
+                Role::Source(id, SourcePhase::Retired) if self.incoming(id).is_none() => return Err(unpruned(name)),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_not_closed(group: &GroupRow) -> io::Result<()> {
+    match group.role {
+        Role::Closed(reason) => Err(failed(format!("the group {:?} is closed, because {reason}", group.name))),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn unfinished_move(name: &str) -> io::Error {
+    failed(format!("a move of the group {name:?} is not finished: run `move` again, or `undo-move`"))
+}
+
+pub(super) fn unpruned(name: &str) -> io::Error {
+    failed(format!("a move has kept the old rows of the group {name:?} here: delete them first with `prune`"))
+}
+
+pub(super) fn taken(name: &str) -> io::Error {
+    let advice = "see `cluster-durable groups`, and remove it first if that is meant";
+    failed(format!("the store has a group {name:?} already: {advice}"))
+}

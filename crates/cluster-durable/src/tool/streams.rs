@@ -1,0 +1,120 @@
+//! Opens what a command line names as a file: a regular one, a pipe, or `-` for a standard stream.
+//!
+//! A new file is private, and gets its name only once it is whole and on the disk. On Linux it has no name at all until
+//! then, so even a kill leaves nothing behind.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, IsTerminal as _, Read, Write};
+use std::path::{Path, PathBuf};
+
+use tempfile::NamedTempFile;
+
+use super::{at, failed};
+
+pub(super) fn input(path: &Path) -> io::Result<Box<dyn Read>> {
+    if path == Path::new("-") {
+        return Ok(Box::new(io::stdin().lock()));
+    }
+    Ok(Box::new(BufReader::new(File::open(path)?)))
+}
+
+pub(super) struct Output {
+    path: PathBuf,
+    sink: Sink,
+}
+
+enum Sink {
+    Stream(Box<dyn Write>),
+    #[cfg(target_os = "linux")]
+    Unnamed(File),
+    Temporary(NamedTempFile),
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+impl Output {
+    pub(super) fn create(path: &Path) -> io::Result<Self> {
+        let is_stdout = path == Path::new("-") || path == Path::new("/dev/stdout");
+        let is_special = fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir());
+        let sink = if is_stdout && io::stdout().is_terminal() {
+            return Err(failed("the output is no text: name a file, or pipe it to a program"));
+        } else if is_stdout {
+            Sink::Stream(Box::new(io::stdout().lock()))
+        } else if is_special || path.starts_with("/dev/fd") {
+            Sink::Stream(Box::new(File::options().append(true).open(path).map_err(at(path))?))
+        } else if path.symlink_metadata().is_ok() {
+            return Err(failed(format!("{} exists: remove it, or name another file", path.display())));
+        } else {
+            Sink::new_file(directory_of(path)).map_err(at(path))?
+        };
+        Ok(Self { path: path.to_owned(), sink })
+    }
+
+    pub(super) fn writer(&mut self) -> &mut dyn Write {
+        match &mut self.sink {
+            Sink::Stream(stream) => stream,
+            #[cfg(target_os = "linux")]
+            Sink::Unnamed(file) => file,
+            Sink::Temporary(file) => file,
+        }
+    }
+
+    /// Fails instead of replacing a file that has appeared meanwhile.
+    pub(super) fn finish(self) -> io::Result<()> {
+        self.sink.persist(&self.path).map_err(at(&self.path))
+    }
+}
+
+impl Sink {
+    fn new_file(directory: &Path) -> io::Result<Self> {
+        // Not every file system has files without a name.
+        #[cfg(target_os = "linux")]
+        if let Some(file) = unnamed::create(directory) {
+            return Ok(Self::Unnamed(file));
+        }
+        NamedTempFile::with_prefix_in(".cluster-durable-", directory).map(Self::Temporary)
+    }
+
+    fn persist(self, path: &Path) -> io::Result<()> {
+        match self {
+            Self::Stream(mut stream) => return stream.flush(),
+            #[cfg(target_os = "linux")]
+            Self::Unnamed(file) => {
+                file.sync_all()?;
+                unnamed::link(&file, path)?;
+            }
+            Self::Temporary(file) => {
+                file.as_file().sync_all()?;
+                file.persist_noclobber(path)?;
+            }
+        }
+        // Windows opens no directory, and neither does a user who may only write to it.
+        File::open(directory_of(path)).map_or(Ok(()), |directory| directory.sync_all())
+    }
+}
+
+#[cfg(target_os = "linux")]
+mod unnamed {
+    use std::fs::File;
+    use std::io;
+    use std::os::fd::AsRawFd as _;
+    use std::path::{Path, PathBuf};
+
+    use rustix::fs::{AtFlags, CWD, Mode, OFlags};
+
+    fn path_in_proc(file: &File) -> PathBuf {
+        format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+    }
+
+    pub(super) fn create(directory: &Path) -> Option<File> {
+        let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+        let file = File::from(rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR).ok()?);
+        path_in_proc(&file).exists().then_some(file)
+    }
+
+    pub(super) fn link(file: &File, path: &Path) -> io::Result<()> {
+        Ok(rustix::fs::linkat(CWD, path_in_proc(file), CWD, path, AtFlags::SYMLINK_FOLLOW)?)
+    }
+}

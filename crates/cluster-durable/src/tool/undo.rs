@@ -1,0 +1,113 @@
+//! The command `undo-move`, which takes back a move whose target has not been served.
+//!
+//! It has three steps. The first marks the source's rows, so that `prune` leaves them alone. The second cancels the
+//! move at the target for good, and closes what was published. Only then does the third reopen the source.
+
+use std::io;
+
+use super::archive::{Archive, Purpose};
+use super::change::{Change, overtaken};
+use super::group::Header;
+use super::moving::wrong_target;
+use super::roles::{GroupRow, MoveId, Role, SourcePhase, TargetPhase, taken};
+use super::rows::Table;
+use super::{failed, say};
+use crate::store::closure::Closure;
+
+enum Verdict {
+    Cancelled,
+    /// The target's group of this name is no longer as it was published.
+    Used(String),
+}
+
+pub(super) async fn run(url: &str, to: &str) -> io::Result<()> {
+    let source = Archive::open("source", url, Purpose::Change).await?;
+    let (id, phase) = last_move(&source).await?;
+    let target = Archive::open("target", to, Purpose::Change).await?;
+    if target.groups().await?.incoming(id).is_none() {
+        return Err(wrong_target(&target));
+    }
+    let groups = source.change(async |change| mark(change, id, phase).await).await?;
+    let headers = source.read(async |snapshot| snapshot.headers(&groups).await).await?;
+    match target.change_exclusively(async |change| cancel(change, id, &headers).await).await? {
+        Verdict::Cancelled => {
+            reopen(&source, Role::Source(id, SourcePhase::Undoing)).await?;
+            target.sweep().await
+        }
+        Verdict::Used(name) => {
+            source.change(async |change| change.retire(id, SourcePhase::Undoing).await).await?;
+            Err(failed(format!(
+                "the group {name:?} has been served or changed since the move, so the old rows are out of date: to go \
+                 back, `prune` the source and `move` the target there"
+            )))
+        }
+    }
+}
+
+pub(super) async fn without_target(url: &str) -> io::Result<()> {
+    let source = Archive::open("source", url, Purpose::Change).await?;
+    let (id, phase) = last_move(&source).await?;
+    if source.groups().await?.incoming(id).is_some() {
+        return Err(failed("this store is the move's target too: leave out --target-is-lost"));
+    }
+    reopen(&source, Role::Source(id, phase)).await
+}
+
+async fn last_move(source: &Archive) -> io::Result<(MoveId, SourcePhase)> {
+    let none = "the store has no move to undo: none has fenced it, or that was undone or pruned";
+    source.groups().await?.outgoing().ok_or_else(|| failed(none))
+}
+
+async fn mark(change: &Change<'_>, id: MoveId, phase: SourcePhase) -> io::Result<Vec<GroupRow>> {
+    let groups = change.groups().await?;
+    let marked = change.advance(Role::Source(id, phase), Role::Source(id, SourcePhase::Undoing)).await?;
+    // The program of 0.6.0 can remove a closed name, which a node then takes. That must show before the target is gone.
+    let is_within_store = groups.incoming(id).is_some();
+    match marked.iter().find(|group| !is_within_store && groups.has(&group.name, Role::Open)) {
+        Some(group) => Err(taken(&group.name)),
+        None => Ok(marked),
+    }
+}
+
+/// `headers` describes the source's groups, in the order of their names.
+async fn cancel(change: &Change<'_>, id: MoveId, headers: &[Header]) -> io::Result<Verdict> {
+    let groups = change.groups().await?;
+    let phase = groups.incoming(id).ok_or_else(overtaken)?;
+    if phase == TargetPhase::Published {
+        let mut published = Vec::new();
+        for (record, header) in groups.with(Role::Target(id, phase)).iter().zip(headers) {
+            match groups.find(&record.name) {
+                Ok(group) if u64::from(group.id) == record.origin && is_unused(change, group, header).await? => {
+                    published.push(group);
+                }
+                _ => return Ok(Verdict::Used(record.name.clone())),
+            }
+        }
+        for group in published {
+            change.discard(group.id).await?;
+            change.close(&group.name, Closure::MoveUndone).await?;
+        }
+    }
+    if phase != TargetPhase::Cancelled {
+        change.cancel_move(id, phase).await?;
+    }
+    Ok(Verdict::Cancelled)
+}
+
+/// An owner raises its shard's token before it reads anything. Without an owner, a group can only gain messages.
+async fn is_unused(change: &Change<'_>, group: &GroupRow, source: &Header) -> io::Result<bool> {
+    let has_had_owner = change.now.heads(group.id).await?.iter().any(|head| *head != source.head());
+    Ok(!has_had_owner && change.now.count_in(Table::Messages, group.id).await? == source.counts.messages)
+}
+
+async fn reopen(source: &Archive, role: Role) -> io::Result<()> {
+    let reopen = async |change: &Change<'_>| {
+        for group in change.advance(role, role).await? {
+            change.reopen(&group).await?;
+        }
+        Ok(())
+    };
+    source.change(reopen).await?;
+    say("the move is undone, and the source can be served again");
+    Ok(())
+}

@@ -1,0 +1,135 @@
+//! What one expects of a Unix tool: it says where it acts, only reads where it reads, and is careful with files.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use outside_tools::postgres::Postgres;
+use outside_tools::skip_without;
+
+use super::rig::{Kind, Stores, fail, succeed};
+use super::{command, fill, run, sqlite};
+
+const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/0.5.0/stored");
+
+fn files_in(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+}
+
+/// Whether it has succeeded, and its standard error.
+fn outcome(command: &mut Command) -> (bool, String) {
+    let output = command.output().unwrap();
+    (output.status.success(), String::from_utf8(output.stderr).unwrap())
+}
+
+#[tokio::test]
+async fn each_command_names_its_store_and_changes_nothing_if_psql_could_reach_another() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let url = stores.server.url();
+    succeed(&url, &["restore", &stores.backup]).await;
+    stores.server.sql("CREATE SCHEMA staging").await.unwrap();
+    let before = succeed(&url, &["groups"]).await;
+    let other = stores.filled(Kind::Sqlite).await;
+    let name = format!("{}, port 5432, database \"postgres\", schema \"public\"", stores.server.host().display());
+    let harmless = ("PGAPPNAME", "shell");
+    for (url, (variable, value), warning) in [
+        (url.clone(), ("PGPORT", "5433"), "PGPORT"),
+        (url.clone(), ("PGOPTIONS", "-csearch_path=staging"), "PGOPTIONS"),
+        (format!("{url}&options=-csearch_path%3Dstaging,public"), harmless, "the search_path begins with"),
+    ] {
+        let (has_listed, said) = outcome(command(&url, &["groups"]).env(variable, value));
+        assert!(has_listed && said.contains(&name) && said.contains(warning), "{said}");
+        for args in [
+            &["remove", "texts", "--yes"][..],
+            &["restore", "--replace", &stores.backup],
+            &["move", "--shards=texts=2"],
+            &["move", "--store", &other, "--to", &url],
+        ] {
+            let (has_acted, said) = outcome(command(&url, args).env(variable, value));
+            assert!(!has_acted && said.contains("could mean another store") && said.contains(warning), "{said}");
+        }
+    }
+    assert_eq!(succeed(&url, &["groups"]).await, before);
+    for (group, option) in [("texts", "port=5432"), ("copies", "uselibpqcompat=true")] {
+        let mut remove = command(&format!("{url}&{option}"), &["remove", group, "--yes"]);
+        let (has_removed, said) = outcome(remove.envs([("PGPORT", "5432"), harmless]));
+        assert!(has_removed && said.contains(&name), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn reading_changes_neither_another_programs_file_nor_a_store_of_0_5_0() {
+    let dir = tempfile::tempdir().unwrap();
+    rusqlite::Connection::open(dir.path().join("foreign")).unwrap().execute_batch("CREATE TABLE t (a)").unwrap();
+    fs::write(dir.path().join("empty"), "").unwrap();
+    fs::write(dir.path().join("old"), fs::read(format!("{STORED}/wallet.db")).unwrap()).unwrap();
+    let before = files_in(dir.path());
+    for args in [&["groups"][..], &["backup", "-"], &["remove", "g", "--yes"], &["move", "--shards=g=2"]] {
+        for name in ["foreign", "empty"] {
+            fail(&sqlite(&dir, name), args, "no node has used").await;
+        }
+        for name in ["missing", "missing?mode=rwc"] {
+            fail(&sqlite(&dir, name), args, "does not exist").await;
+        }
+    }
+    read_wallet_of_0_5_0(&sqlite(&dir, "old")).await;
+    assert!(files_in(dir.path()) == before);
+}
+
+#[tokio::test]
+async fn a_user_who_may_only_read_backs_up_the_postgres_of_0_5_0() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    server.sql(&fs::read_to_string(format!("{STORED}/wallet.sql")).unwrap()).await.unwrap();
+    server.sql("CREATE USER reader; GRANT SELECT ON ALL TABLES IN SCHEMA public TO reader").await.unwrap();
+    read_wallet_of_0_5_0(&server.url().replace("//postgres@", "//reader@")).await;
+}
+
+async fn read_wallet_of_0_5_0(url: &str) {
+    let listed = succeed(url, &["groups"]).await;
+    assert!(listed.starts_with("accounts: 32 shards, 1 states") && listed.contains("2 messages"), "{listed}");
+    fail(url, &["remove", "accounts"], "add --yes").await;
+    let backup = run(url, &["backup", "-"], &[]).await.unwrap();
+    assert_eq!(run("no store", &["verify", "-"], &backup).await.unwrap(), listed.as_bytes());
+}
+
+#[tokio::test]
+async fn files_are_private_and_whole_or_absent_and_pipes_work() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = sqlite(&dir, "store");
+    fill(&url, "g").await;
+    let outputs = tempfile::tempdir().unwrap();
+    let shell = |line: &str| {
+        let mut shell = Command::new("sh");
+        shell.env("DATABASE_URL", &url).env("TOOL", env!("CARGO_BIN_EXE_cluster-durable")).current_dir(&outputs);
+        outcome(shell.args(["-c", &format!("umask 022; {line}")]))
+    };
+    for verb in ["backup", "export g"] {
+        // The kernel ends the program at this length, unless it ignores the signal and gets an error.
+        let limited = format!("ulimit -c 0; ulimit -f 200; \"$TOOL\" {verb} file");
+        assert!(shell(&format!("trap '' XFSZ; {limited}")).1.contains("cannot be written"));
+        assert!(!shell(&limited).0 && !outputs.path().join("file").exists());
+        assert!(!cfg!(target_os = "linux") || files_in(outputs.path()).is_empty());
+    }
+    for line in [
+        r#""$TOOL" export g /dev/stdout | "$TOOL" import /dev/stdin --store sqlite:imported"#,
+        r#""$TOOL" backup /dev/fd/3 3> redirected && "$TOOL" verify redirected"#,
+        r#"mkfifo fifo; "$TOOL" backup fifo & "$TOOL" verify fifo && wait $!"#,
+        r#""$TOOL" backup file && "$TOOL" restore file --store sqlite:restored"#,
+        r#"! "$TOOL" backup file && env -u DATABASE_URL "$TOOL" verify file"#,
+        r#""$TOOL" move --to sqlite:moved"#,
+    ] {
+        let (has_succeeded, said) = shell(line);
+        assert!(has_succeeded, "{line}: {said}");
+    }
+    for name in ["file", "imported", "restored", "moved"] {
+        assert_eq!(outputs.path().join(name).metadata().unwrap().permissions().mode() & 0o777, 0o600, "{name}");
+    }
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    assert!(outcome(command(&url, &["groups"]).stderr(writer.try_clone().unwrap()).stdout(writer)).0);
+}
