@@ -1,6 +1,7 @@
 //! Runs the wallet as real processes on this machine. A service of your own needs none of this.
 #![expect(clippy::print_stdout, reason = "a command-line program")]
 
+mod backups;
 mod bench;
 mod chaos;
 mod customers;
@@ -76,6 +77,8 @@ enum Trial {
     },
     /// Measures durable writes beside pgbench, Restate and DBOS, on a temporary PostgreSQL. Needs Linux
     Bench(bench::Options),
+    /// Measures a backup and a restore beside pg_dump and pg_restore, on a temporary PostgreSQL. Needs Linux
+    BenchBackup(backups::Options),
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -98,6 +101,7 @@ impl Trial {
                 Self::Pgpool => pgpool::run().await,
                 Self::Roll { other, url, replicas } => roll::run(&other, url, replicas).await,
                 Self::Bench(options) => bench::run(options).await,
+                Self::BenchBackup(options) => backups::run(options).await,
             }
         };
         // Dropping the trial ends its processes.
