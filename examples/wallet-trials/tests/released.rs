@@ -51,15 +51,21 @@ async fn a_postgres_database_of_0_5_0_opens() {
 }
 
 mod old_wallets {
-    use std::path::Path;
+    mod moves;
+
+    use std::path::{Path, PathBuf};
 
     use super::Postgres;
 
+    fn wallet_of(release: &str) -> PathBuf {
+        let releases = std::env::var_os("INTEGRATION_RELEASES").expect("run this through `cargo xtask compat`");
+        Path::new(&releases).join(release).join("wallet")
+    }
+
     async fn roll(release: &str, flags: &[&str], url: Option<String>) {
         let store = if url.is_some() { "PostgreSQL" } else { "SQLite" };
-        let releases = std::env::var_os("INTEGRATION_RELEASES").expect("run this through `cargo xtask compat`");
         let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_wallet"));
-        command.arg("roll").arg(Path::new(&releases).join(release).join("wallet")).args(url).args(flags);
+        command.arg("roll").arg(wallet_of(release)).args(url).args(flags);
         let output = command.output().await.unwrap();
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         let audit = text.lines().find(|line| line.starts_with("audit passed"));
