@@ -10,6 +10,7 @@
 //! older owner refuses it, and `retry` then falls back to the plain call.
 
 pub(crate) mod address;
+pub(crate) mod affinity;
 mod flight;
 mod miss;
 pub(crate) mod shared_reads;

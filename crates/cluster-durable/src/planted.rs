@@ -61,6 +61,8 @@ pub enum Bug {
     CountsUnreadableState,
     /// A replica without its store passes requests to any member that says that it serves.
     TrustsStrangers,
+    /// A member that only calls passes requests to the servers of any database.
+    CallsAnySide,
 }
 
 impl Bug {

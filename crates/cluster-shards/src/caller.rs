@@ -151,7 +151,15 @@ impl Caller {
             suspect.mark(&mut request.headers);
         }
         request.channel = group.channel;
-        let error = match cluster.call(&route.to, request).await {
+        let outcome = tokio::select! {
+            biased;
+            outcome = cluster.call(&route.to, request) => outcome,
+            // The last survivor declares nobody failed, so only the timeout would end its calls to an evicted member.
+            () = group.until_uncounted(&route.to), if route.is_restricted => {
+                return Err(PeerError::Timeout { node: NodeId::clone(&route.to), timeout: now.elapsed() }.into());
+            }
+        };
+        let error = match outcome {
             Err(error) => error,
             Ok(reply) => {
                 return match reply.read::<Routed<R>>() {

@@ -13,11 +13,15 @@ use tokio::time::Instant;
 
 use crate::assignment::{VERSION, hash};
 use crate::crashes::CrashLoop;
+use crate::filter::ServerFilter;
 use crate::planted::Bug;
 use crate::table::Table;
 
 /// The time between two assignments for each shard, so that a cluster that starts does not spend its time on them.
 const REASSIGN_PAUSE: Duration = Duration::from_micros(50);
+
+/// A filter that excludes a member is asked again after this time, since its reasons can end without an announcement.
+const FILTER_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(crate) struct Group {
@@ -33,6 +37,8 @@ pub(crate) struct Group {
     pub(crate) weight: AtomicU32,
     /// Numbers the requests of handlers, from a start that differs between nodes and groups.
     pub(crate) requests: AtomicU64,
+    /// It is locked before the table.
+    filter: Mutex<Option<Box<dyn ServerFilter>>>,
     table: Mutex<Table>,
     /// When the assignment last got a new server.
     pub(crate) arrived_at: Mutex<Instant>,
@@ -41,11 +47,20 @@ pub(crate) struct Group {
     pub(crate) changed: Notify,
     /// Wakes the task that follows the group.
     recounted: Notify,
+    /// Wakes the requests in flight, whose receivers may no longer be counted.
+    uncounted: Notify,
     pub(crate) bug: OnceLock<Bug>,
 }
 
 impl Group {
-    pub(crate) fn new(cluster: &Cluster, host: ShardHost, name: &str, count: u32, channel: Channel) -> Self {
+    pub(crate) fn new(
+        cluster: &Cluster,
+        host: ShardHost,
+        name: &str,
+        count: u32,
+        channel: Channel,
+        filter: Option<Box<dyn ServerFilter>>,
+    ) -> Self {
         host.expect_servers(count);
         Self {
             name: name.to_owned(),
@@ -58,11 +73,13 @@ impl Group {
             host,
             weight: AtomicU32::new(0),
             requests: AtomicU64::new(hash(format!("{} {name}", cluster.node()).as_bytes())),
+            filter: Mutex::new(filter),
             table: Mutex::new(Table::new(name, count, cluster.node().clone())),
             arrived_at: Mutex::new(Instant::now()),
             crash_loop: cluster.problem_slot(ProblemKind::SHARDS_CRASH_LOOP),
             changed: Notify::new(),
             recounted: Notify::new(),
+            uncounted: Notify::new(),
             bug: OnceLock::new(),
         }
     }
@@ -78,9 +95,41 @@ impl Group {
 
     /// Says which members the table counts; `None` for all.
     pub(crate) fn count_only(&self, servers: Option<BTreeSet<NodeId>>) {
+        *lock(&self.filter) = None;
         if self.table().count_only(servers) {
             self.recounted.notify_one();
+            self.uncounted.notify_waiters();
         }
+    }
+
+    /// Counts nobody, unless an arbiter has named the servers already.
+    pub(crate) fn await_arbiter(&self) {
+        let was_filtered = lock(&self.filter).take().is_some();
+        let mut table = self.table();
+        if was_filtered || table.counts_all() {
+            table.count_only(Some(BTreeSet::new()));
+        }
+    }
+
+    /// Completes once the arbiter no longer counts a member.
+    pub(crate) async fn until_uncounted(&self, member: &NodeId) {
+        loop {
+            let changed = self.uncounted.notified();
+            if !self.table().is_counted(member) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Returns whether the filter excludes a member.
+    fn apply_filter(&self, is_caught_up: bool) -> bool {
+        let mut filter = lock(&self.filter);
+        let Some(filter) = filter.as_mut() else { return false };
+        let servers = filter.servers(&self.host, is_caught_up);
+        let excludes_some = servers.is_some();
+        self.table().count_only(servers);
+        excludes_some
     }
 
     pub(crate) fn has(&self, bug: Bug) -> bool {
@@ -94,20 +143,27 @@ impl Group {
         // A node that has not heard the others yet would assign every shard to itself.
         let mut reassign_at = None;
         let mut is_first = true;
+        let mut filter_at = None;
         loop {
-            let due = reassign_at.filter(|_| self.table().is_outdated()).map_or(tick_at, |at| tick_at.min(at));
+            let reassign_due = reassign_at.filter(|_| self.table().is_outdated());
+            let due = reassign_due.into_iter().chain(filter_at).fold(tick_at, Instant::min);
             let first = tokio::select! {
                 biased;
                 first = tokio::time::timeout_at(due, watch.next()) => first.ok(),
                 () = self.recounted.notified() => None,
             };
             let now = Instant::now();
+            let mut announcements = Vec::new();
             for event in first.into_iter().chain(std::iter::from_fn(|| watch.next().now_or_never())) {
                 match event {
-                    Some(Announced::By(node, said)) => self.table().handle_announcement(node, said),
+                    Some(Announced::By(node, said)) => announcements.push((node, said)),
                     Some(Announced::CaughtUp) => reassign_at = Some(now),
                     None => return,
                 }
+            }
+            filter_at = self.apply_filter(reassign_at.is_some()).then(|| now + FILTER_PAUSE);
+            for (node, said) in announcements {
+                self.table().handle_announcement(node, said);
             }
             let mut table = self.table();
             if table.is_outdated() && reassign_at.is_some_and(|at| at <= now) {

@@ -12,6 +12,7 @@ mod caller;
 mod crashes;
 mod cycles;
 mod error;
+mod filter;
 mod group;
 mod planted;
 mod server;
@@ -23,6 +24,8 @@ mod terms;
 mod wire;
 
 pub use error::ShardError;
+#[doc(hidden)]
+pub use filter::ServerFilter;
 #[cfg(feature = "planted")]
 #[doc(hidden)]
 pub use planted::Bug;

@@ -13,6 +13,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::assignment::{hash, shard_of};
 use crate::caller::Caller;
 use crate::error::ShardError;
+use crate::filter::ServerFilter;
 use crate::group::Group;
 use crate::service::Service;
 
@@ -76,11 +77,23 @@ impl<R: TypedRequest + Sync> Shards<R> {
     /// Like [`new`](Self::new), for a request type that several groups share, each on a channel of its own.
     #[doc(hidden)]
     pub fn on_channel(cluster: &Cluster, name: &str, count: u32, channel: Channel) -> Result<Self, ShardError> {
+        Self::with_filter(cluster, name, count, channel, None)
+    }
+
+    /// Like [`on_channel`](Self::on_channel), with a filter for the time in which this node only calls.
+    #[doc(hidden)]
+    pub fn with_filter(
+        cluster: &Cluster,
+        name: &str,
+        count: u32,
+        channel: Channel,
+        filter: Option<Box<dyn ServerFilter>>,
+    ) -> Result<Self, ShardError> {
         let host = cluster.shard_host(name).map_err(|_invalid| ShardError::Name(name.chars().take(80).collect()))?;
         if !(1..=SHARDS_MAX).contains(&count) {
             return Err(ShardError::Count(count));
         }
-        let group = Arc::new(Group::new(cluster, host, name, count, channel));
+        let group = Arc::new(Group::new(cluster, host, name, count, channel, filter));
         let dropped = CancellationToken::new();
         let following = Arc::new(dropped.clone().drop_guard());
         let followed = Arc::clone(&group);
@@ -121,7 +134,7 @@ impl<R: TypedRequest + Sync> Shards<R> {
     /// Holds requests back until the arbiter of a later [`serve_under`](Self::serve_under) names the servers.
     #[doc(hidden)]
     pub fn await_arbiter(&self) {
-        self.group.table().await_arbiter();
+        self.group.await_arbiter();
     }
 
     /// Changes the weight with which this node serves. At 0 it gives all its shards away.

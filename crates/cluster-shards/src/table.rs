@@ -61,6 +61,8 @@ pub(crate) struct Route {
     pub(crate) to: Member,
     /// Whether the receiver should ask for the shard, because its owner does not answer.
     pub(crate) is_rescue: bool,
+    /// Whether only some members are counted, so that the receiver may cease to be.
+    pub(crate) is_restricted: bool,
 }
 
 impl Table {
@@ -116,14 +118,11 @@ impl Table {
         true
     }
 
-    /// Counts nobody, unless an arbiter has named the servers already.
-    pub(crate) fn await_arbiter(&mut self) {
-        if self.counted.is_none() {
-            self.count_only(Some(BTreeSet::new()));
-        }
+    pub(crate) const fn counts_all(&self) -> bool {
+        self.counted.is_none()
     }
 
-    fn is_counted(&self, member: &NodeId) -> bool {
+    pub(crate) fn is_counted(&self, member: &NodeId) -> bool {
         self.counted.as_ref().is_none_or(|counted| counted.contains(member))
     }
 
@@ -310,7 +309,11 @@ impl Table {
     pub(crate) fn route(&mut self, shard: u32) -> Option<Route> {
         let is_silent = std::mem::take(&mut self.shards[shard as usize].is_silent);
         let substitute = is_silent.then(|| self.substitute(shard, 0)).flatten().filter(|it| self.is_counted(it));
-        Some(Route { to: Arc::clone(substitute.or_else(|| self.expected(shard))?), is_rescue: substitute.is_some() })
+        Some(Route {
+            to: Arc::clone(substitute.or_else(|| self.expected(shard))?),
+            is_rescue: substitute.is_some(),
+            is_restricted: !self.counts_all(),
+        })
     }
 
     /// A member does not serve a shard, and may know which does.

@@ -33,12 +33,15 @@ impl Allowlist {
 
     /// Takes the lives of the servers that were seen to write their rows, and forgets former members.
     pub(super) fn update(&mut self, registered: BTreeSet<u64>, members: &[MemberInfo]) {
-        if registered != self.registered {
-            self.identity.vouch_for(&registered);
-            self.registered = registered;
-        }
+        self.registered = registered;
         let lives = members.iter().map(|member| member.life.get());
         self.trusted = lives.filter(|life| self.registered.contains(life) || self.trusted.contains(life)).collect();
+        self.identity.vouch_for(&self.registered | &self.trusted);
+    }
+
+    /// Tells the members that only call which servers use another database.
+    pub(super) fn announce_strangers(&self, strangers: &[MemberInfo]) {
+        self.identity.announce_strangers(strangers.iter().map(|member| member.life.get()).collect());
     }
 
     /// Trusts the processes that a trusted member vouches for. This is for the time in which the rows cannot be read.

@@ -182,7 +182,7 @@ impl HeartbeatLoop {
         }
         self.reconcile(&cluster, state);
         if let Some(announced) = self.announced.take_if(|_| self.retry.is_none()) {
-            state.health.show_stranger(find_stranger(&cluster, state, &announced));
+            report_strangers(&cluster, state, &announced);
         }
         Some(())
     }
@@ -263,15 +263,19 @@ impl HeartbeatLoop {
     }
 }
 
-/// A member that serves one of this node's groups without being trusted, and that group's name. `announced` must be
+/// Tells health and the other members who serves one of this node's groups without being trusted. `announced` must be
 /// older than the rows: a true server has its row before its first shard, so a newcomer is not mistaken for a stranger.
-fn find_stranger<'a>(cluster: &Cluster, state: &'a State, announced: &[ShardGroup]) -> Option<(MemberInfo, &'a str)> {
-    state.groups.values().filter(|group| group.refusal.is_none()).find_map(|group| {
-        let servers = &announced.iter().find(|it| it.name == group.name)?.members;
-        let mut owners = servers.iter().filter(|it| it.owned > 0).filter_map(|it| cluster.member(it.node.as_str()));
-        let stranger = owners.find(|owner| owner.state == MemberState::Alive && !group.allowlist.trusts(owner))?;
-        Some((stranger, group.name.as_str()))
-    })
+fn report_strangers(cluster: &Cluster, state: &State, announced: &[ShardGroup]) {
+    let mut first = None;
+    for group in state.groups.values().filter(|group| group.refusal.is_none()) {
+        let servers = announced.iter().filter(|it| it.name == group.name).flat_map(|it| &it.members);
+        let owners = servers.filter(|it| it.owned > 0).filter_map(|it| cluster.member(it.node.as_str()));
+        let is_stranger = |owner: &MemberInfo| owner.state == MemberState::Alive && !group.allowlist.trusts(owner);
+        let strangers = Vec::from_iter(owners.filter(is_stranger));
+        group.allowlist.announce_strangers(&strangers);
+        first = first.or_else(|| Some((strangers.into_iter().next()?, group.name.as_str())));
+    }
+    state.health.show_stranger(first);
 }
 
 /// Turns a ruling that does not fit its heartbeat into an error, since the store may be a user's own.

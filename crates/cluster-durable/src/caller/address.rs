@@ -12,6 +12,7 @@ use cluster_manager::Cluster;
 use cluster_manager::shards::ShardHost;
 use cluster_shards::{ShardError, Shards};
 
+use super::affinity::Affinity;
 use crate::entity::EntityType;
 use crate::sync::lock;
 use crate::wire::extension::Extension;
@@ -31,7 +32,8 @@ pub(crate) struct Address {
 
 impl Address {
     pub(crate) fn new(cluster: &Cluster, name: &str, count: u32, entity: EntityType) -> Result<Self, ShardError> {
-        let shards = Shards::on_channel(cluster, name, count, entity.channel)?;
+        let affinity = Box::new(Affinity::new(cluster, name));
+        let shards = Shards::with_filter(cluster, name, count, entity.channel, Some(affinity))?;
         let host = cluster.shard_host(name).expect("the shards have checked the name");
         Ok(Self { name: name.into(), count, entity, shards, host })
     }

@@ -268,3 +268,17 @@ fn thousands_of_shards_are_claimed_and_a_slow_store_still_renews_the_terms() {
     assert!(replicas.serve_all(&[0, 1]) && replicas.owners_since(began).iter().all(|owners| owners.len() == 1));
     assert_no_failure(&mut replicas);
 }
+
+#[test]
+fn the_last_survivors_requests_to_lost_machines_end_with_their_eviction() {
+    for lost in [&[1, 2][..], &[1, 2, 3]] {
+        let mut replicas = Replicas::of(lost.len() + 1, None);
+        let began = replicas.now();
+        replicas.world.partition(lost, &[0]);
+        lost.iter().for_each(|node| replicas.crash(*node));
+        replicas.world.run_for(2 * P);
+        // The eviction comes P after the last heartbeat was seen, which takes up to one interval.
+        assert!(slowest_since(&replicas, began) < P + P / 12, "{:?}", slowest_since(&replicas, began));
+        assert_no_failure(&mut replicas);
+    }
+}

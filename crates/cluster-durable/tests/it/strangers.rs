@@ -46,6 +46,19 @@ fn with_preview(bug: Option<Bug>) -> (Replicas, SimStore<Tables>) {
     (replicas, copy)
 }
 
+/// A member without a database.
+fn start_caller(replicas: &mut Replicas, node: usize) {
+    replicas.world.start(node, &[0]);
+    let cluster = replicas.world.cluster(node).clone();
+    let caller = replicas.world.block_on(async { Durable::new(&cluster, "marks", replicas.shards) }).unwrap();
+    replicas.handles.insert(node, caller);
+}
+
+fn start_on(replicas: &mut Replicas, node: usize, seed: usize, database: &SimStore<Tables>) {
+    replicas.world.start(node, &[seed]);
+    replicas.serve(node, |_| Arc::new(database.clone()));
+}
+
 /// Writes to many keys through a node, ready or not, and returns the nodes that have acknowledged within two seconds.
 fn handlers(replicas: &mut Replicas, node: usize) -> Vec<usize> {
     let marks: Durable<Marks> = replicas.handles[&node].clone();
@@ -190,10 +203,7 @@ fn a_preview_without_a_seed_stays_apart_so_a_member_that_only_calls_reaches_prod
     replicas.world.run_for(2 * S);
     replicas.world.start(PREVIEW, &[]);
     replicas.serve(PREVIEW, |_| Arc::new(copy));
-    replicas.world.start(3, &[0]);
-    let cluster = replicas.world.cluster(3).clone();
-    let caller = replicas.world.block_on(async { Durable::new(&cluster, "marks", replicas.shards) }).unwrap();
-    replicas.handles.insert(3, caller);
+    start_caller(&mut replicas, 3);
     replicas.world.run_for(2 * P);
     assert_eq!(handlers(&mut replicas, 3), [0, 1]);
     assert_eq!(handlers(&mut replicas, PREVIEW), [PREVIEW]);
@@ -209,4 +219,59 @@ fn a_newcomer_whose_clock_is_off_joins_once_it_has_seen_a_heartbeat() {
         replicas.serve(2, |pool| Arc::new(pool));
         replicas.until(P / 6, "the newcomer has a shard", |replicas| !replicas.shards_of(2).is_empty());
     }
+}
+
+#[test]
+fn a_member_that_only_calls_stays_with_its_database_through_an_outage_and_a_redeployment() {
+    let (caller, preview, successor) = (2, 3, 4);
+    let mut replicas = production(None);
+    start_caller(&mut replicas, caller);
+    assert_eq!(handlers(&mut replicas, caller), [0, 1]);
+    let (original, copy) = (replicas.store.clone(), copy_of(&replicas));
+    start_on(&mut replicas, preview, 0, &copy);
+    for _ in 0..15 {
+        replicas.world.run_for(S);
+        assert_eq!(handlers(&mut replicas, caller), [0, 1]);
+    }
+    assert!(replicas.problem(caller, STRANGER).unwrap().contains("no requests to n003,"));
+
+    original.set_fault(Some(StoreFault::Down));
+    replicas.world.run_for(P + S);
+    assert_eq!(handlers(&mut replicas, caller), [FAILED]);
+    original.set_fault(None);
+
+    replicas.stop(&[0, 1]);
+    replicas.world.run_for(P);
+    assert_eq!(handlers(&mut replicas, caller), [FAILED]);
+    start_on(&mut replicas, successor, caller, &original);
+    replicas.world.run_for(2 * S);
+    assert_eq!(handlers(&mut replicas, caller), [successor]);
+}
+
+#[test]
+fn a_member_that_only_calls_and_finds_two_databases_waits_until_one_is_left() {
+    let (mut replicas, _copy) = with_preview(None);
+    start_caller(&mut replicas, 3);
+    assert_eq!(handlers(&mut replicas, 3), [FAILED]);
+    assert!(replicas.problem(3, STRANGER).unwrap().contains("n000, n001, n002"));
+    replicas.stop(&[PREVIEW]);
+    replicas.world.run_for(P);
+    assert_eq!(handlers(&mut replicas, 3), [0, 1]);
+    assert_eq!(replicas.problem(3, STRANGER), None);
+}
+
+#[test]
+fn a_member_that_only_calls_takes_no_replica_without_its_database_for_another_side() {
+    let mut replicas = production(None);
+    replicas.pools[&0].set_pool_fault(Some(StoreFault::Down));
+    replicas.world.run_for(P + 2 * S);
+    for old in [1, 2] {
+        replicas.start(1);
+        replicas.world.run_for(3 * S);
+        replicas.stop(&[old]);
+    }
+    replicas.world.run_for(2 * S);
+    start_caller(&mut replicas, 4);
+    assert_eq!(handlers(&mut replicas, 4), [3]);
+    assert_eq!(replicas.problem(4, STRANGER), None);
 }

@@ -5,24 +5,18 @@
 //! it has served, and then its origin in eight big-endian bytes. Released nodes read these bytes and must pick the same
 //! winner, so neither these bytes nor the rule in `check` can change. An `Appendix` may follow, which they skip.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_manager::NodeId;
 use cluster_manager::shards::ShardHost;
-use serde::{Deserialize, Serialize};
 
 use crate::sync::lock;
-
-/// The length of the flag and the origin.
-const HEADER_LEN: usize = 9;
+use crate::wire::appendix::{AFTER_0_6_0, Appendix, HEADER_LEN};
 
 /// Each takes about ten bytes of gossip.
 const SURVIVED_MAX: usize = 256;
-
-/// The value of the `strict` key of a server that is later than 0.6.0, which leaves it empty.
-const AFTER_0_6_0: u8 = 1;
 
 /// This node's announcement of its store.
 pub(crate) struct StoreIdentity {
@@ -31,21 +25,6 @@ pub(crate) struct StoreIdentity {
     has_served: AtomicBool,
     /// The lock also keeps concurrent announcements in order.
     appendix: Mutex<Appendix>,
-}
-
-/// What a member knows about the store that the store itself cannot show. It is in postcard, and left out if empty.
-#[derive(Default, PartialEq, Serialize, Deserialize)]
-struct Appendix {
-    /// The *lives* (ids of runs of processes) that use the member's database.
-    vouched: BTreeSet<u64>,
-    /// The last commits of the member's terms that have ended, as shard and sequence number, oldest first.
-    survived: VecDeque<(u32, u64)>,
-}
-
-impl Appendix {
-    fn of(announcement: &[u8]) -> Self {
-        announcement.get(HEADER_LEN..).and_then(|bytes| postcard::from_bytes(bytes).ok()).unwrap_or_default()
-    }
 }
 
 /// Whether the member has served, and its origin.
@@ -76,9 +55,22 @@ impl StoreIdentity {
 
     /// Announces that the processes with these lives use this node's database. The origin cannot show that, because a
     /// copy of the database has the same. `arbiter::allowlist` uses this.
-    pub(crate) fn vouch_for(&self, lives: &BTreeSet<u64>) {
-        lock(&self.appendix).vouched.clone_from(lives);
-        self.publish();
+    pub(crate) fn vouch_for(&self, lives: BTreeSet<u64>) {
+        self.replace(|appendix| &mut appendix.vouched, lives);
+    }
+
+    /// Announces that the processes with these lives serve the group from another database.
+    pub(crate) fn announce_strangers(&self, lives: BTreeSet<u64>) {
+        self.replace(|appendix| &mut appendix.strangers, lives);
+    }
+
+    fn replace(&self, list: fn(&mut Appendix) -> &mut BTreeSet<u64>, lives: BTreeSet<u64>) {
+        let mut appendix = lock(&self.appendix);
+        if *list(&mut appendix) != lives {
+            *list(&mut appendix) = lives;
+            drop(appendix);
+            self.publish();
+        }
     }
 
     /// The lives that the members with these lives vouch for.

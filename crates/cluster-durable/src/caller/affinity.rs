@@ -1,0 +1,139 @@
+//! Keeps a member that only calls a group with the servers of one database. It has none of its own to judge by.
+//!
+//! Replicas *vouch* for the processes that they have seen write to their database, and those that are connected in this
+//! way form a *side*. A caller joins a side if it is the only one, and stays for as long as any of its servers is a
+//! member. It never moves on to a side that its own has called *strangers*. If it has to choose, it calls nobody.
+//!
+//! Servers with voters, and those of 0.6.0, vouch for nobody. They get requests unless they are called strangers.
+//! A *life* is the id of one run of a process.
+
+use std::collections::BTreeSet;
+
+use cluster_manager::shards::ShardHost;
+use cluster_manager::{Cluster, KeyEntry, NodeId, ProblemKind, ProblemSlot, Severity};
+use cluster_shards::ServerFilter;
+
+use crate::planted::Bug;
+use crate::wire::appendix::{AFTER_0_6_0, Appendix};
+
+pub(crate) const OTHER_DATABASE: ProblemKind = ProblemKind::new("durable_other_database");
+
+#[derive(Debug)]
+pub(crate) struct Affinity {
+    group: String,
+    /// The lives of this caller's side.
+    own: BTreeSet<u64>,
+    strangers: BTreeSet<u64>,
+    /// Such a node does not catch up before all have come, but it may call before that.
+    expects_members: bool,
+    problem: ProblemSlot,
+}
+
+struct Server {
+    name: NodeId,
+    life: u64,
+    said: Appendix,
+}
+
+impl Affinity {
+    pub(crate) fn new(cluster: &Cluster, group: &str) -> Self {
+        let problem = cluster.problem_slot(OTHER_DATABASE);
+        Self {
+            group: group.to_owned(),
+            own: BTreeSet::new(),
+            strangers: BTreeSet::new(),
+            expects_members: cluster.config().expect.is_some(),
+            problem,
+        }
+    }
+
+    /// Follows both sides through their rollouts. A side that is absent is remembered, since it may only be cut off.
+    fn follow_sides(&mut self, servers: &[Server]) {
+        if let Some(side) = side_of(&self.own, servers) {
+            self.own = side;
+        }
+        for server in servers.iter().filter(|server| self.own.contains(&server.life)) {
+            self.strangers.extend(&server.said.strangers);
+        }
+        if let Some(side) = side_of(&self.strangers, servers) {
+            self.strangers = &side - &self.own;
+        }
+    }
+
+    fn has_side(&self, servers: &[Server]) -> bool {
+        servers.iter().any(|server| self.own.contains(&server.life))
+    }
+
+    fn join_only_side(&mut self, candidates: &[&Server], servers: &[Server]) {
+        let side = candidates.first().and_then(|first| side_of(&[first.life].into(), servers));
+        if let Some(side) = side.filter(|side| candidates.iter().all(|server| side.contains(&server.life))) {
+            self.own = side;
+        }
+    }
+
+    fn show(&self, excluded: &[&Server]) {
+        if excluded.is_empty() {
+            return self.problem.clear();
+        }
+        let names = Vec::from_iter(excluded.iter().map(|server| server.name.as_str())).join(", ");
+        let text = format!(
+            "this node passes no requests to {names}, because the servers of the group {:?} are not known to share a database: \
+             stop those that use a copy or have lost their database; if the group has moved to a copy, restart this node",
+            self.group
+        );
+        self.problem.set(Severity::Warning, text);
+    }
+}
+
+impl ServerFilter for Affinity {
+    fn servers(&mut self, host: &ShardHost, is_caught_up: bool) -> Option<BTreeSet<NodeId>> {
+        let servers = Vec::from_iter(host.stores().into_iter().map(Server::of));
+        self.follow_sides(&servers);
+        // The side of an older server is unknown, so beside one a caller without a side excludes only strangers.
+        let mut allows_all_sides = false;
+        let may_choose = is_caught_up || self.expects_members;
+        if may_choose && !self.has_side(&servers) {
+            let is_old = |server: &Server| host.strict_version(&server.name) < AFTER_0_6_0;
+            let others = servers.iter().filter(|server| !self.strangers.contains(&server.life));
+            let candidates = Vec::from_iter(others.filter(|server| server.vouches() || is_old(server)));
+            self.join_only_side(&candidates, &servers);
+            allows_all_sides = candidates.iter().any(|server| !server.vouches());
+        }
+        let is_allowed = |server: &&Server| {
+            let is_on_other_side = server.vouches() && !self.own.contains(&server.life);
+            !self.strangers.contains(&server.life) && (allows_all_sides || !is_on_other_side)
+        };
+        let (allowed, excluded): (Vec<_>, Vec<_>) = servers.iter().partition(is_allowed);
+        if may_choose {
+            self.show(&excluded);
+        }
+        let allows_all = excluded.is_empty() || Bug::CallsAnySide.is_planted();
+        (!allows_all).then(|| allowed.iter().map(|server| server.name.clone()).collect())
+    }
+}
+
+impl Server {
+    fn of(entry: KeyEntry) -> Self {
+        Self { life: entry.life.get(), said: Appendix::of(&entry.value), name: entry.node }
+    }
+
+    /// A replica vouches for itself before it asks for a shard.
+    fn vouches(&self) -> bool {
+        !self.said.vouched.is_empty()
+    }
+}
+
+/// The lives of the servers that are connected to these lives, and of all that they vouch for. `None` if no server is.
+fn side_of(lives: &BTreeSet<u64>, servers: &[Server]) -> Option<BTreeSet<u64>> {
+    let touches = |server: &Server, lives: &BTreeSet<u64>| {
+        lives.contains(&server.life) || !server.said.vouched.is_disjoint(lives)
+    };
+    let mut side = BTreeSet::new();
+    let mut rest = Vec::from_iter(servers);
+    while let Some(index) = rest.iter().position(|server| touches(server, lives) || touches(server, &side)) {
+        let server = rest.swap_remove(index);
+        side.insert(server.life);
+        side.extend(&server.said.vouched);
+    }
+    (!side.is_empty()).then_some(side)
+}
