@@ -22,6 +22,7 @@ pub(crate) const SAMPLES: &[&str] = &[
     "planted::every_planted_mistake_is_found_within_three_seeds",
     "planted_stack::every_loss_between_living_processes_is_found_within_three_seeds",
     "standings::a_formerly_isolated_node_causes_no_wrong_verdict_later",
+    "strangers::an_acknowledged_write_is_in_its_callers_database",
     "the_demo_passes_its_audit",
 ];
 

@@ -3,6 +3,7 @@
 mod backlogs;
 mod durable;
 mod scale;
+mod strangers;
 
 /// Simulated worlds run faster with this allocator.
 #[global_allocator]
