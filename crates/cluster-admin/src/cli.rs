@@ -2,6 +2,7 @@
 
 mod address;
 mod admin;
+mod advertise;
 mod variables;
 
 use std::ffi::OsString;
@@ -20,6 +21,7 @@ use crate::list::{List, Pairs};
 use crate::plain::plain;
 pub use address::{Address, with_port};
 pub use admin::{AdminAt, Role, loopback};
+pub use advertise::{AddressFilter, Advertise};
 
 /// Flags override the environment, which overrides the file.
 #[derive(Debug, Clone, Default, Args)]
@@ -32,10 +34,10 @@ pub struct AgentArgs {
     /// interface]
     #[arg(long, env = "CLUSTER_BIND", value_name = "IP[:PORT]")]
     pub bind: Option<Address>,
-    /// The address that other members dial, if it is not the bound one [default with a token: found by the route to a
-    /// seed]
+    /// The address that other members dial, if it is not the bound one; or an interface or a network that has it
+    /// [default with a token: found by the route to a seed]
     #[arg(long, env = "CLUSTER_ADVERTISE", value_name = "IP[:PORT]")]
-    pub advertise: Option<Address>,
+    pub advertise: Option<Advertise>,
     /// A second address at which other members reach this node, such as an IPv6 address in addition to an IPv4 one
     #[arg(long, env = "CLUSTER_ADVERTISE_ALSO", value_name = "IP[:PORT]")]
     pub advertise_also: Option<Address>,

@@ -18,6 +18,7 @@ mod node;
 #[cfg_attr(not(unix), path = "notify/elsewhere.rs")]
 mod notify;
 mod origin;
+mod own_address;
 mod texts;
 
 // What the `cluster` binary shares with this crate. It is no part of the API.
@@ -60,7 +61,7 @@ pub use error::Error;
 pub use interface::{Admin, AdminBuilder, Probes};
 pub use node::Node;
 #[doc(hidden)]
-pub use node::Replica;
+pub use node::{DefaultName, Replica};
 
 /// Installs the agent's `tracing` subscriber, which writes to standard error and never blocks. `CLUSTER_LOG` and
 /// `CLUSTER_LOG_FORMAT` configure it, `cluster log` changes its levels, and `cluster debug` saves its latest lines.

@@ -9,7 +9,7 @@ mod stop;
 
 use std::time::Duration;
 
-use cluster_manager::{Cluster, ClusterBuilder, ProblemSlot};
+use cluster_manager::{Cluster, ClusterBuilder, NodeId, ProblemSlot};
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 
@@ -21,7 +21,7 @@ use crate::interface::Admin;
 use crate::logging;
 use crate::settings::Settings;
 use crate::signals::{HangUp, Stop};
-pub use replica::Replica;
+pub use replica::{DefaultName, Replica};
 
 /// Together they stay below the 30 s that Kubernetes gives a pod by default.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
@@ -96,12 +96,19 @@ impl Node {
         Self::start(settings, change).await.map_err(environment::error)
     }
 
-    async fn start(
+    async fn start(settings: Settings, change: impl FnOnce(ClusterBuilder) -> ClusterBuilder) -> Result<Self, Failure> {
+        Self::start_renamed(settings, std::future::ready(None), change).await
+    }
+
+    /// `other_name` may take a while, so it is awaited where signals are handled.
+    async fn start_renamed(
         mut settings: Settings,
+        other_name: impl Future<Output = Option<NodeId>>,
         change: impl FnOnce(ClusterBuilder) -> ClusterBuilder,
     ) -> Result<Self, Failure> {
         #[cfg(unix)]
         let early_stop = early_stop::EarlyStop::begin();
+        settings.name = other_name.await.or(settings.name);
         let builder = change(start::prepare(&settings).await?);
         settings.config = builder.settings().clone();
         let node = start::start(builder, settings).await?;

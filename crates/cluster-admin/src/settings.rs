@@ -10,7 +10,7 @@ use cluster_manager::config::file::{LinkSettings, MembershipSettings, PeerSettin
 use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Readiness, Roster, address};
 use serde::Deserialize;
 
-use crate::cli::{Address, AdminAt, AgentArgs, EventFormat, Program, Role};
+use crate::cli::{Address, AddressFilter, AdminAt, Advertise, AgentArgs, EventFormat, Program, Role};
 use crate::discover::{Discover, Seed};
 use crate::failure::Failure;
 use crate::keys::{KeyArgs, Keys, refuse_key};
@@ -26,8 +26,10 @@ pub struct Settings {
     pub(crate) name: Option<NodeId>,
     pub(crate) join: Vec<JoinSeed>,
     pub(crate) discover: Vec<Discover>,
-    /// Further hosts whose routes tell this node's address.
-    pub(crate) towards: Vec<JoinSeed>,
+    /// Only a replica has these: the remote hosts of its database, whose routes tell its address.
+    pub(crate) database_hosts: Option<Vec<JoinSeed>>,
+    /// Which of the machine's addresses to advertise.
+    pub(crate) address_filter: Option<AddressFilter>,
     pub(crate) keys: Keys,
     pub(crate) admin: Vec<AdminAt>,
     pub(crate) admin_role: Role,
@@ -51,7 +53,7 @@ pub struct Settings {
 struct File {
     name: Option<String>,
     bind: Option<Address>,
-    advertise: Option<Address>,
+    advertise: Option<Advertise>,
     #[serde(rename = "advertise-also", alias = "advertise_also")]
     advertise_also: Option<Address>,
     expect: Option<usize>,
@@ -108,6 +110,7 @@ pub(crate) struct Given {
     pub(crate) credentials: bool,
     pub(crate) name: bool,
     pub(crate) bind: bool,
+    /// An interface or a network does not count, since it goes with any port.
     pub(crate) advertise: bool,
 }
 
@@ -119,7 +122,7 @@ impl Given {
             credentials: has_filed_keys || args.keys.has_certificate() || args.keys.token()?.is_some(),
             name: args.name.is_some() || file.name.is_some(),
             bind: args.bind.is_some() || file.bind.is_some(),
-            advertise: args.advertise.is_some() || file.advertise.is_some(),
+            advertise: matches!(args.advertise.as_ref().or(file.advertise.as_ref()), Some(Advertise::Address(_))),
         })
     }
 }
@@ -186,7 +189,12 @@ impl Settings {
             .map(|addr| addr.or_port(JoinSeed::DEFAULT_PORT))
             .or_else(|| has_token.then(address::everywhere))
             .ok_or_else(|| Failure::missing("bind"))?;
-        config.advertise = args.advertise.or(file.advertise).map(|addr| addr.or_port(config.bind.port()));
+        let mut address_filter = None;
+        match args.advertise.or(file.advertise) {
+            Some(Advertise::Address(addr)) => config.advertise = Some(addr.or_port(config.bind.port())),
+            Some(Advertise::Own(filter)) => address_filter = Some(filter),
+            None => {}
+        }
         config.advertise_also =
             args.advertise_also.or(file.advertise_also).map(|addr| addr.or_port(config.bind.port()));
         config.expect = args.expect.or(file.expect);
@@ -205,7 +213,8 @@ impl Settings {
             config,
             join: join.into_iter().map(|seed| seed.0).collect(),
             discover: if args.discover.is_empty() { file.discover.0 } else { list::all(args.discover) },
-            towards: Vec::new(),
+            database_hosts: None,
+            address_filter,
             keys: keys.keys(secret)?,
             has_default_socket: args.program == Program::Agent,
             admin: if args.admin.is_empty() { places } else { list::all(args.admin) },

@@ -7,7 +7,10 @@
 //! - `registration` decides without I/O what a heartbeat asks and what follows from its answer. Its parts are
 //!   `admission`, `claims`, `peers` and `sides`.
 //! - `heartbeat_loop` calls the store, `probing` follows membership, and `joining` dials the servers in the rows.
+//!   `dial_back` has them dial this node in turn.
 //! - `group` and `health` show the result to the shards and to the operator, and `allowlist` says where requests may go.
+//!
+//! `reservation` settles a replica's name before its node starts, and leaves what it has learnt in `startup`.
 //!
 //! An arbiter decides which node owns each shard. The other kind of arbiter is a quorum of members, the *voters*.
 
@@ -16,6 +19,7 @@ mod allowlist;
 mod claims;
 mod context;
 mod description;
+mod dial_back;
 mod group;
 mod health;
 mod heartbeat_loop;
@@ -24,7 +28,10 @@ mod paths;
 mod peers;
 mod probing;
 mod registration;
+#[cfg(feature = "node")]
+pub(crate) mod reservation;
 mod sides;
+pub(crate) mod startup;
 mod timing;
 
 use std::io;
@@ -59,6 +66,7 @@ pub(crate) fn add_group(
     if !context.has_started.swap(true, Ordering::Relaxed) {
         let host = Arc::new(cluster.shard_host(name).expect("the shards have checked the name"));
         let heartbeats = HeartbeatLoop::new(Arc::clone(&context), store, Arc::clone(&host));
+        dial_back::serve(cluster);
         let events = cluster.subscribe();
         cluster.spawner().spawn(Box::pin(host.delay_shutdown(async move {
             tokio::select! {
@@ -67,6 +75,7 @@ pub(crate) fn add_group(
                 () = heartbeats.run() => {}
                 () = probing::probe(&context) => {}
                 () = joining::run(&context) => {}
+                () = dial_back::run(&context) => {}
             }
         })));
     }

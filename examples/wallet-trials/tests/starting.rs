@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex};
 use axum::Json;
 use axum::http::StatusCode;
 use cluster_manager::Token;
+use outside_tools::postgres::Postgres;
 use outside_tools::processes::{Processes, Signal};
+use outside_tools::skip_without;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
@@ -58,6 +60,62 @@ async fn without_settings_two_processes_share_a_file_a_private_token_and_loopbac
         processes.signal("a", Signal::TERM).unwrap();
         assert!(processes.wait("a").await.unwrap().success());
         assert!(deposit(&urls[1]).await.contains(r#""balance":15"#));
+    }
+}
+
+#[tokio::test]
+async fn replicas_that_start_together_with_one_host_name_form_a_cluster_and_one_keeps_the_name() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let (token, url) = (Token::generate().unwrap().reveal(), server.url());
+    let variables = [("CLUSTER_TOKEN", token.as_str()), ("DATABASE_URL", &url), ("CLUSTER_BIND", "127.0.0.1:0")];
+    let mut processes = Processes::new().unwrap();
+    for name in ["a", "b", "c"] {
+        processes.spawn(name, &mut wallet(&processes, &variables)).unwrap();
+    }
+    for (name, balance) in [("a", 5), ("b", 10), ("c", 15)] {
+        let answer = deposit(&processes.first_line(name).await.unwrap()).await;
+        assert!(answer.contains(&format!(r#""balance":{balance}"#)), "{answer}");
+    }
+    server.until("SELECT count(*) FROM durable_nodes", "3").await.unwrap();
+    let host = server.sql("SELECT min(name) FROM durable_nodes").await.unwrap();
+    let suffixed = format!("SELECT count(DISTINCT name) FROM durable_nodes WHERE name LIKE '{host:.52}-________'");
+    assert_eq!(server.sql(&suffixed).await.unwrap(), "2");
+
+    // A name that the user has given never changes.
+    processes.spawn("named", wallet(&processes, &variables).env("CLUSTER_NAME", &host)).unwrap();
+    assert_eq!(processes.wait("named").await.unwrap().code(), Some(1));
+    assert!(processes.log("named").unwrap().contains("is taken"));
+
+    // Nor does that of a replica of another cluster.
+    let other_token = Token::generate().unwrap().reveal();
+    processes.spawn("other", wallet(&processes, &variables).env("CLUSTER_TOKEN", other_token)).unwrap();
+    processes.first_line("other").await.unwrap();
+    server.until(&format!("SELECT count(*) FROM durable_nodes WHERE name = '{host}'"), "2").await.unwrap();
+    assert_eq!(server.sql(&suffixed).await.unwrap(), "2");
+    processes.check_alive().unwrap();
+}
+
+#[tokio::test]
+async fn a_machine_without_the_advertised_network_exits_and_says_what_it_has() {
+    let token = Token::generate().unwrap().reveal();
+    let variables =
+        [("CLUSTER_TOKEN", token.as_str()), ("DATABASE_URL", "sqlite:a.db"), ("CLUSTER_BIND", "127.0.0.1:0")];
+    for (advertise, words) in [
+        ("10.0.0.0/8", "no address in the network 10.0.0.0/8, but on [127.0.0.1 (lo"),
+        ("127.0.0.2/31", "no address in the network"),
+        ("::/0", "no address in the network"),
+        ("wg9", "no address of an interface named wg9"),
+        ("fd00::1:7946", "write the address in brackets"),
+        ("10.0.0.0/33", "give an IP address with or without a port"),
+        ("10.0.0", "give an IP address with or without a port"),
+        (&token, "give an IP address with or without a port"),
+    ] {
+        let mut processes = Processes::new().unwrap();
+        processes.spawn("a", wallet(&processes, &variables).env("CLUSTER_ADVERTISE", advertise)).unwrap();
+        assert_eq!(processes.wait("a").await.unwrap().code(), Some(2));
+        let error = processes.log("a").unwrap();
+        assert!(error.contains("CLUSTER_ADVERTISE") && error.contains(words) && !error.contains(&token), "{error}");
     }
 }
 

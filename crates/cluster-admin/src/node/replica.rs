@@ -3,6 +3,7 @@
 use std::io::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 use cluster_manager::{ClusterBuilder, JoinSeed, NodeId, Token, TokenSource, address};
 
@@ -10,9 +11,11 @@ use super::{Node, environment};
 use crate::cli::AgentArgs;
 use crate::error::Error;
 use crate::failure::Failure;
+use crate::keys::Keys;
+use crate::own_address;
 use crate::settings::{Given, Settings};
 
-/// Leaves room for a process id within the length of a name.
+/// Leaves room for a suffix within the length of a name.
 const HOST_LEN_MAX: usize = 52;
 
 /// The environment's settings, before defaults complete them.
@@ -20,6 +23,28 @@ const HOST_LEN_MAX: usize = 52;
 pub struct Replica {
     args: AgentArgs,
     given: Given,
+}
+
+/// The name that a replica takes from its host, with what is needed to tell whether another process has it.
+#[derive(Debug)]
+pub struct DefaultName {
+    /// The name.
+    pub name: NodeId,
+    /// The name of the cluster.
+    pub cluster: String,
+    /// The fingerprints of the tokens.
+    pub tokens: Vec<String>,
+    /// The address that the node will try to bind.
+    pub bind: SocketAddr,
+    /// The longest pause of a process that the cluster tolerates.
+    pub pause_budget: Duration,
+}
+
+impl DefaultName {
+    /// The name with a number after it.
+    pub fn with_suffix(&self, number: u32) -> Option<NodeId> {
+        NodeId::new(&format!("{:.HOST_LEN_MAX$}-{number:08x}", self.name.as_str())).ok()
+    }
 }
 
 impl Replica {
@@ -61,21 +86,47 @@ impl Replica {
         Node::start(settings, change).await.map_err(environment::error)
     }
 
-    /// Starts a node. If another on this machine has the default port, it takes a free one, and a name of its own.
+    /// `None` if the name must stay, or if a setting is invalid, which the start then reports.
+    pub async fn default_name(&self) -> Option<DefaultName> {
+        let settings = Settings::load(self.args.clone()).ok()?;
+        // A certificate, a roster and a state file all depend on the name.
+        let has_only_token = matches!(settings.keys, Keys::Token(_, None));
+        if self.given.name || !has_only_token || settings.config.roster.is_some() || settings.state.is_some() {
+            return None;
+        }
+        let bind = settings.config.bind;
+        if let Some(filter) = &settings.address_filter {
+            // A machine outside the network should write nothing to the database.
+            own_address::matching(filter, bind.ip()).ok()?;
+        }
+        let source = settings.keys.source(None).ok()?;
+        let credentials = source.credentials(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()).await.ok()?;
+        Some(DefaultName {
+            name: credentials.name().clone(),
+            cluster: credentials.cluster().to_string(),
+            tokens: credentials.tokens(),
+            bind,
+            pause_budget: settings.config.swim.budget.total(),
+        })
+    }
+
+    /// Starts a node, under `other_name` if there is one. If another node on this machine has the default port, it takes
+    /// a free one, and a name of its own.
     pub async fn start(
         mut self,
-        towards: Vec<JoinSeed>,
+        database_hosts: Vec<JoinSeed>,
+        other_name: impl Future<Output = Option<NodeId>>,
         change: impl Fn(ClusterBuilder) -> ClusterBuilder,
     ) -> Result<Node, Error> {
-        let start = async |args| {
-            let settings = Settings { towards: towards.clone(), ..Settings::load(args)? };
-            Node::start(settings, &change).await
+        let load = |args| {
+            let settings = Settings::load(args).map_err(environment::error)?;
+            Ok::<_, Error>(Settings { database_hosts: Some(database_hosts.clone()), ..settings })
         };
-        match start(self.args.clone()).await {
+        match Node::start_renamed(load(self.args.clone())?, other_name, &change).await {
             Err(failure) if failure.is_port_taken && !self.given.bind && !self.given.advertise => {
                 tracing::warn!(target: "cluster::node", "another process has the default port, so this one takes a free one");
                 self.take_free_place(address::everywhere().ip(), &host_name());
-                start(self.args).await
+                Node::start(load(self.args)?, &change).await
             }
             started => started,
         }

@@ -15,6 +15,7 @@ use crate::failure::Failure;
 use crate::interface::AdminBuilder;
 use crate::keys::{Keys, advice, other_name};
 use crate::origin::origin;
+use crate::own_address;
 use crate::settings::Settings;
 
 /// Reads the keys, and waits for the network if the address is to be found.
@@ -39,13 +40,7 @@ pub(crate) async fn prepare(settings: &Settings) -> Result<ClusterBuilder, Failu
         );
     }
     let builder = builder.config(settings.config.clone()).seeds(&settings.join);
-    let builder = match settings.keys {
-        Keys::Token(..) => {
-            let discovered = settings.discover.iter().filter_map(Discover::towards);
-            builder.find_address(discovered.chain(settings.towards.iter().cloned()))
-        }
-        Keys::Directory(_) | Keys::Files(_) => builder,
-    };
+    let builder = with_address(builder, settings).await?;
     if matches!(settings.keys, Keys::Token(_, Some(_))) {
         tracing::warn!(
             target: "cluster::agent", "a token is accepted beside this node's certificate: restart without it once every node has one"
@@ -57,6 +52,29 @@ pub(crate) async fn prepare(settings: &Settings) -> Result<ClusterBuilder, Failu
         None => builder,
     };
     builder.wait_for_network().await.map_err(|e| not_started(&e, &settings.config))
+}
+
+/// Tells the builder which address to advertise, or how to find it.
+async fn with_address(builder: ClusterBuilder, settings: &Settings) -> Result<ClusterBuilder, Failure> {
+    let config = &settings.config;
+    let bound = config.bind.ip();
+    if let Some(filter) = &settings.address_filter {
+        let (first, second) = own_address::matching(filter, bound)?;
+        return Ok(builder.found_addresses(first, second));
+    }
+    if !matches!(settings.keys, Keys::Token(..)) {
+        return Ok(builder);
+    }
+    let mut towards = Vec::from_iter(settings.discover.iter().filter_map(Discover::towards));
+    let has_seeds = !settings.join.is_empty() || !towards.is_empty();
+    towards.extend(settings.database_hosts.iter().flatten().cloned());
+    let needs_address = bound.is_unspecified() && config.advertise.is_none();
+    // The route to a seed is known to lead to other members.
+    if settings.database_hosts.is_none() || has_seeds || !needs_address {
+        return Ok(builder.find_address(towards));
+    }
+    let (first, second) = own_address::of_replica(bound, towards).await.map_err(|e| not_started(&e.into(), config))?;
+    Ok(builder.found_addresses(first, second))
 }
 
 pub(crate) async fn start(builder: ClusterBuilder, settings: Settings) -> Result<Node, Failure> {

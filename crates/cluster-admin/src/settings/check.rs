@@ -5,13 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use cluster_manager::pool::Revocations;
-use cluster_manager::{ClusterConfig, Storage, SystemStorage};
+use cluster_manager::{ClusterConfig, Storage, SystemStorage, address};
 
 use super::{File, Settings, read};
 use crate::cli::{AdminAt, AgentArgs};
 use crate::failure::Failure;
 use crate::keys::{KeyArgs, Keys};
-use crate::{reload, token};
+use crate::{own_address, reload, token};
 
 /// Reads and checks a file as an agent would, and returns a summary in one line. Settings that can also come from flags
 /// may be missing.
@@ -40,6 +40,10 @@ pub fn check(path: &Path) -> Result<String, Failure> {
     let has_unverified_lists = has_no_keys && !file.crl.0.is_empty();
     let settings = Settings::merge(args, file)?;
     check_places(&settings)?;
+    if let Some(filter) = &settings.address_filter {
+        let bound = if has_no_bind { address::everywhere() } else { settings.config.bind };
+        own_address::matching(filter, bound.ip())?;
+    }
     let revoked = without_keys.unwrap_or_else(|| settings.keys.check(settings.name.as_ref().filter(|_| has_name)))?;
     let mut words = vec![format!("pauses of {:?} are tolerated", settings.config.swim.budget.pause())];
     words.push(format!("a silent member is declared failed after {:?}", settings.config.swim.budget.total()));
@@ -51,7 +55,8 @@ pub fn check(path: &Path) -> Result<String, Failure> {
 
 /// Checks what otherwise only a start would reveal: addresses that this machine does not have, files that cannot be made.
 fn check_places(settings: &Settings) -> Result<(), Failure> {
-    check_own_addresses(&settings.config, matches!(settings.keys, Keys::Token(..)))?;
+    let finds_its_own = matches!(settings.keys, Keys::Token(..)) || settings.address_filter.is_some();
+    check_own_addresses(&settings.config, finds_its_own)?;
     settings.metrics.iter().try_for_each(|addr| check_address("metrics", addr.ip()))?;
     settings.state.iter().try_for_each(|path| check_state(path))?;
     settings.admin.iter().try_for_each(|place| match place {

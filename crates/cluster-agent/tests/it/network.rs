@@ -11,6 +11,7 @@ mod disks;
 mod joining;
 mod lan;
 mod names;
+mod replicas;
 mod token;
 
 use std::net::Ipv4Addr;

@@ -3,9 +3,11 @@
 //! A *row* is a process's entry in the store's membership table. A *path* is the direct connection to a process, and a
 //! *life* is the id of one run of it.
 //!
-//! A new row *waits* until its process reaches all servers of its cluster, and is then admitted as a *server*. A row is
-//! *late* once it has missed three heartbeats. Only servers that are not late have a say in a partition. So the side
-//! that has lost cannot win later by growing, and shards do not go back and forth.
+//! A new row *waits* until its process reaches all servers of its cluster, and one of them has dialled it. It is then
+//! admitted as a *server*.
+//!
+//! A row is *late* once it has missed three heartbeats. Only servers that are not late have a say in a partition. So
+//! the side that has lost cannot win later by growing, and shards do not go back and forth.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +22,19 @@ pub(super) enum Admission<'a> {
     Behind,
     /// These servers and this process do not reach each other.
     Apart(Vec<&'a Peer>),
+    /// One of these servers has yet to reach this process at the address that it advertises.
+    Undialled(Vec<&'a Peer>),
     /// All servers seem to have ended, and their rows have yet to be evicted.
     Orphaned(&'a Peer),
+}
+
+/// Whether others reach this process at the address that it advertises.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialability {
+    Unknown,
+    Failed,
+    /// A server has reached it there, or it has been a server itself.
+    Settled,
 }
 
 /// The rows from one process's point of view.
@@ -31,6 +44,7 @@ pub(super) struct View<'a> {
     pub(super) since: u64,
     pub(super) peers: &'a Peers,
     pub(super) paths: &'a Paths,
+    pub(super) dialability: Dialability,
 }
 
 impl<'a> View<'a> {
@@ -50,6 +64,11 @@ impl<'a> View<'a> {
         let apart = Vec::from_iter(self.live_servers().filter(is_apart));
         if !apart.is_empty() {
             return Admission::Apart(apart);
+        }
+        let can_dial = |peer: &&Peer| peer.description.dials_back && peer.description.life != self.own.life;
+        let diallers = Vec::from_iter(self.live_servers().filter(can_dial));
+        if self.dialability != Dialability::Settled && !diallers.is_empty() {
+            return Admission::Undialled(diallers);
         }
         if self.live_servers().next().is_some() {
             return Admission::Admitted;

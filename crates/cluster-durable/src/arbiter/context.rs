@@ -24,6 +24,7 @@ use super::description::Description;
 use super::health::HealthReport;
 use super::paths::Suspicion;
 use super::registration::{Registration, Seed};
+use super::startup::Startup;
 use super::timing::Timing;
 use crate::encoding::format::millis;
 use crate::planted::Bug;
@@ -44,6 +45,8 @@ pub(crate) struct ArbiterContext {
     pub(super) has_suspects: Notify,
     /// Wakes the loop that joins.
     pub(super) has_seeds: Notify,
+    /// Wakes the loop that asks to be dialled.
+    pub(super) has_diallers: Notify,
 }
 
 pub(super) struct State {
@@ -57,6 +60,8 @@ pub(super) struct State {
     pub(super) suspects: BTreeMap<NodeId, Suspicion>,
     /// The addresses through which this node should join.
     pub(super) seeds: Vec<Seed>,
+    /// The servers that this node should ask to dial it.
+    pub(super) diallers: Vec<NodeId>,
     /// Why the last attempt to join has failed.
     pub(super) join_failure: Option<String>,
     /// Why the last heartbeat has failed.
@@ -98,7 +103,7 @@ impl State {
 }
 
 impl ArbiterContext {
-    pub(crate) fn new(cluster: &Cluster, host: ArbiterHost, handle: u32) -> Self {
+    pub(crate) fn new(cluster: &Cluster, host: ArbiterHost, handle: u32, startup: Startup) -> Self {
         let timing = Timing { budget: cluster.config().swim.budget.total() };
         let also_at = cluster.member(cluster.node().as_str()).and_then(|own| own.also_at);
         let description = Description {
@@ -106,16 +111,19 @@ impl ArbiterContext {
             life: cluster.life().get(),
             handle,
             addresses: [cluster.advertised_addr()].iter().chain(&also_at).map(ToString::to_string).collect(),
+            socket: startup.socket(cluster.local_addr()),
+            dials_back: true,
             cluster: cluster.cluster_name().to_string(),
             pause_budget_ms: millis(timing.budget),
             ..Description::default()
         };
         let state = State {
-            registration: Registration::new(Instant::now(), description, timing),
+            registration: Registration::new(Instant::now(), description, timing, startup),
             session: Arc::new(host.session()),
             groups: BTreeMap::new(),
             suspects: BTreeMap::new(),
             seeds: Vec::new(),
+            diallers: Vec::new(),
             join_failure: None,
             store_failure: None,
             health: HealthReport::new(cluster, timing),
@@ -130,6 +138,7 @@ impl ArbiterContext {
             has_work: Notify::new(),
             has_suspects: Notify::new(),
             has_seeds: Notify::new(),
+            has_diallers: Notify::new(),
         }
     }
 

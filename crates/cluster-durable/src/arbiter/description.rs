@@ -24,6 +24,12 @@ pub(super) struct Description {
     pub(super) handle: u32,
     /// Where the other members reach the process, each as `ip:port`.
     pub(super) addresses: Vec<String>,
+    /// Equal for two processes only if they cannot run at once, because they bind one port. Empty if that is unknown.
+    pub(super) socket: String,
+    /// Whether the process answers the request of `dial_back`.
+    pub(super) dials_back: bool,
+    /// The process that is about to start, if this row only reserves its name. The row itself belongs to no cluster.
+    pub(super) reserved_for: Option<Box<Self>>,
     pub(super) cluster: String,
     /// The fingerprints of the join tokens that the process accepts. A fingerprint lets nobody join.
     pub(super) tokens: Vec<String>,
@@ -52,6 +58,10 @@ impl Description {
         let has_only_certificates = self.tokens.is_empty() || other.tokens.is_empty();
         let shares_a_token = self.tokens.iter().any(|token| other.tokens.contains(token));
         self.cluster == other.cluster && (has_only_certificates || shares_a_token)
+    }
+
+    pub(super) fn has_same_socket(&self, other: &Self) -> bool {
+        !self.socket.is_empty() && self.socket == other.socket
     }
 
     /// The addresses through which another process can join this one.

@@ -18,12 +18,12 @@ use tokio::time::Instant;
 use super::description::Description;
 use super::registration::Obstacle;
 use super::timing::Timing;
+use crate::caller::affinity::OTHER_DATABASE;
 
 const AWAITED: ProblemKind = ProblemKind::new("durable_store_awaited");
 const STORE_LOST: ProblemKind = ProblemKind::new("durable_store_lost");
 const APART: ProblemKind = ProblemKind::new("durable_nodes_apart");
 const GROUP_SHARED: ProblemKind = ProblemKind::new("durable_group_shared");
-const OTHER_DATABASE: ProblemKind = ProblemKind::new("durable_other_database");
 const OTHER_ARBITER: ProblemKind = ProblemKind::new("durable_other_arbiter");
 
 /// Why this node does not serve, as the operator reads it.
@@ -68,7 +68,19 @@ impl Cause {
                 let unreached = name_and_address(&servers[0].description) + &more;
                 let failure = join_failure.map(|failure| format!("; {failure}")).unwrap_or_default();
                 let advice = how_to_connect(&servers[0].description) + &failure;
-                (APART, format!("this node stays out, because it reaches the store but not {unreached}: {advice}"))
+                let holder = &servers[0].description.name;
+                let text = format!(
+                    "this node stays out, because it reaches the store but not {unreached}: {advice}; if {holder} should not \
+                     hold the shards, stop it or cut it off from the database, and set CLUSTER_ADVERTISE to the replicas' network"
+                );
+                (APART, text)
+            }
+            Obstacle::Undialable(own) => {
+                let place = name_and_address(own);
+                (
+                    APART,
+                    format!("this node stays out, because the servers cannot dial {place}: {}", how_to_connect(own)),
+                )
             }
             Obstacle::OtherCluster(peer) => (
                 GROUP_SHARED,

@@ -260,6 +260,10 @@ impl HeartbeatLoop {
         if !state.seeds.is_empty() {
             self.context.has_seeds.notify_one();
         }
+        state.diallers = state.registration.diallers(&paths);
+        if !state.diallers.is_empty() {
+            self.context.has_diallers.notify_one();
+        }
     }
 }
 

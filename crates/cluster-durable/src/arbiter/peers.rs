@@ -50,6 +50,8 @@ pub(super) struct Peer {
     pub(super) first_seen: Instant,
     /// Whether the beat was close to this node's own when it was read, so that the row is probably no copy.
     pub(super) is_recent: bool,
+    /// Whether the row had this process's name and address at its start.
+    is_supposed_predecessor: bool,
     beat: Option<u64>,
     silence: Duration,
 }
@@ -68,6 +70,21 @@ impl Peers {
         self.by_id.values_mut().for_each(|peer| peer.has_ended |= has_ended(peer));
     }
 
+    /// Lets these rows be evicted as soon as they are late. `late` has the beats at which rows were late already.
+    pub(super) fn suppose_predecessors(
+        &mut self,
+        is_supposed: impl Fn(&Description) -> bool,
+        late: &BTreeMap<u64, u64>,
+    ) {
+        for (id, peer) in self.by_id.iter_mut().filter(|(_, peer)| is_supposed(&peer.description)) {
+            peer.is_supposed_predecessor = true;
+            if late.get(id).is_some_and(|beat| peer.beat == Some(*beat)) {
+                peer.silence = self.timing.late();
+                peer.is_late = true;
+            }
+        }
+    }
+
     /// Takes the store's answer to a heartbeat, and returns the descriptions of the rows that have gone.
     pub(super) fn handle_ruling(&mut self, now: Instant, sent: &Heartbeat, ruling: &Ruling) -> Vec<Description> {
         let waited = self.last_answer.replace(now).map_or(Duration::ZERO, |last| now - last);
@@ -77,7 +94,7 @@ impl Peers {
         let mut gone = Vec::new();
         if let Some(rows) = &ruling.rows {
             let deleted = self.by_id.iter().filter(|(id, _)| !rows.contains_key(id));
-            gone.extend(deleted.map(|(_, peer)| peer.description.clone()));
+            gone.extend(deleted.map(|(_, peer)| &peer.description).filter(|it| it.reserved_for.is_none()).cloned());
             self.by_id.retain(|id, _| rows.contains_key(id));
             for (id, row) in rows.iter().filter(|(id, _)| **id != sent.id) {
                 let peer = self.by_id.entry(*id).or_insert_with(|| Peer::new(now, row.since));
@@ -113,7 +130,9 @@ impl Peers {
         let last_beat = |peer: &Peer| {
             let stated = Duration::from_millis(peer.description.pause_budget_ms);
             let budget = stated.min(BUDGET_MAX).max(self.timing.budget);
-            if peer.has_ended { Some(ANY_BEAT) } else { peer.beat.filter(|_| peer.silence >= budget) }
+            let is_predecessor = peer.is_supposed_predecessor && !peer.has_beaten;
+            let limit = if is_predecessor { Timing { budget }.late() } else { budget };
+            if peer.has_ended { Some(ANY_BEAT) } else { peer.beat.filter(|_| peer.silence >= limit) }
         };
         self.by_id.iter().filter_map(|(id, peer)| Some((*id, last_beat(peer)?))).collect()
     }
@@ -134,6 +153,7 @@ impl Peer {
             is_late: false,
             first_seen: now,
             is_recent: false,
+            is_supposed_predecessor: false,
             beat: None,
             silence: Duration::ZERO,
         }

@@ -20,8 +20,8 @@ use super::paths::Suspicion;
 use super::peers::Peer;
 use crate::planted::Bug;
 
-/// This reserved channel takes no requests, so every member refuses a probe at once, and thereby answers it.
-const PROBE: Channel = Channel(u16::MAX - 1);
+/// Every member answers or refuses a request on this reserved channel at once, and either shows that it is reached.
+pub(super) const PROBE: Channel = Channel(u16::MAX - 1);
 
 /// Never returns, because that would cancel the heartbeat loop before it has deleted the row.
 pub(super) async fn follow(context: &ArbiterContext, mut events: Events) {

@@ -17,13 +17,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use cluster_manager::NodeId;
 use tokio::time::Instant;
 
-use super::admission::{Admission, View};
+use super::admission::{Admission, Dialability, View};
 use super::claims::{Claims, Lease};
 use super::description::Description;
 use super::paths::{Path, Paths};
 use super::peers::{ANY_BEAT, Peer, Peers};
+use super::startup::Startup;
 use super::timing::Timing;
 use crate::planted::Bug;
 use crate::store::{Arbiter, Claim, Group, Heartbeat, Ruling};
@@ -35,6 +37,8 @@ pub(super) struct Registration {
     row: Row,
     /// Earlier rows of this process that may still be there.
     abandoned: BTreeSet<u64>,
+    startup: Startup,
+    pub(super) dialability: Dialability,
     groups: BTreeMap<u32, ServedGroup>,
     pub(super) peers: Peers,
     pub(super) claims: Claims,
@@ -118,6 +122,8 @@ pub(super) enum Obstacle<'a> {
     Orphaned(&'a Description),
     /// These servers and this process do not reach each other.
     Apart(Vec<&'a Peer>),
+    /// This process, which reaches the servers, does not answer them at its own address.
+    Undialable(&'a Description),
     /// This process of another cluster had the group first.
     OtherCluster(&'a Description),
     /// The voters are the group's arbiter.
@@ -125,12 +131,14 @@ pub(super) enum Obstacle<'a> {
 }
 
 impl Registration {
-    pub(super) fn new(now: Instant, description: Description, timing: Timing) -> Self {
+    pub(super) fn new(now: Instant, description: Description, timing: Timing, startup: Startup) -> Self {
         Self {
             timing,
             row: Row::new(&description, 0),
             description,
-            abandoned: BTreeSet::new(),
+            abandoned: startup.reservation.into_iter().collect(),
+            startup,
+            dialability: Dialability::Unknown,
             groups: BTreeMap::new(),
             peers: Peers::new(timing),
             claims: Claims::default(),
@@ -151,7 +159,13 @@ impl Registration {
 
     fn view<'a>(&'a self, paths: &'a Paths) -> Option<View<'a>> {
         let stored = self.row.stored.as_ref()?;
-        Some(View { own: &self.description, since: stored.since, peers: &self.peers, paths })
+        Some(View {
+            own: &self.description,
+            since: stored.since,
+            peers: &self.peers,
+            paths,
+            dialability: self.dialability,
+        })
     }
 
     /// Whether the store has yet to confirm the row.
@@ -248,17 +262,21 @@ impl Registration {
         Ok(gone)
     }
 
-    /// Marks this process's earlier rows as ended, and the row of a process whose name and address it has got. The
-    /// latter is believed only at the start, because hosts behind different NATs could share both.
+    /// Marks this process's earlier rows as ended, and at the start looks for a process whose name and address it has
+    /// got. Hosts on separate networks can share both, so only the same socket proves that such a process has ended.
     fn note_predecessors(&mut self, is_new: bool) {
         let own = &self.description;
-        let is_start = is_new && self.row.number == 0;
-        self.peers.handle_end(|Peer { description, .. }| {
-            let has_same_address = description.addresses == own.addresses && description.is_same_cluster(own);
-            let is_earlier_row = description.life == own.life && description.handle == own.handle;
-            let is_earlier_process = description.life != own.life && is_start && has_same_address;
-            description.name == own.name && (is_earlier_row || is_earlier_process)
-        });
+        let is_own = |other: &Description| other.name == own.name && other.life == own.life;
+        self.peers.handle_end(|peer| is_own(&peer.description) && peer.description.handle == own.handle);
+        if !is_new || self.row.number > 0 {
+            return;
+        }
+        let is_supposed = |other: &Description| {
+            let has_same_place = other.name == own.name && other.addresses.first() == own.addresses.first();
+            has_same_place && other.life != own.life && other.is_same_cluster(own)
+        };
+        self.peers.handle_end(|peer| is_supposed(&peer.description) && peer.description.has_same_socket(own));
+        self.peers.suppose_predecessors(is_supposed, &self.startup.late);
     }
 
     /// Takes the kernel's word that nobody listens at an address on loopback, and returns whether a row ends by that.
@@ -292,7 +310,13 @@ impl Registration {
     /// Decides what the row should say. Call it only while the rows are current.
     pub(super) fn decide(&mut self, now: Instant, paths: &Paths) -> Result<(), Loss> {
         let Some(stored) = &self.row.stored else { return Ok(()) };
-        let view = View { own: &stored.description, since: stored.since, peers: &self.peers, paths };
+        let view = View {
+            own: &stored.description,
+            since: stored.since,
+            peers: &self.peers,
+            paths,
+            dialability: self.dialability,
+        };
         self.groups.values_mut().for_each(|served| served.look_for_foreign_node(&view));
         let usable = self.groups.values().filter(|served| served.obstacle().is_none());
         let usable = BTreeSet::from_iter(usable.map(|served| served.group.id));
@@ -306,6 +330,7 @@ impl Registration {
         }
         self.description.is_server |= matches!(view.admission(), Admission::Admitted);
         if self.description.is_server {
+            self.dialability = Dialability::Settled;
             self.description.groups = usable;
             self.description.unreached = view.unreached();
         }
@@ -346,6 +371,9 @@ impl Registration {
             }
             Some(Admission::Apart(peers)) => Obstacle::Apart(peers),
             Some(Admission::Orphaned(peer)) => Obstacle::Orphaned(&peer.description),
+            Some(Admission::Undialled(_)) if self.dialability == Dialability::Failed => {
+                Obstacle::Undialable(&self.description)
+            }
             _ => Obstacle::Starting,
         }))
     }
@@ -363,6 +391,13 @@ impl Registration {
         let has_waited = |peer: &&Peer| !peer.description.is_server && now - peer.first_seen >= self.timing.budget;
         let mut waiting = self.view(paths).filter(|_| self.description.is_server)?.own_cluster().filter(has_waited);
         waiting.find(|peer| !peer.is_late && paths.to(&peer.description) != Path::Works).map(|peer| &peer.description)
+    }
+
+    /// The servers whose dial is all that this process still waits for.
+    pub(super) fn diallers(&self, paths: &Paths) -> Vec<NodeId> {
+        let admission = self.view(paths).filter(|_| !self.description.is_server).map(|view| view.admission());
+        let Some(Admission::Undialled(servers)) = admission else { return Vec::new() };
+        servers.iter().filter_map(|server| server.description.name.parse().ok()).collect()
     }
 
     /// Where a process that waits finds the servers that membership has not brought it.

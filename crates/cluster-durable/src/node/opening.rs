@@ -154,7 +154,8 @@ impl Opening {
         let database = Database::new(cluster, poller.clock(), name, opened, &settings);
         let arbiter = (settings.arbiter == Some(Arbiter::Store)).then(|| {
             let host = ArbiterHost::replace_voters(host);
-            let create = |handle| Arc::new(ArbiterContext::new(cluster, host, handle));
+            let startup = node.startup.get().cloned().unwrap_or_default();
+            let create = |handle| Arc::new(ArbiterContext::new(cluster, host, handle, startup));
             let context = node.arbiters.get_or_create(&store, create);
             arbiter::add_group(cluster, context, store, name, opened.group, Arc::clone(&database.identity))
         });

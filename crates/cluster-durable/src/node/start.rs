@@ -12,10 +12,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cluster_admin::{Error, Node, Replica};
-use cluster_manager::ClusterBuilder;
 use cluster_manager::pool::in_words;
+use cluster_manager::{ClusterBuilder, JoinSeed};
 
 use super::state::NodeState;
+use crate::arbiter::reservation::Reservation;
+use crate::arbiter::startup::Startup;
 use crate::store::{self, Options, Place, Store, StoreError, StoreErrorKind};
 
 const VARIABLE: &str = "DATABASE_URL";
@@ -80,17 +82,40 @@ pub async fn start_with(
     })?;
     let node = match (store::place_of(&url), replica.has_credentials()) {
         (Place::File(path), false) => replica.start_locally(&PathBuf::from(path + ".token"), change).await?,
-        (Place::File(_), true) => replica.start(Vec::new(), change).await?,
+        (Place::File(_), true) => start_named(replica, &store, Vec::new(), change).await?,
         (Place::Server(_), false) => {
             return Err(Replica::invalid(
                 "CLUSTER_TOKEN is missing, and nodes on PostgreSQL need it: give all of them what `cluster token new` prints",
             ));
         }
         // The network interface that reaches the database is likely to reach the other nodes too.
-        (Place::Server(hosts), true) => replica.start(hosts.iter().flat_map(|it| it.parse()).collect(), change).await?,
+        (Place::Server(hosts), true) => {
+            start_named(replica, &store, hosts.iter().flat_map(|it| it.parse()).collect(), change).await?
+        }
     };
     NodeState::of(node.cluster()).is_replica.store(true, Ordering::Relaxed);
     Ok((node, store))
+}
+
+/// Starts the node under a name that no running replica has, unless the user has chosen the name.
+async fn start_named(
+    replica: Replica,
+    store: &Arc<dyn Store>,
+    database_hosts: Vec<JoinSeed>,
+    change: impl Fn(ClusterBuilder) -> ClusterBuilder,
+) -> Result<Node, Error> {
+    let mut startup = Startup::on_this_machine();
+    let mut reservation = replica.default_name().await.map(|name| Reservation::new(Arc::clone(store), name));
+    let other_name = async { reservation.as_mut()?.other_name(&mut startup).await };
+    let started = replica.start(database_hosts, other_name, change).await;
+    match (reservation, started.as_ref().map(Node::cluster).ok()) {
+        (Some(reservation), Some(cluster)) => reservation.keep(cluster),
+        (Some(reservation), None) => reservation.release().await,
+        (None, _) => {}
+    }
+    let node = started?;
+    NodeState::of(node.cluster()).startup.get_or_init(|| startup);
+    Ok(node)
 }
 
 fn url_in_environment() -> Result<Option<String>, Error> {

@@ -4,13 +4,14 @@
 //! the same names. No field may hold a `Cluster`, or the node would never be dropped.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use cluster_manager::Cluster;
 use cluster_manager::layers::Layers;
 use cluster_shards::ShardError;
 
 use crate::arbiter::ArbiterContext;
+use crate::arbiter::startup::Startup;
 use crate::caller::Caller;
 use crate::caller::address::{Address, Directory};
 use crate::entity::EntityType;
@@ -22,6 +23,8 @@ use crate::sync::lock;
 pub(crate) struct NodeState {
     /// Whether `start` has started the node, which changes the defaults of its groups.
     pub(super) is_replica: AtomicBool,
+    /// What `start` has learnt for the arbiter.
+    pub(super) startup: OnceLock<Startup>,
     /// Finds the group to which a handler's message goes.
     pub(super) directory: Arc<Directory>,
     next_request_id: Arc<AtomicU64>,

@@ -16,6 +16,7 @@ mod lists;
 mod load;
 mod long_messages;
 mod migrations;
+mod newcomers;
 mod node;
 mod once;
 mod operators;

@@ -1,0 +1,97 @@
+//! A newcomer asks the servers to dial it at its advertised address, and is admitted only once one has reached it.
+//!
+//! A process behind a NAT can dial all servers, so membership finds nothing wrong with it. But the next newcomer could
+//! not reach it, and it would hold shards by then.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_manager::pool::Link;
+use cluster_manager::{Cluster, Context, NodeId, Request, request_fn};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::sleep;
+
+use super::admission::Dialability;
+use super::context::ArbiterContext;
+use super::probing::PROBE;
+
+const REQUEST: &[u8] = b"dial back";
+const REACHED: &[u8] = &[1];
+const UNREACHED: &[u8] = &[0];
+
+/// Enough for a dial that has to fall back to TCP.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Several servers are asked at once, so that one which has just stopped holds up nobody.
+const ASKED_MAX: usize = 3;
+
+/// Answers newcomers from now on.
+pub(super) fn serve(cluster: &Cluster) {
+    let weak = cluster.downgrade();
+    let answer = move |from: Context, body: Bytes| {
+        let cluster = weak.upgrade();
+        async move {
+            let link = from.link().filter(|link| body == REQUEST && !link.remote().client);
+            let Some((cluster, link)) = cluster.zip(link) else { return Ok(Bytes::new()) };
+            Ok(Bytes::from_static(if is_dialable(&cluster, link).await { REACHED } else { UNREACHED }))
+        }
+    };
+    // The handler is there already if the node has another store.
+    let _ = cluster.router().on_request(PROBE, request_fn(answer));
+}
+
+async fn is_dialable(cluster: &Cluster, link: &Link) -> bool {
+    let newcomer = link.remote();
+    let advertised = Vec::from_iter([newcomer.addr].into_iter().chain(newcomer.facts.also_at()));
+    let source = link.remote_addr();
+    // The link's own packets have reached it there.
+    if advertised.contains(&SocketAddr::new(source.ip().to_canonical(), source.port())) {
+        return true;
+    }
+    let mut dials = FuturesUnordered::from_iter(advertised.into_iter().map(|addr| cluster.life_at(addr, DIAL_TIMEOUT)));
+    while let Some(life) = dials.next().await {
+        if life == Some(newcomer.life) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Asks for as long as the heartbeat loop names servers. Never returns.
+pub(super) async fn run(context: &ArbiterContext) {
+    loop {
+        context.has_diallers.notified().await;
+        let servers = context.state().diallers.clone();
+        tokio::select! {
+            biased;
+            () = until_other_servers(context, &servers) => context.has_diallers.notify_one(),
+            () = ask(context, &servers) => {}
+        }
+    }
+}
+
+async fn ask(context: &ArbiterContext, servers: &[NodeId]) {
+    let Some(cluster) = context.cluster.upgrade().filter(|_| !servers.is_empty()) else { return };
+    let call = |server| cluster.call(server, Request::new(PROBE, REQUEST, 2 * DIAL_TIMEOUT));
+    let mut replies = FuturesUnordered::from_iter(servers.iter().take(ASKED_MAX).map(call));
+    while let Some(reply) = replies.next().await {
+        // A call that fails says nothing about the way back.
+        let Ok(reply) = reply else { continue };
+        if reply.body == REACHED {
+            return context.update(|state| {
+                state.registration.dialability = Dialability::Settled;
+                state.diallers.clear();
+            });
+        }
+        context.update(|state| state.registration.dialability = Dialability::Failed);
+    }
+    sleep(context.timing.interval()).await;
+}
+
+async fn until_other_servers(context: &ArbiterContext, asked: &[NodeId]) {
+    while context.state().diallers == asked {
+        context.has_diallers.notified().await;
+    }
+}
