@@ -89,7 +89,7 @@ impl Peers {
     pub(super) fn handle_ruling(&mut self, now: Instant, sent: &Heartbeat, ruling: &Ruling) -> Vec<Description> {
         let waited = self.last_answer.replace(now).map_or(Duration::ZERO, |last| now - last);
         // While the store did not answer this node, the others may not have reached it either.
-        let counted = if Bug::EvictsAfterOutage.is_planted() { waited } else { waited.min(2 * self.timing.interval()) };
+        let counted = waited.min(2 * self.timing.interval());
         self.revision = Some(ruling.revision);
         let mut gone = Vec::new();
         if let Some(rows) = &ruling.rows {
@@ -110,6 +110,9 @@ impl Peers {
             peer.is_verified |= !sent.is_new && former.is_none_or(|former| former < *beat);
             peer.is_recent = Duration::from_millis(beat.abs_diff(sent.beat)) < self.timing.late();
             peer.silence = if former == Some(*beat) { peer.silence + counted } else { Duration::ZERO };
+            if Bug::EvictsAfterOutage.is_planted() {
+                peer.silence += waited - counted;
+            }
             peer.is_late = peer.silence >= self.timing.late();
         }
         gone
