@@ -9,7 +9,7 @@
 //! ```
 //!
 //! `admission`, `health`, `shard`, `scheduler` and `database` define the state, which the `context` gathers. `term`,
-//! `turn`, `commit`, `messages` and `operator` do the work, and each takes that context.
+//! `turn`, `commit`, `messages`, `operator` and `yielding` do the work, and each takes that context.
 //!
 //! This file only wires them up: a new background loop goes into `start`, and a new kind of call into `Owner::answer`.
 //!
@@ -27,6 +27,7 @@ mod scheduler;
 mod shard;
 mod term;
 mod turn;
+mod yielding;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +81,7 @@ pub(crate) fn start(
     Layers::of(cluster).add(&inspector);
     let index = poller.add(group);
     let monitored = context();
-    let loops: [BoxFuture<'static, ()>; 8] = [
+    let loops: [BoxFuture<'static, ()>; 9] = [
         Box::pin(writer.run()),
         Box::pin(hints.run()),
         Box::pin(delivery::run(context(), cluster.spawner())),
@@ -89,6 +90,7 @@ pub(crate) fn start(
         Box::pin(delivery::stop_when_draining(context())),
         Box::pin(async move { monitored.monitor.run(|| lock(&monitored.cache).bytes()).await }),
         Box::pin(inspector.run()),
+        Box::pin(yielding::run(context(), cluster.config().swim.budget.total())),
     ];
     for work in loops.into_iter().chain(group.readers.loops()) {
         let ended = ended.clone();

@@ -63,6 +63,8 @@ pub enum Bug {
     TrustsStrangers,
     /// A member that only calls passes requests to the servers of any database.
     CallsAnySide,
+    /// A server whose answers from the store come too late goes on beating, and goes on asking for its shards.
+    KeepsUnservedShards,
 }
 
 impl Bug {

@@ -1,7 +1,7 @@
 //! What the callers and the server of one group share on a node, and the task that keeps its table current.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -35,6 +35,8 @@ pub(crate) struct Group {
     pub(crate) cluster: WeakCluster,
     pub(crate) host: ShardHost,
     pub(crate) weight: AtomicU32,
+    /// Whether the service leaves this node's share to the other servers.
+    pub(crate) is_yielding: AtomicBool,
     /// Numbers the requests of handlers, from a start that differs between nodes and groups.
     pub(crate) requests: AtomicU64,
     /// It is locked before the table.
@@ -72,6 +74,7 @@ impl Group {
             cluster: cluster.downgrade(),
             host,
             weight: AtomicU32::new(0),
+            is_yielding: AtomicBool::new(false),
             requests: AtomicU64::new(hash(format!("{} {name}", cluster.node()).as_bytes())),
             filter: Mutex::new(filter),
             table: Mutex::new(Table::new(name, count, cluster.node().clone())),

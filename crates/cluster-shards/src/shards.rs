@@ -143,6 +143,21 @@ impl<R: TypedRequest + Sync> Shards<R> {
         self.group.changed.notify_one();
     }
 
+    /// Leaves this node's share to the other servers, or ends that. Unlike a weight of 0, this does not make a node ready
+    /// that has never served.
+    #[doc(hidden)]
+    pub fn set_yielding(&self, is_yielding: bool) {
+        self.group.is_yielding.store(is_yielding, Ordering::Relaxed);
+        self.group.changed.notify_one();
+    }
+
+    /// Whether the assignment counts a member, and it has a weight.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn takes_shards(&self, member: &NodeId) -> bool {
+        self.group.table().takes_shards(member)
+    }
+
     /// The shard of a key. It depends only on the key and the number of shards, in every release.
     #[must_use]
     pub fn shard_of(&self, key: impl AsRef<[u8]>) -> u32 {

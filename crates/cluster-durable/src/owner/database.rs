@@ -11,12 +11,13 @@
 pub(crate) mod clock_sync;
 pub(crate) mod identity;
 pub(crate) mod reader;
+mod responsiveness;
 pub(crate) mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use cluster_manager::Cluster;
@@ -31,9 +32,11 @@ use crate::planted::Bug;
 use crate::settings::Settings;
 use crate::store::calls::{bounded, check_count};
 use crate::store::{Arbiter, Commit, Found, Group, Head, Lookup, Now, Page, Position, Proven, Scans, Store};
+use crate::sync::lock;
 use crate::wire::Refusal;
 use clock_sync::ClockSync;
 use identity::StoreIdentity;
+use responsiveness::Responsiveness;
 
 pub(crate) struct Database {
     store: Arc<dyn Store>,
@@ -46,6 +49,7 @@ pub(crate) struct Database {
     answers: AtomicU64,
     /// The duration of the last call.
     latency_ms: AtomicU64,
+    responsiveness: Mutex<Responsiveness>,
     gives_proofs: AtomicBool,
     clock: Arc<ClockSync>,
     monitor: Arc<Monitor>,
@@ -87,6 +91,7 @@ impl Database {
             has_services: version.is_some(),
             answers: AtomicU64::new(0),
             latency_ms: AtomicU64::new(0),
+            responsiveness: Mutex::new(Responsiveness::new(cluster.config().swim.budget.total())),
             gives_proofs: AtomicBool::new(false),
             monitor: Arc::new(Monitor::new(cluster, name)),
         }
@@ -116,6 +121,10 @@ impl Database {
         self.answers.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn responsiveness(&self) -> MutexGuard<'_, Responsiveness> {
+        lock(&self.responsiveness)
+    }
+
     /// A store that gives proofs implements `Store::read_proven`, which can also leave out long bodies.
     pub(crate) fn leaves_out_long_bodies(&self) -> bool {
         self.gives_proofs.load(Ordering::Relaxed)
@@ -143,11 +152,12 @@ impl Database {
     /// Records the end of a call. If the call has failed, this reports the problem and returns its text.
     pub(crate) fn note(&self, what: &str, began: Instant, error: Option<&io::Error>) -> Option<String> {
         self.latency_ms.store(millis(began.elapsed()), Ordering::Relaxed);
-        let Some(error) = error else {
+        let problem = error.map(|error| format!("the store cannot {what}: {}", in_words(error)));
+        self.responsiveness().handle_call(Instant::now(), began.elapsed(), problem.as_deref());
+        let Some(problem) = problem else {
             self.answers.fetch_add(1, Ordering::Relaxed);
             return None;
         };
-        let problem = format!("the store cannot {what}: {}", in_words(error));
         self.monitor.report(Problem::StoreFails, &problem);
         Some(problem)
     }
@@ -284,6 +294,11 @@ impl Database {
         };
         let (heads, keys) = self.call("list keys", list).await?;
         Ok(self.keep_current(vec![keys], &[known], &heads, Bug::TrustsStaleStates).remove(0))
+    }
+
+    /// Makes a call only for its outcome to be recorded. Of the calls that write, this one needs no shard of one's own.
+    pub(crate) async fn probe(&self) {
+        let _recorded = self.call("write", self.store.expire(self.group, &[0], 1)).await;
     }
 
     /// Deletes up to `limit` expired receipts, which remember the outcomes of requests, and returns their count.

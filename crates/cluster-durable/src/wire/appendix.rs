@@ -15,12 +15,24 @@ pub(crate) const AFTER_0_6_0: u8 = 1;
 /// What a member knows about the store that the store itself cannot show. It is in postcard, and left out if empty.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Appendix {
+    /// This comes first, so that it can be read without the rest.
+    pub(crate) answers: Answers,
     /// The *lives* (ids of runs of processes) that use the member's database.
     pub(crate) vouched: BTreeSet<u64>,
     /// The last commits of the member's terms that have ended, as shard and sequence number, oldest first.
     pub(crate) survived: VecDeque<(u32, u64)>,
     /// The lives of the members that serve the group, but have no heartbeat in that database.
     pub(crate) strangers: BTreeSet<u64>,
+}
+
+/// How the store answers a member. `owner::yielding` says when each is announced.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Answers {
+    #[default]
+    Unstated,
+    /// They come late, are errors, or do not come at all.
+    Poor,
+    Prompt,
 }
 
 impl Appendix {

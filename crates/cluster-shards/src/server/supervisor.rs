@@ -101,7 +101,8 @@ impl<S: Service> Supervisor<S> {
     fn announce(&mut self, now: Instant, has_shards: bool) {
         let group = &self.slots.group;
         let access = self.slots.terms.access();
-        let is_withdrawn = self.is_withdrawn(now) || matches!(access, Access::Refused(_));
+        let is_yielding = group.is_yielding.load(Ordering::Relaxed);
+        let is_withdrawn = is_yielding || self.is_withdrawn(now) || matches!(access, Access::Refused(_));
         self.said.weight = if self.is_draining || is_withdrawn { 0 } else { self.weight() };
         let quarantined = self.slots.quarantine().problem(now);
         let mut stuck = self.slots.describe(&mut self.said).or(self.slots.admission.problem()).or(quarantined);

@@ -13,7 +13,7 @@ use cluster_manager::NodeId;
 use cluster_manager::shards::ShardHost;
 
 use crate::sync::lock;
-use crate::wire::appendix::{AFTER_0_6_0, Appendix, HEADER_LEN};
+use crate::wire::appendix::{AFTER_0_6_0, Answers, Appendix, HEADER_LEN};
 
 /// Each takes about ten bytes of gossip.
 const SURVIVED_MAX: usize = 256;
@@ -94,6 +94,20 @@ impl StoreIdentity {
     /// Whether a member has announced that it has outlived the term that ended with this commit.
     pub(crate) fn has_survivor(&self, shard: u32, sequence: u64) -> bool {
         self.host.stores().iter().any(|entry| Appendix::of(&entry.value).survived.contains(&(shard, sequence)))
+    }
+
+    pub(crate) fn announce_answers(&self, answers: Answers) {
+        let former = std::mem::replace(&mut lock(&self.appendix).answers, answers);
+        if former != answers {
+            self.publish();
+        }
+    }
+
+    /// What the members with this node's origin have announced, including this node.
+    pub(crate) fn announced_answers(&self) -> Vec<(NodeId, Answers)> {
+        let entries = self.host.stores().into_iter();
+        let alike = entries.filter(|entry| parse(&entry.value).is_some_and(|(_, origin)| origin == self.origin));
+        alike.map(|entry| (entry.node, postcard::from_bytes(&entry.value[HEADER_LEN..]).unwrap_or_default())).collect()
     }
 
     fn publish(&self) {

@@ -38,6 +38,8 @@ pub(crate) enum Problem {
     StoreHindered,
     /// The store has lost acknowledged commits.
     StoreWentBack,
+    /// This node leaves its shards to servers that the store answers better.
+    ShardsYielded,
     /// Another cluster uses the group in the same database.
     GroupShared,
     /// A state has lost fields that this program does not know.
@@ -69,6 +71,7 @@ impl Problem {
             Self::StoreSlow => ("durable_store_slow", 15),
             Self::StoreStale => ("durable_store_stale", 90),
             Self::StoreHindered => ("durable_store_hindered", 15),
+            Self::ShardsYielded => ("durable_shards_yielded", 3),
             Self::Overloaded => ("durable_overloaded", 15),
             Self::GroupShared => ("durable_group_shared", 90),
             Self::StoreWentBack => ("durable_store_went_back", 3600),
@@ -156,6 +159,7 @@ impl Monitor {
                 Problem::MessagesLate
                 | Problem::StoreHindered
                 | Problem::StoreSlow
+                | Problem::ShardsYielded
                 | Problem::KeyHot
                 | Problem::StateLarge => {}
             }

@@ -28,6 +28,10 @@ impl LoadedShards {
         lock(&self.last_heads).remove(&index)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        lock(&self.loaded).is_empty()
+    }
+
     pub(crate) fn has(&self, index: u32) -> bool {
         lock(&self.loaded).contains_key(&index)
     }
