@@ -18,6 +18,7 @@ mod admission;
 mod allowlist;
 mod claims;
 mod context;
+mod departures;
 mod description;
 mod dial_back;
 mod group;

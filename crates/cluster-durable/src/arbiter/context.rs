@@ -115,6 +115,7 @@ impl ArbiterContext {
             dials_back: true,
             cluster: cluster.cluster_name().to_string(),
             pause_budget_ms: millis(timing.budget),
+            spares_last_servers: true,
             ..Description::default()
         };
         let state = State {

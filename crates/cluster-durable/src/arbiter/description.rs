@@ -3,8 +3,8 @@
 //! The body is MessagePack with the names of the fields, and other releases read it. So a field may be added if its
 //! default suits older rows, but no field may be renamed.
 //!
-//! `ArbiterContext::new` fills in the fields that never change, the heartbeat loop sets `tokens`, and `Registration`
-//! sets the rest.
+//! `ArbiterContext::new` fills in the fields that never change, the heartbeat loop sets `tokens` and `departed`, and
+//! `Registration` sets the rest.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -41,6 +41,10 @@ pub(super) struct Description {
     pub(super) groups: BTreeSet<u32>,
     /// The lives of the processes that this process cannot reach.
     pub(super) unreached: BTreeSet<u64>,
+    /// Whether the process can spare a group's last server in the choice of `sides`. One of 0.6.0 cannot.
+    pub(super) spares_last_servers: bool,
+    /// The lives of failed members whose rows have gone, for the processes that came too late to see that.
+    pub(super) departed: BTreeSet<u64>,
 }
 
 impl Description {

@@ -8,11 +8,13 @@
 //! Only one heartbeat is in flight at a time. The *terms*, this node's leases, count from the sending of the last one
 //! that succeeded, so they expire before another node may evict the row.
 //!
+//! The others see each heartbeat that arrives, whether or not its answer does. So a node whose terms have expired
+//! sends none until the store has answered a call without effect. Otherwise it would keep shards that it cannot serve.
+//!
 //! A term lasts for the *pause budget*, the longest pause of a process that the cluster tolerates. The *session* renews
 //! and ends all terms of a row together. `Ruling::previous` is the *beat*, a rising number, that the row had before,
 //! and is `None` if the row is gone. A *life* is the id of one run of a process.
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,10 +29,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::claims::Lease;
 use super::context::{ArbiterContext, State};
-use super::description::Description;
+use super::departures::Departures;
 use super::health::Cause;
 use super::paths::Paths;
 use super::registration::Loss;
+use crate::planted::Bug;
 use crate::store::calls::{bounded_by, check_count};
 use crate::store::{Heartbeat, Ruling, Store};
 
@@ -39,9 +42,6 @@ const LOG_TARGET: &str = "cluster_durable::arbiter::heart";
 
 /// A shutdown waits this long for the store. If the row stays, the others evict it on hearing that the node has left.
 const DEREGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// A generated name never returns. So a failed member is forgotten this many pause budgets after its row has gone.
-const BUDGETS_TO_FORGET: u32 = 10;
 
 pub(super) struct HeartbeatLoop {
     context: Arc<ArbiterContext>,
@@ -52,12 +52,13 @@ pub(super) struct HeartbeatLoop {
     retry: Option<Retry>,
     /// When the terms expire, unless a heartbeat renews them.
     terms_end: Instant,
+    /// Until when the last answer to a call without effect allows heartbeats after that.
+    checked_until: Instant,
     /// When to read the node's health again, for the fingerprints of rotated tokens and for `announced`.
     health_due: Instant,
     /// Which shards the members said that they serve, until the next ruling has been compared with that.
     announced: Option<Vec<ShardGroup>>,
-    /// The processes whose rows have gone, each with the time at which membership should forget it.
-    departed: VecDeque<(Instant, Description)>,
+    departures: Departures,
 }
 
 #[derive(Clone, Copy)]
@@ -70,14 +71,15 @@ impl HeartbeatLoop {
     pub(super) fn new(context: Arc<ArbiterContext>, store: Arc<dyn Store>, host: Arc<ShardHost>) -> Self {
         let now = Instant::now();
         Self {
+            departures: Departures::new(context.timing),
             context,
             store,
             host,
             retry: None,
             terms_end: now,
+            checked_until: now,
             health_due: now,
             announced: None,
-            departed: VecDeque::new(),
         }
     }
 
@@ -85,7 +87,9 @@ impl HeartbeatLoop {
     pub(super) async fn run(mut self) {
         while self.until_due().await {
             self.maintain().await;
-            if self.beat().await.is_none() {
+            if self.must_check() {
+                self.check().await;
+            } else if self.beat().await.is_none() {
                 break;
             }
         }
@@ -147,13 +151,35 @@ impl HeartbeatLoop {
             self.announced = Some(health.shards);
             self.context.state().registration.description.tokens = health.tokens;
         }
-        let due = self.departed.partition_point(|(due, _)| *due <= now);
-        for (_, Description { name, life, .. }) in Vec::from_iter(self.departed.drain(..due)) {
-            let is_failed = |it: &MemberInfo| it.life.get() == life && it.state == MemberState::Failed;
-            let has_row = self.context.state().registration.peers.running().any(|peer| peer.description.life == life);
-            if let Some(member) = cluster.member(&name).filter(|member| is_failed(member) && !has_row) {
-                // Forgetting fails if the member has just come back, and then it should stay.
-                let _ = cluster.forget(&member.node).await;
+        let due = self.departures.update(now, &mut self.context.state().registration, || cluster.members());
+        for member in due {
+            // Forgetting fails if the member has just come back, and then it should stay.
+            let _ = cluster.forget(&member).await;
+        }
+    }
+
+    async fn bounded<T>(&self, call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        tokio::select! {
+            biased;
+            outcome = bounded_by(self.context.timing.call_timeout(), call) => outcome,
+            never = self.watch_expiry() => never,
+        }
+    }
+
+    fn must_check(&self) -> bool {
+        let has_lapsed = self.retry.is_some() && Instant::now() >= self.terms_end.max(self.checked_until);
+        has_lapsed && !Bug::KeepsUnservedShards.is_planted()
+    }
+
+    /// Makes a call without effect. If the store answers in time, a heartbeat is due at once.
+    async fn check(&mut self) {
+        match self.bounded(self.store.arbitrate(&Heartbeat::default())).await {
+            // This allows several heartbeats, or a store that fails every second call would fail them all.
+            Ok(_) => self.checked_until = Instant::now() + self.context.timing.late(),
+            Err(error) => {
+                let context = Arc::clone(&self.context);
+                self.handle_failure(&mut context.state(), &error);
+                self.refresh();
             }
         }
     }
@@ -166,11 +192,7 @@ impl HeartbeatLoop {
         let start = context.state().session.begin_renewal();
         let call = async { self.store.arbitrate(&heartbeat).await.and_then(|ruling| validate(&heartbeat, ruling)) };
         let sent = Instant::now();
-        let outcome = tokio::select! {
-            biased;
-            outcome = bounded_by(self.context.timing.call_timeout(), call) => outcome,
-            never = self.watch_expiry() => never,
-        };
+        let outcome = self.bounded(call).await;
         if outcome.is_ok() {
             self.terms_end = sent + self.context.timing.budget;
         }
@@ -198,10 +220,9 @@ impl HeartbeatLoop {
         let grant = |token| Lease { session: Arc::clone(&state.session), token };
         match state.registration.handle_ruling(now, sent, ruling, grant) {
             Ok(gone) => {
-                let due = now + BUDGETS_TO_FORGET * self.context.timing.budget;
                 for description in gone {
                     tracing::info!(target: LOG_TARGET, node = %self.context.node, member = description.name, "a node has left the store's rows");
-                    self.departed.push_back((due, description));
+                    self.departures.add(now, description.life);
                 }
             }
             Err(loss) => self.replace_row(state, loss),
@@ -213,7 +234,6 @@ impl HeartbeatLoop {
         let backoff = Doubling::new(self.context.timing.least_interval(), self.context.timing.interval());
         let pause = backoff.after(self.retry.map_or(Duration::ZERO, |retry| retry.pause));
         self.retry = Some(Retry { at: Instant::now() + pause, pause });
-        state.registration.handle_failure();
         let problem = in_words(error);
         if state.store_failure.replace(problem.clone()).is_none() {
             tracing::warn!(target: LOG_TARGET, node = %self.context.node, problem, "a heartbeat has failed");

@@ -18,13 +18,50 @@ pub(super) enum Path {
     Unknown,
 }
 
-/// The evidence that the direct path to a member is broken.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Suspicion {
-    /// A link has failed.
-    Raised,
-    /// A probe has failed too.
-    Confirmed,
+/// A path that breaks this often while it is under suspicion is *flapping*.
+const BREAKS_TO_FLAP: u32 = 3;
+
+/// This many good probes in a row clear a path that has been broken. They take two pause budgets.
+const PROBES_TO_CLEAR: u32 = 24;
+
+/// What the probes have shown of the direct path to a member. A path that loses most packets passes some probes, so
+/// one that is flapping counts as broken until it is cleared.
+pub(super) struct Suspicion {
+    pub(super) life: u64,
+    /// How many runs of failed probes there have been.
+    breaks: u32,
+    /// The good probes since the last failure.
+    successes: u32,
+    has_just_failed: bool,
+}
+
+impl Suspicion {
+    pub(super) const fn new(life: u64) -> Self {
+        Self { life, breaks: 0, successes: 0, has_just_failed: false }
+    }
+
+    pub(super) fn handle_probe(&mut self, was_reached: bool) {
+        self.breaks += u32::from(!was_reached && !self.has_just_failed);
+        self.successes = if was_reached { self.successes + 1 } else { 0 };
+        self.has_just_failed = !was_reached;
+    }
+
+    /// The member's heartbeats have stopped too, so its silence says nothing of the path.
+    pub(super) const fn handle_pause(&mut self) {
+        self.breaks = 0;
+    }
+
+    pub(super) const fn is_cleared(&self) -> bool {
+        self.successes >= if self.breaks == 0 { 1 } else { PROBES_TO_CLEAR }
+    }
+
+    const fn is_flapping(&self) -> bool {
+        self.breaks >= BREAKS_TO_FLAP
+    }
+
+    const fn is_broken(&self) -> bool {
+        self.has_just_failed || self.is_flapping()
+    }
 }
 
 /// The paths at one moment, by the lives of the members.
@@ -33,7 +70,8 @@ pub(super) struct Paths(BTreeMap<u64, Path>);
 impl Paths {
     pub(super) fn now(cluster: &Cluster, suspects: &BTreeMap<NodeId, Suspicion>) -> Self {
         let path = |member: cluster_manager::MemberInfo| {
-            let works = member.state == State::Alive && suspects.get(&member.node) != Some(&Suspicion::Confirmed);
+            let suspicion = suspects.get(&member.node).filter(|it| it.life == member.life.get());
+            let works = member.state == State::Alive && !suspicion.is_some_and(Suspicion::is_broken);
             (member.life.get(), if works { Path::Works } else { Path::Broken })
         };
         Self(cluster.members().into_iter().map(path).collect())

@@ -1,17 +1,17 @@
 //! Failure detection for the arbiter: follows membership's events, and probes the members whose links have failed.
 //!
 //! Membership overlooks a single broken path, since other members probe on this node's behalf. But requests are not
-//! relayed, so a failed link makes its member a *suspect*, and a direct probe settles the matter.
+//! relayed, so a failed link or membership's doubt makes a member a *suspect*, and direct probes settle the matter.
 //!
 //! Only proof that a process has ended may mark its *row*, its entry in the store's membership table, for eviction
 //! here. Eviction deletes the row and frees its shards. A silent process may still reach the store.
 //!
-//! The *arbiter* is the store in its role of granting shards. A confirmed suspect counts as unreached when the
-//! heartbeat loop decides who serves. An *interval* is the time between two heartbeats, and `Timing::late` is three.
+//! The *arbiter* is the store in its role of granting shards. A suspect that fails them counts as unreached when
+//! the heartbeat loop decides who serves. An *interval* is the time between two heartbeats, and `Timing::late` is three.
 
 use cluster_manager::cluster::Events;
 use cluster_manager::types::{Claim, Delivery, EventKind, Finding};
-use cluster_manager::{Channel, Cluster, MessageError, NodeId, PeerError, Request};
+use cluster_manager::{Channel, MessageError, NodeId, PeerError, Request};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
@@ -37,14 +37,22 @@ pub(super) async fn follow(context: &ArbiterContext, mut events: Events) {
             // takes a new row.
             EventKind::Left(member) | EventKind::Away(member) => handle_end(context, &member.claim),
             EventKind::Joined(_) | EventKind::Alive(_) => handle_arrival(context),
-            EventKind::LinkDown { node, .. } | EventKind::BreakerOpen(node) => {
-                context.state().suspects.entry(node.clone()).or_insert(Suspicion::Raised);
-                context.has_suspects.notify_one();
-            }
+            EventKind::LinkDown { node, .. } | EventKind::BreakerOpen(node) => suspect(context, node),
+            EventKind::Suspected(member, _) => suspect(context, &member.claim.node),
             _ => {}
         }
     }
     std::future::pending().await
+}
+
+fn suspect(context: &ArbiterContext, node: &NodeId) {
+    let Some(member) = context.cluster.upgrade().and_then(|cluster| cluster.member(node.as_str())) else { return };
+    let life = member.life.get();
+    let suspects = &mut context.state().suspects;
+    if suspects.get(node).is_none_or(|known| known.life != life) {
+        suspects.insert(member.node, Suspicion::new(life));
+    }
+    context.has_suspects.notify_one();
 }
 
 /// Sends heartbeats more often for a while, because a member that arrives is about to change the rows.
@@ -67,7 +75,7 @@ fn handle_end(context: &ArbiterContext, Claim { node, life, .. }: &Claim) {
 pub(super) async fn probe(context: &ArbiterContext) {
     loop {
         let Some(cluster) = context.cluster.upgrade() else { return std::future::pending().await };
-        let suspects = prune_suspects(context, &cluster);
+        let suspects = prune_suspects(context);
         let probe = async |node: &NodeId| {
             let outcome = cluster.call(node, Request::new(PROBE, "", context.timing.late())).await;
             matches!(outcome, Ok(_) | Err(MessageError::Peer(PeerError::Refused { .. })))
@@ -75,11 +83,7 @@ pub(super) async fn probe(context: &ArbiterContext) {
         let outcomes = join_all(suspects.iter().map(probe)).await;
         drop(cluster);
         for (node, was_reached) in suspects.iter().zip(outcomes) {
-            if was_reached {
-                context.state().suspects.remove(node);
-            } else {
-                context.state().suspects.insert(node.clone(), Suspicion::Confirmed);
-            }
+            context.state().suspects.entry(node.clone()).and_modify(|suspicion| suspicion.handle_probe(was_reached));
         }
         if suspects.is_empty() {
             context.has_suspects.notified().await;
@@ -89,11 +93,15 @@ pub(super) async fn probe(context: &ArbiterContext) {
     }
 }
 
-/// Drops the suspects that have no row, or that membership itself has given up, and returns the others.
-fn prune_suspects(context: &ArbiterContext, cluster: &Cluster) -> Vec<NodeId> {
+/// Drops the suspects that are cleared or have no row, and returns the others.
+fn prune_suspects(context: &ArbiterContext) -> Vec<NodeId> {
     let state = &mut *context.state();
-    let has_row = |node: &NodeId| state.registration.peers.running().any(|peer| peer.description.name == node.as_str());
-    let is_live = |node: &NodeId| cluster.member(node.as_str()).is_some_and(|member| member.state.is_live());
-    state.suspects.retain(|node, _| has_row(node) && is_live(node));
+    state.suspects.retain(|_, suspicion| {
+        let peer = state.registration.peers.running().find(|peer| peer.description.life == suspicion.life);
+        if peer.is_some_and(|peer| peer.is_late) {
+            suspicion.handle_pause();
+        }
+        peer.is_some() && !suspicion.is_cleared()
+    });
     state.suspects.keys().cloned().collect()
 }

@@ -25,6 +25,7 @@ use super::claims::{Claims, Lease};
 use super::description::Description;
 use super::paths::{Path, Paths};
 use super::peers::{ANY_BEAT, Peer, Peers};
+use super::sides::LosingTime;
 use super::startup::Startup;
 use super::timing::Timing;
 use crate::planted::Bug;
@@ -59,8 +60,7 @@ struct Row {
     stored: Option<ConfirmedRow>,
     /// Whether a body was sent and not confirmed, so that the store may have either version.
     is_body_in_doubt: bool,
-    /// Since when this server has been on the losing side of a partition.
-    losing_since: Option<Instant>,
+    losing_time: LosingTime,
 }
 
 struct ConfirmedRow {
@@ -290,11 +290,6 @@ impl Registration {
         is_news
     }
 
-    /// A heartbeat has failed. Without current rows, no time counts towards losing a partition.
-    pub(super) const fn handle_failure(&mut self) {
-        self.row.losing_since = None;
-    }
-
     /// Takes a new row, which waits like that of a newcomer.
     pub(super) fn replace_row(&mut self, now: Instant) {
         self.abandoned.insert(self.row.id);
@@ -324,8 +319,7 @@ impl Registration {
             return Err(Loss::GroupTaken);
         }
         let is_losing = stored.description.is_server && view.is_on_losing_side();
-        self.row.losing_since = is_losing.then(|| self.row.losing_since.unwrap_or(now));
-        if self.row.losing_since.is_some_and(|since| now - since >= self.timing.budget) {
+        if self.row.losing_time.handle_choice(now, is_losing, self.timing) {
             return Err(Loss::Partition);
         }
         self.description.is_server |= matches!(view.admission(), Admission::Admitted);
@@ -418,7 +412,7 @@ impl Row {
         let hash = blake3::hash(format!("{number} {handle} {life} {name}").as_bytes());
         // The id has 63 bits, because SQL's integers are signed.
         let id = u64::from_be_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes")) >> 1;
-        Self { number, id, beat: 0, stored: None, is_body_in_doubt: false, losing_since: None }
+        Self { number, id, beat: 0, stored: None, is_body_in_doubt: false, losing_time: LosingTime::default() }
     }
 
     fn may_claim(&self, group: u32) -> bool {

@@ -4,9 +4,35 @@
 //! shards.
 //!
 //! Each server's row lists the processes that it cannot reach. The choice must depend on nothing but the rows, so that
-//! every node, of any release, computes the same.
+//! every node, of any release, computes the same. So a newer rule applies only if all rows say that they know it.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::description::Description;
+use super::timing::Timing;
+
+/// For how long a server has been on the losing side, less the time for which it has not. A bad path has good moments,
+/// which must not restart the wait.
+#[derive(Default)]
+pub(super) struct LosingTime {
+    balance: Duration,
+    /// The time of the last choice, and whether the server lost it.
+    last: Option<(Instant, bool)>,
+}
+
+impl LosingTime {
+    /// Returns whether the server must now give way.
+    pub(super) fn handle_choice(&mut self, now: Instant, is_losing: bool, timing: Timing) -> bool {
+        let Some((then, was_losing)) = self.last.replace((now, is_losing)) else { return false };
+        let passed = now - then;
+        // After a longer gap, as in an outage of the store, the others need time to correct their rows.
+        let has_lost_throughout = was_losing && is_losing && passed <= timing.call_timeout();
+        self.balance = if has_lost_throughout { self.balance + passed } else { self.balance.saturating_sub(passed) };
+        self.balance >= timing.budget
+    }
+}
 
 /// Whether either process says that it cannot reach the other. A `life` is the id of one run of a process.
 pub(super) fn are_apart(a: &Description, b: &Description) -> bool {
@@ -14,7 +40,7 @@ pub(super) fn are_apart(a: &Description, b: &Description) -> bool {
 }
 
 /// Takes the servers from the oldest to the youngest, and returns whether each goes on. The server with the most broken
-/// paths gives way first, and among equals the youngest.
+/// paths gives way first, and among equals the youngest that is not the last server of a group.
 pub(super) fn choose(servers: &[&Description]) -> Vec<bool> {
     let count = servers.len();
     let mut stays = vec![true; count];
@@ -24,13 +50,30 @@ pub(super) fn choose(servers: &[&Description]) -> Vec<bool> {
     let apart_from = |a: usize| Vec::from_iter((0..count).filter(|b| a != *b && are_apart(servers[a], servers[*b])));
     let apart = Vec::from_iter((0..count).map(apart_from));
     let mut broken = Vec::from_iter(apart.iter().map(Vec::len));
-    while let Some(worst) = (0..count).filter(|it| stays[*it] && broken[*it] > 0).max_by_key(|it| broken[*it]) {
+    let spares_last_servers = servers.iter().all(|server| server.spares_last_servers);
+    let is_last = |server: usize, stays: &[bool]| {
+        let others = (0..count).filter(|other| *other != server && stays[*other]);
+        let has_other_server = |group| others.clone().any(|other| servers[other].groups.contains(group));
+        spares_last_servers && !servers[server].groups.iter().all(has_other_server)
+    };
+    while let Some(worst) =
+        (0..count).filter(|it| stays[*it] && broken[*it] > 0).max_by_key(|it| (broken[*it], !is_last(*it, &stays)))
+    {
         stays[worst] = false;
         apart[worst].iter().for_each(|other| broken[*other] -= 1);
     }
     // A server is taken back if all the servers that it cannot reach have given way after it.
     for server in 0..count {
         stays[server] = apart[server].iter().all(|other| !stays[*other]);
+    }
+    // So is a group's last server, if it competes with none of those for a group. But a newcomer must reach all servers,
+    // so one that is cut off from all of several others would keep its own successor out.
+    for server in 0..count {
+        let competes = |other: &usize| stays[*other] && !servers[*other].groups.is_disjoint(&servers[server].groups);
+        let reaches = |other: usize| other != server && stays[other] && !apart[server].contains(&other);
+        let is_cut_off = apart[server].len() > 1 && !(0..count).any(reaches);
+        let is_spared = is_last(server, &stays) && !is_cut_off && !apart[server].iter().any(competes);
+        stays[server] |= is_spared;
     }
     stays
 }
@@ -56,6 +99,21 @@ mod tests {
         assert_eq!(chosen(4, &[(0, 1), (0, 2), (3, 1), (3, 2)]), [1, 2]);
         assert_eq!(chosen(3, &[(2, 1)]), [0, 1]);
         assert_eq!(chosen(3, &[(0, 1), (0, 2), (1, 2)]), [0]);
+    }
+
+    /// Otherwise each end of the path would wait for the other to give way.
+    #[test]
+    fn the_last_server_of_a_group_is_spared_only_if_all_know_that_rule() {
+        let server = |life, group| Description {
+            life,
+            groups: [group].into(),
+            spares_last_servers: true,
+            ..Description::default()
+        };
+        let mut all = [server(0, 7), server(1, 7), Description { unreached: [1].into(), ..server(2, 8) }];
+        assert_eq!(choose(&all.each_ref()), [true, false, true]);
+        all[1].spares_last_servers = false;
+        assert_eq!(choose(&all.each_ref()), [true, true, false]);
     }
 
     #[test]

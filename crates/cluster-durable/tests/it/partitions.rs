@@ -32,7 +32,7 @@ fn one_side_serves(replicas: &mut Replicas, winners: &[usize], losers: &[usize])
 }
 
 /// Its nodes are of different ages, the first being the oldest.
-fn started_in_order(count: usize, bug: Option<Bug>) -> Replicas {
+pub(crate) fn started_in_order(count: usize, bug: Option<Bug>) -> Replicas {
     let mut replicas = Replicas::empty(bug);
     for _ in 0..count {
         replicas.start(1);

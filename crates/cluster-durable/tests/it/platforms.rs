@@ -183,6 +183,22 @@ fn lost_machines_leave_no_problem_behind() {
 }
 
 #[test]
+fn a_killed_replica_is_forgotten_although_rollouts_replace_all_that_saw_it_end() {
+    let mut replicas = Replicas::of(3, None);
+    replicas.spacing = S;
+    replicas.crash(0);
+    replicas.world.run_for(S);
+    for old in 1..=4 {
+        replicas.start(1);
+        replicas.settle();
+        replicas.stop(&[old]);
+    }
+    assert!(replicas.world.cluster(6).member("n000").is_some(), "the last newcomer has heard of it");
+    replicas.world.run_for(12 * P);
+    assert!([5, 6].iter().all(|node| replicas.world.cluster(*node).member("n000").is_none()));
+}
+
+#[test]
 fn clocks_that_are_an_hour_off_change_nothing() {
     let mut replicas = Replicas::of(3, None);
     let began = replicas.now();
@@ -197,7 +213,7 @@ fn clocks_that_are_an_hour_off_change_nothing() {
     assert_no_failure(&mut replicas);
 }
 
-struct Visits;
+pub(crate) struct Visits;
 
 impl Entity for Visits {
     const CHANNEL: Channel = Channel(101);

@@ -197,6 +197,17 @@ impl Replicas {
         self.load().calls.iter().filter(|call| matches!(call.end, Some((_, Err(_))))).cloned().collect()
     }
 
+    /// Runs until the requests of the next `span` have ended. Returns how many have failed, and how many there were.
+    pub(crate) fn failures_during(&mut self, span: Duration) -> (usize, usize) {
+        let first = self.load().calls.len();
+        self.world.run_for(span);
+        let sent = first..self.load().calls.len();
+        self.until(30 * S, "they end", |replicas| {
+            replicas.load().calls[sent.clone()].iter().all(|it| it.end.is_some())
+        });
+        (self.load().calls[sent.clone()].iter().filter(|it| matches!(it.end, Some((_, Err(_))))).count(), sent.len())
+    }
+
     /// By key.
     fn marks(&mut self) -> Vec<Vec<usize>> {
         let ready = self.running().into_iter().find(|node| self.health(*node).is_ready()).unwrap();
