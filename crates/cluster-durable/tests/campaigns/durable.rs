@@ -1,6 +1,7 @@
 //! Durable state under faults of network and operator, and under faults of its store.
 //! `SIMULATION_SEED=1000..1500` tries other seeds.
 
+mod lateness;
 mod platform;
 mod process;
 mod sequences;
@@ -20,6 +21,9 @@ use cluster_testkit::{Nemesis, SimStore, Simulation, StaleServer, StoreCosts, St
 use process::{Accounts, KEYS, LONG, Way, member};
 
 const NOT_CONSERVED: &str = "money is not conserved";
+
+/// When the nemesis is stopped.
+const END: Duration = Duration::from_secs(160);
 
 async fn disturb_store(nemesis: &Nemesis) {
     let store = nemesis.shared::<SimStore<Tables>>();
@@ -102,7 +106,7 @@ fn simulation_of(arbiter: Arbiter, way: Way, bug: Option<Bug>) -> Simulation {
         .sharing(World::new)
         .sharing(store)
         .system(move |node| member(node, (arbiter, way), bug))
-        .nemesis(10 * S..160 * S, move |nemesis| async move {
+        .nemesis(10 * S..END, move |nemesis| async move {
             let faults = async {
                 match arbiter {
                     Arbiter::Store => platform::run(nemesis.clone()).await,
@@ -111,8 +115,16 @@ fn simulation_of(arbiter: Arbiter, way: Way, bug: Option<Bug>) -> Simulation {
                 }
             };
             let damage = sequences::damage_rows(&nemesis);
-            tokio::join!(biased; faults, disturb_store(&nemesis), add_stale_servers(&nemesis), damage).0?;
-            audit(&nemesis, way).await
+            let delays = lateness::disturb(&nemesis);
+            let run = async {
+                tokio::join!(biased; faults, disturb_store(&nemesis), add_stale_servers(&nemesis), damage, delays).0?;
+                audit(&nemesis, way).await?;
+                if arbiter == Arbiter::Store {
+                    lateness::disturb_for_long(&nemesis, END).await;
+                }
+                Ok(())
+            };
+            lateness::watching(&nemesis, run).await
         })
         .then_quiet(S)
         .at_the_end("the history is linearizable", |end| end.shared::<Mutex<World>>().lock().unwrap().history.check())
@@ -146,6 +158,12 @@ fn money_is_conserved_across_groups() {
 fn a_planted_run_of_a_cancelled_timer_is_found() {
     let simulation = simulation_of(Arbiter::Store, Way::ThroughTransit, Some(Bug::RunsWithdrawnMessages));
     assert!(simulation.seeds([0]).try_run().is_err_and(|failure| failure.to_string().contains(NOT_CONSERVED)));
+}
+
+#[test]
+fn a_planted_hold_on_unserved_shards_is_found() {
+    let run = |seed| simulation(Arbiter::Store, Some(Bug::KeepsUnservedShards)).seeds([seed]).try_run().err();
+    assert!((0..20).filter_map(run).any(|failure| failure.to_string().contains(lateness::KEPT)));
 }
 
 #[test]

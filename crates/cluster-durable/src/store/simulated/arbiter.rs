@@ -50,6 +50,11 @@ impl Nodes {
         self.rows.len()
     }
 
+    /// The id of the row that holds a shard.
+    pub(super) fn holder(&self, owner: Owner) -> Option<u64> {
+        owner.node.filter(|id| self.rows.contains_key(id))
+    }
+
     pub(super) fn arbitrate(&mut self, groups: &mut [GroupRows], heartbeat: &Heartbeat, clock_us: u64) -> Ruling {
         let Heartbeat { id, beat, .. } = *heartbeat;
         self.heartbeats += 1;

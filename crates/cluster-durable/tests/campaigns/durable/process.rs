@@ -12,6 +12,7 @@ use cluster_testkit::{SimNode, SimStore};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+use super::lateness::Connection;
 use super::sequences::LANES;
 use super::transit::{self, Step, Transit};
 
@@ -114,6 +115,7 @@ pub(super) async fn member(node: SimNode, (arbiter, way): (Arbiter, Way), bug: O
     settings.arbiter = Some(arbiter);
     settings.plant(bug);
     node.expose(SimStore::clone(&store));
+    let store = Connection::exposed(&node, store);
     // As a supervisor would restart the process.
     if way == Way::ThroughTransit {
         let transit = Durable::new(&cluster, "transit", transit::SHARDS)?;
