@@ -30,7 +30,7 @@ use super::shard::freshness::{Freshness, KnownHead};
 use crate::encoding::format::millis;
 use crate::planted::Bug;
 use crate::settings::Settings;
-use crate::store::calls::{bounded, check_count};
+use crate::store::calls::{bounded, check_count, is_timeout};
 use crate::store::{Arbiter, Commit, Found, Group, Head, Lookup, Now, Page, Position, Proven, Scans, Store};
 use crate::sync::lock;
 use crate::wire::Refusal;
@@ -61,6 +61,19 @@ pub(crate) struct Opened {
     pub(crate) group: Group,
     /// The highest `Entity::VERSION` that has written the group, or `None` if the store does not implement `find`.
     pub(crate) version: Option<u32>,
+}
+
+/// A failed call, which health shows already as a problem of the store.
+pub(crate) struct CallError {
+    pub(crate) problem: String,
+    /// A locked table fails its own reads while other calls succeed, so no row may be blamed for a timeout.
+    pub(crate) is_timeout: bool,
+}
+
+impl From<CallError> for String {
+    fn from(error: CallError) -> Self {
+        error.problem
+    }
 }
 
 /// The heads that came with an answer, by shard.
@@ -142,11 +155,11 @@ impl Database {
         Time { instant: Instant::now(), now: self.now(), latency }
     }
 
-    async fn call<T>(&self, what: &str, call: impl Future<Output = io::Result<T>>) -> Result<T, String> {
+    async fn call<T>(&self, what: &str, call: impl Future<Output = io::Result<T>>) -> Result<T, CallError> {
         let began = Instant::now();
         let outcome = bounded(call).await;
         let problem = self.note(what, began, outcome.as_ref().err());
-        outcome.map_err(|_noted| problem.unwrap_or_default())
+        outcome.map_err(|error| CallError { problem: problem.unwrap_or_default(), is_timeout: is_timeout(&error) })
     }
 
     /// Records the end of a call. If the call has failed, this reports the problem and returns its text.
@@ -176,7 +189,7 @@ impl Database {
     }
 
     /// A node must not date one message by its own clock and the next by the store's.
-    async fn learn_clock(&self) -> Result<(), String> {
+    async fn learn_clock(&self) -> Result<(), CallError> {
         if self.clock.read().is_none() {
             self.call("tell its time", self.clock.poll(&[], self.now())).await?;
         }
@@ -245,7 +258,7 @@ impl Database {
         known: &[KnownHead],
         lookups: &[Lookup],
         len_max: usize,
-    ) -> Result<Vec<Option<Found>>, String> {
+    ) -> Result<Vec<Option<Found>>, CallError> {
         let shards = Vec::from_iter(BTreeSet::from_iter(known.iter().map(|known| known.shard)));
         let read = async {
             let answer = self.store.read_proven(self.group, &shards, lookups, len_max).await?;
@@ -263,11 +276,11 @@ impl Database {
             let heads = self.store.commit(self.group, commits).await?;
             check_count(&heads, commits.len()).map(|()| heads)
         };
-        self.call("commit", commit).await
+        Ok(self.call("commit", commit).await?)
     }
 
     /// Reads due messages. `known` has an entry for each scan. A page that is out of date is `None`.
-    pub(crate) async fn due(&self, known: &[KnownHead], scans: &Scans) -> Result<Vec<Option<Page>>, String> {
+    pub(crate) async fn due(&self, known: &[KnownHead], scans: &Scans) -> Result<Vec<Option<Page>>, CallError> {
         let read = async {
             let answer = self.store.due_proven(self.group, scans).await?;
             check_count(&answer.rows, known.len())?;
@@ -303,6 +316,6 @@ impl Database {
 
     /// Deletes up to `limit` expired receipts, which remember the outcomes of requests, and returns their count.
     pub(crate) async fn expire(&self, shards: &[u32], limit: u32) -> Result<u32, String> {
-        self.call("delete old ids", self.store.expire(self.group, shards, limit)).await
+        Ok(self.call("delete old ids", self.store.expire(self.group, shards, limit)).await?)
     }
 }

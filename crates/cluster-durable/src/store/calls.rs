@@ -11,6 +11,8 @@ use cluster_manager::failure::backoff::Doubling;
 use futures_util::FutureExt as _;
 use tokio::time::timeout;
 
+use super::StoreError;
+
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
 const BACKOFF: Doubling = Doubling::new(Duration::from_millis(8), Duration::from_millis(250));
@@ -61,6 +63,13 @@ pub(super) async fn with_cause<T>(part: impl Future<Output = T>, cause: impl FnO
     let outcome = part.await;
     guard.0.take();
     outcome
+}
+
+/// Whether a call has given up waiting, for a lock or for its answer. Such a failure says nothing of any row.
+pub(crate) fn is_timeout(error: &io::Error) -> bool {
+    // These are PostgreSQL's `lock_not_available` and `query_canceled`, and SQLite's `SQLITE_BUSY`.
+    let code = StoreError::find(error).and_then(StoreError::code);
+    error.kind() == io::ErrorKind::TimedOut || matches!(code, Some("55P03" | "57014" | "5"))
 }
 
 pub(crate) fn check_count<T>(rows: &[T], count: usize) -> io::Result<()> {

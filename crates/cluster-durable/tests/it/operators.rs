@@ -1,5 +1,7 @@
 //! What an operator sees of a group, and what a retry or a drop does.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster_durable::store::Tables;
@@ -8,9 +10,9 @@ use cluster_testkit::{StaleServer, StoreFault};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use crate::fleet::{Fleet, MS, S, Step, append, tell};
+use crate::fleet::{Fleet, MS, S, SHARDS, Step, Texts, append, tell};
 use crate::node::Log;
-use crate::wrapper::Methods;
+use crate::wrapper::{Locked, Methods};
 
 fn require(part: &str) -> Step {
     Step::Require(part.into())
@@ -304,4 +306,24 @@ fn the_layers_metrics_are_on_the_page_and_every_sample_is_still_in_the_table() {
     for sample in metrics.samples() {
         assert!(cluster_manager::metrics::TABLE.iter().any(|known| sample.name.starts_with(known.name)), "{sample:?}");
     }
+}
+
+#[test]
+fn a_locked_table_is_blamed_on_the_store_and_on_no_message_or_key() {
+    let mut fleet = Fleet::without_servers(SHARDS, MS, Methods::All);
+    let is_locked = Arc::new(AtomicBool::new(false));
+    fleet.start_on(1, Texts::<1>, SHARDS, Arc::new(Locked(fleet.store.pool(4), Arc::clone(&is_locked)))).unwrap();
+    fleet.ask("cached", &[append("x")]).unwrap();
+    is_locked.store(true, Ordering::Relaxed);
+    fleet.ask("cached", &[tell("k", &[append("y")])]).unwrap();
+    for _ in 0..40 {
+        drop(fleet.begin("not cached", &[]));
+        fleet.ask("cached", &[append("x")]).unwrap();
+        fleet.world.run_for(6 * S);
+        assert!(fleet.problem(1, "durable_store_fails").unwrap().contains("its locks"));
+        assert_eq!(["durable_message_fails", "durable_key_fails"].map(|kind| fleet.problem(1, kind)), [None, None]);
+    }
+    is_locked.store(false, Ordering::Relaxed);
+    fleet.drain_to(0, 70 * S);
+    assert_eq!(fleet.text("k"), "y");
 }

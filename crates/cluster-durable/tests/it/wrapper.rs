@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_durable::store::{
     Bytes, Commit, Group, Head, Heartbeat, Lookup, Message, Position, Ruling, Store, async_trait,
@@ -82,5 +83,41 @@ impl<S: Store> Store for RefusesFences<S> {
 
     async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
         self.0.arbitrate(heartbeat).await
+    }
+}
+
+/// A store whose reads of states and messages hang while the flag is set. Its other calls go on, as beside a locked table.
+pub(crate) struct Locked<S>(pub(crate) S, pub(crate) Arc<AtomicBool>);
+
+impl<S: Sync> Locked<S> {
+    async fn unlocked(&self) -> &S {
+        if self.1.load(Ordering::Relaxed) { std::future::pending().await } else { &self.0 }
+    }
+}
+
+#[async_trait]
+impl<S: Store> Store for Locked<S> {
+    async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group> {
+        self.0.open(name, shards, origin).await
+    }
+
+    async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head> {
+        self.0.fence(group, shard, token).await
+    }
+
+    async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
+        self.unlocked().await.read(group, lookups).await
+    }
+
+    async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
+        self.0.commit(group, commits).await
+    }
+
+    async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
+        self.unlocked().await.due(group, after, now, limit).await
+    }
+
+    async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {
+        self.0.expire(group, shards, limit).await
     }
 }

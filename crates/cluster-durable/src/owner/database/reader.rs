@@ -16,7 +16,7 @@ use hashlink::LruCache;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::Database;
+use super::{CallError, Database};
 use crate::owner::admission::batch_size::{BatchSizer, Size};
 use crate::owner::admission::deadlines::Priority;
 use crate::owner::admission::fair_queue::{Arrival, FairQueue};
@@ -211,9 +211,9 @@ impl Reader {
                     failures = 0;
                     self.answer(batch, found);
                 }
-                Err(problem) => {
+                Err(error) => {
                     lock(&self.state).sizer.handle_failure(weight, began.elapsed());
-                    failures = if self.handle_failure(batch, problem) { 0 } else { failures + 1 };
+                    failures = if self.handle_failure(batch, error) { 0 } else { failures + 1 };
                 }
             }
             // The call may have queued a retry or ended an outage, which gives the other lane work.
@@ -273,7 +273,7 @@ impl Reader {
         None
     }
 
-    async fn call(&self, batch: &Batch) -> Result<Vec<Option<Found>>, String> {
+    async fn call(&self, batch: &Batch) -> Result<Vec<Option<Found>>, CallError> {
         let all =
             batch.entries.iter().flat_map(|entry| entry.lookups.iter().map(|lookup| (entry.known, lookup.clone())));
         let (known, lookups): (Vec<_>, Vec<_>) = all.unzip();
@@ -300,7 +300,7 @@ impl Reader {
 
     /// Queues a failed batch again, halves it, or quarantines its only key. Returns whether the store has answered
     /// since the batch last failed.
-    fn handle_failure(&self, mut batch: Batch, problem: String) -> bool {
+    fn handle_failure(&self, mut batch: Batch, error: CallError) -> bool {
         let answers = self.database.answers();
         let is_first_failure = batch.answers == 0;
         let is_store_up = std::mem::replace(&mut batch.answers, answers) < answers;
@@ -308,7 +308,7 @@ impl Reader {
         let mut state = lock(&self.state);
         // The answers before a first failure may be older than the outage.
         if !(is_first_failure && is_store_up) {
-            state.outage = (!is_store_up).then(|| problem.clone());
+            state.outage = (!is_store_up).then(|| error.problem.clone());
         }
         if !is_store_up || Bug::RepeatsFailedReads.is_planted() {
             state.retries.push_back(batch);
@@ -322,14 +322,17 @@ impl Reader {
             let entry = batch.entries.remove(0);
             state.quarantined.insert(entry.key.clone(), ());
             drop(state);
-            self.refuse_unreadable(entry, &problem);
+            self.refuse_unreadable(entry, error);
         }
         is_store_up
     }
 
-    fn refuse_unreadable(&self, Entry { key, answer, .. }: Entry, problem: &str) {
-        let reason = format!("the row of the key {key:?} is unreadable: {problem}");
-        self.database.monitor.report(Problem::KeyFails, &reason);
+    fn refuse_unreadable(&self, Entry { key, answer, .. }: Entry, error: CallError) {
+        let mut reason = error.problem;
+        if !error.is_timeout {
+            reason = format!("the row of the key {key:?} is unreadable: {reason}");
+            self.database.monitor.report(Problem::KeyFails, &reason);
+        }
         let _ = answer.send(Err(Refusal::Again(reason)));
     }
 }

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::encoding::format::DEFAULT_MESSAGE_LEN_MAX;
 use crate::owner::admission::batch_size::BatchSizer;
 use crate::owner::context::GroupContext;
+use crate::owner::database::CallError;
 use crate::owner::health::monitor::Problem;
 use crate::owner::scheduler::{ROWS_MIN, Unreadable};
 use crate::owner::shard::freshness::KnownHead;
@@ -61,12 +62,12 @@ pub(crate) async fn run(group: Arc<GroupContext>) {
                 next_read_at += expired_credit + Duration::from_secs(rows as u64) / rate;
                 failures = 0;
             }
-            Err(problem) => {
+            Err(error) => {
                 sizer.handle_failure(read.scans.scans.iter().map(|scan| scan.limit as usize).sum(), began.elapsed());
                 if let Some(unreadable) =
                     group.scheduler.update(|scheduler| scheduler.handle_read_failure(read, answers, Instant::now()))
                 {
-                    report_unreadable(&group, unreadable, &problem).await;
+                    report_unreadable(&group, unreadable, error).await;
                 }
                 failures += 1;
                 next_read_at = next_read_at.max(Instant::now() + pause_after(failures));
@@ -96,7 +97,7 @@ fn known_head(group: &GroupContext, term: Term) -> KnownHead {
 }
 
 /// Shows an unreadable message in health. If the store can still tell its key, the scans go on past the message.
-async fn report_unreadable(group: &GroupContext, unreadable: Unreadable, problem: &str) {
+async fn report_unreadable(group: &GroupContext, unreadable: Unreadable, error: CallError) {
     let whose = match unreadable {
         Unreadable::Key(key) => format!("for the key {key:?}"),
         Unreadable::After(term, after) => match group.database.first(&after).await {
@@ -108,5 +109,7 @@ async fn report_unreadable(group: &GroupContext, unreadable: Unreadable, problem
             None => format!("in shard {}, the first that is due from {} ms on,", after.shard, after.due),
         },
     };
-    group.monitor.report(Problem::MessageFails, &format!("a message {whose} is unreadable: {problem}"));
+    if !error.is_timeout {
+        group.monitor.report(Problem::MessageFails, &format!("a message {whose} is unreadable: {}", error.problem));
+    }
 }

@@ -112,7 +112,8 @@ async fn find(group: &GroupContext, shard: &Arc<LoadedShard>, mend: &Mend) -> Re
     let after = Position { shard: shard.index(), due: mend.due, id: just_before(&mend.id) };
     let scan = Scan { after, limit: 1, ..Scan::default() };
     let scans = Scans { scans: vec![scan], now: Now::at(mend.due), ..Scans::default() };
-    let mut pages = group.database.due(&[shard.known()], &scans).await.map_err(Refusal::Again)?;
+    let mut pages =
+        group.database.due(&[shard.known()], &scans).await.map_err(|error| Refusal::Again(error.problem))?;
     let page = pages.pop().flatten().ok_or_else(Refusal::stale_answer)?;
     Ok(page.messages.into_iter().find(|message| message.position.id == mend.id && message.key == mend.key))
 }
