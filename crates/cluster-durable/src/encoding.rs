@@ -7,5 +7,6 @@ pub(crate) mod json;
 pub(crate) mod message_id;
 pub(crate) mod record;
 pub(crate) mod request_id;
+pub(crate) mod strict_json;
 pub(crate) mod trace;
 pub(crate) mod unknown_fields;

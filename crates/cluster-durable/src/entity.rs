@@ -111,6 +111,12 @@ pub trait Entity: Send + Sync + Sized + 'static {
         state: &mut Self::State,
         request: Self::Request,
     ) -> impl Future<Output = Result<Self::Reply, HandlerError>> + Send;
+
+    /// Whether an operator may send this request with `cluster durable ask`. By default, none is allowed. Allow those
+    /// that mend a key, such as one that settles a payment in doubt. They pass none of the checks in your own routes.
+    fn operator_may_ask(_request: &Self::Request) -> bool {
+        false
+    }
 }
 
 /// The constants of an entity type, for code that is not generic.

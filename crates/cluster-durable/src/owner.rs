@@ -77,7 +77,7 @@ pub(crate) fn start(
     let owner = Owner { group: context(), _loops: ended.clone().drop_guard() };
     group.address.shards.serve_under(arbiter, owner, group.settings.weight)?;
 
-    let inspector = Arc::new(Inspector::new(context()));
+    let inspector = Arc::new(Inspector::new(cluster, context()));
     Layers::of(cluster).add(&inspector);
     let index = poller.add(group);
     let monitored = context();

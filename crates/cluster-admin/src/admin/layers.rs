@@ -1,14 +1,14 @@
 //! `/layers`: the routes that layers add for their groups of shards. Any node takes a request, and passes it to a member
 //! that has the layer, so an agent needs none of its code.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection};
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
+use axum::{Extension, Json};
 use cluster_manager::layers::{Layer, LayerError, LayerRequest, Layers};
 use cluster_manager::{Channel, ChannelTaken, Cluster, Context, Fate, HandlerError, NodeId, Router, TypedRequest};
 use futures_util::future::join_all;
@@ -20,6 +20,7 @@ use serde_json::{Map, Value};
 use super::Shared;
 use super::answers::{Answer, Refused, query, wrong};
 use super::verbs::json_body;
+use super::visitor::Visitor;
 use crate::calls::{self, AT_ONCE};
 
 const STATUS_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -27,6 +28,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A change may run the application's code.
 pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(75);
+
+/// The parameter that tells a layer who makes a change. Only this file sets it.
+const OPERATOR: &str = "operator";
 
 type Parameters = BTreeMap<String, String>;
 type Object = Map<String, Value>;
@@ -41,7 +45,7 @@ impl TypedRequest for AskStatus {
     type Reply = (Vec<String>, String);
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct AskLayer {
     layer: String,
     group: String,
@@ -50,8 +54,22 @@ struct AskLayer {
 
 impl TypedRequest for AskLayer {
     const CHANNEL: Channel = Channel(7);
-    /// `None` if the member does not serve that group with that layer.
-    type Reply = Option<Result<String, LayerError>>;
+    type Reply = LayerReply;
+}
+
+/// `None` if the member does not serve that group with that layer.
+type LayerReply = Option<Result<String, LayerError>>;
+
+/// The name cannot travel among the parameters, because a node of 0.6.0 passes on whatever its visitor has put there.
+#[derive(Debug, Serialize, Deserialize)]
+struct AskLayerAs {
+    operator: String,
+    call: AskLayer,
+}
+
+impl TypedRequest for AskLayerAs {
+    const CHANNEL: Channel = Channel(8);
+    type Reply = LayerReply;
 }
 
 pub(crate) fn serve(router: &Router) -> Result<(), ChannelTaken> {
@@ -60,11 +78,20 @@ pub(crate) fn serve(router: &Router) -> Result<(), ChannelTaken> {
         let groups = join_all(layers.iter().map(|layer| layer.status())).await;
         Ok((cluster.health().await.problems(), Value::from(groups).to_string()))
     })?;
-    router.answer(async |from: Context, AskLayer { layer, group, request }| {
-        let (_, layers) = layers_for(&from, &layer)?;
-        let Some(layer) = layers.into_iter().find(|layer| layer.group() == group) else { return Ok(None) };
-        Ok(Some(layer.answer(request).await.map(|answer| answer.to_string())))
-    })
+    router.answer(async |from: Context, call: AskLayer| answer(&from, call, None).await)?;
+    router.answer(async |from: Context, AskLayerAs { operator, call }| answer(&from, call, Some(operator)).await)
+}
+
+async fn answer(from: &Context, call: AskLayer, operator: Option<String>) -> Result<LayerReply, HandlerError> {
+    let AskLayer { layer, group, mut request } = call;
+    let (_, layers) = layers_for(from, &layer)?;
+    let Some(layer) = layers.into_iter().find(|layer| layer.group() == group) else { return Ok(None) };
+    if request.parameters.contains_key(OPERATOR) {
+        let reason = format!("{OPERATOR:?} is no parameter: the name comes from the certificate that `--as` chooses");
+        return Ok(Some(Err(LayerError::Invalid(reason))));
+    }
+    request.parameters.extend(operator.map(|name| (OPERATOR.to_owned(), name)));
+    Ok(Some(layer.answer(request).await.map(|answer| answer.to_string())))
 }
 
 /// A member has checked its visitor's role. A client must ask over HTTP, where its own is checked.
@@ -97,6 +124,8 @@ pub(super) struct LayerQuery {
     key: Option<String>,
     id: Option<String>,
     prefix: Option<String>,
+    /// A state as JSON.
+    state: Option<String>,
     /// The name of a filter.
     only: Option<String>,
     /// The `next` of the last page.
@@ -157,33 +186,50 @@ pub(super) async fn read(
     uri: Uri,
 ) -> Answer<Json<Object>> {
     let Path((layer, route)) = path.map_err(|error| wrong(error.body_text()))?;
-    pass_on(&shared, layer, LayerRequest { may_change: false, route, parameters: query(&uri)? }).await
+    pass_on(&shared, layer, LayerRequest { may_change: false, route, parameters: query(&uri)? }, None).await
 }
 
 pub(super) async fn change(
     State(shared): State<Shared>,
+    Extension(visitor): Extension<Visitor>,
     path: Result<Path<(String, String)>, PathRejection>,
     body: Result<Json<Parameters>, JsonRejection>,
 ) -> Answer<Json<Object>> {
     let Path((layer, route)) = path.map_err(|error| wrong(error.body_text()))?;
     let parameters = json_body(body, r#"{"group": NAME} with the route's other parameters, all as text"#)?;
-    pass_on(&shared, layer, LayerRequest { may_change: true, route, parameters }).await
+    let operator = visitor.name(shared.cluster.node());
+    pass_on(&shared, layer, LayerRequest { may_change: true, route, parameters }, Some(operator)).await
 }
 
-async fn pass_on(shared: &Shared, layer: String, mut request: LayerRequest) -> Answer<Json<Object>> {
+async fn pass_on(
+    shared: &Shared,
+    layer: String,
+    mut request: LayerRequest,
+    operator: Option<String>,
+) -> Answer<Json<Object>> {
     let group = request.parameters.remove("group").ok_or_else(|| wrong("the parameter `group` is missing"))?;
     let timeout = if request.may_change { CHANGE_TIMEOUT } else { READ_TIMEOUT };
     let servers = servers(shared, Some(&group)).await?;
     let absent = format!("no member serves a group {group:?} with the layer {layer:?}: see `cluster shards`");
     let mut refused = Refused::new(StatusCode::NOT_FOUND, absent);
     let call = AskLayer { layer, group, request };
-    for node in servers {
-        match calls::ask(&shared.cluster, &node, &call, timeout).await {
+    let mut attempts = VecDeque::from_iter(servers.into_iter().map(|node| (node, operator.clone())));
+    while let Some((node, operator)) = attempts.pop_front() {
+        let is_named = operator.is_some();
+        let reply = match operator {
+            Some(operator) => {
+                calls::ask(&shared.cluster, &node, &AskLayerAs { operator, call: call.clone() }, timeout).await
+            }
+            None => calls::ask(&shared.cluster, &node, &call, timeout).await,
+        };
+        match reply {
             Ok(None) => {}
             Ok(Some(Ok(json))) => {
                 return serde_json::from_str(&json).map(Json).map_err(|e| Refused::new(StatusCode::BAD_GATEWAY, e));
             }
             Ok(Some(Err(error))) => return Err(refusal(error)),
+            // A node of 0.6.0 takes no name, so it is asked only if no newer one answers.
+            Err(error) if is_named && calls::is_unserved(&error) => attempts.push_back((node, None)),
             Err(error) => {
                 refused = Refused::new(StatusCode::BAD_GATEWAY, why_silent(&node, &error));
                 let may_be_at_work = error.fate() != Fate::NotSent && !calls::is_unserved(&error);
@@ -216,6 +262,8 @@ mod tests {
         let request = LayerRequest { may_change: true, route: "r".into(), parameters };
         let call = AskLayer { layer: "l".into(), group: "g".into(), request };
         assert_eq!(postcard::to_stdvec(&call).unwrap(), b"\x01l\x01g\x01\x01r\x01\x01k\x01v");
+        let named = AskLayerAs { operator: "o".into(), call };
+        assert_eq!(postcard::to_stdvec(&named).unwrap(), b"\x01o\x01l\x01g\x01\x01r\x01\x01k\x01v");
         let reply: <AskLayer as TypedRequest>::Reply = Some(Err(LayerError::Unavailable("w".into())));
         assert_eq!(postcard::to_stdvec(&reply).unwrap(), b"\x01\x01\x03\x01w");
     }

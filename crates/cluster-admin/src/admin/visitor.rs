@@ -5,7 +5,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
-use cluster_manager::Context;
+use cluster_manager::{Context, NodeId};
 
 use super::answers::Refused;
 use crate::cli::Role;
@@ -33,6 +33,15 @@ impl Visitor {
     pub(super) const fn role(&self) -> Role {
         match self {
             Self::LocalUser(role) | Self::SocketUser(role) | Self::Client(_, role) => *role,
+        }
+    }
+
+    /// Who has asked this node, for the log. Only a client has a name of its own.
+    pub(super) fn name(&self, node: &NodeId) -> String {
+        match self {
+            Self::LocalUser(_) => format!("a user of the admin address of {node}"),
+            Self::SocketUser(_) => format!("a user of the admin socket of {node}"),
+            Self::Client(context, _) => context.node().to_string(),
         }
     }
 

@@ -34,6 +34,15 @@ pub(crate) trait ErasedEntity: Send + Sync {
     /// Whether a request keeps its bytes when it is decoded and encoded again, without the fields that an
     /// `UnknownFields` holds. Only such a request is accepted from a caller with a later `Entity::VERSION`.
     fn reads_all_of(&self, request: &[u8]) -> bool;
+
+    /// Encodes a request that an operator has written as JSON. It is `None` if the entity does not allow it.
+    fn operator_request(&self, json: &str) -> Result<Option<OperatorRequest>, String>;
+}
+
+pub(crate) struct OperatorRequest {
+    pub(crate) bytes: Bytes,
+    /// The fields that this program writes but never reads, as for any caller's request.
+    pub(crate) unread: BTreeSet<u32>,
 }
 
 /// What a handler is run for. A message's attempts count from 1.

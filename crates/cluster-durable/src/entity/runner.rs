@@ -22,10 +22,11 @@ use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::Entity;
-use super::erased::{Cause, ErasedEntity, Input, Output, RunError, StateChange, truncated};
+use super::erased::{Cause, ErasedEntity, Input, OperatorRequest, Output, RunError, StateChange, truncated};
 use super::turn::{Mode, Turn, TurnActions};
 use crate::encoding::format::{self, ROW_OVERHEAD, VALUE_LEN_MAX};
 use crate::encoding::record::{Record, StoredState};
+use crate::encoding::strict_json;
 use crate::encoding::unknown_fields::carrier::without_carried;
 use crate::encoding::unknown_fields::shape::{self, Shaped};
 use crate::encoding::unknown_fields::{self, Merged, Reading};
@@ -49,6 +50,18 @@ impl<E: Entity> ErasedEntity for E {
     fn reads_all_of(&self, request: &[u8]) -> bool {
         let rewrite = || format::encode("", &format::decode::<E::Request>("", request)?, usize::MAX);
         matches!(without_carried(|| catch_unwind(rewrite)), Ok(Ok(rewritten)) if rewritten == request)
+    }
+
+    fn operator_request(&self, json: &str) -> Result<Option<OperatorRequest>, String> {
+        let encode = || {
+            let request = strict_json::parse(json)?;
+            if !E::operator_may_ask(&request) {
+                return Ok(None);
+            }
+            let bytes = format::encode("the request", &request, VALUE_LEN_MAX)?;
+            Ok(Some(OperatorRequest { unread: unread_fields::<E>(&bytes), bytes }))
+        };
+        catch_unwind(encode).map_err(|_panic| "the program has panicked while it read the request")?
     }
 }
 

@@ -1,8 +1,11 @@
 //! What an operator can see and change through the admin interface.
 //!
 //! The `inspector` answers the routes on the node that was asked, and a new route goes there. It gets the number of due
-//! messages from `backlog`. It sends a change to the key's owner, where `retry_or_drop` makes it.
+//! messages from `backlog`. It sends a message's change to the key's owner, where `retry_or_drop` makes it.
 
 pub(crate) mod backlog;
 pub(crate) mod inspector;
 pub(crate) mod retry_or_drop;
+
+/// The target of the lines that say what operators have changed. Users' log filters name it, so it follows no module.
+const LOG_TARGET: &str = "cluster_durable::owner::mender";

@@ -50,6 +50,9 @@ pub(crate) struct Mend {
     pub(crate) due: u64,
     pub(crate) id: Bytes,
     pub(crate) remedy: Remedy,
+    /// Who wants it, for the log. A node of 0.6.0 neither sends nor reads this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) operator: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -153,7 +156,7 @@ mod tests {
             ),
             (Extension::Errors(vec![("k".into(), "i".into())]), b"\x81\xa6Errors\x91\x92\xa1k\xc4\x01i"),
             (
-                Extension::Mend(Mend { key: "k".into(), due: 7, id: "i".into(), remedy: Remedy::Drop }),
+                Extension::Mend(Mend { key: "k".into(), due: 7, id: "i".into(), remedy: Remedy::Drop, operator: None }),
                 b"\x81\xa4Mend\x84\xa3key\xa1k\xa3due\x07\xa2id\xc4\x01i\xa6remedy\xa4Drop",
             ),
             (
@@ -162,8 +165,10 @@ mod tests {
                     due: 7,
                     id: "i".into(),
                     remedy: Remedy::RetryIgnoringUnknownFields,
+operator: Some("o".into()),
                 }),
-                b"\x81\xa4Mend\x84\xa3key\xa1k\xa3due\x07\xa2id\xc4\x01i\xa6remedy\xbaRetryIgnoringUnknownFields",
+                b"\x81\xa4Mend\x85\xa3key\xa1k\xa3due\x07\xa2id\xc4\x01i\xa6remedy\xbaRetryIgnoringUnknownFields\
+                  \xa8operator\xa1o",
             ),
             (
                 Extension::Ask {

@@ -21,6 +21,7 @@ mod migrations;
 mod newcomers;
 mod node;
 mod once;
+mod operator_requests;
 mod operators;
 mod order;
 mod overload;

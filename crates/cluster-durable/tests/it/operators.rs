@@ -19,10 +19,11 @@ fn require(part: &str) -> Step {
 }
 
 impl Fleet {
-    fn call(&mut self, node: usize, route: &str, parameters: &[(&str, &str)]) -> Result<Value, LayerError> {
+    pub(crate) fn call(&mut self, node: usize, route: &str, parameters: &[(&str, &str)]) -> Result<Value, LayerError> {
         let layer = Layers::of(self.world.cluster(node)).all().remove(0);
         let parameters = parameters.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        let request = LayerRequest { may_change: ["retry", "drop"].contains(&route), route: route.into(), parameters };
+        let request =
+            LayerRequest { may_change: ["ask", "retry", "drop"].contains(&route), route: route.into(), parameters };
         self.world.block_on(layer.answer(request))
     }
 
@@ -326,4 +327,15 @@ fn a_locked_table_is_blamed_on_the_store_and_on_no_message_or_key() {
     is_locked.store(false, Ordering::Relaxed);
     fleet.drain_to(0, 70 * S);
     assert_eq!(fleet.text("k"), "y");
+}
+
+#[test]
+fn a_search_by_state_looks_at_one_page_of_keys_and_says_where_to_go_on() {
+    let mut fleet = Fleet::new();
+    fleet.send_all((100..220).map(|key| tell(key, &[append(if key % 55 == 0 { "odd" } else { "usual" })])), 200);
+    fleet.drain_to(0, 10 * S);
+    let wanted = ("state", r#""odd""#);
+    assert_eq!(fleet.call(1, "keys", &[wanted]).unwrap(), json!({ "keys": ["110", "165"], "next": "199" }));
+    assert_eq!(fleet.call(1, "keys", &[wanted, ("limit", "3")]).unwrap(), json!({ "keys": [], "next": "102" }));
+    assert!(matches!(fleet.call(1, "keys", &[("state", "odd")]), Err(LayerError::Invalid(_))));
 }

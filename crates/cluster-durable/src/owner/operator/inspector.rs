@@ -1,12 +1,13 @@
 //! A group's routes, status and metrics in the admin interface. `docs/durable-data.md` describes the routes.
 //!
 //! Data is read straight from the store, so it can be seen while its shard has no owner. Nothing here may write to the
-//! store: a change is sent to the key's owner, where `retry_or_drop` makes it. A new route goes into `answer`.
+//! store: a change is sent to the key's owner. A new route goes into `answer`.
 //!
 //! A *message* waits in the store, while a *request* has a caller that waits. The *backlog* is the messages that are
 //! due and not applied. A new metric needs a `Definition`, a value in `metrics`, a row in `docs/metrics.md`, and a
 //! place in the test below.
 
+mod ask;
 mod messages;
 mod parameters;
 
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use cluster_manager::Cluster;
 use cluster_manager::layers::{Layer, LayerError, LayerRequest, metric};
 use cluster_manager::metrics::{Definition, Kind};
 use cluster_manager::pool::in_words;
@@ -22,6 +24,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::backlog::BacklogCounter;
+use crate::caller::Caller;
 use crate::encoding::format::millis;
 use crate::encoding::json;
 use crate::encoding::record::Record;
@@ -33,6 +36,14 @@ use crate::wire::extension::{KeyRange, Remedy};
 use parameters::Parameters;
 
 const KEYS_BY_DEFAULT: u32 = 100;
+
+/// A search by state reads this many in one call. Each may have 1 MiB.
+const STATES_AT_ONCE: usize = 50;
+
+/// A change gets this long for the key's lock and the store, beside the handler's time. The admin interface waits a
+/// little longer than the sum.
+const SLACK: Duration = Duration::from_secs(20);
+const HANDLER_TIME_MAX: Duration = Duration::from_secs(40);
 
 const REQUESTS: Definition =
     metric("cluster_durable_requests_total", Kind::Counter, "requests and reads that have reached this owner");
@@ -64,6 +75,11 @@ const BUSIEST: Definition = metric(
 pub(crate) struct Inspector {
     group: Arc<GroupContext>,
     backlog: BacklogCounter,
+    caller: Caller,
+}
+
+fn change_timeout(handler_time: Duration) -> Duration {
+    SLACK + handler_time.min(HANDLER_TIME_MAX)
 }
 
 /// Calls the store with a timeout. A failure goes to the operator, and not to the group's health.
@@ -84,8 +100,10 @@ fn show_record(object: &mut Value, name: &str, record: &[u8]) {
 }
 
 impl Inspector {
-    pub(crate) fn new(group: Arc<GroupContext>) -> Self {
-        Self { group, backlog: BacklogCounter::default() }
+    pub(crate) fn new(cluster: &Cluster, group: Arc<GroupContext>) -> Self {
+        // An operator always gives an id, so this caller needs no share in the node's counter.
+        let caller = Caller::new(cluster, Arc::clone(&group.address), Arc::default());
+        Self { group, backlog: BacklogCounter::default(), caller }
     }
 
     /// Counts the backlog on demand. The node's routes hold the inspector only weakly, so they end with this task.
@@ -97,6 +115,7 @@ impl Inspector {
         let prefix = parameters.take("prefix").unwrap_or_default();
         let after = parameters.take("after");
         let range = KeyRange { prefix, after, limit: parameters.limit(KEYS_BY_DEFAULT, KeyRange::LIMIT_MAX)? };
+        let wanted = parameters.optional_json("state")?;
         parameters.finish()?;
         range.check().map_err(LayerError::Invalid)?;
         let database = &self.group.database;
@@ -107,7 +126,25 @@ impl Inspector {
         keys.retain(|key| key.starts_with(&range.prefix));
         let has_more = keys.len() > range.limit as usize;
         keys.truncate(range.limit as usize);
-        Ok(json!({ "keys": keys, "next": keys.last().filter(|_| has_more) }))
+        let next = keys.last().filter(|_| has_more).cloned();
+        if let Some(wanted) = wanted {
+            keys = self.with_state(&keys, &wanted).await?;
+        }
+        Ok(json!({ "keys": keys, "next": next }))
+    }
+
+    /// Those of the keys whose state is shown as this JSON.
+    async fn with_state(&self, keys: &[String], wanted: &Value) -> Result<Vec<String>, LayerError> {
+        let database = &self.group.database;
+        let is_wanted = |record: &[u8]| json::of_record(record).is_ok_and(|(_, state)| state == *wanted);
+        let mut found = Vec::new();
+        for keys in keys.chunks(STATES_AT_ONCE) {
+            let lookups = Vec::from_iter(keys.iter().cloned().map(Lookup::State));
+            let records = from_store(database.store().read(database.group(), &lookups)).await?;
+            let matching = keys.iter().zip(records).filter(|(_, record)| record.as_deref().is_some_and(is_wanted));
+            found.extend(matching.map(|(key, _)| key.clone()));
+        }
+        Ok(found)
     }
 
     async fn state(&self, mut parameters: Parameters) -> Result<Value, LayerError> {
@@ -189,10 +226,11 @@ impl Layer for Inspector {
             (false, "keys") => self.keys(parameters).await,
             (false, "state") => self.state(parameters).await,
             (false, "messages") => messages::list(&self.group, parameters).await,
+            (true, "ask") => ask::send(&self.group, &self.caller, parameters).await,
             (true, "retry") => messages::change(&self.group, parameters, Remedy::Retry).await,
             (true, "drop") => messages::change(&self.group, parameters, Remedy::Drop).await,
             _ => Err(LayerError::NotFound(
-                "durable state has GET keys, state and messages, and POST retry and drop".into(),
+                "durable state has GET keys, state and messages, and POST ask, retry and drop".into(),
             )),
         }
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
+use super::LOG_TARGET;
 use crate::encoding::format::{self, millis};
 use crate::encoding::record::StoredState;
 use crate::owner::admission::deadlines::{Deadlines, Priority};
@@ -62,7 +63,7 @@ async fn take_turn(group: &GroupContext, shard: &Arc<LoadedShard>, mend: &Mend) 
         let state = access.state().await?;
         let (state, _memory) = access.with_memory(state).await?;
         effects = retry(group, message.clone(), state, *remedy, deadlines.finish_by).await.map_err(|reason| {
-            log(group, &message, "an operator has retried a message, which has failed again");
+            log(group, mend, &message, "an operator has retried a message, which has failed again");
             Refusal::Failed(reason)
         })?;
     }
@@ -72,11 +73,11 @@ async fn take_turn(group: &GroupContext, shard: &Arc<LoadedShard>, mend: &Mend) 
     drop(guard);
     // The line is logged before the commit, which goes on even if the operator gives up.
     match remedy {
-        Remedy::Retry => log(group, &message, "an operator has retried a message, which is applied"),
+        Remedy::Retry => log(group, mend, &message, "an operator has retried a message, which is applied"),
         Remedy::RetryIgnoringUnknownFields => {
-            log(group, &message, "an operator has retried a message, which is applied without its unknown fields")
+            log(group, mend, &message, "an operator has retried a message, which is applied without its unknown fields")
         }
-        Remedy::Drop => log(group, &message, "an operator has dropped a message"),
+        Remedy::Drop => log(group, mend, &message, "an operator has dropped a message"),
     }
     staged.committed().await?;
     // The row is gone, so the scheduler may forget the withdrawal.
@@ -127,7 +128,13 @@ fn just_before(id: &[u8]) -> Bytes {
     }
 }
 
-fn log(GroupContext { monitor, .. }: &GroupContext, Message { position, key, failures, .. }: &Message, what: &str) {
+fn log(
+    GroupContext { monitor, .. }: &GroupContext,
+    mend: &Mend,
+    Message { position, key, failures, .. }: &Message,
+    what: &str,
+) {
     let id = hex::encode(&position.id);
-    tracing::warn!(target: "cluster_durable::owner::mender", node = %monitor.node, group = monitor.group, key, id, failures, "{what}");
+    let operator = mend.operator.as_deref();
+    tracing::warn!(target: LOG_TARGET, node = %monitor.node, group = monitor.group, key, id, failures, operator, "{what}");
 }

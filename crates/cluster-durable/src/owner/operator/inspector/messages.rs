@@ -19,7 +19,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::parameters::{self, Parameters};
-use super::{from_store, show_record};
+use super::{change_timeout, from_store, show_record};
 use crate::encoding::format;
 use crate::owner::context::GroupContext;
 use crate::owner::scheduler::retries;
@@ -35,11 +35,6 @@ const BYTES_MAX: usize = 7 * 1024 * 1024;
 
 /// A listing does not wait for a shard that has no owner.
 const ERRORS_TIMEOUT: Duration = Duration::from_millis(400);
-
-/// A change gets this long for the key's lock and the store, beside the handler's time. The admin interface waits a
-/// little longer than the sum.
-const SLACK: Duration = Duration::from_secs(20);
-const HANDLER_TIME_MAX: Duration = Duration::from_secs(40);
 
 /// A message moves whenever it fails, which may happen between its listing and its owner's turn.
 const ATTEMPTS_MAX: usize = 4;
@@ -123,6 +118,7 @@ pub(super) async fn change(
 ) -> Result<Value, LayerError> {
     let key = parameters.key()?;
     let id = parameters.id()?;
+    let operator = parameters.operator();
     if remedy == Remedy::Retry && parameters.choice("unknown_fields", &["ignore"])?.is_some() {
         remedy = Remedy::RetryIgnoringUnknownFields;
     }
@@ -139,7 +135,7 @@ pub(super) async fn change(
             ));
         }
         let shown = show(group, &found).await.pop();
-        match ask_owner(group, message, remedy).await? {
+        match ask_owner(group, message, remedy, operator.clone()).await? {
             Mended::Done => return Ok(json!({ "message": shown })),
             Mended::Failed(reason) => {
                 return Err(LayerError::Conflict(format!("the message stays, because {reason}")));
@@ -150,10 +146,15 @@ pub(super) async fn change(
     Err(LayerError::Unavailable("the message keeps moving: try again".into()))
 }
 
-async fn ask_owner(group: &GroupContext, message: &Message, remedy: Remedy) -> Result<Mended, LayerError> {
+async fn ask_owner(
+    group: &GroupContext,
+    message: &Message,
+    remedy: Remedy,
+    operator: Option<String>,
+) -> Result<Mended, LayerError> {
     let Message { position, key, .. } = message;
-    let timeout = SLACK + group.address.entity.message_timeout.min(HANDLER_TIME_MAX);
-    let mend = Mend { key: key.clone(), due: position.due, id: position.id.clone(), remedy };
+    let timeout = change_timeout(group.address.entity.message_timeout);
+    let mend = Mend { key: key.clone(), due: position.due, id: position.id.clone(), remedy, operator };
     let unchanged = |reason| LayerError::Unavailable(format!("nothing has changed, so try again: {reason}"));
     let unknown =
         |reason| LayerError::Unavailable(format!("it may have been done, so list the key's messages: {reason}"));

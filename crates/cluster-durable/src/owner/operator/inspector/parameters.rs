@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cluster_manager::layers::LayerError;
+use serde_json::Value;
 
 use crate::encoding::format;
 
@@ -35,6 +36,19 @@ impl Parameters {
     pub(super) fn take(&mut self, name: &'static str) -> Option<String> {
         self.known.push(name);
         self.given.remove(name)
+    }
+
+    pub(super) fn required(&mut self, name: &'static str) -> Parsed<String> {
+        self.take(name).ok_or_else(|| missing(name))
+    }
+
+    /// Who makes a change. The admin interface adds this parameter, and refuses it from a visitor.
+    pub(super) fn operator(&mut self) -> Option<String> {
+        self.given.remove("operator")
+    }
+
+    pub(super) fn optional_json(&mut self, name: &'static str) -> Parsed<Option<Value>> {
+        self.parse(name, "JSON, in which a text has double quotes", |text| serde_json::from_str(text).ok())
     }
 
     fn parse<T>(&mut self, name: &'static str, form: &str, parse: impl FnOnce(&str) -> Option<T>) -> Parsed<Option<T>> {
