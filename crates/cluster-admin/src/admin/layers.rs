@@ -155,13 +155,23 @@ async fn servers(shared: &Shared, group: Option<&str>) -> Answer<Vec<NodeId>> {
     Ok(servers)
 }
 
+/// A node that is not ready may know no server at all, as when it waits for the store that lists them.
+async fn why_unready(cluster: &Cluster) -> Option<String> {
+    let health = cluster.health().await;
+    health.problems().into_iter().next().filter(|_| !health.is_ready())
+}
+
 pub(super) async fn status(
     State(shared): State<Shared>,
     path: Result<Path<String>, PathRejection>,
 ) -> Answer<Json<Vec<LayerStatus>>> {
     let Path(layer) = path.map_err(|error| wrong(error.body_text()))?;
     let (cluster, request) = (&shared.cluster, &AskStatus(layer));
-    let asked = servers(&shared, None).await?.into_iter().map(|node| async move {
+    let mut servers = servers(&shared, None).await?;
+    if servers.is_empty() && why_unready(cluster).await.is_some() {
+        servers.push(cluster.node().clone());
+    }
+    let asked = servers.into_iter().map(|node| async move {
         let answer = calls::ask(cluster, &node, request, STATUS_TIMEOUT).await;
         let silence = answer.as_ref().err().map(|error| why_silent(&node, error));
         let (problems, groups) = answer.unwrap_or_default();
@@ -210,6 +220,12 @@ async fn pass_on(
     let group = request.parameters.remove("group").ok_or_else(|| wrong("the parameter `group` is missing"))?;
     let timeout = if request.may_change { CHANGE_TIMEOUT } else { READ_TIMEOUT };
     let servers = servers(shared, Some(&group)).await?;
+    if servers.is_empty()
+        && let Some(problem) = why_unready(&shared.cluster).await
+    {
+        let reason = format!("the group {group:?} cannot be reached, because this node is not ready: {problem}");
+        return Err(Refused::new(StatusCode::SERVICE_UNAVAILABLE, reason));
+    }
     let absent = format!("no member serves a group {group:?} with the layer {layer:?}: see `cluster shards`");
     let mut refused = Refused::new(StatusCode::NOT_FOUND, absent);
     let call = AskLayer { layer, group, request };

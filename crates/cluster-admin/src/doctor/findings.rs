@@ -145,6 +145,7 @@ fn similar_names(examinees: &[Examinee]) -> Vec<Finding> {
 /// Problems that agents report about themselves, grouped, because several may have the same one.
 fn own_problems(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
     let mut by_problem: BTreeMap<&str, Finding> = BTreeMap::new();
+    let mut ranks = BTreeMap::new();
     for (node, answer) in answers {
         for (index, problem) in answer.checkup.problems.iter().enumerate() {
             let finding = by_problem.entry(problem).or_insert_with(|| Finding {
@@ -154,13 +155,18 @@ fn own_problems(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
                 what: problem.clone(),
                 remedy: String::new(),
             });
+            let rank = ranks.entry(problem.as_str()).or_insert(index);
+            *rank = index.min(*rank);
             finding.nodes.push((*node).to_owned());
             if let Some(kind) = answer.checkup.kinds.get(index) {
                 finding.kind.clone_from(kind);
             }
         }
     }
-    by_problem.into_values().collect()
+    let mut found = Vec::from_iter(by_problem.into_values());
+    // Each node lists a cause before its symptoms.
+    found.sort_by_key(|finding| ranks[finding.what.as_str()]);
+    found
 }
 
 /// Agents whose clocks are far from the median.

@@ -339,3 +339,43 @@ fn a_search_by_state_looks_at_one_page_of_keys_and_says_where_to_go_on() {
     assert_eq!(fleet.call(1, "keys", &[wanted, ("limit", "3")]).unwrap(), json!({ "keys": [], "next": "102" }));
     assert!(matches!(fleet.call(1, "keys", &[("state", "odd")]), Err(LayerError::Invalid(_))));
 }
+
+#[test]
+fn a_failing_store_comes_before_an_earlier_problem_and_leaves_the_backlog_uncounted() {
+    let mut fleet = Fleet::new();
+    fleet.stick(&["k"], &[]);
+    assert!(fleet.problem(1, "durable_message_fails").unwrap().contains("`cluster durable messages texts --failing`"));
+    fleet.store.set_fault(Some(StoreFault::Down));
+    for pause in [S, 30 * S] {
+        fleet.world.run_for(pause);
+        assert_eq!(fleet.health(1).diagnose()[0].kind.as_str(), "durable_store_fails");
+        assert_eq!(fleet.status(1)["is_backlog_counted"], false);
+    }
+    fleet.store.set_fault(None);
+    fleet.world.run_for(60 * S);
+    assert_eq!(fleet.problem(1, "durable_store_fails"), None);
+    assert_eq!(fleet.status(1)["is_backlog_counted"], true);
+}
+
+#[test]
+fn a_warning_comes_after_what_keeps_its_node_unready() {
+    let mut fleet = Fleet::new();
+    fleet.ask("k", &[require("+")]).unwrap_err();
+    let cluster = fleet.world.cluster(1).clone();
+    fleet.world.block_on(cluster.set_healthy(false));
+    assert_eq!(fleet.health(1).diagnose()[0].kind.as_str(), "application_unhealthy");
+}
+
+#[test]
+fn the_history_has_the_errors_of_the_last_five_minutes_and_no_rejection() {
+    let mut fleet = Fleet::new();
+    for step in [require("+"), Step::Panic, Step::Reject] {
+        fleet.ask("k", &[step]).unwrap_err();
+    }
+    for (pause, errors) in [(290 * S, 2), (20 * S, 0)] {
+        fleet.world.run_for(pause);
+        let history = fleet.status(1)["history"]["request_errors_per_second"].take();
+        let rates: Vec<f64> = serde_json::from_value(history).unwrap();
+        assert_eq!((5.0 * rates.iter().sum::<f64>()).round() as u32, errors);
+    }
+}

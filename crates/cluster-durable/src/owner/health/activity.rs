@@ -4,7 +4,7 @@
 //! a heavy-hitters summary. Every request passes through here, so this file does no I/O and uses bounded memory.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -19,6 +19,9 @@ const SHOWN_FROM: f64 = 2.0;
 /// The store is slow if its commits take this long on average, in two windows in a row.
 const SLOW_COMMIT: Duration = Duration::from_secs(1);
 
+/// With windows of five seconds, these are the last five minutes.
+const WINDOWS_KEPT: usize = 60;
+
 /// The counts since the node's start.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Totals {
@@ -29,6 +32,10 @@ pub(crate) struct Totals {
     /// The runs of the handler, for requests and messages.
     pub(crate) runs: Timed,
     pub(crate) commits: Timed,
+    /// The requests that have failed or were shed. A handler's rejection is no error.
+    pub(crate) request_errors: u64,
+    pub(crate) message_errors: u64,
+    pub(crate) store_errors: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -44,6 +51,9 @@ pub(crate) struct Rates {
     pub(crate) messages: f64,
     pub(crate) runs: f64,
     pub(crate) commits: f64,
+    pub(crate) request_errors: f64,
+    pub(crate) message_errors: f64,
+    pub(crate) store_errors: f64,
     /// This time and the next are means, and `None` if the window had nothing to measure.
     pub(crate) run_time: Option<Duration>,
     pub(crate) commit_time: Option<Duration>,
@@ -58,6 +68,8 @@ pub(crate) struct Activity {
     /// The summary of Misra and Gries, which keeps every frequent key in fixed memory.
     keys: BTreeMap<String, u64>,
     last: Rates,
+    /// The recent windows without their keys, the oldest first.
+    history: VecDeque<Rates>,
     /// How many windows in a row had slow commits. A window without a commit is skipped.
     slow_windows: u32,
 }
@@ -77,7 +89,14 @@ impl Timed {
 impl Activity {
     pub(crate) fn new(now: Instant) -> Self {
         let totals = Totals::default();
-        Self { totals, window_began: (now, totals), keys: BTreeMap::new(), last: Rates::default(), slow_windows: 0 }
+        Self {
+            totals,
+            window_began: (now, totals),
+            keys: BTreeMap::new(),
+            last: Rates::default(),
+            history: VecDeque::new(),
+            slow_windows: 0,
+        }
     }
 
     pub(crate) fn handle_request(&mut self, key: &str) {
@@ -107,10 +126,17 @@ impl Activity {
             messages: rate(totals.messages - before.messages),
             runs: rate(totals.runs.count - before.runs.count),
             commits: rate(totals.commits.count - before.commits.count),
+            request_errors: rate(totals.request_errors - before.request_errors),
+            message_errors: rate(totals.message_errors - before.message_errors),
+            store_errors: rate(totals.store_errors - before.store_errors),
             run_time: totals.runs.mean_since(before.runs),
             commit_time: totals.commits.mean_since(before.commits),
             keys: keys.into_iter().take(KEYS_SHOWN).map(|(key, count)| (key, rate(count))).collect(),
         };
+        if self.history.len() == WINDOWS_KEPT {
+            self.history.pop_front();
+        }
+        self.history.push_back(Rates { keys: Vec::new(), ..self.last });
         if let Some(time) = self.last.commit_time {
             self.slow_windows = if time >= SLOW_COMMIT { self.slow_windows.saturating_add(1) } else { 0 };
         }
@@ -119,6 +145,10 @@ impl Activity {
     /// The rates of the last complete window.
     pub(crate) const fn rates(&self) -> &Rates {
         &self.last
+    }
+
+    pub(crate) const fn history(&self) -> &VecDeque<Rates> {
+        &self.history
     }
 
     pub(crate) const fn is_store_slow(&self) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! No caller clears a problem: it expires unless it is reported again. Each kind keeps only its latest case and is
 //! logged at a limited rate, so a flood of reports costs no memory. A new kind needs a name in `Problem::shown` and a
-//! counter in `Monitor::report`. Users' alerts match the names, so released ones cannot change.
+//! counter in `Monitor::count_problem`. Users' alerts match the names, so released ones cannot change.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -95,11 +95,13 @@ pub(crate) struct Monitor {
     activity: Mutex<Activity>,
     /// The problems that health shows now, by kind.
     shown: Mutex<BTreeMap<&'static str, Shown>>,
+    /// Health lists older slots first. This one is made at the start, so that the cause comes before its symptoms.
+    store_slot: ProblemSlot,
 }
 
 struct Shown {
-    /// Dropping the slot takes the problem out of health.
     slot: ProblemSlot,
+    text: String,
     until: Instant,
     log_from: Instant,
 }
@@ -113,6 +115,7 @@ impl Monitor {
             host: cluster.shard_host(group).expect("the shards have checked the name"),
             activity: Mutex::new(Activity::new(Instant::now())),
             shown: Mutex::default(),
+            store_slot: cluster.problem_slot(ProblemKind::new(Problem::StoreFails.shown().0)),
         }
     }
 
@@ -146,7 +149,16 @@ impl Monitor {
         self.activity().totals.messages += 1;
     }
 
-    pub(crate) fn report(&self, which: Problem, problem: &str) {
+    /// The kinds and texts of the problems that health shows now.
+    pub(crate) fn problems(&self) -> Vec<(&'static str, String)> {
+        lock(&self.shown).iter().map(|(kind, shown)| (*kind, shown.text.clone())).collect()
+    }
+
+    pub(crate) fn is_store_failing(&self) -> bool {
+        lock(&self.shown).contains_key(Problem::StoreFails.shown().0)
+    }
+
+    fn count_problem(&self, which: Problem) {
         self.host.update_stats(|stats| {
             let durable = stats.durable.get_or_insert_default();
             match which {
@@ -164,14 +176,30 @@ impl Monitor {
                 | Problem::StateLarge => {}
             }
         });
+        let totals = &mut self.activity().totals;
+        match which {
+            Problem::StoreFails | Problem::StoreStale | Problem::GroupShared => totals.store_errors += 1,
+            Problem::KeyFails | Problem::KeyOverloaded | Problem::Overloaded => totals.request_errors += 1,
+            Problem::MessageFails | Problem::MessageCrashes(_) => totals.message_errors += 1,
+            _ => {}
+        }
+    }
+
+    pub(crate) fn report(&self, which: Problem, problem: &str) {
+        self.count_problem(which);
         let Some(cluster) = self.cluster.upgrade() else { return };
         let (kind, seconds) = which.shown();
         let now = Instant::now();
         let mut all = lock(&self.shown);
-        let new = || Shown { slot: cluster.problem_slot(ProblemKind::new(kind)), until: now, log_from: now };
+        let slot = || match which {
+            Problem::StoreFails => self.store_slot.clone(),
+            _ => cluster.problem_slot(ProblemKind::new(kind)),
+        };
+        let new = || Shown { slot: slot(), text: String::new(), until: now, log_from: now };
         let shown = all.entry(kind).or_insert_with(new);
         shown.until = shown.until.max(now + Duration::from_secs(seconds));
-        shown.slot.set(Severity::Warning, format!("in the group {:?}, {problem}", self.group));
+        shown.text = format!("in the group {:?}, {problem}", self.group);
+        shown.slot.set(Severity::Warning, &*shown.text);
         if now >= shown.log_from {
             shown.log_from = now + LOG_INTERVAL;
             tracing::warn!(target: LOG_TARGET, node = %self.node, group = self.group, kind, problem, "durable state has a problem");
@@ -211,6 +239,7 @@ impl Monitor {
             lock(&self.shown).retain(|kind, shown| {
                 let lasts = Instant::now() < shown.until;
                 if !lasts {
+                    shown.slot.clear();
                     tracing::info!(target: LOG_TARGET, node = %self.node, group = self.group, kind, "a problem has not recurred");
                 }
                 lasts

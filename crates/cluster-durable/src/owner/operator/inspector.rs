@@ -10,6 +10,7 @@
 mod ask;
 mod messages;
 mod parameters;
+mod status;
 
 use std::io;
 use std::sync::Arc;
@@ -25,11 +26,9 @@ use tokio::time::Instant;
 
 use super::backlog::BacklogCounter;
 use crate::caller::Caller;
-use crate::encoding::format::millis;
 use crate::encoding::json;
 use crate::encoding::record::Record;
 use crate::owner::context::GroupContext;
-use crate::owner::health::activity::Rates;
 use crate::store::Lookup;
 use crate::store::calls::bounded;
 use crate::wire::extension::{KeyRange, Remedy};
@@ -197,27 +196,7 @@ impl Layer for Inspector {
     }
 
     async fn status(&self) -> Value {
-        let backlog = self.backlog.backlog(&self.group).await;
-        let rates = self.group.monitor.activity().rates().clone();
-        let Rates { requests, messages, runs, commits, run_time, commit_time, keys } = rates;
-        let in_ms = |time: Option<Duration>| time.map(|time| 1_000.0 * time.as_secs_f64());
-        let key = |(key, rate)| json!({ "key": key, "requests_per_second": rate });
-        json!({
-            "group": self.group(),
-            "shards": self.group.address.count,
-            "shards_owned": self.group.shards.all().len(),
-            "requests_per_second": requests,
-            "messages_per_second": messages,
-            "handler_runs_per_second": runs,
-            "commits_per_second": commits,
-            "handler_ms": in_ms(run_time),
-            "commit_ms": in_ms(commit_time),
-            "backlog": backlog.count,
-            "is_backlog_counted": backlog.is_complete,
-            "failing": self.failing(),
-            "lag_ms": millis(self.group.scheduler.lag()),
-            "busiest_keys": Vec::from_iter(keys.into_iter().map(key)),
-        })
+        status::of(&self.group, self.backlog.backlog(&self.group).await)
     }
 
     async fn answer(&self, LayerRequest { may_change, route, parameters }: LayerRequest) -> Result<Value, LayerError> {

@@ -86,6 +86,10 @@ impl Failures {
         lags.max().unwrap_or_default()
     }
 
+    pub(crate) fn last_error(&self) -> Option<String> {
+        self.0.values().max_by_key(|failure| failure.at).map(|failure| failure.error.clone())
+    }
+
     pub(crate) fn error(&self, name: &MessageName) -> Option<String> {
         Some(self.0.get(name)?.error.clone())
     }
