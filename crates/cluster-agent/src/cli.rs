@@ -19,7 +19,7 @@ use cluster_admin::plain::shown;
 use cluster_manager::NodeId;
 
 pub(crate) use admin::AdminArgs;
-pub(crate) use durable::{DurableCommand, KeysArgs, MendArgs, MessagesArgs, RetryArgs, StateArgs};
+pub(crate) use durable::{AskArgs, DurableCommand, KeysArgs, MendArgs, MessagesArgs, RetryArgs, StateArgs};
 pub(crate) use kv::{KvCommand, KvGetArgs, KvSetArgs};
 pub(crate) use locks::{LockArgs, RecoverArgs, RosterArgs};
 pub(crate) use members::{OwnerArgs, TargetsArgs, WatchArgs};
@@ -114,7 +114,7 @@ pub(crate) enum Command {
     Drain(DrainArgs),
     /// Make a drained member take its share of the shards again.
     Undrain(AdminArgs),
-    /// Show the groups, keys, states and messages of durable state, and retry or drop a message.
+    /// Show the groups, keys, states and messages of durable state, and mend them.
     #[command(subcommand)]
     Durable(DurableCommand),
     /// Change what an agent logs, until it stops.

@@ -7,6 +7,7 @@ mod completions;
 mod config_check;
 #[cfg(unix)]
 mod demo;
+mod key_text;
 mod pki;
 // Other systems lack some metrics of the process.
 #[cfg(all(test, target_os = "linux"))]

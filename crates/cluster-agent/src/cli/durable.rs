@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::admin::AdminArgs;
+use crate::key_text;
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum DurableCommand {
@@ -18,6 +19,8 @@ pub(crate) enum DurableCommand {
     Retry(RetryArgs),
     /// Print a message, and delete it without running it
     Drop(MendArgs),
+    /// Send a key a request that its program allows to operators, and print the reply
+    Ask(AskArgs),
 }
 
 impl DurableCommand {
@@ -28,6 +31,7 @@ impl DurableCommand {
             | Self::State(StateArgs { output, .. })
             | Self::Messages(MessagesArgs { output, .. })
             | Self::Retry(RetryArgs { message: MendArgs { output, .. }, .. })
+            | Self::Ask(AskArgs { output, .. })
             | Self::Drop(MendArgs { output, .. }) => &output.admin,
         }
     }
@@ -47,10 +51,13 @@ pub(crate) struct KeysArgs {
     /// The group
     pub(crate) group: String,
     /// Only the keys that begin with this
-    #[arg(long)]
+    #[arg(long, value_parser = key_text::parse)]
     pub(crate) prefix: Option<String>,
+    /// Only the keys whose whole state is this. It reads every state until it has found enough
+    #[arg(long, value_name = "JSON")]
+    pub(crate) state: Option<String>,
     /// Begin behind this key
-    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
+    #[arg(long, value_name = "KEY", value_parser = key_text::parse, allow_hyphen_values = true)]
     pub(crate) after: Option<String>,
     /// The most keys, up to 1000
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
@@ -64,7 +71,7 @@ pub(crate) struct StateArgs {
     /// The group
     pub(crate) group: String,
     /// The key
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", value_parser = key_text::parse)]
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) output: Output,
@@ -75,7 +82,7 @@ pub(crate) struct MessagesArgs {
     /// The group
     pub(crate) group: String,
     /// Only those for this key
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", value_parser = key_text::parse)]
     pub(crate) name: Option<String>,
     /// Only those that have failed
     #[arg(long)]
@@ -107,9 +114,26 @@ pub(crate) struct MendArgs {
     /// The group
     pub(crate) group: String,
     /// The key that the message is for
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", value_parser = key_text::parse)]
     pub(crate) name: String,
     /// Its id, as `cluster durable messages` shows it
+    pub(crate) id: String,
+    #[command(flatten)]
+    pub(crate) output: Output,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct AskArgs {
+    /// The group
+    pub(crate) group: String,
+    /// The key
+    #[arg(value_name = "KEY", value_parser = key_text::parse)]
+    pub(crate) name: String,
+    /// The request, as JSON
+    #[arg(allow_negative_numbers = true)]
+    pub(crate) request: String,
+    /// An id of your choice, such as a ticket's number. A repeat with it gets the first reply
+    #[arg(long)]
     pub(crate) id: String,
     #[command(flatten)]
     pub(crate) output: Output,

@@ -3,13 +3,14 @@
 use clap::Args;
 
 use super::admin::AdminArgs;
+use crate::key_text;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ShardsArgs {
     /// Show only this group, with the shards of each member
     pub(crate) group: Option<String>,
     /// Show only the shard and the owner of this key; fails if it has no owner
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", value_parser = key_text::parse)]
     pub(crate) shard_key: Option<String>,
     /// Print JSON instead of text
     #[arg(long)]

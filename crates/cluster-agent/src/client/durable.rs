@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 
 use super::ask::{AdminRequest, with_query};
 use super::{Agent, note, parsed, print};
-use crate::cli::{DurableCommand, KeysArgs, MendArgs, MessagesArgs, RetryArgs, StateArgs};
+use crate::cli::{AskArgs, DurableCommand, KeysArgs, MendArgs, MessagesArgs, RetryArgs, StateArgs};
+use crate::key_text;
 
 const ROUTES: &str = "/layers/durable";
 
@@ -66,6 +67,7 @@ pub(crate) async fn durable(agent: &Agent, command: DurableCommand) -> Result<()
         DurableCommand::Messages(args) => messages(agent, args).await,
         DurableCommand::Retry(args) => retry(agent, args).await,
         DurableCommand::Drop(args) => drop_message(agent, args).await,
+        DurableCommand::Ask(args) => ask(agent, args).await,
     }
 }
 
@@ -78,7 +80,7 @@ async fn read(agent: &Agent, route: &str, query: &[(&str, Option<String>)]) -> R
 }
 
 fn print_json(body: &[u8]) -> Result<(), Failure> {
-    print(&(String::from_utf8_lossy(body) + "\n"))
+    print(&(for_terminal(&String::from_utf8_lossy(body)) + "\n"))
 }
 
 /// JSON leaves some characters alone that would control a terminal.
@@ -87,14 +89,28 @@ fn for_terminal(json: &str) -> String {
     json.chars().map(|c| if is_safe(c) { c.to_string() } else { format!("\\u{:04x}", c as u32) }).collect()
 }
 
-async fn keys(agent: &Agent, KeysArgs { group, prefix, after, limit, output }: KeysArgs) -> Result<(), Failure> {
-    let query = [("group", Some(group)), ("prefix", prefix), ("after", after), ("limit", Some(limit.to_string()))];
-    let body = read(agent, "keys", &query).await?;
-    if output.json {
-        return print_json(&body);
+async fn keys(agent: &Agent, args: KeysArgs) -> Result<(), Failure> {
+    let KeysArgs { group, prefix, state, after: mut next, limit, output } = args;
+    let query = [("group", Some(group)), ("prefix", prefix), ("state", state), ("limit", Some(limit.to_string()))];
+    let limit = limit as usize;
+    let mut keys = Vec::new();
+    // A search by state can leave a page short or empty, although more keys follow.
+    loop {
+        let page: Keys = parsed(&read(agent, "keys", &[&query[..], &[("after", next)]].concat()).await?)?;
+        keys.extend(page.keys);
+        next = page.next;
+        if next.is_none() || keys.len() >= limit {
+            break;
+        }
     }
-    let Keys { keys, next } = parsed(&body)?;
-    print(&keys.iter().map(|key| plain(key) + "\n").collect::<String>())?;
+    if keys.len() > limit {
+        keys.truncate(limit);
+        next = keys.last().cloned();
+    }
+    if output.json {
+        return print_json(json!({ "keys": keys, "next": next }).to_string().as_bytes());
+    }
+    print(&keys.iter().map(|key| key_text::show(key) + "\n").collect::<String>())?;
     if next.is_some() {
         note("there are more: give the last one to --after");
     }
@@ -139,20 +155,42 @@ async fn retry(agent: &Agent, RetryArgs { message, ignore_unknown_fields }: Retr
     // A node of 0.6.0 refuses this parameter, so a plain retry leaves it out.
     if ignore_unknown_fields {
         request["unknown_fields"] = json!("ignore");
+        print_before_loss(agent, &message).await?;
+        change(agent, "retry", request).await?;
+        return if message.output.json { Ok(()) } else { print("\nthe message is applied\n") };
     }
     let body = change(agent, "retry", request).await?;
     if message.output.json { print_json(&body) } else { print("the message is applied\n") }
 }
 
 async fn drop_message(agent: &Agent, args: MendArgs) -> Result<(), Failure> {
+    print_before_loss(agent, &args).await?;
+    change(agent, "drop", parameters(&args)).await?;
+    if args.output.json { Ok(()) } else { print("\nthe message is dropped\n") }
+}
+
+/// Prints a message whose content is about to be lost. Afterwards, a full disk or a lost answer would leave no copy.
+async fn print_before_loss(agent: &Agent, args: &MendArgs) -> Result<(), Failure> {
+    let query = [("group", &args.group), ("key", &args.name), ("id", &args.id)];
+    let found = read(agent, "messages", &query.map(|(name, value)| (name, Some(value.clone())))).await?;
+    let Some(message) = parsed::<Messages>(&found)?.messages.pop() else {
+        return Err(Failure::new("the key has no such message: it may have been applied or dropped"));
+    };
     if !args.output.json {
-        // First, so that it is on the screen even if the answer is lost.
-        let query = [("group", &args.group), ("key", &args.name), ("id", &args.id)];
-        let found = read(agent, "messages", &query.map(|(name, value)| (name, Some(value.clone())))).await?;
-        parsed::<Messages>(&found)?.messages.iter().try_for_each(|message| print(&message.text()))?;
+        return print(&message.text());
     }
-    let body = change(agent, "drop", parameters(&args)).await?;
-    if args.output.json { print_json(&body) } else { print("\nthe message is dropped\n") }
+    let found: Value = parsed(&found)?;
+    print_json(json!({ "message": found["messages"][0] }).to_string().as_bytes())
+}
+
+async fn ask(agent: &Agent, AskArgs { group, name, request, id, output }: AskArgs) -> Result<(), Failure> {
+    let body = change(agent, "ask", json!({ "group": group, "key": name, "id": id, "request": request })).await?;
+    let answer: Value = parsed(&body)?;
+    // A reply that JSON cannot show comes with its bytes and the reason.
+    if output.json || answer["hex"].is_string() {
+        return print_json(&body);
+    }
+    print_json(format!("{:#}", answer["reply"]).as_bytes())
 }
 
 fn parameters(MendArgs { group, name, id, .. }: &MendArgs) -> Value {
@@ -167,7 +205,7 @@ async fn change(agent: &Agent, route: &str, request: Value) -> Result<Bytes, Fai
 impl Message {
     fn text(&self) -> String {
         let span = |ms| in_words(Duration::from_millis(ms));
-        let mut lines = vec![("key", plain(&self.key)), ("id", plain(&self.id))];
+        let mut lines = vec![("key", key_text::show(&self.key)), ("id", plain(&self.id))];
         if self.failures > 0 || self.due_in_ms == 0 {
             lines.push(("age", span(self.age_ms)));
         }

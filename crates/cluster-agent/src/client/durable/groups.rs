@@ -1,6 +1,6 @@
 //! `cluster durable groups`: adds up what each server says of its part.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster_admin::plain::plain;
@@ -8,12 +8,15 @@ use cluster_admin::spans::in_words;
 use serde::Deserialize;
 
 use crate::client::table::aligned;
+use crate::key_text;
 
 const KEYS_SHOWN: usize = 5;
 
 #[derive(Deserialize)]
 pub(super) struct Server {
     silence: Option<String>,
+    #[serde(default)]
+    problems: Vec<String>,
     groups: Vec<Part>,
 }
 
@@ -30,6 +33,9 @@ struct Part {
     commit_ms: Option<f64>,
     backlog: u64,
     is_backlog_counted: bool,
+    /// A node of 0.6.0 does not say.
+    #[serde(default)]
+    is_store_failing: bool,
     failing: u64,
     lag_ms: u64,
     busiest_keys: Vec<BusyKey>,
@@ -43,9 +49,14 @@ struct BusyKey {
 
 pub(super) fn text(servers: Vec<Server>) -> String {
     let (mut groups, mut notes) = (BTreeMap::<String, Vec<Part>>::new(), Vec::new());
-    for Server { silence, groups: parts } in servers {
+    let mut causes = BTreeSet::new();
+    for Server { silence, problems, groups: parts } in servers {
+        causes.extend(problems.first().map(|problem| format!("a server reports: {}\n", plain(problem))));
         notes.extend(silence.map(|why| format!("not counted: {}\n", plain(&why))));
         parts.into_iter().for_each(|part| groups.entry(plain(&part.group)).or_default().push(part));
+    }
+    if groups.is_empty() || !groups.values().all(|parts| are_messages_known(parts)) {
+        notes.extend(causes);
     }
     if groups.is_empty() {
         return "no member that has answered serves durable state\n".to_owned() + &notes.concat();
@@ -54,6 +65,21 @@ pub(super) fn text(servers: Vec<Server>) -> String {
     let rows = std::iter::once(heads.map(str::to_owned)).chain(groups.iter().map(|(name, parts)| cells(name, parts)));
     let busiest = groups.iter().filter_map(|(name, parts)| busiest(name, parts));
     aligned(&Vec::from_iter(rows)).into_iter().chain(busiest).chain(notes).collect()
+}
+
+/// Only its owner knows a shard's messages, and only while it can read them.
+fn are_messages_known(parts: &[Part]) -> bool {
+    let owned: u32 = parts.iter().map(|part| part.shards_owned).sum();
+    owned >= parts[0].shards && !parts.iter().any(|part| part.is_store_failing)
+}
+
+/// A count that is not complete is a lower bound, and a lower bound of zero says nothing.
+fn count_cell(count: u64, is_complete: bool) -> String {
+    match count {
+        _ if is_complete => count.to_string(),
+        0 => "?".to_owned(),
+        _ => format!("{count}+"),
+    }
 }
 
 fn cells(name: &str, parts: &[Part]) -> [String; 9] {
@@ -65,7 +91,8 @@ fn cells(name: &str, parts: &[Part]) -> [String; 9] {
         total.map_or_else(|| "-".into(), |(time, rate)| format!("{:.2} ms", time / rate))
     };
     let lag_ms = parts.iter().map(|part| part.lag_ms).max().filter(|lag_ms| *lag_ms >= 1_000);
-    let or_more = if parts.iter().all(|part| part.is_backlog_counted) { "" } else { "+" };
+    let is_known = are_messages_known(parts);
+    let no_lag = if is_known { "-" } else { "?" };
     [
         name.to_owned(),
         format!("{}/{}", sum(|part| part.shards_owned.into()), parts[0].shards),
@@ -73,16 +100,17 @@ fn cells(name: &str, parts: &[Part]) -> [String; 9] {
         rate(|part| part.messages_per_second),
         mean(|part| (part.handler_ms, part.handler_runs_per_second)),
         mean(|part| (part.commit_ms, part.commits_per_second)),
-        format!("{}{or_more}", sum(|part| part.backlog)),
-        sum(|part| part.failing).to_string(),
-        lag_ms.map_or_else(|| "-".into(), |lag_ms| in_words(Duration::from_millis(lag_ms))),
+        count_cell(sum(|part| part.backlog), is_known && parts.iter().all(|part| part.is_backlog_counted)),
+        count_cell(sum(|part| part.failing), is_known),
+        lag_ms.map_or_else(|| no_lag.into(), |lag_ms| in_words(Duration::from_millis(lag_ms))),
     ]
 }
 
 fn busiest(name: &str, parts: &[Part]) -> Option<String> {
     let mut keys = Vec::from_iter(parts.iter().flat_map(|part| &part.busiest_keys));
     keys.sort_by(|a, b| b.requests_per_second.total_cmp(&a.requests_per_second));
-    let shown = keys.iter().take(KEYS_SHOWN).map(|it| format!("{} ({:.1}/s)", plain(&it.key), it.requests_per_second));
+    let shown =
+        keys.iter().take(KEYS_SHOWN).map(|it| format!("{} ({:.1}/s)", key_text::show(&it.key), it.requests_per_second));
     (!keys.is_empty()).then(|| format!("busiest keys of {name}: {}\n", Vec::from_iter(shown).join(", ")))
 }
 
@@ -105,7 +133,7 @@ mod tests {
         let servers = json!([server(10, 5, "a\n"), server(30, 1, "b"), { "silence": "c is late", "groups": [] }]);
         let shown = text(serde_json::from_value(servers).unwrap());
         let lines = Vec::from_iter(shown.lines().skip(1).map(|line| Vec::from_iter(line.split_whitespace()).join(" ")));
-        let busiest = "busiest keys of g: b (30.0/s), a\\n (10.0/s)";
-        assert_eq!(lines, ["g 6/8 40.0 0.0 2.00 ms - 10+ 2 1m 40s", busiest, "not counted: c is late"]);
+        let busiest = r#"busiest keys of g: b (30.0/s), "a\n" (10.0/s)"#;
+        assert_eq!(lines, ["g 6/8 40.0 0.0 2.00 ms - 10+ 2+ 1m 40s", busiest, "not counted: c is late"]);
     }
 }
