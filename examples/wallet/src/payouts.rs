@@ -14,8 +14,11 @@ pub const GROUP: &str = "payouts";
 /// Its number of shards, which the store keeps until `cluster-durable move` changes it.
 pub const SHARDS: u32 = 8;
 
-/// With their growing pauses, they last for about a quarter of an hour.
+/// With their growing pauses, they last for about twelve minutes.
 pub const ATTEMPTS_MAX: u32 = 20;
+
+/// The name of the timer that keeps a payout in doubt in sight.
+const REMINDER: &str = "reminder";
 
 /// The answer of a provider: whether it has paid or declined. After an error, that is not known.
 pub type Answer<'a> = Pin<Box<dyn Future<Output = Result<bool, String>> + Send + 'a>>;
@@ -27,7 +30,7 @@ pub trait Provider: Send + Sync {
 }
 
 /// The state of one payout.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// The provider has not answered yet.
     #[default]
@@ -36,8 +39,24 @@ pub enum Phase {
     Paid,
     /// The money has gone back to its account.
     Declined,
-    /// The provider has never answered. The money stays set aside until somebody has asked it.
+    /// The provider has never answered. The money stays set aside until an operator has asked it.
     InDoubt,
+}
+
+/// A request, or a message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", expecting = "expected `settle` with `is_paid` as true or false")]
+pub enum Step {
+    /// An operator has asked the provider about a payout in doubt.
+    Settle {
+        /// What the provider's records say.
+        is_paid: bool,
+    },
+    /// Fails until the payout is settled, so that health, the alerts and the list of failing messages show it.
+    Remind(Pay),
+    /// It has no tag, because older wallets know only this step. They let the others wait.
+    #[serde(untagged)]
+    Pay(Pay),
 }
 
 /// What an account asks for.
@@ -64,24 +83,45 @@ impl Entity for Payouts {
     const CHANNEL: Channel = Channel(11);
     const MESSAGE_TIMEOUT: Duration = Duration::from_secs(8);
     type State = Phase;
-    type Request = Pay;
-    type Reply = ();
+    type Request = Step;
+    type Reply = Phase;
 
-    async fn handle(&self, turn: &mut Turn<Self>, phase: &mut Phase, pay: Pay) -> Result<(), HandlerError> {
-        let is_paid = match phase {
-            Phase::Open if turn.attempt() > ATTEMPTS_MAX => {
+    async fn handle(&self, turn: &mut Turn<Self>, phase: &mut Phase, step: Step) -> Result<Phase, HandlerError> {
+        match (*phase, step) {
+            // From here on the provider gets no call, so what it tells an operator stays true.
+            (Phase::Open, Step::Pay(pay)) if turn.attempt() > ATTEMPTS_MAX => {
                 *phase = Phase::InDoubt;
-                return Ok(());
+                turn.set_timer(REMINDER, Step::Remind(pay), turn.now());
             }
-            Phase::Open => {
+            (Phase::Open, Step::Pay(pay)) => {
                 let is_paid = self.0.pay(turn.key(), pay.amount).await.map_err(HandlerError::failed)?;
                 *phase = if is_paid { Phase::Paid } else { Phase::Declined };
-                is_paid
+                tell_account(turn, is_paid)?;
             }
             // The reference has been used before.
-            Phase::Paid | Phase::Declined | Phase::InDoubt => false,
-        };
-        turn.send_to::<Wallet>(pay.account, Command::Settle { reference: pay.reference, is_paid });
-        Ok(())
+            (_, Step::Pay(_)) => tell_account(turn, false)?,
+            (_, Step::Remind(_)) => {
+                return Err(HandlerError::failed("the payout is in doubt: ask the provider, and settle it"));
+            }
+            (Phase::InDoubt, Step::Settle { is_paid }) => {
+                *phase = if is_paid { Phase::Paid } else { Phase::Declined };
+                turn.cancel_timer(REMINDER);
+                tell_account(turn, is_paid)?;
+            }
+            (_, Step::Settle { .. }) => return Err(HandlerError::rejected("this key has no payout in doubt")),
+        }
+        Ok(*phase)
     }
+
+    fn operator_may_ask(step: &Step) -> bool {
+        matches!(step, Step::Settle { .. })
+    }
+}
+
+fn tell_account(turn: &mut Turn<Payouts>, is_paid: bool) -> Result<(), HandlerError> {
+    let key = turn.key().to_owned();
+    // An account's name may have a slash, but a reference has none.
+    let (account, reference) = key.rsplit_once('/').ok_or_else(|| HandlerError::failed("the key names no account"))?;
+    turn.send_to::<Wallet>(account, Command::Settle { reference: reference.into(), is_paid });
+    Ok(())
 }

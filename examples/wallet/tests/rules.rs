@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use cluster_durable::testing::{self, Handled};
-use wallet::payouts::{ATTEMPTS_MAX, Answer, Pay, Payouts, Phase, Provider};
+use wallet::payouts::{ATTEMPTS_MAX, Answer, Pay, Payouts, Phase, Provider, Step};
 use wallet::{Account, Command, Outcome, Wallet};
 
 const NOW: SystemTime = UNIX_EPOCH;
@@ -67,8 +67,31 @@ async fn only_an_answer_of_the_provider_or_a_used_reference_settles_a_payout() {
         (Phase::Paid, Ok(true), 1, Some((Phase::Paid, vec![settle(false)]))),
     ] {
         let payouts = Payouts(Box::new(Answers(answer)));
-        let handled = testing::deliver(&payouts, &pay.key(), NOW, before, pay.clone(), attempt).await.ok();
+        let handled = testing::deliver(&payouts, &pay.key(), NOW, before, Step::Pay(pay.clone()), attempt).await.ok();
         let sent = handled.iter().flat_map(Handled::messages::<Wallet>).map(|sent| sent.request).collect();
         assert_eq!(handled.map(|handled| (handled.state, sent)), expected);
     }
+}
+
+#[tokio::test]
+async fn an_operator_settles_only_a_payout_in_doubt() {
+    let payouts = Payouts(Box::new(Answers(Err("down"))));
+    let ask = |phase, is_paid| testing::ask(&payouts, "shop/ann/rent", NOW, phase, Step::Settle { is_paid });
+    for (is_paid, phase) in [(true, Phase::Paid), (false, Phase::Declined)] {
+        let settled = ask(Phase::InDoubt, is_paid).await.unwrap();
+        let sent = settled.messages::<Wallet>().remove(0);
+        assert_eq!((settled.state, &*sent.key, sent.request), (phase, "shop/ann", settle(is_paid)));
+    }
+    for phase in [Phase::Open, Phase::Paid, Phase::Declined] {
+        assert!(ask(phase, false).await.is_err());
+    }
+}
+
+/// An older wallet reads every step as a `Pay`, and would refund one for a payout in doubt.
+#[test]
+fn an_older_wallet_reads_a_payment_and_no_other_step() {
+    let pay = Pay { account: "ann".into(), reference: "rent".into(), amount: 30 };
+    let steps = [Step::Pay(pay.clone()), Step::Remind(pay.clone()), Step::Settle { is_paid: true }];
+    let read = steps.map(|step| serde_json::from_value(serde_json::json!(step)).ok());
+    assert_eq!(read, [Some(pay), None, None]);
 }
