@@ -2,6 +2,9 @@
 
 mod alerts;
 mod backups;
+mod output;
+pub(crate) mod payouts;
+mod troubles;
 pub(crate) mod wallets;
 
 use outside_tools::postgres::Postgres;

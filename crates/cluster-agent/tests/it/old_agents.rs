@@ -184,3 +184,11 @@ fn a_voter_that_0_4_0_has_recovered_goes_on_above_its_tokens() {
     assert!(text(&job.stdout).trim().parse().is_ok_and(|token: u64| token > 4_000_000_000_000_001), "{job:?}");
     checked(1, "with the state file of a recovery by 0.4.0, this agent grants a higher token than that did");
 }
+
+#[test]
+#[ignore = "needs the released wallet: cargo xtask compat"]
+fn payouts_in_doubt_pass_between_0_6_0_and_this_version() {
+    let _loopback = Lan::new(0);
+    crate::durable::payouts::check_old_wallets(agent_of("0.6.0").parent().expect("a directory"));
+    checked(2, "payouts that either version has left in doubt outlast a rollback, and are found and settled");
+}
