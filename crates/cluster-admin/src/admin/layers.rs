@@ -75,8 +75,13 @@ impl TypedRequest for AskLayerAs {
 pub(crate) fn serve(router: &Router) -> Result<(), ChannelTaken> {
     router.answer(async |from: Context, AskStatus(name)| {
         let (cluster, layers) = layers_for(&from, &name)?;
-        let groups = join_all(layers.iter().map(|layer| layer.status())).await;
-        Ok((cluster.health().await.problems(), Value::from(groups).to_string()))
+        let mut groups = join_all(layers.iter().map(|layer| layer.status())).await;
+        let problems = cluster.health().await.diagnose();
+        // The released reply has room for the kinds only in its JSON.
+        for group in groups.iter_mut().filter_map(Value::as_object_mut) {
+            group.insert("node_problem_kinds".into(), problems.iter().map(|problem| problem.kind.as_str()).collect());
+        }
+        Ok((problems.into_iter().map(|problem| problem.text).collect(), Value::from(groups).to_string()))
     })?;
     router.answer(async |from: Context, call: AskLayer| answer(&from, call, None).await)?;
     router.answer(async |from: Context, AskLayerAs { operator, call }| answer(&from, call, Some(operator)).await)
