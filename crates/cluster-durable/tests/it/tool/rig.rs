@@ -129,6 +129,8 @@ impl Replica {
 
     /// Checks that the backup's request and its message count once, and that only `later` was appended since.
     pub(super) async fn audit(self, later: &str) {
+        // On an empty store, the repeat would bring about all that is checked after it.
+        assert_eq!(self.node.text("k").await, format!("first{later}"));
         assert_eq!(self.node.texts.ask_with_id("k", Some("id"), first_request(), 60 * S).await.unwrap(), "first".len());
         assert_eq!(self.node.text("k").await, format!("first{later}"));
         let (copies, _) = self.store.find("copies").await.unwrap().unwrap();
