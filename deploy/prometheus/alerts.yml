@@ -1,4 +1,4 @@
-# The rules compare the nodes of a scrape job, so each cluster needs its own job.
+# The rules take the targets with the same `job`, `namespace` and `app` for one cluster. The last two may be missing.
 groups:
   # Page the operator on call.
   - name: cluster-page
@@ -7,9 +7,9 @@ groups:
         # Fires when at most half of the members are ready, and at most half of the job's targets.
         # Pods that were scaled away may stay `failed`, but they are no longer targets.
         expr: |
-          sum by (job) (cluster_ready)
-            <= 0.5 * max by (job) (sum without (state) (cluster_members{state!="left"}))
-          unless sum by (job) (cluster_ready) > 0.5 * count by (job) (up)
+          sum by (job, namespace, app) (cluster_ready)
+            <= 0.5 * max by (job, namespace, app) (sum without (state) (cluster_members{state!="left"}))
+          unless sum by (job, namespace, app) (cluster_ready) > 0.5 * count by (job, namespace, app) (up)
         for: 2m
         labels: { severity: page }
         annotations:
@@ -22,8 +22,8 @@ groups:
         # Fires when no node reaches a majority of the voters, and there were voters in the last hour.
         # Voters that have all gone export nothing, so the last hour tells that there were some.
         expr: |
-          count by (job) (max_over_time(cluster_voters[1h]) > 0)
-          unless count by (job) (cluster_voters_answering > 0.5 * cluster_voters)
+          count by (job, namespace, app) (max_over_time(cluster_voters[1h]) > 0)
+          unless count by (job, namespace, app) (cluster_voters_answering > 0.5 * cluster_voters)
         for: 1m
         labels: { severity: page }
         annotations:
@@ -35,7 +35,9 @@ groups:
 
       - alert: ClusterSplit
         # Fires when some node sees fewer members alive than there are live nodes.
-        expr: count by (job) (cluster_live == 1) > min by (job) (cluster_members{state="alive"})
+        expr: |
+          count by (job, namespace, app) (cluster_live == 1)
+            > min by (job, namespace, app) (cluster_members{state="alive"})
         for: 2m
         labels: { severity: page }
         annotations:
@@ -48,7 +50,7 @@ groups:
 
       - alert: ClusterStoreWentBack
         # Fires when an owner of durable state has found acknowledged commits missing from its store in the last hour.
-        expr: sum by (job, group) (increase(cluster_durable_store_regressions_total[1h])) > 0
+        expr: sum by (job, namespace, app, group) (increase(cluster_durable_store_regressions_total[1h])) > 0
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.job }}: the store of {{ $labels.group }} has lost commits"
@@ -57,7 +59,7 @@ groups:
 
       - alert: ClusterStoreFailing
         # Fires when calls to the store of durable state keep failing or timing out.
-        expr: sum by (job, group) (increase(cluster_durable_store_errors_total[2m])) > 0
+        expr: sum by (job, namespace, app, group) (increase(cluster_durable_store_errors_total[2m])) > 0
         for: 5m
         labels: { severity: page }
         annotations:
@@ -68,8 +70,8 @@ groups:
       - alert: ClusterStoreSlow
         # Fires when commits of durable state take a second or more on average.
         expr: |
-          sum by (job, group) (rate(cluster_durable_commit_seconds_total[5m]))
-            / sum by (job, group) (rate(cluster_durable_commits_total[5m])) >= 1
+          sum by (job, namespace, app, group) (rate(cluster_durable_commit_seconds_total[5m]))
+            / sum by (job, namespace, app, group) (rate(cluster_durable_commits_total[5m])) >= 1
         for: 5m
         labels: { severity: ticket }
         annotations:
@@ -79,7 +81,7 @@ groups:
 
       - alert: ClusterDurableRequestsFailing
         # Fires when requests to durable state keep failing in their handler, or on a state that cannot be read.
-        expr: sum by (job, group) (increase(cluster_durable_requests_failed_total[5m])) > 0
+        expr: sum by (job, namespace, app, group) (increase(cluster_durable_requests_failed_total[5m])) > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
@@ -91,8 +93,8 @@ groups:
         # Fires when messages or timers of durable state keep failing, or are over a minute late.
         # A running handler adds nothing to the queue lag. Nodes of 0.6.0 and earlier have only the message lag.
         expr: |
-          sum by (job, group) (increase(cluster_durable_messages_failed_total[5m])) > 0
-          or max by (job, group) (
+          sum by (job, namespace, app, group) (increase(cluster_durable_messages_failed_total[5m])) > 0
+          or max by (job, namespace, app, group) (
             max_over_time(cluster_durable_queue_lag_seconds[5m])
             or max_over_time(cluster_durable_message_lag_seconds[5m])) > 60
         for: 10m
@@ -106,8 +108,8 @@ groups:
         # Fires when no node sees an owner for every shard of a group that existed in the last hour.
         # A group whose members have all gone is not exported, so the last hour tells that there was one.
         expr: |
-          count by (job, group) (max_over_time(cluster_shards_unowned[1h]))
-          unless count by (job, group) (cluster_shards_unowned == 0)
+          count by (job, namespace, app, group) (max_over_time(cluster_shards_unowned[1h]))
+          unless count by (job, namespace, app, group) (cluster_shards_unowned == 0)
         for: 2m
         labels: { severity: page }
         annotations:
@@ -147,7 +149,7 @@ groups:
     rules:
       - alert: ClusterMemberFailed
         # Fires when some node lists a failed member.
-        expr: max by (job) (cluster_members{state="failed"}) > 0
+        expr: max by (job, namespace, app) (cluster_members{state="failed"}) > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
@@ -159,7 +161,7 @@ groups:
 
       - alert: ClusterVoterMissing
         # Fires when some node gets no vote from one of the voters.
-        expr: max by (job) (cluster_voters - cluster_voters_answering) > 0
+        expr: max by (job, namespace, app) (cluster_voters - cluster_voters_answering) > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
@@ -191,7 +193,9 @@ groups:
       - alert: ClusterShardsDisputed
         # Fires when some nodes see shards of a group without an owner, and others do not.
         # An owner that hangs cannot withdraw its announcement, and only the voters know that its leases have ended.
-        expr: count by (job, group) (cluster_shards_unowned > 0) and on (job, group) cluster_shards_unowned == 0
+        expr: |
+          count by (job, namespace, app, group) (cluster_shards_unowned > 0)
+            and on (job, namespace, app, group) cluster_shards_unowned == 0
         for: 5m
         labels: { severity: ticket }
         annotations:

@@ -76,6 +76,25 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="ClusterSplit",alertstate="firing",job="db",severity="page"}', value: 1 }
 
+  - name: one job scrapes three services, of which one loses its shards
+    interval: 1m
+    input_series:
+      - { series: 'cluster_live{job="pods",namespace="prod",app="shop"}', values: 1x20 }
+      - { series: 'cluster_members{job="pods",namespace="prod",app="shop",state="alive"}', values: 1x20 }
+      - { series: 'cluster_shards_unowned{job="pods",namespace="prod",app="shop",group="accounts"}', values: 0x4 32x15 }
+      - { series: 'cluster_live{job="pods",namespace="prod",app="bank"}', values: 1x20 }
+      - { series: 'cluster_members{job="pods",namespace="prod",app="bank",state="alive"}', values: 1x20 }
+      - { series: 'cluster_shards_unowned{job="pods",namespace="prod",app="bank",group="accounts"}', values: 0x20 }
+      - { series: 'cluster_live{job="pods",namespace="staging",app="shop"}', values: 1x20 }
+      - { series: 'cluster_members{job="pods",namespace="staging",app="shop",state="alive"}', values: 1x20 }
+      - { series: 'cluster_shards_unowned{job="pods",namespace="staging",app="shop",group="accounts"}', values: 0x20 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
+      - expr: count by (alertname, namespace, app) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="ClusterShardsUnowned",namespace="prod",app="shop"}', value: 1 }
+
   - name: no metrics at all
     interval: 1m
     input_series: []
