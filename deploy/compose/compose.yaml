@@ -1,4 +1,9 @@
 # Three replicas of a program that starts with `cluster_durable::start`, and their PostgreSQL.
+
+# Projects of one name replace each other's containers and share a database, so give each service its own. The volume is
+# named after the project: under a new name, a service starts with an empty database.
+name: ${SERVICE:-compose}
+
 services:
   service:
     image: ${IMAGE:-service}
@@ -23,7 +28,7 @@ services:
     depends_on: [database]
 
   database:
-    image: postgres:17
+    image: ${POSTGRES_IMAGE:-postgres:17}
     environment:
       POSTGRES_USER: service
       POSTGRES_PASSWORD: ${DATABASE_PASSWORD:?choose a password for the database}

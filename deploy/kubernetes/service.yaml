@@ -1,5 +1,6 @@
 # A durable service whose program starts with `cluster_durable::start`. It needs only the Secret `service`, with the keys
-# CLUSTER_TOKEN and DATABASE_URL.
+# CLUSTER_TOKEN and DATABASE_URL. If the database has a private authority, add its certificate as the key DATABASE_CA, and
+# `sslrootcert=/etc/database/ca.crt` to the URL.
 apiVersion: v1
 kind: Service
 metadata:
@@ -49,6 +50,14 @@ spec:
         runAsNonRoot: true
         runAsUser: 65532
         seccompProfile: { type: RuntimeDefault }
+      volumes:
+        - name: database-ca
+          secret:
+            secretName: service
+            optional: true
+            items: [{ key: DATABASE_CA, path: ca.crt }]
+      # A database proxy belongs in `initContainers`, with `restartPolicy: Always`. As one of `containers`, it would end
+      # while the replica still holds its shards.
       containers:
         - name: service
           image: service
@@ -65,6 +74,8 @@ spec:
             - { name: CLUSTER_OPERATOR, value: ops }
             # Without IPv6 in the kernel: "0.0.0.0:8002"
             - { name: CLUSTER_METRICS, value: "[::]:8002" }
+          volumeMounts:
+            - { name: database-ca, mountPath: /etc/database, readOnly: true }
           livenessProbe:
             httpGet: { path: /healthz, port: metrics }
             timeoutSeconds: 5
