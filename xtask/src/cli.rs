@@ -120,6 +120,8 @@ pub(crate) enum Task {
         #[arg(long, value_name = "DIR")]
         freeze: Option<PathBuf>,
     },
+    /// Build the shipped images, and run them under load and faults; needs Docker Engine and mmdebstrap
+    Docker(crate::docker::Options),
     /// Run the checks before a release; all of them by default
     Release { checks: Vec<crate::release::Check> },
     /// Run the gate, as CI does: plain `cargo test`, the lints, the other tests, and samples of the suites
@@ -188,6 +190,8 @@ pub(crate) enum Step {
     Planted,
     /// Ten seeds of each simulated scenario
     Scenarios,
+    /// `cargo xtask docker`
+    Docker,
     /// `cargo xtask stable`
     Stable,
     /// `bench/peers` and `counter bench` type-check

@@ -14,6 +14,7 @@ mod coverage;
 mod crates;
 mod databases;
 mod descriptors;
+mod docker;
 mod drift;
 mod failed_tests;
 #[cfg(test)]
@@ -64,6 +65,7 @@ fn main() -> ExitCode {
         Task::Check { since } => check::run(&root, since.as_deref()),
         Task::Compat { filter, keep, random } => compat::run(&root, filter, keep, random),
         Task::Databases { parts } => databases::run(&root, &parts),
+        Task::Docker(options) => docker::run(&root, &options),
         Task::Fresh => campaigns::fresh(&root),
         Task::Clients => tests::clients(&root),
         Task::Openapi => tests::openapi(&root),

@@ -20,6 +20,8 @@ pub(crate) enum Suite {
     Rivals,
     /// `cargo xtask compat`
     Compat,
+    /// The shipped images and Compose files on a real Docker Engine
+    Docker,
 }
 
 impl Suite {
@@ -30,7 +32,7 @@ impl Suite {
             Self::Links => &["cluster-grpc", "cluster-manager", "cluster-pool", "cluster-testkit", "systems"],
             Self::Durable => &["cluster-durable", "cluster-shards", "counter", "wallet"],
             Self::Raft => &["cluster-raft", "raft_kv"],
-            Self::Processes | Self::Rivals | Self::Compat => &[],
+            Self::Processes | Self::Rivals | Self::Compat | Self::Docker => &[],
         }
     }
 }

@@ -21,6 +21,7 @@ const THINKING: Duration = Duration::from_millis(100);
 pub(crate) struct Customers {
     http: Http,
     backends: Backends,
+    count: u64,
     /// Keeps the accounts apart from those of an earlier run on the same database.
     run: u64,
     /// What each account must have in the end, from the replies alone.
@@ -40,10 +41,15 @@ struct Tally {
 
 impl Customers {
     pub(crate) fn new(fleet: &Fleet) -> Self {
+        Self::of(&fleet.backends, CUSTOMERS, fleet.cluster.life().get())
+    }
+
+    pub(crate) fn of(backends: &Backends, count: u64, run: u64) -> Self {
         Self {
             http: Http::new(),
-            backends: Backends::clone(&fleet.backends),
-            run: fleet.cluster.life().get(),
+            backends: Backends::clone(backends),
+            count,
+            run,
             books: RefCell::new(vec![0; ACCOUNTS as usize]),
             requests: Cell::new(0),
             tally: RefCell::default(),
@@ -59,7 +65,7 @@ impl Customers {
             self.are_done.set(true);
             Ok(())
         };
-        let load = try_join_all((0..CUSTOMERS).map(|n| self.shop(Seed::new(self.run).derive("customer", n).stream())));
+        let load = try_join_all((0..self.count).map(|n| self.shop(Seed::new(self.run).derive("customer", n).stream())));
         tokio::try_join!(events, load)?;
         // Transfers may still be on their way, and holds have to expire.
         let cents = until(async || self.audit().await).await.map_err(|error| format!("the audit failed {error}"))?;

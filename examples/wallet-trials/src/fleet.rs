@@ -144,41 +144,50 @@ impl Fleet {
 
     async fn settle_for(&mut self, calm: Duration) -> Result<String, Failure> {
         self.processes.check_alive()?;
-        let http = Http::new();
-        let backends = self.backends.borrow().clone();
-        for url in backends.values() {
-            until(async || http.get(&format!("{url}/readyz")).await).await?;
-        }
-        let settled = async || {
-            let before = self.shares(&http).await?;
-            sleep(calm).await;
-            let shares = self.shares(&http).await?;
-            let lacks_share = shares.len() <= SURE_OF_A_SHARE && shares.values().any(|share| *share == 0);
-            if shares != before || lacks_share || shares.values().sum::<u32>() != SHARDS {
-                return Err(format!("the shards have not settled: {shares:?}").into());
-            }
-            Ok(Vec::from_iter(shares.iter().map(|(name, share)| format!("{name}:{share}"))).join(" "))
-        };
-        until(settled).await
+        settle(&self.backends, calm).await
     }
 
     pub(crate) async fn until_all_are_owned(&self) -> Result<(), Failure> {
-        let http = Http::new();
-        let are_owned = async || match self.shares(&http).await? {
-            shares if shares.values().sum::<u32>() == SHARDS => Ok(()),
-            shares => Err(format!("the backends lack shards: {shares:?}").into()),
-        };
-        until(are_owned).await
+        until_all_are_owned(&self.backends).await
     }
+}
 
-    /// How many shards each backend says that it serves.
-    async fn shares(&self, http: &Http) -> Result<BTreeMap<String, u32>, Failure> {
-        let (backends, mut shares) = (self.backends.borrow().clone(), BTreeMap::new());
-        for (name, url) in backends {
-            let metrics = http.get(&format!("{url}/metrics")).await?;
-            let line = str::from_utf8(&metrics)?.lines().find(|line| line.starts_with("cluster_shards_owned{"));
-            shares.insert(name, line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or(0));
-        }
-        Ok(shares)
+/// Waits until all backends are ready, serve all shards, and have moved none for `calm`. Returns the shares in words.
+pub(crate) async fn settle(backends: &Backends, calm: Duration) -> Result<String, Failure> {
+    let http = Http::new();
+    let urls = backends.borrow().clone();
+    for url in urls.values() {
+        until(async || http.get(&format!("{url}/readyz")).await).await?;
     }
+    let settled = async || {
+        let before = shares(backends, &http).await?;
+        sleep(calm).await;
+        let shares = shares(backends, &http).await?;
+        let lacks_share = shares.len() <= SURE_OF_A_SHARE && shares.values().any(|share| *share == 0);
+        if shares != before || lacks_share || shares.values().sum::<u32>() != SHARDS {
+            return Err(format!("the shards have not settled: {shares:?}").into());
+        }
+        Ok(Vec::from_iter(shares.iter().map(|(name, share)| format!("{name}:{share}"))).join(" "))
+    };
+    until(settled).await
+}
+
+pub(crate) async fn until_all_are_owned(backends: &Backends) -> Result<(), Failure> {
+    let http = Http::new();
+    let are_owned = async || match shares(backends, &http).await? {
+        shares if shares.values().sum::<u32>() == SHARDS => Ok(()),
+        shares => Err(format!("the backends lack shards: {shares:?}").into()),
+    };
+    until(are_owned).await
+}
+
+/// How many shards each backend says that it serves.
+async fn shares(backends: &Backends, http: &Http) -> Result<BTreeMap<String, u32>, Failure> {
+    let (backends, mut shares) = (backends.borrow().clone(), BTreeMap::new());
+    for (name, url) in backends {
+        let metrics = http.get(&format!("{url}/metrics")).await?;
+        let line = str::from_utf8(&metrics)?.lines().find(|line| line.starts_with("cluster_shards_owned{"));
+        shares.insert(name, line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or(0));
+    }
+    Ok(shares)
 }

@@ -7,6 +7,7 @@ mod chaos;
 mod customers;
 mod demo;
 mod distance;
+mod docker;
 mod fleet;
 mod http;
 mod load;
@@ -57,6 +58,11 @@ enum Trial {
     },
     /// Rehearses what platforms and databases do to replicas, on a temporary PostgreSQL, and audits the accounts
     Platform(platform::Options),
+    /// Runs the shipped Compose files under load and faults, and audits the accounts. Needs the images of `cargo xtask docker`
+    Docker {
+        /// What to run [default: all]
+        scenarios: Vec<docker::Scenario>,
+    },
     /// Lets Patroni switch over and fail over three temporary servers, and audits the accounts. Needs patroni and etcd
     Patroni {
         /// How often the primary changes
@@ -97,6 +103,7 @@ impl Trial {
                 Self::Demo { url } => demo::run(url, &[]).await,
                 Self::Chaos { minutes, seed, voters } => chaos::run(minutes, seed, voters).await,
                 Self::Platform(options) => platform::run(options).await,
+                Self::Docker { scenarios } => docker::run(&scenarios).await,
                 Self::Patroni { rounds } => patroni::run(rounds).await,
                 Self::Pgpool => pgpool::run().await,
                 Self::Roll { other, url, replicas } => roll::run(&other, url, replicas).await,

@@ -17,6 +17,7 @@ const fn of_suite(suite: Suite) -> &'static [Step] {
         Suite::Raft => &[Step::Integration, Step::Campaigns, Step::Stable],
         Suite::Rivals => &[Step::Bench, Step::Fuzz, Step::Restate, Step::Dbos],
         Suite::Compat => &[Step::Compat],
+        Suite::Docker => &[Step::Docker],
     }
 }
 

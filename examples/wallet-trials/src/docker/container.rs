@@ -1,0 +1,79 @@
+//! A running container, as this machine reaches it.
+
+use std::net::IpAddr;
+
+use outside_tools::processes::PATIENCE;
+use serde_json::Value;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+
+use super::project::docker;
+use crate::Failure;
+use crate::http::Http;
+
+pub(super) const HTTP_PORT: u16 = 8080;
+pub(super) const METRICS_PORT: u16 = 8002;
+
+pub(super) struct Container {
+    pub(super) id: String,
+    pub(super) service: String,
+    /// Its service and its number in that.
+    pub(super) name: String,
+    pub(super) address: IpAddr,
+    /// Of a wallet: its published port if it has one, and otherwise its own.
+    pub(super) url: String,
+}
+
+impl Container {
+    /// Leaves out those that have no address.
+    pub(super) async fn inspect(ids: &[&str]) -> Result<Vec<Self>, Failure> {
+        let all: Vec<Value> = serde_json::from_str(&docker(&[&["container", "inspect"], ids].concat()).await?)?;
+        Ok(all.iter().filter_map(|facts| Self::read(facts, &all)).collect())
+    }
+
+    fn read(facts: &Value, all: &[Value]) -> Option<Self> {
+        let network = match facts["HostConfig"]["NetworkMode"].as_str()?.strip_prefix("container:") {
+            Some(owner) => &all.iter().find(|other| other["Id"] == owner)?["NetworkSettings"],
+            None => &facts["NetworkSettings"],
+        };
+        let address: IpAddr = network["Networks"].as_object()?.values().next()?["IPAddress"].as_str()?.parse().ok()?;
+        let url = match network["Ports"][format!("{HTTP_PORT}/tcp")][0]["HostPort"].as_str() {
+            Some(port) => format!("http://127.0.0.1:{port}"),
+            None => format!("http://{address}:{HTTP_PORT}"),
+        };
+        let label = |name| facts["Config"]["Labels"][format!("com.docker.compose.{name}")].as_str();
+        let service = label("service")?.to_owned();
+        let name = format!("{service}-{}", label("container-number")?);
+        Some(Self { id: facts["Id"].as_str()?.to_owned(), service, name, address, url })
+    }
+
+    /// One field of `docker inspect`, as it is now.
+    pub(super) async fn fact(&self, path: &str) -> Result<String, Failure> {
+        docker(&["inspect", &format!("--format={{{{{path}}}}}"), &self.id]).await
+    }
+
+    /// The first series of this metric whose labels contain `label`.
+    pub(super) async fn metric(&self, name: &str, label: &str) -> Result<f64, Failure> {
+        let page = Http::new().get(&format!("http://{}:{METRICS_PORT}/metrics", self.address)).await?;
+        let start = format!("{name}{{");
+        let line = str::from_utf8(&page)?.lines().find(|line| line.starts_with(&start) && line.contains(label));
+        let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
+        value.ok_or_else(|| format!("{} has no metric {name}", self.name).into())
+    }
+
+    /// Kills it, and returns how many milliseconds after the end of its process `reaction` was complete.
+    pub(super) async fn kill(&self, reaction: impl Future<Output = Result<(), Failure>>) -> Result<u128, Failure> {
+        // `docker kill` takes longer than what is measured. The close of a connection tells when the process has ended.
+        let mut connection = timeout(PATIENCE, TcpStream::connect((self.address, METRICS_PORT))).await??;
+        let measure = async {
+            let _closed_or_reset = timeout(PATIENCE, connection.read_u8()).await?;
+            let ended = Instant::now();
+            reaction.await?;
+            Ok(ended.elapsed().as_millis())
+        };
+        let args = ["kill", &self.id];
+        let (_, milliseconds) = tokio::try_join!(docker(&args), measure)?;
+        Ok(milliseconds)
+    }
+}
