@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
+pub use super::address_search::AddressError;
 use super::address_search::{AddressSearch, is_host_local};
 use super::interfaces;
 use crate::join::Seed;
@@ -54,30 +55,6 @@ pub fn of_machine() -> io::Result<Vec<MachineAddress>> {
 pub async fn search(bound: IpAddr, seeds: Vec<Seed>) -> Result<(IpAddr, Option<IpAddr>), AddressError> {
     let found = AddressSearch::new(bound, seeds).wait().await?;
     Ok((found.ip, found.also))
-}
-
-/// No route to a seed tells which address to advertise, and the machine does not have exactly one.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the address at which others reach this node is not known: no route to a seed tells it, and {}", self.listed())]
-#[non_exhaustive]
-pub struct AddressError {
-    /// The machine's addresses, each with the name of its interface.
-    pub candidates: Vec<(String, IpAddr)>,
-    /// Why the system does not list them.
-    pub(crate) unlisted: Option<String>,
-}
-
-impl AddressError {
-    fn listed(&self) -> String {
-        let each: Vec<String> = self.candidates.iter().map(|(interface, ip)| format!("{ip} ({interface})")).collect();
-        match (&self.unlisted, each.is_empty()) {
-            (Some(error), _) => {
-                format!("this machine's addresses cannot be listed: {error}; allow AF_NETLINK, or advertise one")
-            }
-            (None, true) => "this machine has no address but loopback; bind to that, or connect the machine".to_owned(),
-            (None, false) => format!("this machine has {}; advertise one that others reach", each.join(", ")),
-        }
-    }
 }
 
 /// The addresses at which no other node can be. An advertised address need not be one: it may have been copied from

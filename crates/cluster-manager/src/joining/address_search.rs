@@ -11,7 +11,6 @@ use cluster_pool::SystemResolver;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::address::AddressError;
 use super::interfaces::{self, Address, is_private};
 use super::join::Seed;
 use super::lookups::Lookups;
@@ -195,6 +194,30 @@ fn choose(routes: &[Route], interfaces: Option<&[(String, IpAddr)]>) -> Choice {
         ([], [], None) if interfaces.is_some() => Choice::NotYet(None),
         _ if may_learn => Choice::NotYet(None),
         _ => Choice::Ambiguous,
+    }
+}
+
+/// No route to a seed tells which address to advertise, and the machine does not have exactly one.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the address at which others reach this node is not known: no route to a seed tells it, and {}", self.listed())]
+#[non_exhaustive]
+pub struct AddressError {
+    /// The machine's addresses, each with the name of its interface.
+    pub candidates: Vec<(String, IpAddr)>,
+    /// Why the system does not list them.
+    pub(crate) unlisted: Option<String>,
+}
+
+impl AddressError {
+    fn listed(&self) -> String {
+        let each: Vec<String> = self.candidates.iter().map(|(interface, ip)| format!("{ip} ({interface})")).collect();
+        match (&self.unlisted, each.is_empty()) {
+            (Some(error), _) => {
+                format!("this machine's addresses cannot be listed: {error}; allow AF_NETLINK, or advertise one")
+            }
+            (None, true) => "this machine has no address but loopback; bind to that, or connect the machine".to_owned(),
+            (None, false) => format!("this machine has {}; advertise one that others reach", each.join(", ")),
+        }
     }
 }
 
