@@ -3,6 +3,7 @@
 //! Replicas *vouch* for the processes that they have seen write to their database, and those that are connected in this
 //! way form a *side*. A caller joins a side if it is the only one, and stays for as long as any of its servers is a
 //! member. It never moves on to a side that its own has called *strangers*. If it has to choose, it calls nobody.
+//! Once those sides have called each other strangers, that lasts until a restart, since the copy may be the one to stay.
 //!
 //! Servers with voters, and those of 0.6.0, vouch for nobody. They get requests unless they are called strangers.
 //! A *life* is the id of one run of a process.
@@ -24,6 +25,8 @@ pub(crate) struct Affinity {
     /// The lives of this caller's side.
     own: BTreeSet<u64>,
     strangers: BTreeSet<u64>,
+    /// Whether it has met the servers of two databases while it had no side.
+    has_met_rivals: bool,
     /// Such a node does not catch up before all have come, but it may call before that.
     expects_members: bool,
     problem: ProblemSlot,
@@ -42,6 +45,7 @@ impl Affinity {
             group: group.to_owned(),
             own: BTreeSet::new(),
             strangers: BTreeSet::new(),
+            has_met_rivals: false,
             expects_members: cluster.config().expect.is_some(),
             problem,
         }
@@ -83,10 +87,23 @@ impl Affinity {
         );
         self.problem.set(Severity::Warning, text);
     }
+
+    fn show_rivals(&self, servers: &[&Server]) {
+        let names = Vec::from_iter(servers.iter().map(|server| server.name.as_str())).join(", ");
+        let text = format!(
+            "this node passes no requests to the group {:?}, because {names} have served it from different databases: \
+             stop those that use a copy, and then restart this node",
+            self.group
+        );
+        self.problem.set(Severity::Warning, text);
+    }
 }
 
 impl ServerFilter for Affinity {
     fn servers(&mut self, host: &ShardHost, is_caught_up: bool) -> Option<BTreeSet<NodeId>> {
+        if self.has_met_rivals {
+            return Some(BTreeSet::new());
+        }
         let servers = Vec::from_iter(host.stores().into_iter().map(Server::of));
         self.follow_sides(&servers);
         // The side of an older server is unknown, so beside one a caller without a side excludes only strangers.
@@ -98,6 +115,11 @@ impl ServerFilter for Affinity {
             let candidates = Vec::from_iter(others.filter(|server| server.vouches() || is_old(server)));
             self.join_only_side(&candidates, &servers);
             allows_all_sides = candidates.iter().any(|server| !server.vouches());
+            if !allows_all_sides && !self.has_side(&servers) && has_rivals(&candidates) {
+                self.has_met_rivals = true;
+                self.show_rivals(&candidates);
+                return Some(BTreeSet::new());
+            }
         }
         let is_allowed = |server: &&Server| {
             let is_on_other_side = server.vouches() && !self.own.contains(&server.life);
@@ -121,6 +143,12 @@ impl Server {
     fn vouches(&self) -> bool {
         !self.said.vouched.is_empty()
     }
+}
+
+/// Whether two servers call each other strangers. One's word is no proof, since it may mean a crashed predecessor.
+fn has_rivals(servers: &[&Server]) -> bool {
+    let warns_of = |one: &Server, other: &Server| one.said.strangers.contains(&other.life);
+    servers.iter().any(|one| servers.iter().any(|other| warns_of(one, other) && warns_of(other, one)))
 }
 
 /// The lives of the servers that are connected to these lives, and of all that they vouch for. `None` if no server is.

@@ -249,15 +249,24 @@ fn a_member_that_only_calls_stays_with_its_database_through_an_outage_and_a_rede
 }
 
 #[test]
-fn a_member_that_only_calls_and_finds_two_databases_waits_until_one_is_left() {
-    let (mut replicas, _copy) = with_preview(None);
-    start_caller(&mut replicas, 3);
-    assert_eq!(handlers(&mut replicas, 3), [FAILED]);
-    assert!(replicas.problem(3, STRANGER).unwrap().contains("n000, n001, n002"));
-    replicas.stop(&[PREVIEW]);
-    replicas.world.run_for(P);
-    assert_eq!(handlers(&mut replicas, 3), [0, 1]);
-    assert_eq!(replicas.problem(3, STRANGER), None);
+fn a_member_that_only_calls_and_finds_two_databases_calls_neither_until_it_is_replaced() {
+    let (original, copy) = (&[0, 1][..], &[PREVIEW][..]);
+    for (stopped, left) in [(copy, original), (original, copy)] {
+        let (mut replicas, _copy) = with_preview(None);
+        start_caller(&mut replicas, 3);
+        assert_eq!(handlers(&mut replicas, 3), [FAILED]);
+        replicas.world.run_for(P);
+        replicas.stop(stopped);
+        replicas.world.run_for(P);
+        assert_eq!(handlers(&mut replicas, 3), [FAILED]);
+        let problem = replicas.problem(3, STRANGER).unwrap();
+        assert!(problem.contains("n000, n001, n002") && problem.contains("then restart this node"), "{problem}");
+        if left == original {
+            start_caller(&mut replicas, 4);
+            assert_eq!(handlers(&mut replicas, 4), original);
+            assert_eq!(replicas.problem(4, STRANGER), None);
+        }
+    }
 }
 
 #[test]
