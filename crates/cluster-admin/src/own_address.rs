@@ -32,15 +32,18 @@ pub(crate) fn matching(filter: &AddressFilter, bound: IpAddr) -> Result<Addresse
     Ok((first, selected.clone().find(|ip| ip.is_ipv4() != first.is_ipv4())))
 }
 
-/// The route to a database need not lead to the other replicas, so a replica also advertises another of its networks.
-pub(crate) async fn of_replica(bound: IpAddr, towards: Vec<JoinSeed>) -> Result<Addresses, AddressError> {
+/// The route to a database need not lead to the other replicas, so this also returns a spare on another network.
+pub(crate) async fn of_replica(
+    bound: IpAddr,
+    towards: Vec<JoinSeed>,
+) -> Result<(Addresses, Option<IpAddr>), AddressError> {
     let found = address::search(bound, towards).await;
     // A route can be found even if the system lists no addresses.
     let mut outer = listening(bound).unwrap_or_default();
     outer.retain(|own| !own.is_host_local);
     let preferred = outer.iter().map(|own| own.ip).min_by_key(|ip| (!is_private(*ip), ip.is_ipv6()));
     let (first, second) = found.or_else(|ambiguous| preferred.map(|ip| (ip, None)).ok_or(ambiguous))?;
-    Ok((first, second.or_else(|| on_other_network(&outer, first))))
+    Ok(((first, second), on_other_network(&outer, first)))
 }
 
 /// Prefers a private address, then another interface, then IPv6.

@@ -151,6 +151,8 @@ pub(crate) struct DriverContext {
     pub(crate) seal: Arc<CertificateSeal>,
     pub(crate) keys: Keys,
     pub(crate) lifelines: OwnLifelines,
+    /// Whether the node needs its first address even while it has its second.
+    pub(crate) is_second_spare: bool,
     pub(crate) whereabouts: Whereabouts,
     pub(crate) join_progress: JoinProgress,
     pub(crate) name_lost: Arc<SetOnce<SocketAddr>>,
@@ -162,7 +164,8 @@ impl Driver {
         let (resolved_sender, resolved) = mpsc::channel(LOOKUPS_MAX);
         let (rival_sender, rivals) = mpsc::channel(RIVALS_MAX);
         let claim = context.engine.swim().own();
-        let given = [Some(claim.addr), claim.facts.also_at()].into_iter().flatten().map(|addr| addr.ip()).collect();
+        let second = claim.facts.also_at().filter(|_| !context.is_second_spare);
+        let given = [Some(claim.addr), second].into_iter().flatten().map(|addr| addr.ip()).collect();
         let own = vec![vec![context.pool.local_addr().ip()], given];
         Self {
             engine: context.engine,

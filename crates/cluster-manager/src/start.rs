@@ -231,6 +231,7 @@ pub(crate) fn assemble(
         seal,
         keys: keys.clone(),
         lifelines: base.host.lifelines.clone(),
+        is_second_spare: base.is_second_spare,
         whereabouts,
         join_progress: JoinProgress::new(
             Arc::clone(&options.first_join),

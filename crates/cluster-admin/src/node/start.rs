@@ -60,7 +60,7 @@ async fn with_address(builder: ClusterBuilder, settings: &Settings) -> Result<Cl
     let bound = config.bind.ip();
     if let Some(filter) = &settings.address_filter {
         let (first, second) = own_address::matching(filter, bound)?;
-        return Ok(builder.found_addresses(first, second));
+        return Ok(builder.found_addresses(first, second, None));
     }
     if !matches!(settings.keys, Keys::Token(..)) {
         return Ok(builder);
@@ -73,8 +73,9 @@ async fn with_address(builder: ClusterBuilder, settings: &Settings) -> Result<Cl
     if settings.database_hosts.is_none() || has_seeds || !needs_address {
         return Ok(builder.find_address(towards));
     }
-    let (first, second) = own_address::of_replica(bound, towards).await.map_err(|e| not_started(&e.into(), config))?;
-    Ok(builder.found_addresses(first, second))
+    let ((first, second), spare) =
+        own_address::of_replica(bound, towards).await.map_err(|e| not_started(&e.into(), config))?;
+    Ok(builder.found_addresses(first, second, spare))
 }
 
 pub(crate) async fn start(builder: ClusterBuilder, settings: Settings) -> Result<Node, Failure> {

@@ -215,11 +215,12 @@ impl ClusterBuilder {
         Ok(self)
     }
 
-    /// Advertises these addresses with the bound port, as if they had been found.
+    /// Advertises these addresses with the bound port, as if they had been found. `spare` is used if there is no
+    /// `also`, but does not keep the node live once `ip` is gone.
     #[doc(hidden)]
     #[must_use]
-    pub const fn found_addresses(mut self, ip: IpAddr, also: Option<IpAddr>) -> Self {
-        self.found_ip = Some(Found { ip, also });
+    pub const fn found_addresses(mut self, ip: IpAddr, also: Option<IpAddr>, spare: Option<IpAddr>) -> Self {
+        self.found_ip = Some(Found { ip, also, spare });
         self
     }
 

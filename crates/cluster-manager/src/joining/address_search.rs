@@ -43,11 +43,13 @@ pub(crate) struct Found {
     pub(crate) ip: IpAddr,
     /// An address of the other family, if the seeds have both: some members may have only one.
     pub(crate) also: Option<IpAddr>,
+    /// Advertised if there is no `also`. It may lead to no member, so it does not make up for the loss of `ip`.
+    pub(crate) spare: Option<IpAddr>,
 }
 
 impl From<IpAddr> for Found {
     fn from(ip: IpAddr) -> Self {
-        Self { ip, also: None }
+        Self { ip, also: None, spare: None }
     }
 }
 
@@ -183,7 +185,7 @@ fn choose(routes: &[Route], interfaces: Option<&[(String, IpAddr)]>) -> Choice {
         Vec::from_iter(interfaces.into_iter().flatten().filter(|(name, _)| !is_host_local(name)).map(|at| at.1));
     if let Some(&ip) = routed.iter().min_by_key(|ip| (!outer.contains(ip), ip.is_ipv6())) {
         let also = routed.iter().copied().find(|other| other.is_ipv4() != ip.is_ipv4() && outer.contains(other));
-        return Choice::Routed(Found { ip, also });
+        return Choice::Routed(Found { ip, also, spare: None });
     }
     let reaches_none = !routes.is_empty() && routes.iter().all(|route| *route == Route::Unreachable);
     let may_learn = routes.iter().any(|route| matches!(route, Route::Unresolved | Route::Unreachable));
@@ -231,7 +233,7 @@ mod tests {
     fn the_route_decides_then_the_only_address_and_loopback_last() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let from = |text| Route::From(ip(text));
-        let both = Found { ip: ip("10.0.0.1"), also: Some(ip("fd00::1")) };
+        let both = Found { ip: ip("10.0.0.1"), also: Some(ip("fd00::1")), spare: None };
         for (routes, has, meant) in [
             (&[from("127.0.0.1"), from("10.0.0.2")][..], "eth0=10.0.0.1 eth1=10.0.0.2", Routed(ip("10.0.0.2").into())),
             (&[from("fd00::1")], "eth0=10.0.0.1 eth0=fd00::1", Routed(ip("fd00::1").into())),

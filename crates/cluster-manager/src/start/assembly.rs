@@ -46,6 +46,8 @@ pub(super) struct Assembly {
     pub(super) cluster: ClusterName,
     pub(super) clock: Clock,
     pub(super) registry: SharedNodeRegistry,
+    /// Whether the second address is [`Found::spare`].
+    pub(super) is_second_spare: bool,
     own_addrs: OwnAddrs,
 }
 
@@ -63,8 +65,10 @@ impl Assembly {
         let host = Host { spawner: spanned(host.spawner), links: host.links.map(spanned), ..host };
         let bound = host.transport.local_addr();
         let addr = config.advertise.or_else(|| Some(SocketAddr::new(found_ip?.ip, bound.port()))).unwrap_or(bound);
-        if config.advertise.is_none() && config.advertise_also.is_none() {
-            config.advertise_also = found_ip.and_then(|found| found.also).map(|ip| SocketAddr::new(ip, bound.port()));
+        let unconfigured = found_ip.filter(|_| config.advertise.is_none() && config.advertise_also.is_none());
+        let is_second_spare = unconfigured.is_some_and(|found| found.also.is_none() && found.spare.is_some());
+        if let Some(found) = unconfigured {
+            config.advertise_also = found.also.or(found.spare).map(|ip| SocketAddr::new(ip, bound.port()));
         }
         let advertised: Vec<SocketAddr> = [Some(addr), config.advertise_also].into_iter().flatten().collect();
         if let Some(&addr) = advertised.iter().find(|addr| addr.ip().is_unspecified() || addr.port() == 0) {
@@ -76,7 +80,7 @@ impl Assembly {
         #[cfg(feature = "planted")]
         let registry = registry.with_bug(config.swim.bug);
         let own_addrs = OwnAddrs::new(bound, advertised, |ip| clock.has_address(ip));
-        Ok(Self { host, config, span, own, cluster, clock, registry, own_addrs })
+        Ok(Self { host, config, span, own, cluster, clock, registry, is_second_spare, own_addrs })
     }
 
     pub(super) fn peer_cache(&self, state: Option<PathBuf>) -> Result<PeerCache, StartError> {

@@ -121,3 +121,16 @@ async fn an_instance_with_the_same_host_name_and_address_takes_over_only_from_on
     assert_eq!(machines.members(2, "node"), ["app"]);
     checked(2, "one name and address on two networks: the running instance stays, and its successor keeps the name");
 }
+
+#[tokio::test]
+#[ignore = "needs networks of its own: cargo xtask integration network"]
+async fn a_replica_reports_the_loss_of_its_first_address_although_it_has_another_network() {
+    let Some(mut machines) = Machines::new(1, UPLINK) else { return };
+    machines.start(1, "app", None);
+    machines.until_health(1, READY);
+    assert_ne!(machines.members(1, "also_at"), [""]);
+    let first = machines.members(1, "addr")[0].replace(":7946", "");
+    shell(1, &format!("ip addr flush to {first}/32"));
+    machines.until_health(1, &format!("{first}, which this machine no longer has"));
+    checked(1, "a replica with two networks reports that its first address is gone");
+}
