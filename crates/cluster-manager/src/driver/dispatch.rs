@@ -1,5 +1,7 @@
 //! Carries out the engine's outputs.
 
+use std::net::SocketAddr;
+
 use cluster_pool::{CloseCode, DialTarget};
 use cluster_types::{Claim, NodeId, State};
 
@@ -27,6 +29,11 @@ impl Driver {
 
     fn is_failed(&self, node: &NodeId) -> bool {
         self.engine.swim().member(node).is_some_and(|member| member.state() == State::Failed)
+    }
+
+    pub(super) fn second_address_of(&self, member: &Claim) -> Option<SocketAddr> {
+        let own = self.engine.swim().own();
+        member.facts.also_at().filter(|second| leads_elsewhere(*second, own.addr, own.facts.also_at()))
     }
 
     /// Called before the application learns of a restart, so that what it then sends goes to the new process.
@@ -64,7 +71,7 @@ impl Driver {
                 Output::Dial(target) => {
                     // The member may not be published yet, because its metadata is still missing.
                     if let Some(member) = target.node.as_ref().and_then(|node| self.engine.swim().member(node)) {
-                        self.pool.set_second_address(member.node(), member.claim.facts.also_at());
+                        self.pool.set_second_address(member.node(), self.second_address_of(&member.claim));
                     }
                     if target.node.is_none() {
                         self.whereabouts.seeds.note_dial(now, target.addr);
@@ -76,7 +83,7 @@ impl Driver {
                 }
                 Output::Publish(statement) => {
                     let claim = statement.claim();
-                    self.pool.set_second_address(&claim.node, claim.facts.also_at());
+                    self.pool.set_second_address(&claim.node, self.second_address_of(claim));
                     self.close_links_of_former_life(claim);
                     if claim.state == State::Left {
                         self.whereabouts.seeds.note_leave(&claim.node);
@@ -118,5 +125,22 @@ impl Driver {
             }
         }
         self.join_progress.follow(&self.engine, [&self.keys, self.leases.announcements()]);
+    }
+}
+
+/// An interface such as `vboxnet0` has the same address on each machine, where a node would reach only itself.
+fn leads_elsewhere(addr: SocketAddr, own_first: SocketAddr, own_second: Option<SocketAddr>) -> bool {
+    addr != own_first && Some(addr) != own_second
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_own_address_with_the_own_port_leads_back() {
+        let addrs = ["10.0.0.1:7946", "192.168.56.1:7946", "192.168.56.1:7947", "192.168.56.2:7946"];
+        let addrs = addrs.map(|addr| addr.parse::<SocketAddr>().unwrap());
+        assert_eq!(addrs.map(|addr| leads_elsewhere(addr, addrs[0], Some(addrs[1]))), [false, false, true, true]);
     }
 }

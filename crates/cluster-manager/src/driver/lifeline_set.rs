@@ -167,7 +167,7 @@ impl Driver {
     pub(super) fn spawn_port_probe(&self, node: NodeId, life: Life, addr: SocketAddr) {
         let Some(lifelines) = self.lifelines.lifelines.clone() else { return };
         let news = self.lifelines.sender.clone();
-        let also_at = self.engine.swim().member(&node).and_then(|member| member.claim.facts.also_at());
+        let also_at = self.engine.swim().member(&node).and_then(|member| self.second_address_of(&member.claim));
         self.spawner.spawn(Box::pin(self.tasks.track_future(async move {
             let port_probe = match (lifelines.port_probe(addr).await, also_at) {
                 (PortProbe::Unanswered, Some(second)) => lifelines.port_probe(second).await,
