@@ -42,7 +42,8 @@ impl Reservation {
         Self { store, default, timing, id: random() >> 1, beat: 0 }
     }
 
-    /// Another name, if the default one is taken. A store that is down does not hold up the start.
+    /// Another name, if the default one is taken. The first failed call ends the search, so a silent store holds up
+    /// the start for the timeout of one call.
     pub(crate) async fn other_name(&mut self, startup: &mut Startup) -> Option<NodeId> {
         startup.reservation = Some(self.id);
         let is_taken = self.is_taken(startup).await.unwrap_or_else(|error| {
