@@ -18,7 +18,11 @@ pub(super) async fn backup(url: &str, path: &Path) -> io::Result<()> {
     let archive = Archive::open("store", url, Purpose::Read).await?;
     let mut output = Output::create(path)?;
     let write = async |snapshot: &Snapshot<'_>| {
-        let groups = snapshot.groups().await?.whole()?;
+        let all = snapshot.groups().await?;
+        let groups = all.to_back_up()?;
+        for warning in all.omissions() {
+            say(&warning);
+        }
         let contents = Contents::Backup(Manifest {
             store: archive.name().to_owned(),
             time: snapshot.time().await?,

@@ -56,7 +56,10 @@ pub(super) async fn run(url: &str, to: Option<&str>, shards: &Shards) -> io::Res
             Move { id, source, target, shards }.complete().await
         }
         None => {
-            let open = groups.whole()?;
+            let open = groups.to_move()?;
+            for warning in groups.omissions() {
+                say(&warning);
+            }
             check_names(shards, &open)?;
             if to.is_none() && open.iter().all(|group| has_wanted_shards(group, shards)) {
                 say("the groups have these numbers of shards already");
@@ -120,7 +123,7 @@ impl Move<'_> {
 
     async fn fence(&self, change: &Change<'_>, planned: &[GroupRow]) -> io::Result<()> {
         let groups = change.groups().await?;
-        if groups.whole()? != planned {
+        if groups.to_move()? != planned {
             return Err(failed("the source's groups have changed meanwhile: stop all nodes, and try again"));
         }
         for group in &groups.0 {

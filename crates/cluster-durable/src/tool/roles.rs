@@ -149,11 +149,30 @@ impl Groups {
         check_not_closed(group).map(|()| group)
     }
 
-    /// The open groups. Fails if there are none, or if a closed name shows that they are not the whole store.
-    pub(super) fn whole(&self) -> io::Result<Vec<GroupRow>> {
-        self.0.iter().try_for_each(check_not_closed)?;
+    pub(super) fn to_back_up(&self) -> io::Result<Vec<GroupRow>> {
+        self.open_despite(&[Closure::MovedOut, Closure::MoveUndone, Closure::Importing])
+    }
+
+    /// An import stops a move, since its group would stay behind.
+    pub(super) fn to_move(&self) -> io::Result<Vec<GroupRow>> {
+        self.open_despite(&[Closure::MovedOut, Closure::MoveUndone])
+    }
+
+    /// The open groups. Fails if there are none, or if a name is closed for another reason than these.
+    fn open_despite(&self, harmless: &[Closure]) -> io::Result<Vec<GroupRow>> {
         let open = self.with(Role::Open);
+        for group in &self.0 {
+            let is_harmless = matches!(group.role, Role::Closed(reason) if harmless.contains(&reason));
+            if open.is_empty() || !is_harmless {
+                check_not_closed(group)?;
+            }
+        }
         if open.is_empty() { Err(failed("the store has no group: check its URL")) } else { Ok(open) }
+    }
+
+    /// A warning for each closed name, which neither a backup nor a move takes along.
+    pub(super) fn omissions(&self) -> impl Iterator<Item = String> {
+        self.0.iter().filter_map(|group| check_not_closed(group).err()).map(|closed| format!("left out: {closed}"))
     }
 
     /// The move whose source this store is. There is at most one, since a fence discards the rows of the last.

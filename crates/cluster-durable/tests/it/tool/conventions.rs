@@ -9,7 +9,7 @@ use std::process::Command;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 
-use super::rig::{Kind, Stores, fail, succeed};
+use super::rig::{Kind, Paused, Stores, fail, succeed};
 use super::{command, fill, run, sqlite};
 
 const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/0.5.0/stored");
@@ -132,4 +132,29 @@ async fn files_are_private_and_whole_or_absent_and_pipes_work() {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     assert!(outcome(command(&url, &["groups"]).stderr(writer.try_clone().unwrap()).stdout(writer)).0);
+}
+
+#[tokio::test]
+async fn a_closed_name_is_left_out_with_a_warning_unless_its_move_is_under_way() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let source = stores.filled(Kind::Sqlite).await;
+    let live = stores.unused(Kind::Sqlite);
+    fill(&live, "live").await;
+    let backup = ["backup", "-"];
+    let reshard = ["move", "--shards=live=2"];
+    let warns = |args: &[&str]| {
+        let (has_succeeded, said) = outcome(&mut command(&live, args));
+        assert!(has_succeeded && said.contains("left out: the group \"texts\" is closed"), "{said}");
+    };
+    Paused::after(2, &source, &["move", "--to", &live]).await.unwrap().kill().await;
+    fail(&live, &backup, "being moved to this store").await;
+    succeed(&source, &["undo-move", "--to", &live]).await;
+    warns(&backup);
+    warns(&reshard);
+
+    let export = run(&source, &["export", "texts", "-"], &[]).await.unwrap();
+    run(&live, &["import", "-"], &export[..export.len() - 1]).await.unwrap_err();
+    warns(&backup);
+    fail(&live, &reshard, "being restored or imported").await;
 }
