@@ -72,6 +72,8 @@ impl Archive {
         &self,
         work: impl AsyncFnOnce(&Change<'_>) -> io::Result<T>,
     ) -> io::Result<T> {
+        #[cfg(feature = "planted")]
+        pause_for_test("PLANTED_PAUSES_BEFORE_LOCK");
         self.write(Transaction::LockCommits, work(&Change::new(&self.session, &self.survey))).await
     }
 
@@ -84,7 +86,7 @@ impl Archive {
     async fn write<T>(&self, kind: Transaction, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         let result = self.session.transact(kind, work).await?;
         #[cfg(feature = "planted")]
-        pause_for_test();
+        pause_for_test("PLANTED_PAUSES");
         Ok(result)
     }
 
@@ -113,8 +115,8 @@ impl Archive {
 
 /// Lets a test take a command from commit to commit, and kill it or run another in between.
 #[cfg(feature = "planted")]
-fn pause_for_test() {
-    if std::env::var_os("PLANTED_PAUSES").is_some() {
+fn pause_for_test(variable: &str) {
+    if std::env::var_os(variable).is_some() {
         say("paused");
         let _ = io::stdin().read_line(&mut String::new());
     }

@@ -65,10 +65,10 @@ pub(super) async fn run(url: &str, to: Option<&str>, shards: &Shards) -> io::Res
                 say("the groups have these numbers of shards already");
                 return Ok(());
             }
-            quiescence::check_store(source).await?;
             let target = Archive::open("target", to.unwrap_or(url), Purpose::Create).await?;
             let new = Move { id: MoveId(RandomState::new().hash_one(url)), source, target, shards };
             new.target.change(async |change| new.plan(change, &open, to.is_none()).await).await?;
+            new.check_source_is_stopped().await?;
             source.change_exclusively(async |change| new.fence(change, &open).await).await?;
             say("the source is fenced; if this command is interrupted, run it again, or run `undo-move`");
             new.complete().await
@@ -119,6 +119,16 @@ impl Move<'_> {
             }
         }
         Ok(())
+    }
+
+    /// This can take many seconds, so it follows the plan, which has closed the target's names.
+    async fn check_source_is_stopped(&self) -> io::Result<()> {
+        let checked = quiescence::check_store(self.source).await;
+        if checked.is_err() {
+            // A plan that stays would stop the target's backups. If this fails too, the next move cancels it.
+            let _ = self.target.change(async |change| change.cancel_move(self.id, TargetPhase::Planned).await).await;
+        }
+        checked
     }
 
     async fn fence(&self, change: &Change<'_>, planned: &[GroupRow]) -> io::Result<()> {

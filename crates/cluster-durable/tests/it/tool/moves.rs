@@ -139,13 +139,13 @@ async fn a_served_target_is_not_undone_but_can_move_back_once_the_source_is_prun
     new.node.ask("k", &[append(" new")]).await;
     assert!(undo.resume().await.unwrap_err().contains("has been served"));
     new.node.ask("k", &[append(" still")]).await;
-    fail(&target, &["move", "--to", &source], "is being served").await;
-    new.stop().await;
 
     fail(&target, &["move", "--to", &source], "`prune`").await;
     fail(&source, &["prune"], "add --yes").await;
     succeed(&source, &["prune", "--yes"]).await;
     assert!(!is_open(&source).await && !succeed(&source, &["groups"]).await.contains("states"));
+    fail(&target, &["move", "--to", &source], "is being served").await;
+    new.stop().await;
     succeed(&target, &["move", "--to", &source]).await;
     old.audit(" new still").await;
 }
@@ -203,7 +203,7 @@ async fn a_replica_that_slips_in_before_the_fence_says_why_it_no_longer_serves()
     let stores = Stores::new().await;
     let source = stores.filled(Kind::Sqlite).await;
     let target = stores.unused(Kind::Sqlite);
-    let mover = Paused::after(PLANNED, &source, &["move", "--to", &target]).await.unwrap();
+    let mover = Paused::before_lock(&source, &["move", "--to", &target]).await;
     let old = Replica::start(&source, SHARDS).await.unwrap();
     old.node.ask("k", &[append(" late")]).await;
     mover.resume().await.unwrap();
@@ -278,4 +278,21 @@ async fn every_row_outlasts_moves_through_pgbouncer_and_pruning_leaves_one_copy(
     succeed(&target, &["prune", "--yes"]).await;
     assert!(contents(&target, "a b=c").await == meant);
     assert_eq!(stores.server.sql("SELECT count(*) FROM shop.durable_states").await.unwrap(), "2500");
+}
+
+#[tokio::test]
+async fn the_target_is_closed_before_the_source_is_watched_and_stays_so_after_a_refusal() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let source = stores.filled(Kind::Sqlite).await;
+    let target = stores.unused(Kind::Sqlite);
+    let args = ["move", "--to", &target];
+    let old = Replica::start(&source, SHARDS).await.unwrap();
+    old.node.ask("k", &[append(" old")]).await;
+    fail(&source, &args, "is being served").await;
+    let new = Replica::start(&target, SHARDS).await.unwrap();
+    assert!(new.waits_because("its move to this store was undone").await);
+    old.stop().await;
+    succeed(&source, &args).await;
+    new.audit(" old").await;
 }

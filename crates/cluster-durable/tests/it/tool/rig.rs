@@ -152,12 +152,21 @@ pub(super) struct Paused {
 impl Paused {
     /// `None` if the command has succeeded with fewer commits.
     pub(super) async fn after(commits: usize, url: &str, args: &[&str]) -> Option<Self> {
+        Self::start("PLANTED_PAUSES", commits, url, args).await
+    }
+
+    /// The command has seen no node, and is about to lock out their commits.
+    pub(super) async fn before_lock(url: &str, args: &[&str]) -> Self {
+        Self::start("PLANTED_PAUSES_BEFORE_LOCK", 1, url, args).await.unwrap()
+    }
+
+    async fn start(variable: &str, pauses: usize, url: &str, args: &[&str]) -> Option<Self> {
         let mut command = Command::from(command(url, args));
-        let mut child = command.env("PLANTED_PAUSES", "1").stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+        let mut child = command.env(variable, "1").stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
         let lines = BufReader::new(child.stderr.take().unwrap()).lines();
         let mut paused = Self { child, lines, said: String::new() };
-        paused.child.stdin.as_mut().unwrap().write_all(&vec![b'\n'; commits - 1]).await.unwrap();
-        for _ in 0..commits {
+        paused.child.stdin.as_mut().unwrap().write_all(&vec![b'\n'; pauses - 1]).await.unwrap();
+        for _ in 0..pauses {
             if !paused.reaches_pause().await {
                 paused.resume().await.unwrap();
                 return None;
