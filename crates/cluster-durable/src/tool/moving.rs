@@ -154,7 +154,12 @@ impl Move<'_> {
             Some(TargetPhase::Cancelled) => {
                 return Err(failed("the move was cancelled at its target: run `undo-move`, and then move again"));
             }
-            Some(TargetPhase::Published) => say("the target has been published already"),
+            Some(TargetPhase::Published) => {
+                // This writes, so the target's synchronous standbys have the groups before the source is retired.
+                let published = self.at_target(TargetPhase::Published);
+                self.target.change(async |change| change.advance(published, published).await).await?;
+                say("the target has been published already");
+            }
             Some(phase) => {
                 let transferred = self.transfer(phase).await;
                 // If another command has discarded the copy, this one may have added rows to it after that command's sweep.

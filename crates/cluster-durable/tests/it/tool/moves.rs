@@ -296,3 +296,19 @@ async fn the_target_is_closed_before_the_source_is_watched_and_stays_so_after_a_
     succeed(&source, &args).await;
     new.audit(" old").await;
 }
+
+#[tokio::test]
+async fn a_repeat_writes_to_a_published_target_before_it_retires_the_source() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let source = stores.filled(Kind::Sqlite).await;
+    let target = stores.server.url();
+    let args = ["move", "--to", &target];
+    Paused::after(PUBLISHED, &source, &args).await.unwrap().kill().await;
+    let versions = "SELECT xmin FROM durable_groups ORDER BY id";
+    let before = stores.server.sql(versions).await.unwrap();
+    let repeat = Paused::after(1, &source, &args).await.unwrap();
+    assert_ne!(stores.server.sql(versions).await.unwrap(), before, "only a write waits for standbys");
+    fail(&source, &["prune"], "not finished").await;
+    repeat.resume().await.unwrap();
+}
