@@ -30,6 +30,7 @@ mod tls;
 mod verifier;
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -79,6 +80,9 @@ struct Postgres {
     migrated: OnceCell<()>,
     /// Migrating takes many round trips, so the next call resumes it if its own is dropped.
     migrating: Mutex<Option<Migrating>>,
+    /// The checks of `open` that have passed, so that a retry on a slow connection gets further.
+    has_rights: AtomicBool,
+    accepts_commits: AtomicBool,
 }
 
 /// Parses a URL and logs its warnings. Also returns the store's name.
@@ -107,6 +111,8 @@ pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Sql>,
         warnings,
         migrated: OnceCell::new(),
         migrating: Mutex::default(),
+        has_rights: AtomicBool::new(false),
+        accepts_commits: AtomicBool::new(false),
     };
     if !options.is_lazy {
         let silence = |_elapsed| {
@@ -209,9 +215,15 @@ impl Sql for Postgres {
 impl Store for Postgres {
     async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group> {
         self.migrate().await?;
-        self.check_rights().await?;
+        if !self.has_rights.load(Ordering::Relaxed) {
+            self.check_rights().await?;
+            self.has_rights.store(true, Ordering::Relaxed);
+        }
         // Even an empty commit for no group runs its inserts, and so finds tables that refuse them for another reason.
-        self.commit(Group { id: 0, shards, origin }, &[]).await?;
+        if !self.accepts_commits.load(Ordering::Relaxed) {
+            self.commit(Group { id: 0, shards, origin }, &[]).await?;
+            self.accepts_commits.store(true, Ordering::Relaxed);
+        }
         let row = self
             .call("durable_open", Arguments::default().with(name, Type::TEXT).int(shards).bigint(origin), 1)
             .await?;

@@ -121,3 +121,13 @@ async fn a_migration_that_takes_longer_than_a_call_is_resumed_by_the_next() {
     let store = store::connect_with(&server.url(), Options::default().lazy()).await.unwrap();
     until_it_answers_within(S, &*store).await;
 }
+
+#[tokio::test]
+async fn a_group_opens_although_each_attempt_has_time_for_only_one_call() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let store = store::connect(&server.url()).await.unwrap();
+    let slow = "CREATE OR REPLACE FUNCTION durable_begin() RETURNS void LANGUAGE sql AS 'SELECT pg_sleep(1)'";
+    server.sql(slow).await.unwrap();
+    until(async || matches!(timeout(1800 * MS, store.open("g", 1, 1)).await, Ok(Ok(_)))).await;
+}
