@@ -227,3 +227,13 @@ BEGIN
     END IF;
     COMMIT;
 END $$;
+
+-- Leaves out the groups without shards, which hold unfinished copies and the old rows of a move. Only the view's owner may
+-- replace it, which must not stop an upgrade. The statement begins its line, so that it counts among this file's objects.
+DO $$ BEGIN
+CREATE OR REPLACE VIEW durable_json_states AS
+    SELECT name AS group_name, durable_text(key) AS key, durable_json(body) AS state, key AS key_bytes
+    FROM durable_states JOIN durable_groups ON id = group_id WHERE shards > 0;
+EXCEPTION WHEN insufficient_privilege THEN
+    RAISE WARNING 'durable_json_states still shows the old rows of moves: have its owner run the end of 0006_bounded_calls.sql';
+END $$;

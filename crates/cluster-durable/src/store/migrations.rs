@@ -86,7 +86,7 @@ impl Catalog {
     }
 
     /// Whether the migration is recorded as done. 0.5.0 ran the first one, and recorded only the format.
-    fn records(&self, migration: &Migration) -> bool {
+    pub(super) fn records(&self, migration: &Migration) -> bool {
         match migration.number() {
             1 => self.has("format 1"),
             number => self.has(&format!("migration {number}")),

@@ -103,7 +103,7 @@ pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &st
                  create the schema if you mean that name"
             )));
         }
-        let outcome = client.batch_execute(&script(migration, &schema, is_missing)).await;
+        let outcome = client.batch_execute(&script(migration, &catalog, &schema, is_missing)).await;
         outcome.map_err(|error| explain(describe(error), &schema, is_missing, &pending[done..]))?;
     }
     if let Some(last) = pending.last() {
@@ -145,7 +145,9 @@ pub(super) async fn find_in_path(client: &Client, store: &str) -> Result<(Schema
 }
 
 /// Wraps a migration in its lock. Nodes that start together take turns, and all but the first find the work done.
-fn script(migration: &Migration, schema: &Schema, is_missing: bool) -> String {
+fn script(migration: &Migration, catalog: &Catalog, schema: &Schema, is_missing: bool) -> String {
+    // A repair always runs, since that of an earlier migration may have brought back an older form of the lost object.
+    let is_repair = catalog.records(migration);
     let objects = Vec::from_iter(migration.objects());
     let record = match migration.number() {
         1 => "durable_format".to_owned(),
@@ -162,7 +164,7 @@ fn script(migration: &Migration, schema: &Schema, is_missing: bool) -> String {
         SET LOCAL search_path = {schema};
         DO $migration$ BEGIN
             IF (SELECT count(*) FROM ({OBJECTS}) AS found WHERE name = ANY ('{{{}}}')) = {} THEN
-                IF EXISTS (SELECT FROM {record}) THEN RETURN; END IF;
+                IF NOT {is_repair} AND EXISTS (SELECT FROM {record}) THEN RETURN; END IF;
             END IF;
             {}
         END $migration$",

@@ -312,3 +312,17 @@ async fn a_repeat_writes_to_a_published_target_before_it_retires_the_source() {
     fail(&source, &["prune"], "not finished").await;
     repeat.resume().await.unwrap();
 }
+
+#[tokio::test]
+async fn the_view_shows_each_state_once_after_a_change_of_shards_and_after_its_own_repair() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let url = stores.server.url();
+    succeed(&url, &["restore", &stores.backup]).await;
+    succeed(&url, &["move", RESHARD]).await;
+    let shown = "SELECT group_name, key FROM durable_json_states";
+    assert_eq!(stores.server.sql(shown).await.unwrap(), "texts|k");
+    stores.server.sql("DROP VIEW durable_json_states").await.unwrap();
+    store::connect(&url).await.unwrap();
+    assert_eq!(stores.server.sql(shown).await.unwrap(), "texts|k");
+}
