@@ -40,7 +40,7 @@ impl Archive {
             if survey.is_ambiguous {
                 return Err(failed(format!(
                     "the URL could mean another store than {name}, so that is left as it is: follow the warning above, \
-                     or write out the host, port, user, database and schema"
+                     write out the host, port, user, database and schema, or unset the variable that the warning names"
                 )));
             }
             session.migrate().await?;

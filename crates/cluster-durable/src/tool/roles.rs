@@ -195,8 +195,10 @@ impl Groups {
     pub(super) fn check_no_move_needs(&self, name: &str) -> io::Result<()> {
         for group in self.named(name) {
             match group.role {
-                Role::Source(_, SourcePhase::Fenced | SourcePhase::Undoing) | Role::Target(_, TargetPhase::Copying) => {
-                    return Err(unfinished_move(name));
+                Role::Source(_, SourcePhase::Fenced | SourcePhase::Undoing) => return Err(unfinished_move(name)),
+                Role::Target(_, TargetPhase::Copying) => {
+                    let advice = "if its source is lost or was reopened with --target-is-lost, `remove` the group here";
+                    return Err(failed(format!("{}; {advice}", unfinished_move(name))));
                 }
                 Role::Source(id, SourcePhase::Retired) if self.incoming(id).is_none() => return Err(unpruned(name)),
                 _ => {}

@@ -51,6 +51,7 @@ async fn each_command_names_its_store_and_changes_nothing_if_psql_could_reach_an
         ] {
             let (has_acted, said) = outcome(command(&url, args).env(variable, value));
             assert!(!has_acted && said.contains("could mean another store") && said.contains(warning), "{said}");
+            assert!(said.contains("unset the variable"), "{said}");
         }
     }
     assert_eq!(succeed(&url, &["groups"]).await, before);

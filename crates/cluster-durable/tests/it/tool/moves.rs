@@ -237,6 +237,7 @@ async fn a_fenced_source_belongs_to_one_target_and_no_other_command_takes_its_na
     fail(&source, &["remove", "texts", "--yes"], "not finished").await;
     fail(&source, &["prune", "--yes"], "not finished").await;
 
+    fail(&target, &["restore", &stores.backup], "`remove` the group here").await;
     succeed(&target, &["remove", "texts", "--yes"]).await;
     fail(&source, &["move", "--to", &target], "cancelled").await;
     succeed(&source, &["undo-move", "--target-is-lost"]).await;
