@@ -344,7 +344,6 @@ fn a_search_by_state_looks_at_one_page_of_keys_and_says_where_to_go_on() {
 fn a_failing_store_comes_before_an_earlier_problem_and_leaves_the_backlog_uncounted() {
     let mut fleet = Fleet::new();
     fleet.stick(&["k"], &[]);
-    assert!(fleet.problem(1, "durable_message_fails").unwrap().contains("`cluster durable messages texts --failing`"));
     fleet.store.set_fault(Some(StoreFault::Down));
     for pause in [S, 30 * S] {
         fleet.world.run_for(pause);

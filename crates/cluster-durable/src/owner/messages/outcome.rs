@@ -37,8 +37,7 @@ pub(super) fn report(group: &GroupContext, Run { message, ticket, .. }: &Run, ou
             let attempt = u64::from(*failures) + 1;
             let problem = format!(
                 "a message for the key {key:?} failed in attempt {attempt}, and is tried again: {reason}; \
-                 `cluster durable messages {} --failing` lists all that fail now",
-                group.address.name
+                 `cluster durable messages GROUP --failing` lists all that fail now"
             );
             group.monitor.report(Problem::MessageFails, &problem);
             Some(failure(group, message, retries::PAUSE_MAX, reason))
