@@ -28,7 +28,8 @@ impl LosingTime {
         let Some((then, was_losing)) = self.last.replace((now, is_losing)) else { return false };
         let passed = now - then;
         // After a longer gap, as in an outage of the store, the others need time to correct their rows.
-        let has_lost_throughout = was_losing && is_losing && passed <= timing.call_timeout();
+        let is_continuous = passed <= timing.call_timeout().max(timing.late());
+        let has_lost_throughout = was_losing && is_losing && is_continuous;
         self.balance = if has_lost_throughout { self.balance + passed } else { self.balance.saturating_sub(passed) };
         self.balance >= timing.budget
     }
@@ -99,6 +100,16 @@ mod tests {
         assert_eq!(chosen(4, &[(0, 1), (0, 2), (3, 1), (3, 2)]), [1, 2]);
         assert_eq!(chosen(3, &[(2, 1)]), [0, 1]);
         assert_eq!(chosen(3, &[(0, 1), (0, 2), (1, 2)]), [0]);
+    }
+
+    #[test]
+    fn a_server_that_loses_at_every_heartbeat_gives_way_after_the_budget_however_long_that_is() {
+        for seconds in [6, 120, 86_400] {
+            let timing = Timing { budget: Duration::from_secs(seconds) };
+            let (start, mut losing) = (Instant::now(), LosingTime::default());
+            let last = (0..100).find(|beat| losing.handle_choice(start + *beat * timing.interval(), true, timing));
+            assert_eq!(last, Some(12), "with a budget of {seconds} s");
+        }
     }
 
     /// Otherwise each end of the path would wait for the other to give way.
