@@ -67,15 +67,6 @@ pub(super) fn choose(servers: &[&Description]) -> Vec<bool> {
     for server in 0..count {
         stays[server] = apart[server].iter().all(|other| !stays[*other]);
     }
-    // So is a group's last server, if it competes with none of those for a group. But a newcomer must reach all servers,
-    // so one that is cut off from all of several others would keep its own successor out.
-    for server in 0..count {
-        let competes = |other: &usize| stays[*other] && !servers[*other].groups.is_disjoint(&servers[server].groups);
-        let reaches = |other: usize| other != server && stays[other] && !apart[server].contains(&other);
-        let is_cut_off = apart[server].len() > 1 && !(0..count).any(reaches);
-        let is_spared = is_last(server, &stays) && !is_cut_off && !apart[server].iter().any(competes);
-        stays[server] |= is_spared;
-    }
     stays
 }
 

@@ -64,15 +64,13 @@ fn one_broken_path_to_the_only_server_of_a_group_leaves_all_groups_served() {
 }
 
 #[test]
-fn the_only_server_of_a_group_goes_on_beside_unreached_servers_of_other_groups() {
-    for (others, unreached) in [(&[0][..], &[0][..]), (&[0, 1, 2], &[1, 2])] {
-        let mut replicas = started_in_order(others.len(), None);
-        let visits = start_worker(&mut replicas, others.len(), Serves::OnlyVisits);
-        replicas.world.partition(unreached, &[others.len()]);
-        replicas.world.run_for(3 * P);
-        assert_served(&mut replicas, &visits);
-        assert!(replicas.serve_all(others), "without {unreached:?}");
-    }
+fn a_partition_between_the_only_servers_of_two_groups_keeps_no_successor_out() {
+    let mut replicas = started_in_order(1, None);
+    start_worker(&mut replicas, 1, Serves::OnlyVisits);
+    replicas.world.partition(&[0, 2], &[1]);
+    replicas.world.run_for(3 * P);
+    let visits = start_worker(&mut replicas, 2, Serves::OnlyVisits);
+    assert_served(&mut replicas, &visits);
 }
 
 #[test]
