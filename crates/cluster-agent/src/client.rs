@@ -226,6 +226,17 @@ fn note(line: &str) {
     let _ = writeln!(std::io::stderr(), "note: {line}");
 }
 
+/// Applies `--quoted` to the arguments that are keys.
+fn unquote_keys<'a>(arguments: impl IntoIterator<Item = &'a mut String>, are_quoted: bool) {
+    for argument in arguments {
+        match crate::key_text::unquote(argument) {
+            Some(key) if are_quoted => *argument = key,
+            Some(_) => note("the quotes and escapes count as part of the key: add --quoted if it was printed so"),
+            None => {}
+        }
+    }
+}
+
 fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut stdout = std::io::stdout();
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|e| Failure::new(format!("standard output: {e}")))

@@ -1,24 +1,23 @@
 //! How commands print a key of durable state, and take it back.
 //!
 //! A key that a terminal cannot show is quoted and escaped like a string of Rust, as health and the log do with every
-//! key. Only an argument with both quotes and an escape is read in that way, so any ordinary key stands for itself.
+//! key. Any text can be a key itself, so arguments are read in that way only with `--quoted`.
 
-use std::convert::Infallible;
 use std::str::Chars;
 
 use cluster_admin::plain::plain;
 
 pub(crate) fn show(key: &str) -> String {
-    let stands_for_itself = plain(key) == key && unquote(key).is_none();
-    if stands_for_itself { key.to_owned() } else { format!("{key:?}") }
+    if plain(key) == key { key.to_owned() } else { format!("{key:?}") }
 }
 
-/// The inverse of [`show`], as a parser for clap.
-pub(crate) fn parse(argument: &str) -> Result<String, Infallible> {
-    Ok(unquote(argument).unwrap_or_else(|| argument.to_owned()))
+/// Also quotes a key that looks quoted, so that no two keys are shown alike.
+pub(crate) fn show_unambiguously(key: &str) -> String {
+    if unquote(key).is_none() { show(key) } else { format!("{key:?}") }
 }
 
-fn unquote(text: &str) -> Option<String> {
+/// `None` unless the text has both quotes and an escape, so an ordinary key stands for itself.
+pub(crate) fn unquote(text: &str) -> Option<String> {
     let mut rest = text.strip_prefix('"')?.strip_suffix('"').filter(|inner| inner.contains('\\'))?.chars();
     let mut key = String::new();
     while let Some(next) = rest.next() {
@@ -55,9 +54,9 @@ mod tests {
         #[test]
         fn a_shown_key_is_safe_and_comes_back(key in r#""?([\\"'rnu{}0\x00\t\r\n\x{9b}\x{301}\x{202e}]|.){0,6}"?"#) {
             for key in [format!("{key:?}"), key] {
-                let shown = show(&key);
+                let shown = show_unambiguously(&key);
                 assert_eq!(plain(&shown), shown);
-                assert_eq!(parse(&shown), Ok(key));
+                assert_eq!(unquote(&shown).unwrap_or(shown), key);
             }
         }
     }
@@ -65,7 +64,7 @@ mod tests {
     #[test]
     fn an_ordinary_key_stands_for_itself() {
         for key in ["ann", "grüße", r"domain\rita", r#""ann""#, r#""\q""#, r#""\u{d800}""#, "\""] {
-            assert_eq!((show(key), parse(key)), (key.to_owned(), Ok(key.to_owned())));
+            assert_eq!((show_unambiguously(key), unquote(key)), (key.to_owned(), None));
         }
     }
 }

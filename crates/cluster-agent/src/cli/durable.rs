@@ -3,7 +3,6 @@
 use clap::{Args, Subcommand};
 
 use super::admin::AdminArgs;
-use crate::key_text;
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum DurableCommand {
@@ -25,6 +24,23 @@ pub(crate) enum DurableCommand {
 
 impl DurableCommand {
     pub(crate) const fn admin(&self) -> &AdminArgs {
+        &self.output().admin
+    }
+
+    /// The arguments that are keys or parts of keys.
+    pub(crate) fn keys_mut(&mut self) -> Vec<&mut String> {
+        match self {
+            Self::Groups(_) => Vec::new(),
+            Self::Keys(KeysArgs { prefix, after, .. }) => prefix.iter_mut().chain(after).collect(),
+            Self::Messages(MessagesArgs { name, .. }) => name.iter_mut().collect(),
+            Self::State(StateArgs { name, .. })
+            | Self::Retry(RetryArgs { message: MendArgs { name, .. }, .. })
+            | Self::Ask(AskArgs { name, .. })
+            | Self::Drop(MendArgs { name, .. }) => vec![name],
+        }
+    }
+
+    pub(crate) const fn output(&self) -> &Output {
         match self {
             Self::Groups(output)
             | Self::Keys(KeysArgs { output, .. })
@@ -32,7 +48,7 @@ impl DurableCommand {
             | Self::Messages(MessagesArgs { output, .. })
             | Self::Retry(RetryArgs { message: MendArgs { output, .. }, .. })
             | Self::Ask(AskArgs { output, .. })
-            | Self::Drop(MendArgs { output, .. }) => &output.admin,
+            | Self::Drop(MendArgs { output, .. }) => output,
         }
     }
 }
@@ -42,6 +58,9 @@ pub(crate) struct Output {
     /// Print the route's whole answer as JSON
     #[arg(long)]
     pub(crate) json: bool,
+    /// Take a key in the form in which it is printed, with double quotes and escapes
+    #[arg(long)]
+    pub(crate) quoted: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -51,13 +70,13 @@ pub(crate) struct KeysArgs {
     /// The group
     pub(crate) group: String,
     /// Only the keys that begin with this
-    #[arg(long, value_parser = key_text::parse)]
+    #[arg(long)]
     pub(crate) prefix: Option<String>,
     /// Only the keys whose whole state is this. It reads every state until it has found enough
     #[arg(long, value_name = "JSON")]
     pub(crate) state: Option<String>,
     /// Begin behind this key
-    #[arg(long, value_name = "KEY", value_parser = key_text::parse, allow_hyphen_values = true)]
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
     pub(crate) after: Option<String>,
     /// The most keys, up to 1000
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
@@ -71,7 +90,7 @@ pub(crate) struct StateArgs {
     /// The group
     pub(crate) group: String,
     /// The key
-    #[arg(value_name = "KEY", value_parser = key_text::parse)]
+    #[arg(value_name = "KEY")]
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) output: Output,
@@ -82,7 +101,7 @@ pub(crate) struct MessagesArgs {
     /// The group
     pub(crate) group: String,
     /// Only those for this key
-    #[arg(value_name = "KEY", value_parser = key_text::parse)]
+    #[arg(value_name = "KEY")]
     pub(crate) name: Option<String>,
     /// Only those that have failed
     #[arg(long)]
@@ -114,7 +133,7 @@ pub(crate) struct MendArgs {
     /// The group
     pub(crate) group: String,
     /// The key that the message is for
-    #[arg(value_name = "KEY", value_parser = key_text::parse)]
+    #[arg(value_name = "KEY")]
     pub(crate) name: String,
     /// Its id, as `cluster durable messages` shows it
     pub(crate) id: String,
@@ -127,7 +146,7 @@ pub(crate) struct AskArgs {
     /// The group
     pub(crate) group: String,
     /// The key
-    #[arg(value_name = "KEY", value_parser = key_text::parse)]
+    #[arg(value_name = "KEY")]
     pub(crate) name: String,
     /// The request, as JSON
     #[arg(allow_negative_numbers = true)]

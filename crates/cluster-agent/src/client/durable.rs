@@ -56,7 +56,9 @@ struct Message {
     hex: Option<String>,
 }
 
-pub(crate) async fn durable(agent: &Agent, command: DurableCommand) -> Result<(), Failure> {
+pub(crate) async fn durable(agent: &Agent, mut command: DurableCommand) -> Result<(), Failure> {
+    let are_quoted = command.output().quoted;
+    super::unquote_keys(command.keys_mut(), are_quoted);
     match command {
         DurableCommand::Groups(output) => {
             let body = AdminRequest::get(ROUTES).with_timeout(READ_TIMEOUT).of(agent).await?.success()?;
@@ -110,7 +112,8 @@ async fn keys(agent: &Agent, args: KeysArgs) -> Result<(), Failure> {
     if output.json {
         return print_json(json!({ "keys": keys, "next": next }).to_string().as_bytes());
     }
-    print(&keys.iter().map(|key| key_text::show(key) + "\n").collect::<String>())?;
+    let show = if output.quoted { key_text::show_unambiguously } else { key_text::show };
+    print(&keys.iter().map(|key| show(key) + "\n").collect::<String>())?;
     if next.is_some() {
         note("there are more: give the last one to --after");
     }

@@ -48,7 +48,8 @@ struct Place {
     owner: Option<String>,
 }
 
-pub(crate) async fn shards(agent: &Agent, args: ShardsArgs) -> Result<(), Failure> {
+pub(crate) async fn shards(agent: &Agent, mut args: ShardsArgs) -> Result<(), Failure> {
+    super::unquote_keys(&mut args.shard_key, args.quoted);
     let in_detail = args.group.is_some();
     let path = with_query("/shards", &[("group", args.group), ("key", args.shard_key)]);
     let body = AdminRequest::get(path).of(agent).await?.success()?;

@@ -19,11 +19,14 @@ async fn every_listed_key_opens_its_own_state_and_leads_to_the_next() {
     }
     wallets.set("KEY", "");
     for amount in 1..=ODD_KEYS.len() {
-        let line = text(&wallets.run(r#"cluster durable keys accounts --limit 1 --after "$KEY""#).stdout);
+        let line = text(&wallets.run(r#"cluster durable keys accounts --quoted --limit 1 --after "$KEY""#).stdout);
         wallets.set("KEY", line.trim_end_matches('\n'));
-        let state = wallets.shell(r#"cluster durable state accounts -- "$KEY""#).unwrap();
+        let state = wallets.shell(r#"cluster durable state accounts --quoted -- "$KEY""#).unwrap();
         has(state, &format!("\"balance\": {amount},")).unwrap();
     }
+    let literal = wallets.run(r#"cluster durable state accounts '"ann\r"'"#);
+    has(text(&literal.stdout), "\"balance\": 2,").unwrap();
+    has(text(&literal.stderr), "add --quoted").unwrap();
     let listed = wallets.shell("cluster durable keys accounts --json").unwrap();
     assert!(listed.is_ascii(), "{listed:?}");
     assert_eq!(serde_json::from_str::<Value>(&listed).unwrap()["keys"], json!(ODD_KEYS));
