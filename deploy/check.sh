@@ -188,16 +188,8 @@ able "debian: the package is built, installed and removed" "$cluster" dpkg-deb d
 
 # --- Docker, Kubernetes
 
-compose() { CLUSTER_TOKEN=token DATABASE_PASSWORD=password timeout 20 docker compose "$@"; }
-has_volume() { SERVICE=$2 compose -f "compose/$1" config | grep -x " *name: $3"; }
-if compose version >/dev/null 2>&1; then
-  check "docker: each service has a volume of its own" has_volume compose.yaml shop shop_data
-  check "docker: a service without a name keeps its volume" has_volume compose.yaml "" compose_data
-  check "docker: the wallet's Compose file" has_volume wallet.yaml "" wallet_data
-else
-  skipped=$((skipped + 1))
-  echo "skip  docker: the Compose files: there is no \`docker compose\`"
-fi
+compose() { CLUSTER_TOKEN=token DATABASE_PASSWORD=password timeout 20 docker-compose -f compose/compose.yaml config --quiet; }
+able "docker: the Compose file" docker-compose && check "docker: the Compose file" compose
 able "docker: hadolint" hadolint && check "docker: hadolint" timeout 20 hadolint docker/Dockerfile
 
 make_secret() {

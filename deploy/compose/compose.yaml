@@ -1,9 +1,7 @@
 # Three replicas of a program that starts with `cluster_durable::start`, and their PostgreSQL.
-
-# Projects of one name replace each other's containers and share a database, so give each service its own. The volume is
-# named after the project: under a new name, a service starts with an empty database.
-name: ${SERVICE:-compose}
-
+#
+# Projects of one name replace each other's containers and share a database, so set COMPOSE_PROJECT_NAME for each new
+# service. The volume is named after the project: under another name, a service starts with an empty database.
 services:
   service:
     image: ${IMAGE:-service}
