@@ -115,7 +115,9 @@ async fn keys(agent: &Agent, args: KeysArgs) -> Result<(), Failure> {
     let show = if output.quoted { key_text::show_unambiguously } else { key_text::show };
     print(&keys.iter().map(|key| show(key) + "\n").collect::<String>())?;
     if next.is_some() {
-        note("there are more: give the last one to --after");
+        let is_last_quoted = keys.last().is_some_and(|key| show(key) != *key);
+        let flag = if is_last_quoted { ", with --quoted" } else { "" };
+        note(&format!("there are more: give the last one to --after{flag}"));
     }
     Ok(())
 }
