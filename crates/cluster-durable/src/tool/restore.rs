@@ -78,6 +78,12 @@ impl Load<'_> {
         let groups = change.groups().await?;
         for Header { name, .. } in self.headers {
             groups.check_no_move_needs(name)?;
+            if groups.has(name, Role::Closed(Closure::MovedOut)) {
+                return Err(failed(format!(
+                    "the group {name:?} has moved to another store, and both could then be served: give that store's URL, \
+                     or if it is no longer used, `remove` the group here first"
+                )));
+            }
             change.cancel_arrivals(name).await?;
             if self.replaced.iter().all(|(group, _)| group.name != *name) {
                 change.close(name, Closure::Importing).await?;

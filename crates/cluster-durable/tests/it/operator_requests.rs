@@ -116,9 +116,9 @@ fn json_that_does_not_fit_or_has_an_unknown_field_is_refused_and_changes_nothing
     let many = json!({ "Free": vec![json!({ "a": 1 }); 256] }).to_string();
     let long = json!({ "Free": "x".repeat(65_536) }).to_string();
     for (request, words) in [
-        ("", "no JSON"),
-        (r#"{"Free": 1} {"Free": 2}"#, "no JSON"),
-        (&"[".repeat(60_000), "no JSON"),
+        ("", "not valid JSON"),
+        (r#"{"Free": 1} {"Free": 2}"#, "not valid JSON"),
+        (&"[".repeat(60_000), "not valid JSON"),
         (r#"{"Plan": {}}"#, "unknown variant"),
         (r#"{"Plain": {}}"#, "missing field"),
         (r#"{"Plain": {"amount": 256}}"#, "expected u8"),

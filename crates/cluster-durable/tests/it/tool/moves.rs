@@ -150,6 +150,23 @@ async fn a_served_target_is_not_undone_but_can_move_back_once_the_source_is_prun
     old.audit(" new still").await;
 }
 
+#[tokio::test]
+async fn a_restore_opens_a_store_that_has_moved_only_after_its_names_are_removed() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let source = stores.filled(Kind::Sqlite).await;
+    succeed(&source, &["move", "--to", &stores.unused(Kind::Sqlite)]).await;
+    succeed(&source, &["prune", "--yes"]).await;
+    fail(&source, &["restore", &stores.backup], "has moved to another store").await;
+    fail(&source, &["restore", "--replace", &stores.backup], "has moved to another store").await;
+    assert!(!is_open(&source).await);
+    for name in ["texts", "copies"] {
+        succeed(&source, &["remove", name, "--yes"]).await;
+    }
+    succeed(&source, &["restore", &stores.backup]).await;
+    assert!(is_open(&source).await);
+}
+
 /// A commit that a group's owner could make next.
 async fn next_commit(store: &dyn Store, group: Group) -> Commit {
     let mut commit = Commit::default();
