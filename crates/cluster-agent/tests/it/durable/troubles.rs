@@ -96,7 +96,7 @@ async fn the_page_plots_failing_requests_and_lists_keys_that_open_and_refresh() 
     browser.until("#headline .problems", "a request for the key \"bob\" failed");
     click(&browser, ".views", "Keys");
     click(&browser, "#keys", "accounts");
-    let listed = wallets.shell("cluster durable keys accounts").unwrap();
+    let listed = wallets.shell("cluster durable keys accounts --quoted").unwrap();
     browser.until(".stored", &listed.replace('\n', ""));
     browser.check_fit("trouble-requests");
 
