@@ -77,12 +77,12 @@ impl<R: TypedRequest + Sync> Shards<R> {
     /// Like [`new`](Self::new), for a request type that several groups share, each on a channel of its own.
     #[doc(hidden)]
     pub fn on_channel(cluster: &Cluster, name: &str, count: u32, channel: Channel) -> Result<Self, ShardError> {
-        Self::with_filter(cluster, name, count, channel, None)
+        Self::with_server_filter(cluster, name, count, channel, None)
     }
 
     /// Like [`on_channel`](Self::on_channel), with a filter for the time in which this node only calls.
     #[doc(hidden)]
-    pub fn with_filter(
+    pub fn with_server_filter(
         cluster: &Cluster,
         name: &str,
         count: u32,

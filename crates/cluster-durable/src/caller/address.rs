@@ -33,7 +33,7 @@ pub(crate) struct Address {
 impl Address {
     pub(crate) fn new(cluster: &Cluster, name: &str, count: u32, entity: EntityType) -> Result<Self, ShardError> {
         let affinity = Box::new(Affinity::new(cluster, name));
-        let shards = Shards::with_filter(cluster, name, count, entity.channel, Some(affinity))?;
+        let shards = Shards::with_server_filter(cluster, name, count, entity.channel, Some(affinity))?;
         let host = cluster.shard_host(name).expect("the shards have checked the name");
         Ok(Self { name: name.into(), count, entity, shards, host })
     }
