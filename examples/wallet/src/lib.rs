@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use cluster_durable::{Channel, Entity, HandlerError, Turn};
 use serde::{Deserialize, Serialize};
 
-use payouts::{Pay, Payouts, Step};
+use payouts::{Pay, Payouts};
 
 /// The name of the group.
 pub const GROUP: &str = "accounts";
@@ -153,7 +153,7 @@ impl Entity for Wallet {
                 account.balance -= u64::from(amount);
                 account.payouts.insert(reference.clone(), amount);
                 let pay = Pay { account: turn.key().to_owned(), reference, amount };
-                turn.send_to::<Payouts>(pay.key(), Step::Pay(pay));
+                turn.send_to::<Payouts>(pay.key(), pay);
             }
             Command::Settle { reference, is_paid } => {
                 let Some(amount) = account.payouts.remove(&reference) else { return Ok(Outcome::NoSuchPayout) };

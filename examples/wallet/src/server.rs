@@ -12,7 +12,7 @@ use cluster_durable::store::{self, Store};
 use cluster_durable::{Durable, Settings};
 use tokio::net::TcpListener;
 
-use crate::payouts::{self, Payouts};
+use crate::payouts::{self, Payouts, SupervisedPayouts};
 use crate::provider::HttpProvider;
 use crate::routes::{self, Service};
 use crate::{GROUP, SHARDS, Wallet};
@@ -81,11 +81,15 @@ pub async fn serve(
 ) -> Result<(), Failure> {
     let accounts = Durable::new(node.cluster(), GROUP, shards)?;
     let has_provider = provider.is_some();
+    // Accounts find the group of their payments through this handle, for as long as it lives.
+    let _payments =
+        has_provider.then(|| Durable::<Payouts>::new(node.cluster(), payouts::GROUP, payouts::SHARDS)).transpose()?;
     if let Some(url) = provider {
         let mut settings = settings.clone();
         settings.messages_at_once = PAYOUTS_AT_ONCE;
         let payouts = Durable::new(node.cluster(), payouts::GROUP, payouts::SHARDS)?;
-        payouts.serve(Payouts(Box::new(HttpProvider::new(url))), Arc::clone(&store), settings).await?;
+        let handler = SupervisedPayouts(Payouts(Box::new(HttpProvider::new(url))));
+        payouts.serve(handler, Arc::clone(&store), settings).await?;
     }
     accounts.serve(Wallet, store, settings).await?;
     println!("http://{}", listener.local_addr()?);
