@@ -49,7 +49,7 @@ pub(crate) fn run(root: &Path) -> Outcome {
 }
 
 fn follow(root: &Path, project: &Path, pages: &[Page]) -> Outcome {
-    let variables = [("CHECKOUT", text_of(root)?), ("CARGO_TERM_QUIET", "true")];
+    let variables = [("CARGO_TERM_QUIET", "true")];
     for line in pages.iter().flat_map(|page| additions(&page.text)) {
         shell::run_with(project, &variables, "sh", &["-c", &line])?;
     }
@@ -145,14 +145,15 @@ fn additions(page: &str) -> Vec<String> {
     commands.map(unpinned).collect()
 }
 
-/// Some pages add our crates with `--git` and others with `--path`, and one project needs them from one source.
+/// The manual adds our crates with `--git`, which would leave out what is not committed.
 fn use_working_tree(root: &Path, project: &Path) -> Outcome {
     let packages = tidy::packages(project)?;
     let mut patches = BTreeSet::new();
     for dependency in packages.iter().filter_map(|package| package["dependencies"].as_array()).flatten() {
         if let Some(url) = dependency["source"].as_str().and_then(|source| source.strip_prefix("git+")) {
             let name = dependency["name"].as_str().unwrap_or_default();
-            let path = root.join("crates").join(name);
+            let places = ["crates", "stable", "examples"].map(|folder| root.join(folder).join(name));
+            let path = places.into_iter().find(|path| path.exists()).ok_or_else(|| format!("{name} has no folder"))?;
             patches.insert(format!("\n[patch.{url:?}.{name}]\npath = {:?}\n", text_of(&path)?));
         }
     }
