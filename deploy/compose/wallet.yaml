@@ -1,5 +1,8 @@
 # Three wallets and their PostgreSQL, built from this clone. For a service of your own, copy compose.yaml instead.
-name: wallet
+#
+# Run it with `-p cluster-wallet-demo`. COMPOSE_PROJECT_NAME overrides the name below, and the demo would then replace
+# that project's containers. The volumes have names of their own, so that it never uses that project's data.
+name: cluster-wallet-demo
 
 services:
   service:
@@ -8,7 +11,7 @@ services:
     environment:
       CLUSTER_TOKEN_FILE: /secrets/token
       DATABASE_URL: postgres://service@database/service?sslmode=disable&password_file=/secrets/password
-    volumes: ["secrets:/secrets:ro"]
+    volumes: ["wallet-demo-secrets:/secrets:ro"]
     # The wallet has no authentication, so its ports are published only on loopback.
     ports: ["127.0.0.1::8080"]
     init: true
@@ -22,7 +25,7 @@ services:
     environment:
       POSTGRES_USER: service
       POSTGRES_PASSWORD_FILE: /secrets/password
-    volumes: ["data:/var/lib/postgresql/data", "secrets:/secrets:ro"]
+    volumes: ["wallet-demo-data:/var/lib/postgresql/data", "wallet-demo-secrets:/secrets:ro"]
     restart: unless-stopped
     depends_on:
       secrets: { condition: service_completed_successfully }
@@ -36,9 +39,9 @@ services:
       - |
         [ -s /secrets/token ] || /agent/usr/bin/cluster token new >/secrets/token
         [ -s /secrets/password ] || head -c 24 /dev/urandom | base64 >/secrets/password
-    volumes: ["secrets:/secrets"]
+    volumes: ["wallet-demo-secrets:/secrets"]
     network_mode: none
 
 volumes:
-  data:
-  secrets:
+  wallet-demo-data:
+  wallet-demo-secrets:

@@ -52,7 +52,7 @@ impl Project {
         let block = section.and_then(|section| section.split("```sh").nth(1)?.split("```").next());
         let block = block.ok_or_else(|| format!("deploy/README.md has no commands below {heading:?}"))?;
         let mut command = self.command("sh");
-        command.args(["-ec", &block.replace(" -f deploy/compose/wallet.yaml", "")]).envs(variables.iter().copied());
+        command.args(["-ec", &without_project(block)?]).envs(variables.iter().copied());
         output(command).await
     }
 
@@ -91,6 +91,16 @@ impl Drop for Project {
             println!("containers may be left: run `docker compose -p {} down --volumes`", self.name);
         }
     }
+}
+
+/// Leaves the choice of the project and its files to the variables, so that the commands touch no project of the user.
+fn without_project(commands: &str) -> Result<String, Failure> {
+    let commands = commands.replace(" -p cluster-wallet-demo -f deploy/compose/wallet.yaml ", " ");
+    for word in commands.split_whitespace() {
+        let chooses = ["-p", "--project", "-f", "--file", "COMPOSE_"].iter().any(|start| word.starts_with(*start));
+        require(!chooses, format!("`{word}` in deploy/README.md could choose another project than the suite's"))?;
+    }
+    Ok(commands)
 }
 
 pub(super) async fn docker(args: &[&str]) -> Result<String, Failure> {
