@@ -28,6 +28,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(root: &Path, options: &Options) -> Outcome {
+    check_engine_is_local(root)?;
     for probe in [&["version"][..], &["compose", "version"], &["buildx", "version"]] {
         shell::output(root, "docker", probe).map_err(|error| {
             format!("this needs a running Docker Engine with the plugins compose and buildx: {error}")
@@ -41,6 +42,15 @@ pub(crate) fn run(root: &Path, options: &Options) -> Outcome {
     let mut args = vec!["docker"];
     args.extend(options.scenarios.iter().map(String::as_str));
     shell::run(root, &build::program(root, "wallet")?, &args)
+}
+
+/// The context reflects `DOCKER_HOST` too, and reading it contacts no engine.
+fn check_engine_is_local(root: &Path) -> Outcome {
+    let endpoint = shell::output(root, "docker", &["context", "inspect", "--format={{.Endpoints.docker.Host}}"])?;
+    if endpoint.starts_with("unix://") {
+        return Ok(());
+    }
+    Err(format!("this needs a local Docker Engine, not {}", endpoint.trim()))
 }
 
 fn import_debian(root: &Path) -> Outcome {

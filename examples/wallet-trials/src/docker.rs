@@ -12,8 +12,11 @@ use clap::ValueEnum;
 use tokio::time::Instant;
 
 use crate::Failure;
-use project::Project;
+use project::{Project, docker};
 use replicas::endure;
+
+/// The images in `cluster-suite/` that the scenarios run.
+const IMAGES: [&str; 5] = ["agent", "build", "postgres", "wallet", "wallet:next"];
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum Scenario {
@@ -45,6 +48,7 @@ pub(crate) enum Scenario {
 
 /// A failure does not end the run, so that one run shows all failures.
 pub(crate) async fn run(scenarios: &[Scenario]) -> Result<(), Failure> {
+    check_engine().await?;
     let scenarios = if scenarios.is_empty() { Scenario::value_variants() } else { scenarios };
     let mut failed = Vec::new();
     for scenario in scenarios {
@@ -66,6 +70,18 @@ pub(crate) async fn run(scenarios: &[Scenario]) -> Result<(), Failure> {
         return Ok(());
     }
     Err(format!("scenarios have failed; repeat them with `cargo xtask docker --no-build {}`", failed.join(" ")).into())
+}
+
+async fn check_engine() -> Result<(), Failure> {
+    // The containers' addresses are dialled from here, where those of a remote engine would belong to other hosts.
+    let endpoint = docker(&["context", "inspect", "--format={{.Endpoints.docker.Host}}"]).await?;
+    require(endpoint.starts_with("unix://"), format!("this needs a local Docker Engine, not {endpoint}"))?;
+    // Compose would pull a missing image from whoever has that name at Docker Hub.
+    for image in IMAGES {
+        let found = docker(&["image", "inspect", &format!("cluster-suite/{image}")]).await;
+        found.map_err(|error| format!("this needs the images that `cargo xtask docker` builds: {error}"))?;
+    }
+    Ok(())
 }
 
 impl Scenario {
