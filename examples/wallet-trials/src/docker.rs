@@ -54,9 +54,9 @@ pub(crate) async fn run(scenarios: &[Scenario]) -> Result<(), Failure> {
     for scenario in scenarios {
         let value = scenario.to_possible_value().ok_or("a scenario has no name")?;
         let name = value.get_name();
-        println!("\n--- {name}");
         let began = Instant::now();
         let project = Project::new(scenario.files())?;
+        println!("\n--- {name}, in the project {}", project.name);
         match scenario.run(&project).await {
             Ok(()) => println!("{name} has passed in {:.0?}", began.elapsed()),
             Err(error) => {

@@ -98,6 +98,7 @@ async fn main() -> ExitCode {
 impl Trial {
     async fn run(self) -> Result<(), Failure> {
         let mut terminate = signal(SignalKind::terminate())?;
+        let mut hangup = signal(SignalKind::hangup())?;
         let trial = async {
             match self {
                 Self::Demo { url } => demo::run(url, &[]).await,
@@ -116,6 +117,7 @@ impl Trial {
             biased;
             _ = tokio::signal::ctrl_c() => Err("interrupted".into()),
             _ = terminate.recv() => Err("terminated".into()),
+            _ = hangup.recv() => Err("hung up".into()),
             ended = Box::pin(trial) => ended,
         }
     }

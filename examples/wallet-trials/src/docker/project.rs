@@ -13,7 +13,7 @@ use crate::Failure;
 const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
 
 pub(super) struct Project {
-    name: String,
+    pub(super) name: String,
     /// As `COMPOSE_FILE` lists them.
     files: String,
     token: String,
