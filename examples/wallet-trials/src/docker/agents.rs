@@ -27,7 +27,7 @@ pub(super) async fn on_one_network(project: &Project) -> Result<(), Failure> {
     for service in ["plain", "with-init", "in-pod"] {
         project.compose(&["up", "--detach", "--pull=never", service]).await?;
         let by_kernel = measure(project, service, KILLS).await?;
-        require(by_kernel > 0 || service != "in-pod", "no verdict came from the kernel, although the address stayed")?;
+        require(by_kernel > 0, format!("{service}: no verdict came from the kernel"))?;
     }
     measure_address(project).await?;
     let agent = project.container("service").await?;
