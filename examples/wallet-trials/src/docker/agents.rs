@@ -59,7 +59,7 @@ async fn measure(project: &Project, service: &str, kills: usize) -> Result<usize
         }
         let failed_before = count_members(&observers[0], "failed").await?;
         let victim = project.container(service).await?;
-        times.push(victim.kill(until_more_have_failed(&observers, failed_before)).await?);
+        times.extend(victim.kill(until_more_have_failed(&observers, failed_before)).await?);
         by_kernel += usize::from(last_verdict(&observers[0]).await?["evidence"]["finding"] == "process_ended");
     }
     times.sort_unstable();
@@ -78,7 +78,10 @@ async fn measure_address(project: &Project) -> Result<(), Failure> {
         }
         Ok(())
     };
-    let milliseconds = timeout(PATIENCE, victim.kill(silence)).await??;
+    let Some(milliseconds) = timeout(PATIENCE, victim.kill(silence)).await?? else {
+        println!("the kill was too slow to tell how long an address outlives its process");
+        return Ok(());
+    };
     println!("an address has outlived its process by {} ms", milliseconds.saturating_sub(POLL_INTERVAL.as_millis()));
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! A running container, as this machine reaches it.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use outside_tools::processes::PATIENCE;
 use serde_json::Value;
@@ -14,6 +15,9 @@ use crate::http::Http;
 
 pub(super) const HTTP_PORT: u16 = 8080;
 pub(super) const METRICS_PORT: u16 = 8002;
+
+/// After this long, the server of the metrics closes a connection that has sent nothing.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Container {
     pub(super) id: String,
@@ -63,14 +67,19 @@ impl Container {
     }
 
     /// Kills it, and returns how many milliseconds after the end of its process `reaction` was complete.
-    pub(super) async fn kill(&self, reaction: impl Future<Output = Result<(), Failure>>) -> Result<u128, Failure> {
+    /// Returns `None` if the kill took so long that the time of that end is unknown.
+    pub(super) async fn kill(
+        &self,
+        reaction: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<Option<u128>, Failure> {
+        let began = Instant::now();
         // `docker kill` takes longer than what is measured. The close of a connection tells when the process has ended.
         let mut connection = timeout(PATIENCE, TcpStream::connect((self.address, METRICS_PORT))).await??;
         let measure = async {
             let _closed_or_reset = timeout(PATIENCE, connection.read_u8()).await?;
             let ended = Instant::now();
             reaction.await?;
-            Ok(ended.elapsed().as_millis())
+            Ok((ended.duration_since(began) < IDLE_TIMEOUT).then(|| ended.elapsed().as_millis()))
         };
         let args = ["kill", &self.id];
         let (_, milliseconds) = tokio::try_join!(docker(&args), measure)?;

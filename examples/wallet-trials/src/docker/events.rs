@@ -80,7 +80,8 @@ pub(super) async fn kill(replicas: &Replicas<'_>, service: &str) -> Result<(), F
     let count = replicas.backends.borrow().len();
     let victim = replicas.victim(service).await?;
     let milliseconds = victim.kill(until_all_are_owned(&replicas.backends)).await?;
-    replicas.recover(&format!("kill: served after {milliseconds} ms"), count - 1).await?;
+    let event = milliseconds.map_or_else(|| "kill: not timed".to_owned(), |ms| format!("kill: served after {ms} ms"));
+    replicas.recover(&event, count - 1).await?;
     docker(&["start", &victim.id]).await?;
     replicas.recover("start again", count).await
 }
