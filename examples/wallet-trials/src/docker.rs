@@ -20,7 +20,7 @@ const IMAGES: [&str; 5] = ["agent", "build", "postgres", "wallet", "wallet:next"
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum Scenario {
-    /// The manual's commands for three wallets, which are then taken down and brought up again
+    /// The manual's commands for three wallets. One is then killed, and all are taken down and brought up again
     Example,
     /// From three replicas to five and to one, called at their published ports
     Scale,

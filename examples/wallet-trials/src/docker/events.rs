@@ -24,13 +24,19 @@ const WITHHELD: Duration = Duration::from_secs(7);
 pub(super) async fn example(project: &Project) -> Result<(), Failure> {
     let printed = project.follow_manual("Three wallets", &[]).await?;
     require(printed.contains(r#""balance":100"#), format!("the manual's deposit is not done: {printed}"))?;
-    let down_and_up = async |replicas: &Replicas<'_>| {
+    let events = async |replicas: &Replicas<'_>| {
+        // This kill is not timed, because these replicas have no port for metrics.
+        let victim = project.container("service").await?;
+        docker(&["kill", &victim.id]).await?;
+        replicas.recover("kill", 2).await?;
+        docker(&["start", &victim.id]).await?;
+        replicas.recover("start again", 3).await?;
         replicas.backends.take();
         project.compose(&["down"]).await?;
         project.compose(&["up", "--detach"]).await?;
         replicas.recover("down, and up again", 3).await
     };
-    endure(project, 3, down_and_up).await
+    endure(project, 3, events).await
 }
 
 pub(super) async fn scale(replicas: &Replicas<'_>) -> Result<(), Failure> {
@@ -87,7 +93,8 @@ pub(super) async fn kill(replicas: &Replicas<'_>, service: &str) -> Result<(), F
 }
 
 pub(super) async fn pause(replicas: &Replicas<'_>) -> Result<(), Failure> {
-    let victim = replicas.victim("service").await?;
+    // Customers call it until the balancer notices, so it wakes up with requests that they have since repeated elsewhere.
+    let victim = replicas.project.container("service").await?;
     docker(&["pause", &victim.id]).await?;
     replicas.recover("pause", 2).await?;
     docker(&["unpause", &victim.id]).await?;
