@@ -57,6 +57,27 @@ impl Container {
         docker(&["inspect", &format!("--format={{{{{path}}}}}"), &self.id]).await
     }
 
+    /// All that its cgroup uses, and the anonymous part of that. With cgroup v2, both include the buffers of sockets.
+    pub(super) async fn memory_mib(&self) -> Result<(usize, usize), Failure> {
+        let read = |path: String| std::fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"));
+        let pid = self.fact(".State.Pid").await?;
+        let groups = read(format!("/proc/{pid}/cgroup"))?;
+        let (dir, usage) = if let Some((_, path)) = groups.lines().find_map(|line| line.split_once(":memory:")) {
+            (format!("/sys/fs/cgroup/memory{path}"), "memory.usage_in_bytes")
+        } else {
+            let path = groups.lines().find_map(|line| line.strip_prefix("0::")).ok_or("a container has no cgroup")?;
+            (format!("/sys/fs/cgroup{path}"), "memory.current")
+        };
+        let total: usize = read(format!("{dir}/{usage}"))?.trim().parse()?;
+        let mut anonymous = 0_usize;
+        for line in read(format!("{dir}/memory.stat"))?.lines() {
+            if let Some(("rss" | "anon" | "sock", bytes)) = line.split_once(' ') {
+                anonymous += bytes.parse::<usize>()?;
+            }
+        }
+        Ok((total >> 20, anonymous >> 20))
+    }
+
     /// The first series of this metric whose labels contain `label`.
     pub(super) async fn metric(&self, name: &str, label: &str) -> Result<f64, Failure> {
         let page = Http::new().get(&format!("http://{}:{METRICS_PORT}/metrics", self.address)).await?;

@@ -18,6 +18,9 @@ const NEXT_IMAGE: &str = "cluster-suite/wallet:next";
 
 const MEMORY_MIB: usize = 96;
 
+/// For this long a replica that has lost its shards stays short of memory, so that the kernel may still kill it.
+const STALL: Duration = Duration::from_secs(20);
+
 /// How much time the quota has to withhold from a replica: more than the pause budget.
 const WITHHELD: Duration = Duration::from_secs(7);
 
@@ -105,14 +108,37 @@ pub(super) async fn pause(replicas: &Replicas<'_>) -> Result<(), Failure> {
 pub(super) async fn memory(replicas: &Replicas<'_>) -> Result<(), Failure> {
     let victim = replicas.victim("service").await?;
     limit_memory(&victim, MEMORY_MIB).await?;
+    let stall = async {
+        until_all_are_owned(&replicas.backends).await?;
+        sleep(STALL).await;
+        until(async || is_out_of_memory(&victim).await).await
+    };
     tokio::select! {
         restarted = upload_until_restart(&victim) => restarted?,
-        replaced = until_all_are_owned(&replicas.backends) => replaced?,
+        stalled = stall => stalled?,
     }
     limit_memory(&victim, 4 * MEMORY_MIB).await?;
+    // `--until` is rounded down to a whole second.
+    sleep(Duration::from_secs(1)).await;
     let own = format!("--filter=container={}", victim.id);
     let kills = docker(&["events", "--since=10m", "--until=0s", "--filter=event=oom", &own]).await?;
-    replicas.recover(if kills.is_empty() { "out of memory: stalled" } else { "out of memory: killed" }, 3).await
+    let was_restarted = victim.fact(".RestartCount").await? != "0";
+    if kills.is_empty() {
+        require(!was_restarted, "the replica has exited, but Docker reports no `oom` event")?;
+    } else {
+        replicas.may_restart.replace(Some(victim.id));
+    }
+    replicas.recover(if was_restarted { "out of memory: killed" } else { "out of memory: stalled" }, 3).await
+}
+
+/// Cached files alone can fill a cgroup, so most of the memory must be of a kind that the kernel cannot evict.
+async fn is_out_of_memory(container: &Container) -> Result<(), Failure> {
+    sleep(POLL_INTERVAL).await;
+    let (total, anonymous) = container.memory_mib().await?;
+    require(
+        total >= MEMORY_MIB - 2 && anonymous >= MEMORY_MIB * 2 / 3,
+        format!("the replica has lost its shards, but uses only {total} MiB, of which {anonymous} are anonymous"),
+    )
 }
 
 async fn limit_memory(container: &Container, mebibytes: usize) -> Result<(), Failure> {

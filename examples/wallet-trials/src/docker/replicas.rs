@@ -1,5 +1,6 @@
 //! The wallets of a project, their customers, and the load balancer between them.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ const CALM: Duration = Duration::from_secs(1);
 pub(super) struct Replicas<'a> {
     pub(super) project: &'a Project,
     pub(super) backends: Backends,
+    /// The ID of the replica that is meant to exit once.
+    pub(super) may_restart: RefCell<Option<String>>,
     customers: Customers,
 }
 
@@ -39,7 +42,8 @@ pub(super) async fn endure(
 ) -> Result<(), Failure> {
     project.compose(&["up", "--detach", "--pull=never"]).await?;
     let backends = Backends::default();
-    let replicas = Replicas { project, customers: Customers::of(&backends, CUSTOMERS, 1), backends };
+    let customers = Customers::of(&backends, CUSTOMERS, 1);
+    let replicas = Replicas { project, backends, may_restart: RefCell::default(), customers };
     replicas.until_ready(count).await?;
     let is_read_only = project.container("service").await?.fact(".HostConfig.ReadonlyRootfs").await? == "true";
     require(is_read_only, "the replicas should have a read-only root")?;
@@ -47,7 +51,8 @@ pub(super) async fn endure(
         replicas.recover("started", count).await?;
         events(&replicas).await
     };
-    replicas.customers.endure(events).await
+    replicas.customers.endure(events).await?;
+    replicas.check_restarts().await
 }
 
 impl Replicas<'_> {
@@ -58,10 +63,21 @@ impl Replicas<'_> {
             let shares = fleet::settle(&self.backends, CALM).await?;
             until(async || require(self.customers.answers_in(POLL_INTERVAL).await > 0, "no request is answered"))
                 .await?;
+            self.check_restarts().await?;
             Ok::<_, Failure>(shares)
         };
         let shares = recovery.await.map_err(|error| format!("{event}: {error}"))?;
         self.customers.report(event, &shares);
+        Ok(())
+    }
+
+    /// `restart: unless-stopped` would hide a crash. `docker start` does not count as a restart.
+    async fn check_restarts(&self) -> Result<(), Failure> {
+        for replica in self.project.containers(&["service", "in-pod"]).await? {
+            let restarts: u32 = replica.fact(".RestartCount").await?.parse()?;
+            let allowed = u32::from(self.may_restart.borrow().as_ref() == Some(&replica.id));
+            require(restarts <= allowed, format!("{} has exited unexpectedly (restarts: {restarts})", replica.name))?;
+        }
         Ok(())
     }
 
