@@ -98,7 +98,8 @@ async fn main() -> ExitCode {
 impl Trial {
     async fn run(self) -> Result<(), Failure> {
         let mut terminate = signal(SignalKind::terminate())?;
-        let mut hangup = signal(SignalKind::hangup())?;
+        // Containers would outlive a closed terminal. The other trials leave the signal alone, so that `nohup` works.
+        let hangup = matches!(self, Self::Docker { .. }).then(|| signal(SignalKind::hangup())).transpose()?;
         let trial = async {
             match self {
                 Self::Demo { url } => demo::run(url, &[]).await,
@@ -117,7 +118,7 @@ impl Trial {
             biased;
             _ = tokio::signal::ctrl_c() => Err("interrupted".into()),
             _ = terminate.recv() => Err("terminated".into()),
-            _ = hangup.recv() => Err("hung up".into()),
+            Some(()) = async { hangup?.recv().await } => Err("hung up".into()),
             ended = Box::pin(trial) => ended,
         }
     }
