@@ -4,13 +4,16 @@ use std::path::Path;
 
 use clap::ValueEnum;
 
-use crate::shell::{output, run, text_of};
+use crate::shell::{output, run, run_with, text_of};
 use crate::{Outcome, build};
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum Check {
     /// No dependency has a security advisory (needs cargo-deny and the network)
     Advisories,
+    /// Agents for ARM64 Linux form a cluster with native ones (needs qemu-user and gcc-aarch64-linux-gnu): with rustup's
+    /// target, or the compiler in SYSTEMS_RUSTC
+    Arm64,
     /// Each crate compiles alone, with its default features and with more
     Crates,
     /// The crates compile with the oldest supported Rust: rustup's, or the compiler in MSRV_RUSTC
@@ -29,6 +32,7 @@ pub(crate) fn run_all(root: &Path, checks: &[Check]) -> Outcome {
     let checks = if checks.is_empty() { Check::value_variants() } else { checks };
     let outcomes = checks.iter().map(|check| match check {
         Check::Advisories => run(root, "cargo", &["deny", "check", "advisories"]),
+        Check::Arm64 => arm64(root),
         Check::Crates => crate::crates::run_all(root, false),
         Check::Msrv => msrv(root),
         Check::Package => run(root, "cargo", &["package", "--package", "cluster-*"]),
@@ -52,12 +56,46 @@ fn msrv(root: &Path) -> Outcome {
     run(root, "env", &[&rustc, "cargo", "check", "--quiet", "--package", "cluster-*", "--target-dir", text_of(&dir)?])
 }
 
+const ARM64_LINUX: &str = "aarch64-unknown-linux-gnu";
 const MACOS: &str = "aarch64-apple-darwin";
 const WINDOWS: &str = "x86_64-pc-windows-msvc";
 
+fn cross_compiler() -> String {
+    std::env::var("SYSTEMS_RUSTC").unwrap_or_else(|_| "rustc".into())
+}
+
+fn arm64(root: &Path) -> Outcome {
+    const LINKER: &str = "aarch64-linux-gnu-gcc";
+    for (program, package) in [("qemu-aarch64", "qemu-user"), (LINKER, "gcc-aarch64-linux-gnu")] {
+        output(root, program, &["--version"]).map_err(|why| format!("{why}\nit needs Debian's {package}"))?;
+    }
+    let dir = crate::target(root).join("arm64");
+    let tools = [("RUSTC", &*cross_compiler()), ("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", LINKER)];
+    let build = [
+        "build",
+        "--quiet",
+        "--package=cluster-agent",
+        "--bin=cluster",
+        "--target",
+        ARM64_LINUX,
+        "--target-dir",
+        text_of(&dir)?,
+    ];
+    run_with(root, &tools, "cargo", &build).map_err(|why| {
+        format!("{why}\nit needs `rustup target add {ARM64_LINUX}`, or such a compiler in SYSTEMS_RUSTC")
+    })?;
+
+    let agent = dir.join(ARM64_LINUX).join("debug/cluster");
+    let libraries = std::env::var("QEMU_LD_PREFIX").unwrap_or_else(|_| "/usr/aarch64-linux-gnu".into());
+    let selection = build::selection_of(&["cluster-agent"].into());
+    let mut test = vec!["test", "--test=it"];
+    test.extend(selection.iter().map(String::as_str).chain(["--", "arm64::", "--ignored"]));
+    run_with(root, &[("ARM64_AGENT", text_of(&agent)?), ("QEMU_LD_PREFIX", &libraries)], "cargo", &test)
+}
+
 /// Type-checks only, so it needs no C compiler for the other system.
 fn systems(root: &Path) -> Outcome {
-    let rustc = format!("RUSTC={}", std::env::var("SYSTEMS_RUSTC").unwrap_or_else(|_| "rustc".into()));
+    let rustc = format!("RUSTC={}", cross_compiler());
     let wrapper = format!("RUSTC_WRAPPER={}", text_of(&root.join("xtask/rustc-for-systems"))?);
     let dir = crate::target(root).join("systems");
     // The third keeps blake3 from its assembly code.

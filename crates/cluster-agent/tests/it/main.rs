@@ -7,6 +7,7 @@ mod admin;
 mod agent;
 mod alerts;
 mod applications;
+mod arm64;
 mod bad_days;
 mod changes;
 mod commands;
