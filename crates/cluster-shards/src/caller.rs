@@ -144,6 +144,9 @@ impl Caller {
             // A caller that waits holds no second copy.
             drop(request);
             _permit = self.admit(shard, &route.to, weight, deadline - (deadline - now) / 4).await?;
+            if !group.table().is_counted(&route.to) {
+                return Ok(Err(format!("{} is no longer a server of the group", route.to)));
+            }
             request = Request::of(routed, deadline - Instant::now())?;
         }
         let suspect = lock(suspects).find(|| suspect_of(key, &routed.request, &request.body));

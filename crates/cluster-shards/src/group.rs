@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::assignment::{VERSION, hash};
 use crate::crashes::CrashLoop;
-use crate::filter::ServerFilter;
+use crate::filter::{SameProcesses, ServerFilter};
 use crate::planted::Bug;
 use crate::table::Table;
 
@@ -98,7 +98,11 @@ impl Group {
 
     /// Says which members the table counts; `None` for all.
     pub(crate) fn count_only(&self, servers: Option<BTreeSet<NodeId>>) {
-        *lock(&self.filter) = None;
+        // The arbiter ends during a shutdown, while requests go on. So this may be its last word.
+        let is_draining = self.host.draining().now_or_never().is_some();
+        let last_servers = servers.as_ref().filter(|_| is_draining);
+        let mut filter = lock(&self.filter);
+        *filter = last_servers.map(|names| Box::new(SameProcesses::new(self.cluster.clone(), names)) as _);
         if self.table().count_only(servers) {
             self.recounted.notify_one();
             self.uncounted.notify_waiters();
@@ -114,7 +118,7 @@ impl Group {
         }
     }
 
-    /// Completes once the arbiter no longer counts a member.
+    /// Completes once the table no longer counts a member.
     pub(crate) async fn until_uncounted(&self, member: &NodeId) {
         loop {
             let changed = self.uncounted.notified();
@@ -131,7 +135,9 @@ impl Group {
         let Some(filter) = filter.as_mut() else { return false };
         let servers = filter.servers(&self.host, is_caught_up);
         let excludes_some = servers.is_some();
-        self.table().count_only(servers);
+        if self.table().count_only(servers) {
+            self.uncounted.notify_waiters();
+        }
         excludes_some
     }
 

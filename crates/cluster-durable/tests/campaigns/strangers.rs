@@ -266,6 +266,12 @@ fn an_acknowledged_write_is_in_its_callers_database() {
     simulation(None).seeds(0..6).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// A replica of a copy takes a server's name while the caller shuts down.
+#[test]
+fn a_seed_that_has_misplaced_a_write_keeps_it() {
+    simulation(None).seeds([2_701_020_048]).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn planted_requests_to_another_database_are_found() {
     for bug in [Bug::TrustsStrangers, Bug::CallsAnySide] {

@@ -183,6 +183,37 @@ fn a_stranger_gets_no_requests_by_taking_the_name_of_a_server() {
 }
 
 #[test]
+fn a_replica_that_shuts_down_calls_its_peer_but_no_stranger_who_takes_that_name() {
+    for (stranger, is_orderly) in [(1, false), (1, true), (PREVIEW, false), (PREVIEW, true)] {
+        let mut replicas = production(None);
+        let copy = copy_of(&replicas);
+        let cluster = replicas.world.cluster(0).clone();
+        // It stands for another group, whose long calls keep the node alive.
+        let _slow_move = cluster.shard_host("other").unwrap().delay_shutdown(std::future::pending::<()>());
+        replicas.world.spawn_on(0, async move { drop(cluster.shutdown(120 * S).await) });
+        replicas.world.run_for(2 * S);
+        assert_eq!(handlers(&mut replicas, 0), [1]);
+
+        if is_orderly {
+            replicas.stop(&[1]);
+            replicas.world.run_for(P);
+        } else {
+            replicas.crash(1);
+        }
+        if stranger == 1 {
+            replicas.world.start(stranger, &[0]);
+        } else {
+            replicas.world.start_replacement(stranger, 1, &[0]);
+        }
+        replicas.serve(stranger, |_| Arc::new(copy));
+        for _ in 0..7 {
+            assert_eq!(handlers(&mut replicas, 0), [FAILED], "{stranger}, {is_orderly}");
+        }
+        assert_eq!(handlers(&mut replicas, stranger), [stranger]);
+    }
+}
+
+#[test]
 fn health_names_a_stranger_on_both_sides_until_it_stops() {
     let (mut replicas, _copy) = with_preview(None);
     replicas.world.run_for(P + S);

@@ -58,6 +58,7 @@ impl<S: Service> Supervisor<S> {
                 () = group.host.draining(), if !self.is_draining => {
                     self.is_draining = true;
                     revision = None;
+                    group.count_only(slots.terms.servers());
                 }
                 Some(()) = keepers.next() => continue,
                 () = slots.terms.changed() => group.count_only(slots.terms.servers()),
