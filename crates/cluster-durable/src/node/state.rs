@@ -47,7 +47,7 @@ impl NodeState {
         shards: u32,
         entity: EntityType,
     ) -> Result<Arc<Caller>, ShardError> {
-        let address = Arc::new(Address::new(cluster, name, shards, entity)?);
+        let address = Arc::new(Address::new(cluster, &self.directory, name, shards, entity)?);
         self.directory.add(&address);
         Ok(Arc::new(Caller::new(cluster, address, Arc::clone(&self.next_request_id))))
     }
