@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::assignment::{VERSION, hash};
 use crate::crashes::CrashLoop;
-use crate::filter::{SameProcesses, ServerFilter};
+use crate::filter::ServerFilter;
 use crate::planted::Bug;
 use crate::table::Table;
 
@@ -98,15 +98,17 @@ impl Group {
 
     /// Says which members the table counts; `None` for all.
     pub(crate) fn count_only(&self, servers: Option<BTreeSet<NodeId>>) {
-        // The arbiter ends during a shutdown, while requests go on. So this may be its last word.
-        let is_draining = self.host.draining().now_or_never().is_some();
-        let last_servers = servers.as_ref().filter(|_| is_draining);
-        let mut filter = lock(&self.filter);
-        *filter = last_servers.map(|names| Box::new(SameProcesses::new(self.cluster.clone(), names)) as _);
+        *lock(&self.filter) = None;
         if self.table().count_only(servers) {
             self.recounted.notify_one();
             self.uncounted.notify_waiters();
         }
+    }
+
+    /// Lets a filter say which members the table counts.
+    pub(crate) fn set_filter(&self, filter: impl ServerFilter + 'static) {
+        *lock(&self.filter) = Some(Box::new(filter));
+        self.recounted.notify_one();
     }
 
     /// Counts nobody, unless an arbiter has named the servers already.

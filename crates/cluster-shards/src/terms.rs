@@ -1,12 +1,12 @@
 //! Where a group's terms come from: the voters, or an arbiter of its own. Nothing above this file knows which.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_manager::failure::lease::Part;
 use cluster_manager::shards::{Access, Arbiter, Grant, Succession};
-use cluster_manager::{LeadError, NodeId, Term};
+use cluster_manager::{LeadError, Term};
 
+use crate::filter::PolledArbiter;
 use crate::group::Group;
 
 pub(crate) struct Terms {
@@ -66,9 +66,13 @@ impl Terms {
         self.arbiter.as_ref().is_some_and(|arbiter| arbiter.access() != Access::Granted)
     }
 
-    /// The members that the assignment counts; `None` for all that announce the group.
-    pub(crate) fn servers(&self) -> Option<BTreeSet<NodeId>> {
-        self.arbiter.as_ref()?.servers()
+    /// Tells the group which members count. With voters, those are all that announce it.
+    pub(crate) fn count_servers(&self, is_draining: bool) {
+        match &self.arbiter {
+            Some(arbiter) if is_draining => self.group.set_filter(PolledArbiter(Arc::clone(arbiter))),
+            Some(arbiter) => self.group.count_only(arbiter.servers()),
+            None => self.group.count_only(None),
+        }
     }
 
     /// Completes when the servers or this node's access may have changed.

@@ -101,7 +101,13 @@ impl Arbiter for GroupArbiter {
     /// The members that may get the group's shards and requests. `None` would allow all, and only a planted bug gives
     /// it.
     fn servers(&self) -> Option<BTreeSet<NodeId>> {
-        self.context.state().groups[&self.group].servers.clone()
+        let cluster = self.context.cluster.upgrade();
+        let mut state = self.context.state();
+        // A shutdown ends the session, and then the loops that notice when a name has a new process.
+        if let Some(cluster) = cluster.as_ref().filter(|_| !state.session.is_valid()) {
+            state.update_servers(cluster);
+        }
+        state.groups[&self.group].servers.clone()
     }
 
     /// Tells the shards to ask `access` and `servers` again, since either may have changed.

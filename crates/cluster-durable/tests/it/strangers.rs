@@ -59,6 +59,16 @@ fn start_on(replicas: &mut Replicas, node: usize, seed: usize, database: &SimSto
     replicas.serve(node, |_| Arc::new(database.clone()));
 }
 
+/// The node moves its shards, and then stays for a minute, as if another group had long calls.
+fn begin_long_shutdown(replicas: &mut Replicas, node: usize) {
+    let cluster = replicas.world.cluster(node).clone();
+    replicas.world.spawn_on(node, async move {
+        let _slow_move = cluster.shard_host("other").unwrap().delay_shutdown(std::future::pending::<()>());
+        cluster.shutdown(120 * S).await;
+    });
+    replicas.world.run_for(2 * S);
+}
+
 /// Writes to many keys through a node, ready or not, and returns the nodes that have acknowledged within two seconds.
 fn handlers(replicas: &mut Replicas, node: usize) -> Vec<usize> {
     let marks: Durable<Marks> = replicas.handles[&node].clone();
@@ -187,11 +197,7 @@ fn a_replica_that_shuts_down_calls_its_peer_but_no_stranger_who_takes_that_name(
     for (stranger, is_orderly) in [(1, false), (1, true), (PREVIEW, false), (PREVIEW, true)] {
         let mut replicas = production(None);
         let copy = copy_of(&replicas);
-        let cluster = replicas.world.cluster(0).clone();
-        // It stands for another group, whose long calls keep the node alive.
-        let _slow_move = cluster.shard_host("other").unwrap().delay_shutdown(std::future::pending::<()>());
-        replicas.world.spawn_on(0, async move { drop(cluster.shutdown(120 * S).await) });
-        replicas.world.run_for(2 * S);
+        begin_long_shutdown(&mut replicas, 0);
         assert_eq!(handlers(&mut replicas, 0), [1]);
 
         if is_orderly {
@@ -211,6 +217,31 @@ fn a_replica_that_shuts_down_calls_its_peer_but_no_stranger_who_takes_that_name(
         }
         assert_eq!(handlers(&mut replicas, stranger), [stranger]);
     }
+}
+
+#[test]
+fn a_second_handle_on_a_replica_calls_the_servers_of_its_database() {
+    let (mut replicas, _copy) = with_preview(None);
+    for (node, servers) in [(0, &[0, 1][..]), (PREVIEW, &[PREVIEW])] {
+        let cluster = replicas.world.cluster(node).clone();
+        let second = replicas.world.block_on(async { Durable::new(&cluster, "marks", replicas.shards) }).unwrap();
+        replicas.handles.insert(node, second);
+        assert_eq!(handlers(&mut replicas, node), servers);
+    }
+}
+
+#[test]
+fn a_replica_that_shuts_down_follows_a_restart_of_its_peer() {
+    let mut replicas = production(None);
+    replicas.start(1);
+    replicas.settle();
+    begin_long_shutdown(&mut replicas, 0);
+    replicas.stop(&[1]);
+    replicas.world.run_for(P);
+    let database = replicas.store.clone();
+    start_on(&mut replicas, 1, 2, &database);
+    replicas.world.run_for(P);
+    assert_eq!(handlers(&mut replicas, 0), [1, 2]);
 }
 
 #[test]

@@ -37,7 +37,7 @@ impl<S: Service> Supervisor<S> {
         let is_unhealthy = slots.group.host.watch_unhealthy();
         let supervisor =
             Self { slots, said, is_draining: false, is_unhealthy, had_quorum: Instant::now(), logged: None };
-        supervisor.slots.group.count_only(supervisor.slots.terms.servers());
+        supervisor.slots.terms.count_servers(supervisor.is_draining);
         // A probe may come before the task has run.
         supervisor.report_readiness();
         supervisor
@@ -58,10 +58,10 @@ impl<S: Service> Supervisor<S> {
                 () = group.host.draining(), if !self.is_draining => {
                     self.is_draining = true;
                     revision = None;
-                    group.count_only(slots.terms.servers());
+                    slots.terms.count_servers(self.is_draining);
                 }
                 Some(()) = keepers.next() => continue,
-                () = slots.terms.changed() => group.count_only(slots.terms.servers()),
+                () = slots.terms.changed() => slots.terms.count_servers(self.is_draining),
                 Ok(()) = self.is_unhealthy.changed() => {}
                 Ok(()) = is_drained.changed() => {}
                 _ = timeout_at(due, group.changed.notified()) => {}
