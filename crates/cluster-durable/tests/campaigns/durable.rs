@@ -18,7 +18,7 @@ use cluster_durable::{Bug, Durable};
 use cluster_manager::Fate;
 use cluster_testkit::{Nemesis, SimStore, Simulation, StaleServer, StoreCosts, StoreFault};
 
-use process::{Accounts, KEYS, LONG, Way, member};
+use process::{Accounts, KEYS, LONG, REST, Way, member};
 
 const NOT_CONSERVED: &str = "money is not conserved";
 
@@ -64,7 +64,12 @@ async fn add_stale_servers(nemesis: &Nemesis) {
 
 async fn audit(nemesis: &Nemesis, way: Way) -> Result<(), Failure> {
     nemesis.sleep(LONG).await;
-    let pending = nemesis.shared::<SimStore<Tables>>().inspect(Tables::pending_messages);
+    let count_pending = || nemesis.shared::<SimStore<Tables>>().inspect(Tables::pending_messages);
+    // One key may have gathered its messages throughout the faults, and handles them one at a time.
+    if let backlog @ 1.. = count_pending() {
+        nemesis.sleep(REST * backlog as u32).await;
+    }
+    let pending = count_pending();
     let accounts = nemesis.nodes()[0].exposed::<Durable<Accounts>>().ok_or("the first node does not serve")?;
     let world = nemesis.shared::<Mutex<World>>();
     let mut paid = Vec::new();
@@ -135,8 +140,9 @@ fn simulation_of(arbiter: Arbiter, way: Way, bug: Option<Bug>) -> Simulation {
 
 #[test]
 fn durable_state_is_linearizable_and_conserves_money() {
+    // In 2,701,022,272, a key begins a long backlog only after the pause that follows a crash.
     // In the last, fences without an answer come between the owners of a shard that has marked messages.
-    let seeds = (0..6).chain([70_015]);
+    let seeds = (0..6).chain([2_701_022_272, 70_015]);
     simulation(Arbiter::Voters, None).seeds(seeds).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 

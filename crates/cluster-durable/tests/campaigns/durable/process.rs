@@ -22,6 +22,9 @@ pub(super) const KEYS: u64 = 16;
 /// Longer than any outage of one shard, so that repeats meet other owners.
 pub(super) const LONG: Duration = Duration::from_secs(15);
 
+/// The time of the slowest handler.
+pub(super) const REST: Duration = Duration::from_millis(60);
+
 pub(super) struct Accounts(Way);
 
 /// How money reaches its receiver.
@@ -93,7 +96,7 @@ impl Entity for Accounts {
                     turn.send_to::<Transit>(format!("end {lane}"), Step::Relay(number));
                 }
             }
-            Order::Rest => sleep(Duration::from_millis(60)).await,
+            Order::Rest => sleep(REST).await,
         }
         let unix_ms = turn.now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis() as u64;
         match order {
