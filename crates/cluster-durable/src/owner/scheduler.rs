@@ -99,11 +99,6 @@ impl Time {
     fn likely_visible(self) -> u64 {
         self.now.earliest().saturating_sub(1_000 + 4 * millis(self.latency))
     }
-
-    /// The due time up to which every message's commit has been answered or given up, which takes ten seconds at most.
-    fn certain(self) -> u64 {
-        self.now.earliest().saturating_sub(10_000).min(self.likely_visible())
-    }
 }
 
 /// One call to the store.

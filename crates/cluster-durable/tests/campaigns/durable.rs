@@ -148,8 +148,9 @@ fn durable_state_is_linearizable_and_conserves_money() {
 
 #[test]
 fn replicas_without_voters_are_linearizable_conserve_money_and_settle() {
+    // In 2,701,021,210, a commit with messages lands over ten seconds after their date.
     // In the last two, the last that a node reads of a failed member is not a packet of membership.
-    let seeds = (0..6).chain([3_004, 8_178]);
+    let seeds = (0..6).chain([2_701_021_210, 3_004, 8_178]);
     simulation(Arbiter::Store, None).seeds(seeds).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 

@@ -15,7 +15,7 @@
 //! (`Time::likely_visible`). Rewinding is always safe, because the caller drops the messages that it knows.
 //!
 //! Due times are milliseconds since 1970. Timers are due by the wall clock and the other, *plain* messages by the
-//! store's clock, and `Now::earliest` is the lesser of the two. Up to `Time::certain`, no commit is still under way.
+//! store's clock, and `Now::earliest` is the lesser of the two.
 
 use super::Time;
 use crate::store::Position;
@@ -52,11 +52,6 @@ impl Cursors {
 
     pub(super) const fn latest_hint(&self) -> u64 {
         self.latest_hint
-    }
-
-    /// From this time on, a key may have a message that is not known, and that its others must not overtake.
-    pub(super) fn unsure_from(&self, time: Time) -> u64 {
-        self.back.due.min(time.certain())
     }
 
     pub(super) fn handle_hint(&mut self, hint: Hint) {

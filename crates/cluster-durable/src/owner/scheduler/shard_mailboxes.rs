@@ -13,7 +13,8 @@
 //!
 //! A `Position` orders messages by due time, in milliseconds since 1970, and then by id. Timers are due by the wall
 //! clock, and the other, *plain* messages by the store's clock. A message is dated before its commit, so rows appear
-//! late: they are probably all visible up to `Time::likely_visible`, and surely up to `Time::certain`.
+//! late: they are probably all visible up to `Time::likely_visible`. But nothing bounds how late a commit lands, so the
+//! order within a key rests on reads that begin at its first row.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -194,8 +195,8 @@ impl ShardMailboxes {
         let mut scan = Scan { limit: limit as u32, key: source.key.as_deref().map(str::to_owned), ..Scan::default() };
         scan.after = match source.kind {
             Kind::Front => self.cursors.plan_front(time),
-            Kind::Back => self.cursors.back().clone(),
-            Kind::Key => Position::before(self.term.shard, self.cursors.unsure_from(time)),
+            Kind::Key if is_by_key => Position::before(self.term.shard, 0),
+            Kind::Back | Kind::Key => self.cursors.back().clone(),
         };
         if source.kind == Kind::Front {
             // The sender's clock may be ahead, so the read reaches as far as the hints do.
@@ -203,7 +204,7 @@ impl ShardMailboxes {
         }
         match source.key.as_ref().map(|key| &self.mailboxes[key]) {
             // A cursor also asks for the earlier messages of the keys that it finds, to detect a gap.
-            None => scan.earlier_from = Some(self.cursors.unsure_from(time)),
+            None => scan.earlier_from = Some(0),
             // The read of another key has brought this key's overflow too, so the smallest scan will do.
             Some(Mailbox { overflow: None, .. }) => scan.limit = 1,
             Some(mailbox @ Mailbox { overflow: Some(overflow), .. }) => {
@@ -247,7 +248,7 @@ impl ShardMailboxes {
     ) {
         let last = page.messages.last().map(|message| message.position.clone());
         for (key, resumed) in self.deliver_page(source, scan, &mut page, time, resources) {
-            self.update_overflow(&key, resumed, &page, time);
+            self.update_overflow(&key, resumed, &page);
             self.advance_key(&key, resources);
         }
         let has_more = match source.kind {
@@ -310,7 +311,7 @@ impl ShardMailboxes {
     }
 
     /// Records what is left of a key's overflow after a page.
-    fn update_overflow(&mut self, key: &Arc<str>, resumed: Option<Overflow>, page: &Page, time: Time) {
+    fn update_overflow(&mut self, key: &Arc<str>, resumed: Option<Overflow>, page: &Page) {
         if let Some(Overflow { after, last }) = resumed {
             match &page.stop {
                 // The page was cut short. If the store cannot skip keys, the cursors have seen every message, so the
@@ -324,7 +325,7 @@ impl ShardMailboxes {
         // The scans skip the key from now on, so only its own next read can find what is not visible yet.
         let overflow = &mut self.mailboxes.get_mut(key).expect(HAS_MAILBOX).overflow;
         if let Some(Overflow { after, .. }) = overflow.as_mut().filter(|_| page.is_by_key) {
-            *after = Position::before(self.term.shard, time.certain()).min(after.clone());
+            *after = Position::before(self.term.shard, 0);
         }
     }
 

@@ -157,6 +157,34 @@ fn each_message_runs_once_and_by_key_in_its_senders_order_and_all_memory_comes_b
 }
 
 #[test]
+fn a_message_whose_commit_has_stalled_is_not_overtaken_however_long_that_took() {
+    for (stall_s, backlog) in [(11, 0), (45, 0), (600, 0), (45, 1_000), (130, 1_000)] {
+        let mut world = World::new(8, true);
+        let due = world.time().now.plain;
+        // An older one that stays hides it from the polls.
+        let stays = message(2, 0, "stays", 1_000, 16);
+        let others = (0..backlog).map(|number| message(1, number, "k", due + 10, 16)).chain([stays]);
+        world.rows.extend(others.map(|message| (message.position.clone(), message)));
+        let own = [message(0, 1, "k", due, 16), message(0, 2, "k", due + 1_000 * stall_s, 16)];
+        let mut applied = Vec::new();
+        while applied.len() < own.len() {
+            assert!(world.tick < 100_000, "{} rows are left", world.rows.len());
+            (0..20).for_each(|_| world.step(512));
+            let Time { instant, now, .. } = world.time();
+            if now.plain == own[1].position.due {
+                world.rows.extend(own.clone().map(|message| (message.position.clone(), message)));
+            }
+            let Some(run) = world.scheduler.next_run(instant).filter(|run| run.message.key == "k") else { continue };
+            world.rows.remove(&run.message.position);
+            applied.extend(own.iter().position(|message| message.position == run.message.position));
+            world.scheduler.handle_staged(&run.ticket, instant);
+            world.scheduler.handle_settled(run.ticket);
+        }
+        assert_eq!(applied, [0, 1], "after {stall_s} s, behind {backlog} others");
+    }
+}
+
+#[test]
 fn a_message_that_lands_while_its_key_is_skipped_is_not_overtaken_however_late_the_key_is_read() {
     let mut world = World::new(8, true);
     let due = world.time().now.plain;
