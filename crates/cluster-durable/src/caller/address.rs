@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_manager::Cluster;
 use cluster_manager::shards::ShardHost;
-use cluster_manager::{Channel, Cluster};
 use cluster_shards::{ShardError, Shards};
 
 use super::affinity::Affinity;
@@ -31,24 +31,6 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// The handles of one group share their routing, so that each calls only the servers of this node's database.
-    pub(crate) fn new(
-        cluster: &Cluster,
-        directory: &Directory,
-        name: &str,
-        count: u32,
-        entity: EntityType,
-    ) -> Result<Self, ShardError> {
-        let shards = if let Some(other) = directory.find_group(name, count, entity.channel) {
-            other.shards.clone()
-        } else {
-            let affinity = Box::new(Affinity::new(cluster, name));
-            Shards::with_server_filter(cluster, name, count, entity.channel, Some(affinity))?
-        };
-        let host = cluster.shard_host(name).expect("the shards have checked the name");
-        Ok(Self { name: name.into(), count, entity, shards, host })
-    }
-
     /// Asks a shard's owner once, and gives it no time to wait for a key. The outer error says that no answer came.
     pub(crate) async fn ask(
         &self,
@@ -65,15 +47,27 @@ impl Address {
 pub(crate) struct Directory(Mutex<Vec<Weak<Address>>>);
 
 impl Directory {
-    pub(crate) fn add(&self, address: &Arc<Address>) {
+    /// The handles of one group share their routing, so that each calls only the servers of this node's database.
+    pub(crate) fn add(
+        &self,
+        cluster: &Cluster,
+        name: &str,
+        count: u32,
+        entity: EntityType,
+    ) -> Result<Arc<Address>, ShardError> {
         let mut all = lock(&self.0);
         all.retain(|address| address.strong_count() > 0);
-        all.push(Arc::downgrade(address));
-    }
-
-    fn find_group(&self, name: &str, count: u32, channel: Channel) -> Option<Arc<Address>> {
-        let is_same = |it: &Arc<Address>| (&*it.name, it.count, it.entity.channel) == (name, count, channel);
-        lock(&self.0).iter().filter_map(Weak::upgrade).find(is_same)
+        let is_same = |it: &Arc<Address>| (&*it.name, it.count, it.entity.channel) == (name, count, entity.channel);
+        let shards = if let Some(other) = all.iter().filter_map(Weak::upgrade).find(is_same) {
+            other.shards.clone()
+        } else {
+            let affinity = Box::new(Affinity::new(cluster, name));
+            Shards::with_server_filter(cluster, name, count, entity.channel, Some(affinity))?
+        };
+        let host = cluster.shard_host(name).expect("the shards have checked the name");
+        let address = Arc::new(Address { name: name.into(), count, entity, shards, host });
+        all.push(Arc::downgrade(&address));
+        Ok(address)
     }
 
     /// The one group of an entity type. The error is for the user, and names the group `sender`.

@@ -13,7 +13,7 @@ use cluster_shards::ShardError;
 use crate::arbiter::ArbiterContext;
 use crate::arbiter::startup::Startup;
 use crate::caller::Caller;
-use crate::caller::address::{Address, Directory};
+use crate::caller::address::Directory;
 use crate::entity::EntityType;
 use crate::owner::messages::poller::Poller;
 use crate::store::Store;
@@ -47,8 +47,7 @@ impl NodeState {
         shards: u32,
         entity: EntityType,
     ) -> Result<Arc<Caller>, ShardError> {
-        let address = Arc::new(Address::new(cluster, &self.directory, name, shards, entity)?);
-        self.directory.add(&address);
+        let address = self.directory.add(cluster, name, shards, entity)?;
         Ok(Arc::new(Caller::new(cluster, address, Arc::clone(&self.next_request_id))))
     }
 }
