@@ -110,6 +110,8 @@ pub(super) struct HealthReport {
     obstacle: Option<ShownObstacle>,
     outsider: ProblemSlot,
     stranger: ProblemSlot,
+    /// The last text about a stranger that the log has got.
+    logged_stranger: String,
 }
 
 struct ShownObstacle {
@@ -129,6 +131,7 @@ impl HealthReport {
             obstacle: None,
             outsider: cluster.problem_slot(APART),
             stranger: cluster.problem_slot(OTHER_DATABASE),
+            logged_stranger: String::new(),
         }
     }
 
@@ -163,12 +166,19 @@ impl HealthReport {
     }
 
     /// Warns of a member that serves the named group from another database.
-    pub(super) fn show_stranger(&self, stranger: Option<(MemberInfo, &str)>) {
-        let Some((MemberInfo { node, addr, .. }, group)) = stranger else { return self.stranger.clear() };
+    pub(super) fn show_stranger(&mut self, stranger: Option<(MemberInfo, &str)>) {
+        let Some((MemberInfo { node, addr, .. }, group)) = stranger else {
+            self.logged_stranger.clear();
+            return self.stranger.clear();
+        };
         let text = format!(
             "{node} at {addr} serves the group {group:?} but has no heartbeat in this node's database, so this node passes \
              it no requests: if either uses a copy of the database, stop it, and give it a token of its own"
         );
-        self.stranger.set(Severity::Warning, text);
+        self.stranger.set(Severity::Warning, &*text);
+        if text != self.logged_stranger {
+            tracing::warn!(target: "cluster_durable::arbiter::notice", node = %self.node, problem = text, "a member may use another database");
+            self.logged_stranger = text;
+        }
     }
 }

@@ -289,7 +289,7 @@ impl HeartbeatLoop {
 
 /// Tells health and the other members who serves one of this node's groups without being trusted. `announced` must be
 /// older than the rows: a true server has its row before its first shard, so a newcomer is not mistaken for a stranger.
-fn report_strangers(cluster: &Cluster, state: &State, announced: &[ShardGroup]) {
+fn report_strangers(cluster: &Cluster, state: &mut State, announced: &[ShardGroup]) {
     let mut first = None;
     for group in state.groups.values().filter(|group| group.refusal.is_none()) {
         let servers = announced.iter().filter(|it| it.name == group.name).flat_map(|it| &it.members);
