@@ -99,7 +99,7 @@ impl<E: Entity> Durable<E> {
     /// already, or the node has stopped. With [`Settings::waits_for_store`], a store that is down is no error.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// Safe. As after an error, the node goes on as a member that only calls the group.
     pub async fn serve(&self, entity: E, store: Arc<dyn Store>, settings: Settings) -> Result<(), DurableError> {
         settings.check().map_err(DurableError::Invalid)?;
         let cluster = self.cluster.upgrade().ok_or(ShardError::Request(MessageError::ShuttingDown))?;

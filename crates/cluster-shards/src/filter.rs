@@ -13,6 +13,19 @@ pub trait ServerFilter: Debug + Send {
     fn servers(&mut self, host: &ShardHost, is_caught_up: bool) -> Option<BTreeSet<NodeId>>;
 }
 
+/// A group's filter, which counts nobody while there is a `RequestHold`.
+#[derive(Debug)]
+pub(crate) struct Filter {
+    pub(crate) inner: Box<dyn ServerFilter>,
+    pub(crate) holds: usize,
+}
+
+impl Filter {
+    pub(crate) fn new(inner: Box<dyn ServerFilter>) -> Self {
+        Self { inner, holds: 0 }
+    }
+}
+
 /// Keeps asking an arbiter, which stops reporting changes during a shutdown although requests go on.
 #[derive(Debug)]
 pub(crate) struct PolledArbiter(pub(crate) Arc<dyn Arbiter>);

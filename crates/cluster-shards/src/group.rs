@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::assignment::{VERSION, hash};
 use crate::crashes::CrashLoop;
-use crate::filter::ServerFilter;
+use crate::filter::{Filter, ServerFilter};
 use crate::planted::Bug;
 use crate::table::Table;
 
@@ -40,7 +40,7 @@ pub(crate) struct Group {
     /// Numbers the requests of handlers, from a start that differs between nodes and groups.
     pub(crate) requests: AtomicU64,
     /// It is locked before the table.
-    filter: Mutex<Option<Box<dyn ServerFilter>>>,
+    filter: Mutex<Option<Filter>>,
     table: Mutex<Table>,
     /// When the assignment last got a new server.
     pub(crate) arrived_at: Mutex<Instant>,
@@ -76,7 +76,7 @@ impl Group {
             weight: AtomicU32::new(0),
             is_yielding: AtomicBool::new(false),
             requests: AtomicU64::new(hash(format!("{} {name}", cluster.node()).as_bytes())),
-            filter: Mutex::new(filter),
+            filter: Mutex::new(filter.map(Filter::new)),
             table: Mutex::new(Table::new(name, count, cluster.node().clone())),
             arrived_at: Mutex::new(Instant::now()),
             crash_loop: cluster.problem_slot(ProblemKind::SHARDS_CRASH_LOOP),
@@ -107,16 +107,24 @@ impl Group {
 
     /// Lets a filter say which members the table counts.
     pub(crate) fn set_filter(&self, filter: impl ServerFilter + 'static) {
-        *lock(&self.filter) = Some(Box::new(filter));
+        *lock(&self.filter) = Some(Filter::new(Box::new(filter)));
         self.recounted.notify_one();
     }
 
-    /// Counts nobody, unless an arbiter has named the servers already.
-    pub(crate) fn await_arbiter(&self) {
-        let was_filtered = lock(&self.filter).take().is_some();
-        let mut table = self.table();
-        if was_filtered || table.counts_all() {
-            table.count_only(Some(BTreeSet::new()));
+    /// Counts nobody in the filter's place. Returns whether there is a filter.
+    pub(crate) fn hold_requests(&self) -> bool {
+        let mut filter = lock(&self.filter);
+        let Some(filter) = filter.as_mut() else { return false };
+        filter.holds += 1;
+        self.table().count_only(Some(BTreeSet::new()));
+        true
+    }
+
+    pub(crate) fn release_requests(&self) {
+        if let Some(filter) = lock(&self.filter).as_mut() {
+            // A filter that was set meanwhile has begun without holds.
+            filter.holds = filter.holds.saturating_sub(1);
+            self.recounted.notify_one();
         }
     }
 
@@ -134,8 +142,8 @@ impl Group {
     /// Returns whether the filter excludes a member.
     fn apply_filter(&self, is_caught_up: bool) -> bool {
         let mut filter = lock(&self.filter);
-        let Some(filter) = filter.as_mut() else { return false };
-        let servers = filter.servers(&self.host, is_caught_up);
+        let Some(filter) = filter.as_mut().filter(|filter| filter.holds == 0) else { return false };
+        let servers = filter.inner.servers(&self.host, is_caught_up);
         let excludes_some = servers.is_some();
         if self.table().count_only(servers) {
             self.uncounted.notify_waiters();

@@ -14,6 +14,7 @@ mod cycles;
 mod error;
 mod filter;
 mod group;
+mod hold;
 mod planted;
 mod server;
 mod service;
@@ -26,6 +27,8 @@ mod wire;
 pub use error::ShardError;
 #[doc(hidden)]
 pub use filter::ServerFilter;
+#[doc(hidden)]
+pub use hold::RequestHold;
 #[cfg(feature = "planted")]
 #[doc(hidden)]
 pub use planted::Bug;

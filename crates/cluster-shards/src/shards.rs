@@ -15,6 +15,7 @@ use crate::caller::Caller;
 use crate::error::ShardError;
 use crate::filter::ServerFilter;
 use crate::group::Group;
+use crate::hold::RequestHold;
 use crate::service::Service;
 
 /// A named group with a fixed number of shards, which take requests of type `R`. Cheap to clone. It does not keep the
@@ -131,10 +132,10 @@ impl<R: TypedRequest + Sync> Shards<R> {
         Ok(crate::server::start(&cluster, group, following, arbiter, service, weight)?)
     }
 
-    /// Holds requests back until the arbiter of a later [`serve_under`](Self::serve_under) names the servers.
+    /// Holds back the requests that a filter would route. Those of a node that serves the group go on.
     #[doc(hidden)]
-    pub fn await_arbiter(&self) {
-        self.group.await_arbiter();
+    pub fn hold_requests(&self) -> RequestHold {
+        RequestHold(self.group.hold_requests().then(|| Arc::clone(&self.group)))
     }
 
     /// Changes the weight with which this node serves. At 0 it gives all its shards away.

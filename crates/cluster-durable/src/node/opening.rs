@@ -59,11 +59,16 @@ impl Opening {
             self.settings.arbiter.get_or_insert(Arbiter::Store);
             self.settings.waits_for_store = true;
         }
-        if self.settings.arbiter == Some(Arbiter::Store) && self.settings.waits_for_store {
-            // Requests can come before the store has answered, and only the store tells which members share it.
-            self.address.shards.await_arbiter();
-        }
-        Box::pin(self.open_and_start(cluster))
+        // Requests can come before the store has answered, and only the store tells which members share it.
+        let awaits_arbiter = self.settings.arbiter == Some(Arbiter::Store) && self.settings.waits_for_store;
+        let hold = awaits_arbiter.then(|| self.address.shards.hold_requests());
+        Box::pin(async move {
+            self.open_and_start(cluster).await?;
+            if let Some(hold) = hold {
+                hold.keep();
+            }
+            Ok(())
+        })
     }
 
     async fn open_and_start(self, cluster: &Cluster) -> Result<(), DurableError> {

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_durable::store::Tables;
+use cluster_durable::store::{Store as _, Tables};
 use cluster_durable::{Bug, Durable};
 use cluster_testkit::{SimStore, StoreFault};
 use futures_util::future::join_all;
 
 use crate::fleet::{MS, S};
+use crate::node::Log;
 use crate::replicas::{Marks, P, Replicas};
 
 const STRANGER: &str = "durable_other_database";
@@ -230,6 +231,45 @@ fn a_second_handle_on_a_replica_calls_the_servers_of_its_database() {
     }
 }
 
+/// Calls `serve` and gives it up after a second. Returns `None` then, and otherwise whether it has succeeded.
+fn try_serve(replicas: &mut Replicas, node: usize, database: &SimStore<Tables>) -> Option<bool> {
+    let serve = replicas.handles[&node].serve(Marks(node), Arc::new(database.clone()), replicas.settings.clone());
+    replicas.world.block_on(async { Some(tokio::time::timeout(S, serve).await.ok()?.is_ok()) })
+}
+
+fn stalled_database() -> SimStore<Tables> {
+    SimStore::new(Tables::default(), 30 * S, 4)
+}
+
+#[test]
+fn after_a_serve_that_fails_or_is_cancelled_a_node_calls_as_before_and_can_still_serve() {
+    let mut replicas = production(None);
+    let with_other_count = SimStore::new(Tables::default(), 2 * MS, 4);
+    replicas.world.block_on(with_other_count.open("marks", replicas.shards + 1, 0)).unwrap();
+    start_caller(&mut replicas, 2);
+    for (database, outcome) in [(with_other_count, Some(false)), (stalled_database(), None)] {
+        for node in [0, 2] {
+            assert_eq!(try_serve(&mut replicas, node, &database), outcome);
+            assert_eq!(handlers(&mut replicas, node), [0, 1]);
+        }
+    }
+    let database = replicas.store.clone();
+    assert_eq!(try_serve(&mut replicas, 2, &database), Some(true));
+    replicas.world.run_for(P);
+    assert_eq!(handlers(&mut replicas, 2), [0, 1, 2]);
+}
+
+#[test]
+fn a_cancelled_serve_neither_ends_the_wait_of_another_nor_the_calls_of_a_shutdown() {
+    let mut replicas = production(None);
+    start_on(&mut replicas, 2, 0, &stalled_database());
+    begin_long_shutdown(&mut replicas, 0);
+    for (node, handler) in [(2, FAILED), (0, 1)] {
+        assert_eq!(try_serve(&mut replicas, node, &stalled_database()), None);
+        assert_eq!(handlers(&mut replicas, node), [handler]);
+    }
+}
+
 #[test]
 fn a_replica_that_shuts_down_follows_a_restart_of_its_peer() {
     let mut replicas = production(None);
@@ -246,6 +286,7 @@ fn a_replica_that_shuts_down_follows_a_restart_of_its_peer() {
 
 #[test]
 fn health_names_a_stranger_on_both_sides_until_it_stops() {
+    let (log, _guard) = Log::capture();
     let (mut replicas, _copy) = with_preview(None);
     replicas.world.run_for(P + S);
     for (node, other) in [(0, PREVIEW), (1, PREVIEW), (PREVIEW, 0)] {
@@ -253,6 +294,9 @@ fn health_names_a_stranger_on_both_sides_until_it_stops() {
         let problem = replicas.problem(node, STRANGER).unwrap();
         assert!(problem.contains(&named) && replicas.health(node).is_ready(), "{problem}");
     }
+    let preview =
+        format!("{} at {} serves", replicas.world.name(PREVIEW), replicas.world.cluster(PREVIEW).advertised_addr());
+    assert_eq!(log.text().matches(&preview).count(), 2, "each of production's replicas logs it once");
     replicas.stop(&[PREVIEW]);
     replicas.world.run_for(P + S);
     assert_eq!(replicas.health(0).problems(), [""; 0]);
