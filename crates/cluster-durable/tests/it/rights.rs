@@ -58,6 +58,43 @@ async fn a_replica_that_lacks_any_one_of_the_manuals_grants_is_unready_and_takes
 }
 
 #[tokio::test]
+async fn a_replica_whose_search_path_names_a_closed_schema_waits_for_the_grant_and_creates_no_other_tables() {
+    skip_without!(POSTGRES);
+    let (server, url) = server().await;
+    let url = url.replace("&schema=shop", "");
+    server.sql("GRANT CREATE ON SCHEMA public TO app").await.unwrap();
+    let cases = [
+        ("shop", "shop, public"),
+        ("shop", "shop"),
+        ("app", r#""$user", public"#),
+        (r#""A, ""b""""#, r#"missing, "A, ""b""", public"#),
+    ];
+    let mut former = "shop";
+    for (writes, (schema, path)) in (1..).zip(cases) {
+        if schema != former {
+            server.sql(&format!("ALTER SCHEMA {former} RENAME TO {schema}")).await.unwrap();
+            former = schema;
+        }
+        let close = format!("REVOKE USAGE ON SCHEMA {schema} FROM app; ALTER USER app SET search_path = {path}");
+        server.sql(&close).await.unwrap();
+        let (node, problem) = start_unready(&url, "GRANT USAGE").await;
+        server.sql(problem.split('`').nth(1).unwrap()).await.unwrap();
+        assert_eq!(node.ask("k", &[append("a")]).await, writes, "{path}");
+        node.cluster.shutdown(30 * S).await;
+    }
+}
+
+#[tokio::test]
+async fn a_closed_schema_behind_the_users_own_is_another_programs() {
+    skip_without!(POSTGRES);
+    let (server, url) = server().await;
+    let own = "REVOKE USAGE ON SCHEMA shop FROM app; CREATE SCHEMA AUTHORIZATION app; ALTER USER app SET search_path = app, shop";
+    server.sql(own).await.unwrap();
+    store::connect(&url.replace("&schema=shop", "")).await.unwrap();
+    assert_eq!(server.sql("SELECT count(*) FROM app.durable_format").await.unwrap(), "1");
+}
+
+#[tokio::test]
 async fn the_grants_that_health_names_suffice_without_a_restart() {
     skip_without!(POSTGRES);
     let (server, url) = server().await;

@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::errors::describe;
@@ -37,6 +38,15 @@ const OBJECTS: &str =
         AND relname LIKE 'durable%'
     UNION SELECT proname FROM pg_proc, pg_namespace n WHERE pronamespace = n.oid AND nspname = current_schema()
         AND proname LIKE 'durable%'";
+
+/// The grant that the user lacks, if its path names a schema with the tables before any schema that it may use.
+/// PostgreSQL leaves such a schema out of the path in silence, so only the setting's text shows it.
+const MISSING_USAGE: &str = r#"
+    SELECT CASE WHEN NOT has_schema_privilege(n.oid, 'USAGE') THEN format('GRANT USAGE ON SCHEMA %I TO %I', nspname, current_user) END
+    FROM regexp_matches(current_setting('search_path'), '"((?:[^"]|"")*)"|([^",[:space:]]+)', 'g') WITH ORDINALITY AS p (part, rank)
+    JOIN pg_namespace n ON nspname = coalesce(nullif(coalesce(replace(part[1], '""', '"'), lower(part[2])), '$user'), current_user)
+    WHERE has_schema_privilege(n.oid, 'USAGE') OR EXISTS (SELECT FROM pg_class WHERE relnamespace = n.oid AND relname = 'durable_format')
+    ORDER BY rank LIMIT 1"#;
 
 /// The name of a schema, which is printed as a quoted identifier.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -130,6 +140,15 @@ pub(super) async fn find_in_path(client: &Client, store: &str) -> Result<(Schema
     );
     let first = texts(client, None, "SELECT current_schema()").await?.pop();
     let used = texts(client, None, &query).await?.pop();
+    if used.is_none()
+        && let Some(grant) = texts(client, None, MISSING_USAGE).await?.pop()
+    {
+        let mut error = StoreErrorKind::Denied.with(format!(
+            "the schema of its search_path that has the tables is closed to this user: have its owner run `{grant}`"
+        ));
+        error.code = Some(SqlState::INSUFFICIENT_PRIVILEGE.code().to_owned());
+        return Err(error);
+    }
     if let (Some(first), Some(used)) = (&first, &used)
         && first != used
     {
