@@ -8,6 +8,7 @@ use cluster_durable::store::{self, Arbiter, Tables};
 use cluster_durable::{Durable, Settings};
 use cluster_manager::{Cluster, NodeId, Profile, Token, TokenSource};
 use cluster_testkit::{SimStore, StoreFault};
+use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use outside_tools::postgres::Postgres;
 use outside_tools::{first_of, skip_without};
@@ -147,9 +148,9 @@ async fn relay(listener: UnixListener, server: &Path, is_late: &AtomicBool) {
     }
 }
 
-async fn replica_on(url: &str, number: usize) -> (Cluster, Durable<Marks>) {
+async fn replica_on(url: &str, number: usize, profile: Profile) -> (Cluster, Durable<Marks>) {
     let source = TokenSource::new(Token::from_bytes([1; 32])).holder(&NodeId::new(&format!("n{number}")).unwrap());
-    let builder = Cluster::from_token(source, Profile::Local).await.unwrap();
+    let builder = Cluster::from_token(source, profile).await.unwrap();
     let cluster = builder.bind("127.0.0.1:0".parse().unwrap()).start().await.unwrap();
     let mut settings = Settings::default();
     settings.arbiter = Some(Arbiter::Store);
@@ -158,10 +159,12 @@ async fn replica_on(url: &str, number: usize) -> (Cluster, Durable<Marks>) {
     (cluster, marks)
 }
 
-/// P is 2 s here, so each heartbeat is answered within its timeout, and yet the terms expire before the next answer.
-#[tokio::test]
-async fn on_postgres_the_shards_of_a_replica_with_late_answers_go_to_another() {
-    skip_without!(POSTGRES);
+fn keys() -> impl Iterator<Item = String> {
+    (0..32).map(|key| key.to_string())
+}
+
+/// Runs `check` with a replica whose answers have just become late, and with the handle of another replica.
+async fn with_late_replica(profile: Profile, check: impl AsyncFnOnce(&Postgres, &Cluster, &Durable<Marks>)) {
     let server = Postgres::new().await.unwrap();
     let url = server.url();
     let (before_host, host) = url.split_once("host=").unwrap();
@@ -169,20 +172,45 @@ async fn on_postgres_the_shards_of_a_replica_with_late_answers_go_to_another() {
     let listener = UnixListener::bind(dir.path().join(SOCKET)).unwrap();
     let is_late = AtomicBool::new(false);
     let trial = async {
-        let (late, _marks) = replica_on(&format!("{before_host}host={}", dir.path().display()), 0).await;
-        let (_other, marks) = replica_on(&url, 1).await;
-        let keys = Vec::from_iter((0..32).map(|key| key.to_string()));
-        until(async || keys.iter().any(|key| marks.owner(key).as_ref() == Some(late.node()))).await;
+        let (late, _marks) = replica_on(&format!("{before_host}host={}", dir.path().display()), 0, profile).await;
+        let (_other, marks) = replica_on(&url, 1, profile).await;
+        until(async || keys().any(|key| marks.owner(&key).as_ref() == Some(late.node()))).await;
         is_late.store(true, Ordering::Relaxed);
-        until(async || late.health().await.diagnose().iter().any(|it| it.kind.as_str() == "durable_shards_yielded"))
-            .await;
-        for key in &keys {
-            until(async || marks.ask(key, 0, 5 * S).await.is_ok_and(|server| server == 1)).await;
-        }
+        check(&server, &late, &marks).await;
     };
     tokio::select! {
         biased;
         () = relay(listener, Path::new(host), &is_late) => unreachable!(),
         () = trial => {}
     }
+}
+
+/// P is 2 s here, so each heartbeat is answered within its timeout, and yet the terms expire before the next answer.
+#[tokio::test]
+async fn on_postgres_the_shards_of_a_replica_with_late_answers_go_to_another() {
+    skip_without!(POSTGRES);
+    with_late_replica(Profile::Local, async |_, late, marks| {
+        until(async || late.health().await.diagnose().iter().any(|it| it.kind.as_str() == "durable_shards_yielded"))
+            .await;
+        for key in keys() {
+            until(async || marks.ask(&key, 0, 5 * S).await.is_ok_and(|server| server == 1)).await;
+        }
+    })
+    .await;
+}
+
+/// A login takes several late answers, which leaves the first call on a new connection too little time.
+#[tokio::test]
+async fn all_keys_are_served_after_a_replica_with_late_answers_has_lost_its_connections() {
+    skip_without!(POSTGRES);
+    with_late_replica(Profile::Lan, async |server, _, marks| {
+        let close = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'cluster-durable'";
+        server.sql(close).await.unwrap();
+        // The terms from before the fault last for up to P.
+        let terms_end = tokio::time::Instant::now() + P;
+        let are_all_served =
+            async || try_join_all(keys().map(async |key| marks.ask(&key, 0, 10 * S).await)).await.is_ok();
+        until(async || tokio::time::Instant::now() > terms_end && are_all_served().await).await;
+    })
+    .await;
 }
