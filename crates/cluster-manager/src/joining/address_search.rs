@@ -3,8 +3,9 @@
 //! The route to a seed decides. The first node is its own seed, so it takes the machine's only address. While a machine
 //! boots, it may have neither, or only the bridge of its containers.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use cluster_pool::SystemResolver;
@@ -35,6 +36,7 @@ pub(crate) struct AddressSearch {
     bound: IpAddr,
     seeds: Vec<Seed>,
     lookups: Lookups,
+    last_answers: Mutex<BTreeMap<String, Vec<SocketAddr>>>,
 }
 
 /// What to advertise.
@@ -79,7 +81,7 @@ enum Choice {
 impl AddressSearch {
     pub(crate) fn new(bound: IpAddr, mut seeds: Vec<Seed>) -> Self {
         seeds.truncate(SEEDS_MAX);
-        Self { bound, seeds, lookups: Lookups::new(Arc::new(SystemResolver)) }
+        Self { bound, seeds, lookups: Lookups::new(Arc::new(SystemResolver)), last_answers: Mutex::default() }
     }
 
     /// The best address now.
@@ -133,10 +135,20 @@ impl AddressSearch {
         }
     }
 
+    /// A slow name server answers only some of the looks, and each of the others would begin [`SETTLE`] anew.
+    async fn resolve(&self, name: &str) -> Option<Vec<SocketAddr>> {
+        let answer = self.lookups.resolve(name, LOOKUP_TIMEOUT).await;
+        let mut last_answers = self.last_answers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Ok(places) = answer {
+            last_answers.insert(name.to_owned(), places);
+        }
+        last_answers.get(name).cloned()
+    }
+
     async fn routes(&self, seed: &Seed, resolves: bool, addresses: &[Address]) -> Vec<Route> {
         let places = match seed {
             Seed::Addr(addr) => Some(vec![*addr]),
-            Seed::Name(name) if resolves => self.lookups.resolve(name, LOOKUP_TIMEOUT).await.ok(),
+            Seed::Name(name) if resolves => self.resolve(name).await,
             Seed::Name(_) => None,
         };
         let is_shared_name = matches!(seed, Seed::Name(name) if !name.starts_with("localhost:"));
@@ -278,6 +290,29 @@ mod tests {
             let addresses = Vec::from_iter(has.split(' ').map(interfaces::tests::address));
             let candidates = Vec::from_iter(addresses.iter().map(|at| (at.interface.clone(), at.ip)));
             assert_eq!(choose(&[route_from(&addresses, ip(seed), ip(seed))], Some(&candidates)), meant, "{has}");
+        }
+    }
+
+    #[derive(Debug)]
+    struct SlowResolver(Duration);
+
+    #[async_trait::async_trait]
+    impl cluster_pool::Resolver for SlowResolver {
+        async fn resolve(&self, _: &str) -> Result<Vec<SocketAddr>, String> {
+            tokio::time::sleep(self.0).await;
+            Ok(vec![(Ipv4Addr::LOCALHOST, 5432).into()])
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_name_that_a_slow_server_has_resolved_stays_resolved() {
+        for (seconds, timeouts) in [(1, 0), (3, 1), (5, 2), (11, 5)] {
+            let lookups = Lookups::new(Arc::new(SlowResolver(Duration::from_secs(seconds))));
+            let search = AddressSearch { lookups, ..AddressSearch::new(Ipv4Addr::UNSPECIFIED.into(), Vec::new()) };
+            for look in 0..12 {
+                let routes = search.routes(&Seed::Name("db:5432".into()), true, &[]).await;
+                assert_eq!(routes, [if look < timeouts { Unresolved } else { OwnName }], "{seconds} s, look {look}");
+            }
         }
     }
 
