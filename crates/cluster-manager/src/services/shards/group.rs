@@ -120,7 +120,7 @@ fn group(name: String, all: &[(NodeId, Announcement)], drained: &[NodeId], has_v
     let lack = if agreeing().all(|said| said.weight == 0) {
         Some(
             Kind::SHARDS_UNSERVED
-                .with(format!("no member takes shards of the group {name:?}: let one serve it with a weight above 0")),
+                .with(format!("no member takes shards of the group {name:?}: let one serve it with a weight above 0, or see the health of those that should")),
         )
     } else {
         // A member that knows the cause is quoted below.
