@@ -37,7 +37,8 @@ struct Evidence {
 pub(super) fn read(root: &Path) -> Result<Vec<Exception>, String> {
     let text = |path: &str| fs::read_to_string(root.join(path)).map_err(|error| format!("{path}: {error}"));
     let api = crate::api::listings(root)?.into_iter().map(|(_, listing)| listing).collect();
-    parse(&text(FILE)?, &Evidence::new(&text("CHANGELOG.md")?, api))
+    let [.., last] = &super::RELEASES;
+    parse(&text(FILE)?, &Evidence::new(&text("CHANGELOG.md")?, last.name, api))
 }
 
 fn parse(text: &str, evidence: &Evidence) -> Result<Vec<Exception>, String> {
@@ -48,8 +49,9 @@ fn parse(text: &str, evidence: &Evidence) -> Result<Vec<Exception>, String> {
 }
 
 impl Evidence {
-    fn new(changelog: &str, api: String) -> Self {
-        let unreleased = changelog.split("\n## ").find(|part| part.starts_with("Unreleased")).unwrap_or_default();
+    fn new(changelog: &str, last_release: &str, api: String) -> Self {
+        // The next release's entry gets its number and date before that release is frozen.
+        let (unreleased, _) = changelog.split_once(&format!("\n## {last_release} ")).unwrap_or_default();
         Self { unreleased: Vec::from_iter(unreleased.split_whitespace()).join(" "), api }
     }
 
@@ -77,7 +79,7 @@ impl Exception {
             }
             ["wrong", quote @ ..] if quote.len() >= QUOTE_WORDS_MIN => {
                 if !evidence.unreleased.contains(&quote.join(" ")) {
-                    return Err("CHANGELOG.md does not have these words under \"Unreleased\"".into());
+                    return Err("CHANGELOG.md does not have these words in the entry of the next release".into());
                 }
             }
             _ => return Err(FORM.into()),
@@ -128,9 +130,8 @@ mod tests {
 
     #[test]
     fn only_a_hidden_item_or_a_result_that_the_next_changelog_names_is_a_reason() {
-        let changelog =
-            "# Changelog\n\n## Unreleased\n\n- A sum was\n  too low.\n\n## 1.0\n\n- A name was cut short.\n";
-        let evidence = Evidence::new(changelog, "a::Pool: fn open(&self)\n".into());
+        let changelog = "# Changelog\n\n## Unreleased\n\n- A sum was\n  too low.\n\n## 1.0 (2020-01-01)\n\n- A name was cut short.\n";
+        let evidence = Evidence::new(changelog, "1.0", "a::Pool: fn open(&self)\n".into());
         let parsed = |reason: &str| parse(&format!("# Why.\n\na/tests/b.rs c {reason}\n"), &evidence);
         for good in ["hidden Pool::plant", "wrong A sum was too low"] {
             let [Exception { file, name, .. }] = &parsed(good).unwrap()[..] else { panic!("{good}") };
@@ -146,6 +147,14 @@ mod tests {
             let error = parsed(bad).unwrap_err();
             assert!(error.starts_with("compat/exceptions.txt:3: ") && error.contains(words), "{bad}: {error}");
         }
+    }
+
+    #[test]
+    fn a_dated_entry_counts_until_its_release_is_frozen() {
+        let changelog = "# Changelog\n\n## 1.1 (2020-02-01)\n\n- A sum was too low.\n\n## 1.0 (2020-01-01)\n";
+        let counts =
+            |last| parse("a.rs b wrong A sum was too low", &Evidence::new(changelog, last, String::new())).is_ok();
+        assert_eq!(["1.0", "1.1", "unknown"].map(counts), [true, false, false]);
     }
 
     #[test]
