@@ -110,7 +110,8 @@ impl Opening {
             }
         };
         let Some(Err(error)) = cluster.upgrade().map(|cluster| self.start(&cluster, opened)) else { return };
-        // No caller is left to tell, so the node stays unready.
+        // No caller is left to tell, so the node stays unready. Its program takes it for a server, so it also keeps
+        // holding requests back, which could otherwise reach another database.
         health.show(&error);
         health.keep().await;
     }

@@ -144,7 +144,8 @@ pub(super) async fn find_in_path(client: &Client, store: &str) -> Result<(Schema
         && let Some(grant) = texts(client, None, MISSING_USAGE).await?.pop()
     {
         let mut error = StoreErrorKind::Denied.with(format!(
-            "the schema of its search_path that has the tables is closed to this user: have its owner run `{grant}`"
+            "the schema of its search_path that has the tables is closed to this user: have its owner run `{grant}`, or \
+             add `schema=NAME` to the URL for tables of your own"
         ));
         error.code = Some(SqlState::INSUFFICIENT_PRIVILEGE.code().to_owned());
         return Err(error);
