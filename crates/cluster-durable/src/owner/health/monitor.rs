@@ -1,7 +1,7 @@
 //! Reports a group's problems to health, the metrics and the log.
 //!
-//! No caller clears a problem: it expires unless it is reported again. Each kind keeps only its latest case and is
-//! logged at a limited rate, so a flood of reports costs no memory. A new kind needs a name in `Problem::shown` and a
+//! No caller clears a problem: it expires unless it is reported again. Each kind keeps only its latest case, so a flood
+//! of reports costs no memory, and most are logged at a limited rate. A new kind needs a name in `Problem::shown` and a
 //! counter in `Monitor::count_problem`. Users' alerts match the names, so released ones cannot change.
 
 use std::collections::BTreeMap;
@@ -200,7 +200,8 @@ impl Monitor {
         shown.until = shown.until.max(now + Duration::from_secs(seconds));
         shown.text = format!("in the group {:?}, {problem}", self.group);
         shown.slot.set(Severity::Warning, &*shown.text);
-        if now >= shown.log_from {
+        // A dropped field does not recur, and only the log tells an operator which keys to repair.
+        if now >= shown.log_from || which == Problem::FieldDropped {
             shown.log_from = now + LOG_INTERVAL;
             tracing::warn!(target: LOG_TARGET, node = %self.node, group = self.group, kind, problem, "durable state has a problem");
         }

@@ -117,16 +117,25 @@ fn show(fields: Value) -> Show {
 /// The newer release stores a state, and the older one runs a command. Returns what the newer one then reads, and what
 /// the older one's health says about dropped fields.
 fn after_rollback(stored: &Show, command: Command<Show>) -> (Show, Option<String>) {
+    after_rollback_of(stored, vec![("k", command)])
+}
+
+/// The same with a command for each key. It reads the key `k`.
+fn after_rollback_of(stored: &Show, commands: Vec<(&str, Command<Show>)>) -> (Show, Option<String>) {
     const TIMEOUT: Duration = Duration::from_secs(30);
     let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
     let cluster = fleet.world.cluster(0).clone();
     let shows = fleet.world.block_on(async { Durable::<newer::Shows>::new(&cluster, "texts", SHARDS) }).unwrap();
     fleet.start_with(1, newer::Shows, SHARDS).unwrap();
-    fleet.world.block_on(shows.ask("k", Command::Set(stored.clone().into()), TIMEOUT)).unwrap();
+    for (key, _) in &commands {
+        fleet.world.block_on(shows.ask(key, Command::Set(stored.clone().into()), TIMEOUT)).unwrap();
+    }
     fleet.start_with(2, older::Shows, SHARDS).unwrap();
     fleet.world.leave(1);
     fleet.world.run_for(9 * S);
-    fleet.world.block_on(shows.ask("k", command, TIMEOUT)).unwrap();
+    for (key, command) in commands {
+        fleet.world.block_on(shows.ask(key, command, TIMEOUT)).unwrap();
+    }
     (fleet.world.block_on(shows.read("k", None, TIMEOUT)).unwrap().state, fleet.problem(2, "durable_field_dropped"))
 }
 
@@ -182,6 +191,19 @@ fn a_field_that_is_dropped_on_its_way_into_a_message_is_reported() {
     }
     let unused = show(json!({ "seats": [{ "id": 1, "price": 0 }] }));
     assert_eq!(after_rollback(&unused, Command::Archive).1, None);
+}
+
+#[test]
+fn the_log_names_each_key_that_loses_a_field() {
+    let (log, _guard) = Log::capture();
+    let keys = ["first-show", "second-show", "third-show"];
+    after_rollback_of(
+        &show(json!({ "seats": [{ "id": 1, "price": 900 }] })),
+        keys.map(|key| (key, Command::Archive)).into(),
+    );
+    for key in keys {
+        assert!(log.text().lines().any(|line| line.contains(key) && line.contains("loses the fields")), "{key}");
+    }
 }
 
 #[test]
