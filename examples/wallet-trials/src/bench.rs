@@ -1,6 +1,7 @@
 //! The figures of `docs/performance.md`. This process calls, three others serve, and PostgreSQL syncs its commits.
 
 mod bad_days;
+mod dead_rows;
 mod idle;
 mod operator;
 mod orders;
@@ -68,6 +69,8 @@ enum Part {
     Size,
     /// The time of a message on an idle cluster, beside that of a request
     Messages,
+    /// Messages to a key whose deleted ones a long transaction keeps
+    DeadRows,
     /// Twice the load that a slow database takes, at three distances, and a stall
     Overload,
     /// Memory and requests while timers are due faster than the database takes them
@@ -104,6 +107,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
             Part::Http => over_http(&options.restate).await?,
             Part::Size => size().await?,
             Part::Messages => messages().await?,
+            Part::DeadRows => dead_rows::run().await?,
             Part::Overload => bad_days::overload().await?,
             Part::Backlog => bad_days::backlog().await?,
             Part::Orders => orders::run(options.dbos.as_deref()).await?,
