@@ -181,15 +181,12 @@ fn place_of(package: &str, target: &str, test: &str) -> Option<Place> {
 pub(super) fn build(root: &Path, args: &IntegrationArgs) -> Result<Vec<Stage>, String> {
     let is_for_suites = !args.suites.is_empty();
     let has_measurements = !args.quick && !is_for_suites;
-    // One command for all places, because each command may wait for cargo's lock.
-    let debug_build = args.debug.then(|| Built::workspace(root)).transpose()?;
+    let places = Vec::from_iter(PLACES.into_iter().filter(|place| (place.stage == COMPAT) == args.releases.is_some()));
+    let builds = if args.debug { vec![Built::workspace(root)?] } else { build_release(root, &places)? };
     let mut stages = Vec::new();
-    for place in PLACES.into_iter().filter(|place| (place.stage == COMPAT) == args.releases.is_some()) {
-        let built = match &debug_build {
-            Some(built) => built,
-            None => &place.build_release(root)?,
-        };
-        let program = built.test_programs().find(|it| it.package == place.package && it.target == place.target);
+    for place in places {
+        let mut programs = builds.iter().flat_map(Built::test_programs);
+        let program = programs.find(|it| it.package == place.package && it.target == place.target);
         let program = program.ok_or_else(|| format!("{} has no test {}", place.package, place.target))?;
         let all = program.names(&[])?;
         let ignored = program.names(&["--ignored"])?;
@@ -211,17 +208,20 @@ pub(super) fn build(root: &Path, args: &IntegrationArgs) -> Result<Vec<Stage>, S
     Ok(stages)
 }
 
-impl Place {
-    /// Builds the package alone, so that the agent is the one that users get.
-    fn build_release(&self, root: &Path) -> Result<Built, String> {
-        if self.stage == "voters" {
-            // Its tests also run this example.
-            Built::by(root, &["build", "--release", "--package", "counter"])?;
-        }
-        let features = if self.package == "cluster-agent" { "--features=process-tests" } else { "--features=" };
-        Built::by(root, &["test", "--no-run", "--release", "--package", self.package, "--test", self.target, features])
+/// The agent is built alone, so that it is the one that users get. The other packages share one build, because their
+/// features differ, and each alone would compile the whole stack again.
+fn build_release(root: &Path, places: &[Place]) -> Result<Vec<Built>, String> {
+    let mut agent = vec!["build", "--release", "--features=process-tests"];
+    // The voters' tests run this example.
+    let mut others = vec!["build", "--release", "--package=counter", "--bin=counter"];
+    for place in places {
+        let command = if place.package == "cluster-agent" { &mut agent } else { &mut others };
+        command.extend(["--package", place.package, "--test", place.target]);
     }
+    [agent, others].iter().map(|command| Built::by(root, command)).collect()
+}
 
+impl Place {
     fn has(&self, test: &str) -> bool {
         self.modules.is_empty() || self.modules.contains(&module(test))
     }
