@@ -131,6 +131,7 @@ async fn only_an_operator_settles_a_payout_and_the_log_has_the_name() {
 }
 
 /// `old` has the programs of 0.6.0.
+#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "released wallets run only on Linux"))]
 #[tokio::main(worker_threads = 1)]
 pub(crate) async fn check_old_wallets(old: &Path) {
     let wallet = built("wallet");
