@@ -6,6 +6,7 @@ mod bad_days;
 mod bad_input;
 mod broken_paths;
 mod calls;
+mod changing_rights;
 mod costs;
 mod determinism;
 mod fleet;

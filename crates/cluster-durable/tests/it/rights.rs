@@ -24,7 +24,7 @@ fn manuals_grants() -> Vec<(&'static str, &'static str)> {
 }
 
 /// A server whose user `app` has only the manual's grants, and that user's URL.
-async fn server() -> (Postgres, String) {
+pub(crate) async fn server() -> (Postgres, String) {
     let server = Postgres::new().await.unwrap();
     let url = format!("{}&schema=shop", server.url());
     store::connect(&url).await.unwrap();

@@ -39,14 +39,16 @@ const OBJECTS: &str =
     UNION SELECT proname FROM pg_proc, pg_namespace n WHERE pronamespace = n.oid AND nspname = current_schema()
         AND proname LIKE 'durable%'";
 
-/// The grant that the user lacks, if its path names a schema with the tables before any schema that it may use.
-/// PostgreSQL leaves such a schema out of the path in silence, so only the setting's text shows it.
-const MISSING_USAGE: &str = r#"
-    SELECT CASE WHEN NOT has_schema_privilege(n.oid, 'USAGE') THEN format('GRANT USAGE ON SCHEMA %I TO %I', nspname, current_user) END
-    FROM regexp_matches(current_setting('search_path'), '"((?:[^"]|"")*)"|([^",[:space:]]+)', 'g') WITH ORDINALITY AS p (part, rank)
-    JOIN pg_namespace n ON nspname = coalesce(nullif(coalesce(replace(part[1], '""', '"'), lower(part[2])), '$user'), current_user)
-    WHERE has_schema_privilege(n.oid, 'USAGE') OR EXISTS (SELECT FROM pg_class WHERE relnamespace = n.oid AND relname = 'durable_format')
-    ORDER BY rank LIMIT 1"#;
+/// The first schema of the path that the user may use or that has the tables. A second row has the grant, if the user
+/// lacks it. PostgreSQL leaves a closed schema out of the path in silence, so only the setting's text shows it.
+const FIRST_IN_PATH: &str = r#"
+    SELECT unnest(ARRAY[name::text, CASE WHEN NOT is_open THEN format('GRANT USAGE ON SCHEMA %I TO %I', name, current_user) END])
+    FROM (SELECT CASE WHEN has_tables THEN nspname ELSE current_schema() END AS name, is_open
+        FROM regexp_matches(current_setting('search_path'), '"((?:[^"]|"")*)"|([^",[:space:]]+)', 'g') WITH ORDINALITY AS p (part, rank)
+        JOIN pg_namespace n ON nspname = coalesce(nullif(coalesce(replace(part[1], '""', '"'), lower(part[2])), '$user'), current_user),
+        has_schema_privilege(n.oid, 'USAGE') AS is_open,
+        LATERAL (SELECT EXISTS (SELECT FROM pg_class WHERE relnamespace = n.oid AND relname = 'durable_format')) AS t (has_tables)
+        WHERE is_open OR has_tables ORDER BY rank LIMIT 1) AS earliest"#;
 
 /// The name of a schema, which is printed as a quoted identifier.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,7 +106,9 @@ pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &st
     let path = Some(&schema);
     let catalog = catalog(client, &schema).await?;
     let database = texts(client, None, "SELECT current_database()").await?.concat();
-    let pending = catalog.pending(&MIGRATIONS).map_err(|error| error.at(&format!("the schema {schema}")))?;
+    let check =
+        |catalog: &Catalog| catalog.pending(&MIGRATIONS).map_err(|error| error.at(&format!("the schema {schema}")));
+    let pending = check(&catalog)?;
     for (done, migration) in pending.iter().enumerate() {
         let is_missing = done == 0 && texts(client, path, "SELECT current_schema()").await?.is_empty();
         if is_missing && let Some(leftover) = leftovers::find(&schema.0) {
@@ -117,6 +121,8 @@ pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &st
         outcome.map_err(|error| explain(describe(error), &schema, is_missing, &pending[done..]))?;
     }
     if let Some(last) = pending.last() {
+        // A closed schema looks empty. If it has been opened meanwhile, its tables have not been checked yet.
+        check(&self::catalog(client, &schema).await?)?;
         tracing::warn!(
             store,
             database,
@@ -138,30 +144,38 @@ pub(super) async fn find_in_path(client: &Client, store: &str) -> Result<(Schema
         "SELECT nspname FROM unnest('{{{tables}}}'::text[]) WITH ORDINALITY AS t (name, rank), pg_class c, pg_namespace n
          WHERE c.oid = to_regclass(name) AND relnamespace = n.oid ORDER BY rank LIMIT 1"
     );
-    let first = texts(client, None, "SELECT current_schema()").await?.pop();
-    let used = texts(client, None, &query).await?.pop();
-    if used.is_none()
-        && let Some(grant) = texts(client, None, MISSING_USAGE).await?.pop()
-    {
-        let mut error = StoreErrorKind::Denied.with(format!(
-            "the schema of its search_path that has the tables is closed to this user: have its owner run `{grant}`, or \
-             add `schema=NAME` to the URL for tables of your own"
-        ));
-        error.code = Some(SqlState::INSUFFICIENT_PRIVILEGE.code().to_owned());
-        return Err(error);
-    }
-    if let (Some(first), Some(used)) = (&first, &used)
-        && first != used
-    {
+    let Some(used) = texts(client, None, &query).await?.pop() else { return Ok((first_in_path(client).await?, true)) };
+    let earlier = current_schema(client).await?.filter(|first| *first != used);
+    if let Some(first) = &earlier {
         let problem = format!(
             "the search_path begins with {first:?}, but the tables in {used:?} are used: add `schema={first}` to the URL for tables \
              of your own, or `schema={used}` to keep these"
         );
         tracing::warn!(store, problem, "the store may be that of another program");
     }
+    Ok((Schema(used), earlier.is_none()))
+}
+
+/// The schema for a user who has seen no tables. One statement both chooses it and checks the right, because a grant
+/// between two statements would let the tables be created again in a later schema.
+async fn first_in_path(client: &Client) -> Result<Schema, StoreError> {
     let nowhere = || StoreErrorKind::Invalid.with("no schema of its search_path exists: add `schema=NAME` to the URL");
-    let is_first = used.is_none() || used == first;
-    Ok((used.or(first).map(Schema).ok_or_else(nowhere)?, is_first))
+    match &texts(client, None, FIRST_IN_PATH).await?[..] {
+        [] => current_schema(client).await?.map(Schema).ok_or_else(nowhere),
+        [name] => Ok(Schema(name.clone())),
+        [.., grant] => {
+            let mut error = StoreErrorKind::Denied.with(format!(
+                "the schema of its search_path that has the tables is closed to this user: have its owner run `{grant}`, or \
+                 add `schema=NAME` to the URL for tables of your own"
+            ));
+            error.code = Some(SqlState::INSUFFICIENT_PRIVILEGE.code().to_owned());
+            Err(error)
+        }
+    }
+}
+
+async fn current_schema(client: &Client) -> Result<Option<String>, StoreError> {
+    Ok(texts(client, None, "SELECT current_schema()").await?.pop())
 }
 
 /// Wraps a migration in its lock. Nodes that start together take turns, and all but the first find the work done.
