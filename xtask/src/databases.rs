@@ -45,8 +45,17 @@ fn on_version(root: &Path, wallet: &str, package: &str) -> Outcome {
     shell::run(root, text_of(&programs.join("postgres"))?, &["--version"])?;
     let variables = [("CLUSTER_POSTGRES_BIN", text_of(&programs)?), ("CLUSTER_REQUIRE_TOOLS", "1")];
     let selection = build::selection_of(&["cluster-durable"].into());
-    let modules =
-        ["--test=it", "--", "bad_days::", "migrations::", "passwords::", "postgres::", "standbys::", "starting::"];
+    let modules = [
+        "--test=it",
+        "--",
+        "bad_days::",
+        "migrations::",
+        "passwords::",
+        "postgres::",
+        "rights::",
+        "standbys::",
+        "starting::",
+    ];
     tests::run(root, &variables, &Vec::from_iter(selection.iter().map(String::as_str).chain(modules)), Doctests::Skip)?;
     shell::run_with(root, &variables, wallet, &["chaos", "--minutes=1"])
 }
