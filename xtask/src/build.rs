@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::shell;
 
-/// The features that are tested in addition to the defaults and those of `crates/same-features`.
+/// The features that are tested in addition to the defaults and those of `dev/same-features`.
 pub(crate) const FEATURES: [&str; 2] =
     ["--features", "cluster-agent/full,cluster-agent/process-tests,cluster-sim/planted,cluster-sim/mimalloc"];
 

@@ -7,7 +7,7 @@ use crate::build::{CAMPAIGNS, FEATURES, OPTIMISED};
 use crate::shell::{has_cargo_command, run, run_with};
 
 /// Files of tests, and all packages but those of [`LINKS`].
-const NOT_LINKS: &str = "tests\\.rs$|crates/cluster-([^ipt]|types|testkit)|examples/|xtask/";
+const NOT_LINKS: &str = "tests\\.rs$|crates/cluster-([^ipt]|types|testkit)|dev/|examples/|xtask/";
 
 const LINKS: [&str; 3] = ["--package=cluster-identity", "--package=cluster-transport", "--package=cluster-pool"];
 

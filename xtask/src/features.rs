@@ -1,4 +1,4 @@
-//! Checks that commands which are to share a build give each crate the same features. See `crates/same-features`.
+//! Checks that commands which are to share a build give each crate the same features. See `dev/same-features`.
 
 use std::collections::BTreeSet;
 

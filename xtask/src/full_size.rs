@@ -46,11 +46,11 @@ fn batches(root: &Path) -> Result<BTreeMap<String, Batch>, String> {
     let listed = shell::output(
         root,
         "git",
-        &["ls-files", "--cached", "--others", "--exclude-standard", "crates/*.rs", "examples/*.rs"],
+        &["ls-files", "--cached", "--others", "--exclude-standard", "crates/*.rs", "dev/*.rs", "examples/*.rs"],
     )?;
     let packages = tidy::packages(root)?;
     let mut batches = BTreeMap::<String, Batch>::new();
-    for file in listed.lines().filter(|file| !file.starts_with("crates/outside-tools/")) {
+    for file in listed.lines().filter(|file| !file.starts_with("dev/outside-tools/")) {
         let text = fs::read_to_string(root.join(file)).unwrap_or_default();
         let imports_helper =
             |line: &str| line.contains("outside_tools::") && HELPERS.iter().any(|it| line.contains(it));

@@ -9,7 +9,8 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use crate::shell;
 
 /// The examples outside rustdoc, as git's pathspecs.
-const FILES: [&str; 4] = ["README.md", "docs/*.md", "crates/*/examples/*.rs", "examples/*/src/*.rs"];
+const FILES: [&str; 5] =
+    ["README.md", "docs/*.md", "crates/*/examples/*.rs", "examples/*/src/*.rs", "dev/wallet-trials/src/*.rs"];
 
 pub(super) struct Example {
     /// The file or item that has it.

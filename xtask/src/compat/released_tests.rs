@@ -77,6 +77,7 @@ fn link_workspace(root: &Path, copy: &Path, members: &[PathBuf]) -> io::Result<(
     for shared in ["Cargo.toml", "Cargo.lock", "rust-toolchain.toml", ".cargo", ".config"] {
         replace_by_link(&copy.join(shared), &root.join(shared))?;
     }
+    remove_moved_packages(copy, members)?;
     for member in members {
         if LIBRARIES.iter().chain(&[AGENT]).any(|name| member.ends_with(name)) {
             link_beside_tests(&copy.join(member), &root.join(member))?;
@@ -87,7 +88,21 @@ fn link_workspace(root: &Path, copy: &Path, members: &[PathBuf]) -> io::Result<(
     Ok(())
 }
 
+/// A package that is in another folder today would be in the workspace twice.
+fn remove_moved_packages(copy: &Path, members: &[PathBuf]) -> io::Result<()> {
+    for folder in ["crates", "examples"] {
+        for entry in fs::read_dir(copy.join(folder))? {
+            let package = entry?.path();
+            if package.is_dir() && !members.iter().any(|member| copy.join(member) == package) {
+                fs::remove_dir_all(package)?;
+            }
+        }
+    }
+    Ok(())
+}
+
 fn replace_by_link(path: &Path, today: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
     if path.is_dir() {
         fs::remove_dir_all(path)?;
     } else if path.exists() {

@@ -43,7 +43,7 @@ const PLACES: [Place; 9] = [
         stage: COMPAT,
         suite: Suite::Compat,
         package: "wallet-trials",
-        within: "examples",
+        within: "dev",
         target: "released",
         modules: &["old_wallets"],
         at_once: 1,

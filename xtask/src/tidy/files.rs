@@ -25,7 +25,7 @@ impl Source {
 /// Every Rust file of the workspace.
 pub(super) fn sources(root: &Path) -> Result<Vec<Source>, String> {
     let mut sources = Vec::new();
-    for folder in ["crates", "examples", "xtask", "bench", "fuzz"] {
+    for folder in ["crates", "dev", "examples", "xtask", "bench", "fuzz"] {
         collect(root, &root.join(folder), &mut sources)?;
     }
     sources.sort_by(|a, b| a.path.cmp(&b.path));

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::check;
 
 /// Everything that the checks read.
-const COPIED: [&str; 15] = [
+const COPIED: [&str; 16] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -20,6 +20,7 @@ const COPIED: [&str; 15] = [
     "bench",
     "crates",
     "deploy",
+    "dev",
     "docs",
     "examples",
     "fuzz",
