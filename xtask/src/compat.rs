@@ -25,13 +25,14 @@ const DURABLE_TOOL: (&str, &str) = ("cluster-durable", "cluster-durable");
 
 const SHARD_SERVER_SOURCE: &str = "crates/cluster-agent/tests/programs/shard_server.rs";
 
-const RELEASES: [Release; 6] = [
+const RELEASES: [Release; 7] = [
     Release { name: "0.1", commit: "a5c2d36", programs: &[AGENT] },
     Release { name: "0.2.0", commit: "41b66869", programs: &[AGENT] },
     Release { name: "0.3.0", commit: "221c92f6", programs: &[AGENT] },
     Release { name: "0.4.0", commit: "8b53ca64", programs: &[AGENT, SHARD_SERVER] },
     Release { name: "0.5.0", commit: "11c305e6", programs: &[AGENT, SHARD_SERVER, WALLET] },
     Release { name: "0.6.0", commit: "83466a0e", programs: &[AGENT, SHARD_SERVER, WALLET, DURABLE_TOOL] },
+    Release { name: "0.7.0", commit: "bfe2eeed", programs: &[AGENT, SHARD_SERVER, WALLET, DURABLE_TOOL] },
 ];
 
 /// Some releases optimise these for their simulations. A few real nodes do not need that.

@@ -108,4 +108,24 @@ mod old_wallets {
         let server = Postgres::new().await.unwrap();
         roll("0.6.0", &["--replicas"], Some(server.url())).await;
     }
+
+    #[tokio::test]
+    #[ignore = "needs the released wallet: cargo xtask compat"]
+    async fn wallets_of_0_7_0_with_voters_roll_forward_and_back_on_postgres() {
+        let server = Postgres::new().await.unwrap();
+        roll("0.7.0", &[], Some(server.url())).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the released wallet: cargo xtask compat"]
+    async fn replicas_of_0_7_0_roll_forward_and_back_on_sqlite() {
+        roll("0.7.0", &["--replicas"], None).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the released wallet: cargo xtask compat"]
+    async fn replicas_of_0_7_0_roll_forward_and_back_on_postgres() {
+        let server = Postgres::new().await.unwrap();
+        roll("0.7.0", &["--replicas"], Some(server.url())).await;
+    }
 }

@@ -159,6 +159,12 @@ fn a_random_history_with_voters_of_0_6_0_has_one_holder_at_a_time() {
 
 #[test]
 #[ignore = "needs the released agents: cargo xtask compat"]
+fn a_random_history_with_voters_of_0_7_0_has_one_holder_at_a_time() {
+    crate::voters::history::check(Some(agent_of("0.7.0")));
+}
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
 fn old_voters_are_upgraded_as_health_advises() {
     crate::voters::advice::upgrade_old_voters(agent_of("0.2.0"), agent_of("0.3.0"));
 }

@@ -1,7 +1,8 @@
-//! Released wallets know nothing of moves, and must refuse both sides of one all the same.
+//! Released wallets must refuse both sides of a move, although those before 0.7.0 know nothing of moves.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 
 use cluster_manager::Token;
 use outside_tools::postgres::Postgres;
@@ -9,11 +10,15 @@ use outside_tools::processes::{PATIENCE, Processes, Signal};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::Command;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct Release {
     wallet: PathBuf,
     has_voters: bool,
+    /// Whether it waits unready while its group is closed, instead of exiting.
+    knows_moves: bool,
     token: String,
     processes: Processes,
 }
@@ -23,12 +28,13 @@ impl Release {
         Self {
             wallet: super::wallet_of(name),
             has_voters: name == "0.5.0",
+            knows_moves: !["0.5.0", "0.6.0"].contains(&name),
             token: Token::generate().unwrap().reveal(),
             processes: Processes::new().unwrap(),
         }
     }
 
-    /// Returns the address of a wallet that serves, or `None` if it has exited because its group is closed.
+    /// Returns the address of a wallet that serves, or `None` if it has ended because its group is closed.
     async fn start(&mut self, name: &str, url: &str) -> Option<String> {
         let mut command = Command::new(&self.wallet);
         command.args(["serve", "--http=127.0.0.1:0", "--store", url]).env_clear().stdout(Stdio::piped());
@@ -39,13 +45,36 @@ impl Release {
         }
         self.processes.spawn(name, &mut command).unwrap();
         match self.processes.first_line(name).await {
-            Ok(url) => Some(url.replace("http://", "")),
+            Ok(url) => {
+                let address = url.replace("http://", "");
+                if self.knows_moves && !self.becomes_ready(name, &address).await {
+                    self.stop(name).await;
+                    return None;
+                }
+                Some(address)
+            }
             Err(refusal) => {
-                assert!(refusal.to_string().contains("with 0 shards"), "{refusal}");
+                assert!(!self.knows_moves && refusal.to_string().contains("with 0 shards"), "{refusal}");
                 assert!(!self.processes.wait(name).await.unwrap().success());
                 None
             }
         }
+    }
+
+    /// Waits until a wallet is ready, or stays unready and has logged that its group is closed.
+    async fn becomes_ready(&self, name: &str, address: &str) -> bool {
+        let decided = async {
+            loop {
+                let is_closed = self.processes.log(name).unwrap().contains("is closed, because");
+                let is_ready = exchange(address, "GET /readyz HTTP/1.0\r\n\r\n").await.starts_with("HTTP/1.0 200");
+                if is_ready || is_closed {
+                    return is_ready;
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        let decided = timeout(PATIENCE, decided).await;
+        decided.unwrap_or_else(|_elapsed| panic!("{}", self.processes.failure(name, "is neither ready nor closed")))
     }
 
     async fn stop(&mut self, name: &str) {
@@ -59,8 +88,12 @@ async fn deposit(address: &str, amount: u32) -> String {
     let body = format!(r#"{{"deposit":{{"amount":{amount}}}}}"#);
     let head =
         format!("POST /accounts/ann HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
+    exchange(address, &format!("{head}\r\n\r\n{body}")).await
+}
+
+async fn exchange(address: &str, request: &str) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
     timeout(PATIENCE, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
     answer
@@ -126,4 +159,10 @@ async fn wallets_of_0_5_0_refuse_both_sides_of_a_move() {
 #[ignore = "needs the released wallet: cargo xtask compat"]
 async fn replicas_of_0_6_0_refuse_both_sides_of_a_move() {
     refuses_both_sides("0.6.0").await;
+}
+
+#[tokio::test]
+#[ignore = "needs the released wallet: cargo xtask compat"]
+async fn replicas_of_0_7_0_refuse_both_sides_of_a_move() {
+    refuses_both_sides("0.7.0").await;
 }

@@ -190,6 +190,12 @@ fn a_cluster_of_0_6_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() 
     roll_with_services("0.6.0");
 }
 
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn a_cluster_of_0_7_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() {
+    roll_with_services("0.7.0");
+}
+
 fn roll_with_services(release: &str) {
     let mut fleet = Fleet::new(release);
     let lock = Lock::new(&fleet.site.program, fleet.sockets());

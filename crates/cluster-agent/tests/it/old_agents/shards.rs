@@ -44,6 +44,12 @@ fn shard_servers_of_0_6_0_and_their_voters_roll_forward_and_back_under_load() {
     roll("0.6.0");
 }
 
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn shard_servers_of_0_7_0_and_their_voters_roll_forward_and_back_under_load() {
+    roll("0.7.0");
+}
+
 fn roll(release: &str) {
     let _loopback = Lan::new(0);
     let old =
