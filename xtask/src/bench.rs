@@ -80,13 +80,13 @@ pub(crate) fn find(words: &[String]) -> Result<(&'static Bench, Option<&str>), S
 }
 
 fn layer1(root: &Path, part: Option<&str>) -> Outcome {
-    let base = ["bench", "--package", "cluster-failure", "--bench", "layer1"];
+    let base = ["bench", "--package", "core-benchmarks", "--bench", "layer1"];
     let part: Vec<&str> = part.into_iter().flat_map(|part| ["--", part]).collect();
     run_visibly(root, "cargo", &[&base[..], &part].concat())
 }
 
 fn membership(root: &Path, _part: Option<&str>) -> Outcome {
-    run_visibly(root, "cargo", &["bench", "--package", "cluster-gossip", "--bench", "membership"])?;
+    run_visibly(root, "cargo", &["bench", "--package", "core-benchmarks", "--bench", "membership"])?;
     sim::run(root, &["memory".to_owned()])
 }
 

@@ -30,7 +30,7 @@ impl Suite {
         match self {
             Self::Membership => &["cluster-failure", "cluster-manager", "cluster-sim", "cluster-testkit"],
             Self::Links => &["cluster-grpc", "cluster-manager", "cluster-pool", "cluster-testkit", "systems"],
-            Self::Durable => &["cluster-durable", "cluster-shards", "counter", "wallet"],
+            Self::Durable => &["cluster-durable", "cluster-shards", "counter", "durable-campaigns", "wallet"],
             Self::Raft => &["cluster-raft", "raft_kv"],
             Self::Processes | Self::Rivals | Self::Compat | Self::Docker => &[],
         }

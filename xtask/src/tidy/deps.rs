@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Which crates of the workspace each crate may use.
-const EDGES: [(&str, &[&str]); 30] = [
+const EDGES: [(&str, &[&str]); 32] = [
     ("cluster-sites", &[]),
     ("cluster-types", &[]),
     ("cluster-failure", &["cluster-types"]),
@@ -60,6 +60,8 @@ const EDGES: [(&str, &[&str]); 30] = [
     ),
     ("cluster-sim", &["cluster-testkit", "cluster-types", "cluster-failure", "cluster-gossip", "cluster-manager"]),
     ("campaign-support", &["cluster-manager", "cluster-testkit"]),
+    ("core-benchmarks", &[]),
+    ("durable-campaigns", &[]),
     ("outside-tools", &[]),
     ("same-features", &[]),
     ("xtask", &[]),
