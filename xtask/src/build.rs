@@ -1,4 +1,4 @@
-//! The build of the workspace that the tests use, and the programs in it.
+//! The two builds that the tests use, plain and optimised, and the programs in them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,13 +9,18 @@ use serde_json::Value;
 use crate::shell;
 
 /// The features that are tested in addition to the defaults and those of `dev/same-features`.
-pub(crate) const FEATURES: [&str; 2] =
-    ["--features", "cluster-agent/full,cluster-agent/process-tests,cluster-sim/planted,cluster-sim/mimalloc"];
+const FEATURES: [&str; 2] = ["--features", "cluster-agent/process-tests,cluster-sim/planted,cluster-sim/mimalloc"];
 
-/// Builds the stack a second time, optimised. That pays only for the long simulations. Assertions stay on.
+/// The plain build lacks this feature, because it brings in many crates for one test.
+const QLOG: &str = "--features=cluster-manager/qlog";
+
+/// Selects the build of the gate and the suites, in which the stack is optimised and the long tests run. Assertions stay on.
 pub(crate) const OPTIMISED: &str = "--config=.cargo/optimised.toml";
 
-/// The variable with which long tests take their full form.
+/// The variable that turns the long tests on in a build that is not [the optimised one](OPTIMISED).
+pub(crate) const LONG_TESTS: (&str, &str) = ("RUSTFLAGS", "--cfg=long_tests");
+
+/// The variable with which tests of two sizes take their full form.
 pub(crate) const FULL_SIZE: (&str, &str) = ("CLUSTER_FULL_SIZE", "1");
 
 /// Selects the long campaigns.
@@ -31,12 +36,17 @@ pub(crate) fn is_buildable(package: &str) -> bool {
 pub(crate) fn selection() -> Vec<&'static str> {
     let packages: &[&str] =
         if is_buildable("raft_rs") { &["--workspace"] } else { &["--workspace", "--exclude", "raft_rs"] };
-    [packages, &FEATURES].concat()
+    [packages, &FEATURES, &[QLOG]].concat()
 }
 
 /// Some packages, with the features that they have in the [whole workspace](selection), so that the build of
 /// their dependencies is shared.
 pub(crate) fn selection_of(packages: &BTreeSet<&str>) -> Vec<String> {
+    [plain_selection_of(packages), vec![QLOG.to_owned()]].concat()
+}
+
+/// Some packages, on the build of plain `cargo test`.
+pub(crate) fn plain_selection_of(packages: &BTreeSet<&str>) -> Vec<String> {
     let is_selected = |feature: &&str| feature.split_once('/').is_some_and(|(package, _)| packages.contains(package));
     let features = FEATURES[1].split(',').filter(is_selected).map(|feature| format!("--features={feature}"));
     let packages = packages.iter().chain(&["same-features"]).map(|package| format!("--package={package}"));
@@ -65,19 +75,24 @@ pub(crate) struct TestProgram<'a> {
 }
 
 impl Built {
+    /// What plain `cargo test` runs. The other functions make the optimised build.
+    pub(crate) fn plain(root: &Path) -> Result<Self, String> {
+        Self::by(root, &["test", "--no-run"])
+    }
+
     /// The tests, binaries and examples of the whole workspace.
     pub(crate) fn workspace(root: &Path) -> Result<Self, String> {
-        Self::by(root, &[&["test", "--no-run"], &selection()[..]].concat())
+        Self::by(root, &[&["test", "--no-run", OPTIMISED], &selection()[..]].concat())
     }
 
     pub(crate) fn campaigns(root: &Path) -> Result<Self, String> {
-        Self::by(root, &[&["test", "--no-run", CAMPAIGNS], &selection()[..]].concat())
+        Self::by(root, &[&["test", "--no-run", OPTIMISED, CAMPAIGNS], &selection()[..]].concat())
     }
 
     /// Only these targets, such as `--bin=cluster`, with the features that they have in the tests.
     pub(crate) fn targets(root: &Path, targets: &[&str]) -> Result<Self, String> {
         // Cargo adds the features of dev-dependencies only if it builds a test. This one of `outside-tools` is tiny.
-        Self::by(root, &[&["build", "--test=missing"], targets, &selection()[..]].concat())
+        Self::by(root, &[&["build", "--profile=test", OPTIMISED, "--test=missing"], targets, &selection()[..]].concat())
     }
 
     /// Runs a command of cargo that builds.

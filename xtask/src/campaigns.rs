@@ -7,7 +7,7 @@ use crate::suites::{self, Suite};
 use crate::tests::{self, Doctests, test_with};
 use crate::{Outcome, build, full_size};
 
-/// One campaign of each family, which the gate runs in its own build, with one seed.
+/// One campaign of each family, which the gate runs with one seed.
 pub(crate) const SAMPLES: &[&str] = &[
     "applications::drawn_applications_keep_every_invariant",
     "applications::drawn_services_keep_every_invariant",
@@ -34,17 +34,13 @@ pub(crate) fn samples(root: &Path) -> Outcome {
 pub(crate) fn of_suites(root: &Path, suites: &[Suite]) -> Outcome {
     let packages = suites::packages(suites);
     let selection = build::selection_of(&packages);
-    let args = Vec::from_iter(selection.iter().map(String::as_str).chain([build::OPTIMISED, build::CAMPAIGNS]));
+    let args = Vec::from_iter(selection.iter().map(String::as_str).chain([build::CAMPAIGNS]));
     tests::run(root, &[], &args, Doctests::Skip).and(full_size::run(root, &[], |package| packages.contains(package)))
 }
 
 /// The long campaigns in simulated worlds and, without arguments, the full form of each long test.
 pub(crate) fn run(root: &Path, args: &[String]) -> Outcome {
-    test_with(
-        root,
-        &[],
-        &Vec::from_iter([build::OPTIMISED, build::CAMPAIGNS].into_iter().chain(args.iter().map(String::as_str))),
-    )?;
+    test_with(root, &[], &Vec::from_iter([build::CAMPAIGNS].into_iter().chain(args.iter().map(String::as_str))))?;
     if args.is_empty() { full_size::run(root, &[], |_| true) } else { Ok(()) }
 }
 
@@ -54,7 +50,7 @@ pub(crate) fn fresh(root: &Path) -> Outcome {
     let scenarios = crate::sim::run(root, &["--each", "2", "--fresh"].map(String::from));
     let variables = ["PROPTEST_RNG_SEED", "SHUTTLE_RANDOM_SEED"].map(|name| (name, seed.as_str()));
     test_with(root, &variables, &[])
-        .and(test_with(root, &variables, &[build::OPTIMISED, build::CAMPAIGNS]))
+        .and(test_with(root, &variables, &[build::CAMPAIGNS]))
         .and(full_size::run(root, &variables, |_| true))
         .and(scenarios)
 }

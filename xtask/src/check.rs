@@ -1,5 +1,5 @@
-//! `cargo xtask check`: the short loop. Format and tidy of everything, lints of what a change can affect, and the tests
-//! of what has changed.
+//! `cargo xtask check`: the short loop. Format and tidy of everything, lints of what a change can affect, and the short
+//! tests of what has changed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -53,18 +53,14 @@ pub(crate) fn run(root: &Path, since: Option<&str>) -> Outcome {
     let among =
         |names: &BTreeSet<&str>, has: fn(&Package) -> bool| all.iter().any(|it| names.contains(&*it.name) && has(it));
     let selection = build::selection_of(&linted);
-    ci::lints(root, &incremental(&selection), among(&linted, |it| it.has_campaigns))?;
+    ci::lints(root, &Vec::from_iter(selection.iter().map(String::as_str)), among(&linted, |it| it.has_campaigns))?;
     if tested.is_empty() {
         return Ok(());
     }
     let doctests = if among(&tested, |it| it.has_library) { Doctests::Run } else { Doctests::Skip };
     let quiet = [("NEXTEST_NO_TESTS", "pass"), ("NEXTEST_STATUS_LEVEL", "fail")];
-    tests::run(root, &quiet, &incremental(&build::selection_of(&tested)), doctests)
-}
-
-/// The short loop builds the same crates after each edit, so there an incremental build pays.
-fn incremental(selection: &[String]) -> Vec<&str> {
-    selection.iter().map(String::as_str).chain(["--config=profile.dev.incremental=true"]).collect()
+    let selection = build::plain_selection_of(&tested);
+    tests::run_as_given(root, &quiet, &Vec::from_iter(selection.iter().map(String::as_str)), doctests)
 }
 
 #[derive(Default)]

@@ -22,7 +22,8 @@ use background::Background;
 /// run by hand.
 const SCENARIO_SEEDS: &str = "10";
 
-const REQUIRE_TOOLS: &str = "CLUSTER_REQUIRE_TOOLS";
+/// With the first, a test fails if it lacks an outside tool. An incremental build would pay only after an edit.
+const VARIABLES: [(&str, &str); 2] = [("CLUSTER_REQUIRE_TOOLS", "1"), ("CARGO_INCREMENTAL", "0")];
 
 /// Steps with tests in real time, which leave much of the CPU idle.
 const WAITING: [Step; 2] = [Step::Tests, Step::Integration];
@@ -47,7 +48,9 @@ fn run_step(root: &Path, step: Step, suites: &[Suite]) -> Outcome {
     match step {
         Step::Format => shell::run(root, "cargo", &["fmt", "--all", "--check"]),
         Step::Tidy => tidy::run(root, true),
-        Step::Build => Built::workspace(root).and_then(|_| Built::campaigns(root)).map(drop),
+        Step::Build => {
+            [Built::plain, Built::workspace, Built::campaigns].iter().try_for_each(|build| build(root).map(drop))
+        }
         Step::Tiers => tiers::check(root),
         Step::Guarantees => tidy::guarantees(root),
         Step::Licences => licences(root),
@@ -56,10 +59,15 @@ fn run_step(root: &Path, step: Step, suites: &[Suite]) -> Outcome {
         Step::Docs => docs(root),
         Step::Api => api::run(root, None),
         Step::Defaults => defaults(root),
-        Step::Tests => all([tests::plain(root), tests::beyond_plain(root)]),
+        Step::Tests => all([tests::plain(root), tests::of_gate(root)]),
         Step::Demo => shell::run(root, &agent()?, &["demo", "--nodes", "16", "--json"]),
         Step::Deploy => shell::run(root, "bash", &["deploy/check.sh", &agent()?]),
-        Step::Samples => all([integration::samples(root), campaigns::samples(root), sample_of_scenarios(root)]),
+        // The scenario `swarm` draws its faults from all families.
+        Step::Samples => all([
+            integration::samples(root),
+            campaigns::samples(root),
+            simulate(root, &["scenarios", "swarm", "--seeds", "4"]),
+        ]),
         Step::Examples => tests::examples(root),
         Step::Integration => integration::of_suites(root, suites),
         Step::Campaigns => campaigns::of_suites(root, suites),
@@ -87,23 +95,22 @@ fn names(steps: &[Step]) -> String {
 }
 
 pub(crate) fn gate(root: &Path, args: &CiArgs) -> Outcome {
-    require_tools()?;
+    set_variables()?;
     run(root, &selection::of_args(args), Suite::value_variants())
 }
 
 pub(crate) fn suites(root: &Path, suites: &[Suite]) -> Outcome {
-    require_tools()?;
+    set_variables()?;
     run(root, &selection::of_suites(suites), suites)
 }
 
-/// Sets the variable that makes a test fail if it lacks an outside tool. A program cannot safely set a variable of its
-/// own, so this one replaces itself.
-fn require_tools() -> Outcome {
-    if env::var_os(REQUIRE_TOOLS).is_some() {
+/// A program cannot safely set a variable of its own, so this one replaces itself.
+fn set_variables() -> Outcome {
+    if VARIABLES.iter().all(|(name, value)| env::var(name).is_ok_and(|set| set == *value)) {
         return Ok(());
     }
     let program = own_program()?;
-    let error = Command::new(&program).args(env::args_os().skip(1)).env(REQUIRE_TOOLS, "1").exec();
+    let error = Command::new(&program).args(env::args_os().skip(1)).envs(VARIABLES).exec();
     Err(format!("{} cannot be started: {error}", program.display()))
 }
 
@@ -181,7 +188,7 @@ fn docs(root: &Path) -> Outcome {
 fn type_check(root: &Path, dir: &str) -> Outcome {
     let target = crate::target(root);
     let args = ["clippy", "--locked", "--target-dir", shell::text_of(&target)?, "--", "-Dwarnings"];
-    shell::run_with(&root.join(dir), &[("CARGO_INCREMENTAL", "0")], "cargo", &args)
+    shell::run(&root.join(dir), "cargo", &args)
 }
 
 /// In one build, since durable state turns on no feature of the agent's crates. Its own tests always have both stores.
@@ -195,13 +202,8 @@ fn benchmarks(root: &Path) -> Outcome {
     shell::run(root, "cargo", &["clippy", "--locked", "--package=counter", "--features=bench", "--", "-Dwarnings"])
 }
 
-/// `swarm` draws its faults from all families.
-fn sample_of_scenarios(root: &Path) -> Outcome {
-    shell::run(root, &build::program(root, "cluster-sim")?, &["scenarios", "swarm", "--seeds", "4"])
-}
-
 fn simulate(root: &Path, args: &[&str]) -> Outcome {
-    shell::run(root, Built::targets(root, &[build::OPTIMISED, "--bin=cluster-sim"])?.program("cluster-sim")?, args)
+    shell::run(root, &build::program(root, "cluster-sim")?, args)
 }
 
 fn licences(root: &Path) -> Outcome {

@@ -17,17 +17,18 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
-    /// Run the tests of all packages, except the long campaigns and integration runs; ARGS go to the test runner
+    /// Run the tests of all packages on the optimised build, with the long ones but without campaigns and integration
+    /// runs; ARGS go to the test runner
     Test {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Run the long campaigns and the full form of the long tests, in an optimised build; ARGS select campaigns
+    /// Run the campaigns, and the full form of the tests that have two sizes; ARGS select campaigns
     Campaigns {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// The short loop: format, tidy, clippy on what a change can affect, and the tests of the packages that have changed
+    /// The short loop: format, tidy, clippy on what a change can affect, and the short tests of the packages that have changed
     Check {
         /// Take the changes since this commit [default: those not committed, or else the last commit]
         #[arg(long, value_name = "COMMIT")]
@@ -154,11 +155,11 @@ pub(crate) enum Step {
     Format,
     /// `cargo xtask tidy`
     Tidy,
-    /// The builds of the tests and of the campaigns
+    /// The plain build, and the optimised one with the campaigns
     Build,
     /// No test is left out of all tiers
     Tiers,
-    /// Each guarantee names a test that runs
+    /// Each guarantee names a test that runs, and those of shards and durable state a short one
     Guarantees,
     /// cargo-deny, if it is installed
     Licences,
@@ -172,7 +173,7 @@ pub(crate) enum Step {
     Api,
     /// The agent and durable state type-check with their default features
     Defaults,
-    /// Plain `cargo test`, and then the rest of `cargo xtask test`
+    /// Plain `cargo test`, and then `cargo xtask test`
     Tests,
     /// `cluster demo` with sixteen agents
     Demo,

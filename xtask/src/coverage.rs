@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::Outcome;
-use crate::build::{CAMPAIGNS, FEATURES, OPTIMISED};
+use crate::build::{self, CAMPAIGNS, FULL_SIZE, OPTIMISED};
 use crate::shell::{has_cargo_command, run, run_with};
 
 /// Files of tests, and all packages but those of [`LINKS`].
@@ -28,10 +28,11 @@ pub(crate) fn run_all(root: &Path, only_links: bool) -> Outcome {
     }
     // Removes the data of earlier runs.
     run(root, "cargo", &["llvm-cov", "clean", "--profraw-only"])?;
-    let tests: &[&str] = if only_links { &OF_LINKS } else { &["--workspace", FEATURES[0], FEATURES[1]] };
-    run_with(root, &[crate::build::FULL_SIZE], "cargo", &[&["llvm-cov", "nextest", "--no-report"], tests].concat())?;
+    let selection = if only_links { OF_LINKS.to_vec() } else { build::selection() };
+    let tests = [&["llvm-cov", "nextest", "--no-report"], &selection[..]].concat();
+    run_with(root, &[FULL_SIZE, build::LONG_TESTS], "cargo", &tests)?;
     if !only_links {
-        run(root, "cargo", &[&["llvm-cov", "nextest", "--no-report"], tests, &[OPTIMISED, CAMPAIGNS]].concat())?;
+        run(root, "cargo", &[&tests[..], &[OPTIMISED, CAMPAIGNS]].concat())?;
     }
     let report = |args: &[&str]| run(root, "cargo", &[&["llvm-cov", "report", "--summary-only"], args].concat());
     report(&[&LINKS[..], &["--ignore-filename-regex", NOT_LINKS, "--fail-under-lines", "90"]].concat())?;

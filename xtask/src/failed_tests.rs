@@ -29,8 +29,9 @@ pub(crate) fn run_cargo_test(command: &mut Command, limit: Duration) -> Outcome 
     outcome.map_err(|why| format!("`cargo test` failed ({why}){}", listed(of_cargo_test(&output))))
 }
 
-/// Runs cargo-nextest, which reports on its standard error and gives each test pipes of its own.
-pub(crate) fn run_nextest(command: &mut Command) -> Outcome {
+/// Runs cargo-nextest, which reports on its standard error and gives each test pipes of its own. Returns the verdict and
+/// the report.
+pub(crate) fn run_nextest(command: &mut Command) -> Result<(Outcome, String), String> {
     let spawned = command.stderr(Stdio::piped()).spawn();
     let mut child = spawned.map_err(|error| format!("cargo-nextest cannot be started: {error}"))?;
     let mut output = String::new();
@@ -39,10 +40,11 @@ pub(crate) fn run_nextest(command: &mut Command) -> Outcome {
         eprint!("{line}");
         output += &line;
     }
-    match child.wait().map_err(output_lost)? {
+    let outcome = match child.wait().map_err(output_lost)? {
         status if status.success() => Ok(()),
         status => Err(format!("`cargo nextest run` failed ({status}){}", listed(of_nextest(&output)))),
-    }
+    };
+    Ok((outcome, output))
 }
 
 /// The name of each failed test, followed by the place and the first line of its panic.
@@ -88,8 +90,8 @@ mod tests {
     #[test]
     fn the_error_of_nextest_has_the_lines_below_its_summary() {
         let script = r"printf '  PASS [ 1s] a\n  Summary [ 2s] 2 tests run\n  TIMEOUT [ 2s] b\n' >&2; exit 100";
-        let error = run_nextest(&mut shell(script)).unwrap_err();
+        let error = run_nextest(&mut shell(script)).unwrap().0.unwrap_err();
         assert_eq!(Vec::from_iter(error.split("\n  ").skip(1)), ["TIMEOUT [ 2s] b"]);
-        assert_eq!(run_nextest(&mut shell("true")), Ok(()));
+        assert_eq!(run_nextest(&mut shell("true")).unwrap().0, Ok(()));
     }
 }

@@ -39,18 +39,33 @@ fn the_two_demos_share_one_build() {
     assert_shared(&crates("normal,build", &["--package=wallet"]), &both, "the wallet");
 }
 
+/// Among all edges, the copy of a crate that build scripts use can hide a difference in the other.
+const EDGES: [&str; 2] = ["normal,build,dev", "normal,dev,no-proc-macro"];
+
 #[test]
-fn plain_cargo_test_and_the_check_of_any_package_share_the_build_of_all_tests() {
-    // Among all edges, the copy of a crate that build scripts use can hide a difference in the other.
-    for edges in ["normal,build,dev", "normal,dev,no-proc-macro"] {
+fn the_tests_of_any_package_share_the_build_of_the_gate() {
+    for edges in EDGES {
         let all = crates(edges, &build::selection());
-        let mut plain = crates(edges, &[""; 0]);
-        // Nothing depends on the agent, whose features select its process tests.
-        plain.retain(|line| !line.starts_with("cluster-agent "));
-        assert_shared(&plain, &all, "`cargo test`");
         for package in tidy::packages(&crate::root()).unwrap() {
             let name = package["name"].as_str().unwrap();
             assert_shared(&crates(edges, &build::selection_of(&[name].into())), &all, name);
         }
     }
+}
+
+#[test]
+fn the_tests_of_one_library_share_the_build_of_plain_cargo_test() {
+    for edges in EDGES {
+        let plain = crates(edges, &[""; 0]);
+        for name in tidy::default_members(&crate::root()).unwrap() {
+            assert_shared(&crates(edges, &["--package=same-features", "--package", &name]), &plain, &name);
+        }
+    }
+}
+
+#[test]
+fn plain_cargo_test_builds_nothing_that_only_benchmarks_campaigns_or_qlog_need() {
+    let plain = crates(EDGES[0], &[""; 0]);
+    let has = |name| plain.iter().any(|line| line.split(' ').next() == Some(name));
+    assert_eq!(["proptest", "criterion", "divan", "plotters", "qlog"].map(has), [true, false, false, false, false]);
 }

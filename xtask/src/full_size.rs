@@ -29,7 +29,7 @@ pub(crate) fn run(root: &Path, variables: &[(&str, &str)], is_selected: impl Fn(
         }
         let selection = build::selection_of(&packages.iter().map(String::as_str).collect());
         let mut args = Vec::from_iter(selection.iter().map(String::as_str));
-        args.extend([build::OPTIMISED, &target, "--"]);
+        args.extend([&target, "--"]);
         args.extend(tests.iter().map(String::as_str));
         outcome = outcome.and(tests::run(root, &variables, &args, Doctests::Skip));
     }

@@ -28,6 +28,7 @@ mod process_group;
 mod release;
 mod shell;
 mod sim;
+mod slowest_tests;
 mod stable;
 mod suites;
 mod tests;

@@ -88,7 +88,7 @@ fn arm64(root: &Path) -> Outcome {
     let agent = dir.join(ARM64_LINUX).join("debug/cluster");
     let libraries = std::env::var("QEMU_LD_PREFIX").unwrap_or_else(|_| "/usr/aarch64-linux-gnu".into());
     let selection = build::selection_of(&["cluster-agent"].into());
-    let mut test = vec!["test", "--test=it"];
+    let mut test = vec!["test", build::OPTIMISED, "--test=it"];
     test.extend(selection.iter().map(String::as_str).chain(["--", "arm64::", "--ignored"]));
     run_with(root, &[("ARM64_AGENT", text_of(&agent)?), ("QEMU_LD_PREFIX", &libraries)], "cargo", &test)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::build::{self, Built};
 use crate::shell::{self, has_cargo_command, run_with, text_of};
-use crate::{Outcome, failed_tests, tidy};
+use crate::{Outcome, failed_tests, slowest_tests};
 
 /// Unit tests, integration tests on loopback and in simulated worlds, and doctests.
 pub(crate) fn test(root: &Path, args: &[String]) -> Outcome {
@@ -28,14 +28,22 @@ pub(crate) fn plain(root: &Path) -> Outcome {
     failed_tests::run_cargo_test(shell::command("sh").args(["-c", COMMAND]).current_dir(root), LIMIT)
 }
 
-/// The tests that [`plain`] leaves out.
-pub(crate) fn beyond_plain(root: &Path) -> Outcome {
-    let mut tested = tidy::default_members(root)?;
-    // The agent has its process tests only here, and `same-features` keeps the build the same.
-    tested.retain(|package| package != "cluster-agent" && package != "same-features");
-    let mut args = build::selection();
-    args.extend(tested.iter().flat_map(|package| ["--exclude", package]));
-    run(root, &[], &args, Doctests::Run)
+/// All tests of the workspace, followed by a list of the slowest.
+pub(crate) fn of_gate(root: &Path) -> Outcome {
+    let args = [&[build::OPTIMISED], &build::selection()[..]].concat();
+    if !has_cargo_command("nextest") {
+        return call_runner(root, &[], &args, Doctests::Run);
+    }
+    let nextest = [&["nextest", "run"], &args[..]].concat();
+    let mut command = shell::announce(root, &[("NEXTEST_TEST_THREADS", &threads())], "cargo", &nextest)?.0;
+    let (outcome, output) = failed_tests::run_nextest(&mut command)?;
+    print!(
+        "
+=== the slowest tests
+{}",
+        slowest_tests::table(&output)
+    );
+    outcome.and(run_doctests(root, &args))
 }
 
 /// What to do after nextest, which runs none.
@@ -45,8 +53,13 @@ pub(crate) enum Doctests {
     Skip,
 }
 
-/// Runs tests, and then lists those that lacked an outside tool.
+/// Runs tests on the optimised build, so with the long ones.
 pub(crate) fn run(root: &Path, variables: &[(&str, &str)], args: &[&str], doctests: Doctests) -> Outcome {
+    run_as_given(root, variables, &[&[build::OPTIMISED], args].concat(), doctests)
+}
+
+/// Runs tests on the build that `args` select, and then lists those that lacked an outside tool.
+pub(crate) fn run_as_given(root: &Path, variables: &[(&str, &str)], args: &[&str], doctests: Doctests) -> Outcome {
     let failed = |error| format!("the list of skipped tests cannot be kept in a temporary file: {error}");
     let list = tempfile::NamedTempFile::new().map_err(failed)?;
     let variables = [variables, &[("CLUSTER_SKIPPED_TESTS", text_of(list.path())?)]].concat();
@@ -59,23 +72,29 @@ pub(crate) fn run(root: &Path, variables: &[(&str, &str)], args: &[&str], doctes
 }
 
 fn call_runner(root: &Path, variables: &[(&str, &str)], args: &[&str], doctests: Doctests) -> Outcome {
-    let cargo =
-        |variables: &[(&str, &str)], command: &[&str]| run_with(root, variables, "cargo", &[command, args].concat());
     if !has_cargo_command("nextest") {
-        return cargo(variables, &["test", "--quiet"]);
+        return run_with(root, variables, "cargo", &[&["test", "--quiet"], args].concat());
     }
-    // Half of all test time is spent waiting, so two more than there are cores.
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = std::env::var("NEXTEST_TEST_THREADS").unwrap_or_else(|_| (cores + 2).to_string());
+    let threads = threads();
     let variables = [variables, &[("NEXTEST_TEST_THREADS", &threads)]].concat();
     let nextest = [&["nextest", "run"], args].concat();
     // Through a pipe, nextest would show no colours and no progress bar.
     if io::stderr().is_terminal() {
         run_with(root, &variables, "cargo", &nextest)?;
     } else {
-        failed_tests::run_nextest(&mut shell::announce(root, &variables, "cargo", &nextest)?.0)?;
+        failed_tests::run_nextest(&mut shell::announce(root, &variables, "cargo", &nextest)?.0)?.0?;
     }
-    if doctests == Doctests::Run { cargo(&[], &["test", "--doc", "--quiet"]) } else { Ok(()) }
+    if doctests == Doctests::Run { run_doctests(root, args) } else { Ok(()) }
+}
+
+/// Half of all test time is spent waiting, so two more than there are cores.
+fn threads() -> String {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    std::env::var("NEXTEST_TEST_THREADS").unwrap_or_else(|_| (cores + 2).to_string())
+}
+
+fn run_doctests(root: &Path, args: &[&str]) -> Outcome {
+    shell::run(root, "cargo", &[&["test", "--doc", "--quiet"], args].concat())
 }
 
 /// The packages through which certificates and packets pass.
@@ -91,12 +110,12 @@ pub(crate) fn crypto(root: &Path, library: &str) -> Outcome {
     args.extend(ON_CRYPTO.iter().flat_map(|package| ["-p", package]));
     let runner: &[&str] =
         if has_cargo_command("nextest") { &["nextest", "run"] } else { &["test", "--tests", "--quiet"] };
-    run_with(root, &[build::FULL_SIZE], "cargo", &[runner, &args[..]].concat())
+    run_with(root, &[build::FULL_SIZE, build::LONG_TESTS], "cargo", &[runner, &args[..]].concat())
 }
 
 /// Runs every example of every crate to its end. Those of the testkit are long simulations.
 pub(crate) fn examples(root: &Path) -> Outcome {
-    let built = Built::targets(root, &[build::OPTIMISED, "--examples"])?;
+    let built = Built::targets(root, &["--examples"])?;
     let mut found = Vec::new();
     for package in std::fs::read_dir(root.join("crates")).map_err(|e| e.to_string())?.flatten() {
         let Ok(examples) = std::fs::read_dir(package.path().join("examples")) else { continue };
@@ -122,7 +141,7 @@ pub(crate) fn openapi(root: &Path) -> Outcome {
 /// Calls an agent with clients that are generated from its description.
 pub(crate) fn clients(root: &Path) -> Outcome {
     let selection = build::selection_of(&["cluster-agent"].into());
-    let mut args = vec!["test", "--test=it"];
+    let mut args = vec!["test", build::OPTIMISED, "--test=it"];
     args.extend(selection.iter().map(String::as_str).chain(["--", "generated_clients::", "--include-ignored"]));
     run_with(root, &[("CLUSTER_REQUIRE_TOOLS", "1")], "cargo", &args)
 }

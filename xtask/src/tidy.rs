@@ -23,7 +23,9 @@ use std::path::Path;
 use crate::Outcome;
 use crate::build::Built;
 pub(crate) use test_list::{Test, TestList};
-pub(crate) use workspace::{default_members, packages};
+#[cfg(test)]
+pub(crate) use workspace::default_members;
+pub(crate) use workspace::packages;
 
 /// Runs the checks that need no build.
 pub(crate) fn run(root: &Path, table: bool) -> Outcome {
@@ -37,7 +39,8 @@ pub(crate) fn run(root: &Path, table: bool) -> Outcome {
 /// Checks `docs/guarantees.md` against the tests that were built.
 pub(crate) fn guarantees(root: &Path) -> Outcome {
     let tests = TestList::of(&[Built::campaigns(root)?, Built::workspace(root)?])?;
-    report("guarantees", &guarantees::check(root, &files::sources(root)?, &tests)?)
+    let plain = TestList::of(&[Built::plain(root)?])?;
+    report("guarantees", &guarantees::check(root, &files::sources(root)?, &tests, &plain)?)
 }
 
 /// Prints every finding, not only the first.

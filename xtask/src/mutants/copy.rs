@@ -102,12 +102,14 @@ fn write(path: &Path, bytes: &[u8]) -> Outcome {
 fn compile(copy: &Path) -> Result<Vec<Value>, String> {
     let mut cargo = command("cargo");
     cargo.args(["build", "--tests", "--keep-going", "--message-format=json", "--target-dir=target"]);
-    cargo.arg("--config=.cargo/optimised.toml");
+    cargo.args(["--profile=test", crate::build::OPTIMISED]);
     cargo.args(["--features", FEATURES, "--package", "cluster-testkit", "--package", "cluster-identity"]);
     cargo.args(packages().into_iter().flat_map(|package| ["--package", package]));
     // The copy of the wrapper cannot be run, and here the tests are worth optimising.
-    cargo.env("RUSTC_WRAPPER", "").env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_CODEGEN_UNITS", "1");
-    cargo.env("RUSTFLAGS", "--allow=warnings").env("CARGO_PROFILE_DEV_DEBUG", "0");
+    cargo
+        .env("RUSTC_WRAPPER", "")
+        .env("RUSTFLAGS", "--allow=warnings --cfg=long_tests")
+        .env("CARGO_PROFILE_DEV_DEBUG", "0");
     let built = cargo.current_dir(copy).output().map_err(|e| format!("cargo cannot be started: {e}"))?;
     let messages: Vec<Value> = built.stdout.split(|b| *b == b'\n').flat_map(serde_json::from_slice).collect();
     if built.status.success() || messages.iter().any(|message| message["message"]["level"] == "error") {

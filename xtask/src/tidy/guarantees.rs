@@ -15,11 +15,36 @@ const PAGE: &str = "docs/guarantees.md";
 /// The title of the last column of each table.
 const TESTS: &str = "tests";
 
-/// Findings about the page.
-pub(super) fn check(root: &Path, sources: &[Source], tests: &TestList) -> Result<Vec<String>, String> {
+/// The headings below which each guarantee needs a test in plain `cargo test`, since most tests of these layers are long.
+const WITH_SHORT_TESTS: [&str; 2] = ["Shards", "Durable state"];
+
+/// Findings about the page. `plain` has the tests of plain `cargo test`.
+pub(super) fn check(
+    root: &Path,
+    sources: &[Source],
+    tests: &TestList,
+    plain: &TestList,
+) -> Result<Vec<String>, String> {
     let path = root.join(PAGE);
     let page = std::fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
-    Ok(check_page(&page, root, sources, tests))
+    let is_short = |name: &str| plain.named(name).iter().any(|test| !test.is_ignored);
+    Ok([check_page(&page, root, sources, tests), without_short_test(&page, is_short)].concat())
+}
+
+fn without_short_test(page: &str, is_short: impl Fn(&str) -> bool) -> Vec<String> {
+    let mut findings = Vec::new();
+    for heading in WITH_SHORT_TESTS {
+        let mut lines = (1..).zip(page.lines()).skip_while(|(_, line)| line.strip_prefix("## ") != Some(heading));
+        if lines.next().is_none() {
+            findings.push(format!("{PAGE} has no section {heading:?}"));
+        }
+        for (number, line) in lines.take_while(|(_, line)| !line.starts_with("## ")) {
+            if matches!(read(line), Line::Row { evidence, .. } if !names(evidence).any(&is_short)) {
+                findings.push(format!("{PAGE}:{number} names no test that plain `cargo test` runs: keep one short"));
+            }
+        }
+    }
+    findings
 }
 
 pub(super) fn check_page(page: &str, root: &Path, sources: &[Source], tests: &TestList) -> Vec<String> {
@@ -136,6 +161,14 @@ mod tests {
     fn a_row_has_as_many_cells_as_its_head() {
         let found = found("| It holds. | | `good` |\n| It holds. | | `bad` | `good` |");
         assert_eq!(found, ["docs/guarantees.md:4 is not a whole row of a table that ends in \"tests\""]);
+    }
+
+    #[test]
+    fn a_guarantee_of_shards_needs_a_short_test() {
+        let page = "| a | `long` |\n## Shards\n| b | `long` `short` |\n| c | `long` |\n## Keys\n| d | `long` |";
+        let findings = without_short_test(page, |name| name == "short");
+        assert!(findings[0].starts_with("docs/guarantees.md:4 names no test"), "{findings:?}");
+        assert_eq!(findings[1..], ["docs/guarantees.md has no section \"Durable state\""]);
     }
 
     #[test]
