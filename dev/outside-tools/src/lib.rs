@@ -1,13 +1,18 @@
 //! The programs from outside that tests run. A test that lacks one says so and passes, unless `CLUSTER_REQUIRE_TOOLS`
 //! is set, as it is in the gate.
+//!
+//! Tests in real time also share [`KilledOnDrop`], the waits in [`wait`], and the report to their [`stage`].
 
+mod child;
 pub mod openssl;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 #[cfg(feature = "processes")]
 pub mod processes;
 mod size;
+pub mod stage;
 pub mod usage;
+pub mod wait;
 
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
@@ -16,6 +21,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::process::Command;
 use std::sync::OnceLock;
 
+pub use child::KilledOnDrop;
 pub use size::{first_of, sized};
 
 /// Returns from a test unless all these tools are installed.
