@@ -4,8 +4,9 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use outside_tools::wait::{self, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -122,10 +123,8 @@ fn the_survivor_of_two_is_ready() {
     let site = Site::new("prod");
     let mut agents = site.cluster(2, &["--admin", "127.0.0.1:0"]);
     let admin = agents[0].admin.clone().expect("an admin address");
-    let deadline = Instant::now() + TIMEOUT;
-    while number(&admin, "cluster_lifelines{node=\"n1\"}") != Some(1.0) {
-        assert!(Instant::now() < deadline, "no kernel is asked");
-    }
+    let lifelines = || number(&admin, "cluster_lifelines{node=\"n1\"}");
+    wait::until_blocking(TIMEOUT, Duration::ZERO, || ensure(lifelines() == Some(1.0), "no kernel is asked"));
     agents[1].signal(Signal::KILL);
     agents[0].until_event("failed", "n2");
     assert_eq!((get(&admin, "/healthz").0, get(&admin, "/readyz").0), (200, 200));

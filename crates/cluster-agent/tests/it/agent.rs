@@ -3,12 +3,15 @@
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant};
 
+use outside_tools::{KilledOnDrop, wait};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::Value;
+
+pub(crate) use outside_tools::stage::{checked, nodes_or};
 
 /// Longer than anything may take on a loaded machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,12 +72,10 @@ pub(crate) fn rest(span: Duration) {
 }
 
 /// Waits until `look` returns `Ok`, and returns how long that took. Its last error says what was seen instead.
-pub(crate) fn within(timeout: Duration, mut look: impl FnMut() -> Result<(), String>) -> Duration {
+#[track_caller]
+pub(crate) fn within(timeout: Duration, look: impl FnMut() -> Result<(), String>) -> Duration {
     let began = Instant::now();
-    while let Err(seen) = look() {
-        assert!(began.elapsed() < timeout, "not within {timeout:?}: {seen}");
-        rest(Duration::from_millis(50));
-    }
+    wait::until_blocking(timeout, Duration::from_millis(50), look);
     began.elapsed()
 }
 
@@ -86,17 +87,6 @@ pub(crate) fn has(said: String, words: &str) -> Result<(), String> {
 /// A new token, from the command that makes one.
 pub(crate) fn new_token() -> String {
     text(&cluster(&["token", "new"]).stdout).trim_end().to_owned()
-}
-
-/// Prints a line for the table of `cargo xtask integration`.
-#[expect(clippy::print_stdout, reason = "the output is read from stdout")]
-pub(crate) fn checked(nodes: usize, what: &str) {
-    println!("checked: {nodes} | {what}");
-}
-
-/// The number of nodes in tests that work with any number.
-pub(crate) fn nodes_or(own: usize) -> usize {
-    std::env::var("INTEGRATION_NODES").ok().and_then(|nodes| nodes.parse().ok()).unwrap_or(own)
 }
 
 /// The file that keeps an agent's output, if it is to be kept: one for each start of the agent.
@@ -202,7 +192,7 @@ pub(crate) struct Agent {
     pub(crate) admin: Option<String>,
     /// All lines of its output so far.
     pub(crate) said: Vec<Value>,
-    child: Child,
+    child: KilledOnDrop,
     lines: Receiver<Value>,
     errors: Receiver<String>,
 }
@@ -220,7 +210,7 @@ impl Agent {
         let lines = read(child.stdout.take().expect("piped"), kept(name, "events"), json);
         let errors = read(child.stderr.take().expect("piped"), kept(name, "log"), |line| line);
         let name = name.to_owned();
-        Self { name, bind: String::new(), admin: None, said: Vec::new(), child, lines, errors }
+        Self { name, bind: String::new(), admin: None, said: Vec::new(), child: KilledOnDrop(child), lines, errors }
     }
 
     /// Waits for the first line, which must be `ready`.
@@ -313,12 +303,12 @@ impl Agent {
 
     /// The id of its process.
     pub(crate) fn id(&self) -> u32 {
-        self.child.id()
+        self.child.0.id()
     }
 
     /// Sends a signal. After SIGSTOP, waits until all threads have stopped.
     pub(crate) fn signal(&self, signal: Signal) {
-        let id = i32::try_from(self.child.id()).expect("a process id");
+        let id = i32::try_from(self.child.0.id()).expect("a process id");
         let process = Pid::from_raw(id).expect("a process id");
         kill_process(process, signal).expect("the signal is sent");
         if signal == Signal::STOP {
@@ -328,25 +318,12 @@ impl Agent {
 
     /// Waits for its end; returns the exit code, the remaining output and the log.
     pub(crate) fn wait(mut self) -> (Option<i32>, Vec<Value>, String) {
-        let deadline = Instant::now() + TIMEOUT;
-        let status = loop {
-            if let Some(status) = self.child.try_wait().expect("it can be waited for") {
-                break status;
-            }
-            assert!(Instant::now() < deadline, "{} does not end; it said {:#?}", self.name, self.said);
-            std::thread::park_timeout(Duration::from_millis(10));
-        };
+        let running = format!("{} does not end; it said {:#?}", self.name, self.said);
+        let ended = || self.child.0.try_wait().expect("it can be waited for").ok_or(&running);
+        let status = wait::until_blocking(TIMEOUT, Duration::from_millis(10), ended);
         self.said.extend(self.lines.iter());
         let errors: Vec<String> = self.errors.iter().collect();
-        (status.code(), std::mem::take(&mut self.said), errors.join("\n"))
-    }
-}
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        (status.code(), self.said, errors.join("\n"))
     }
 }
 

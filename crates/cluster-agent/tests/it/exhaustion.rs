@@ -2,8 +2,9 @@
 
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::Duration;
 
+use outside_tools::wait;
 use rustix::process::Signal;
 
 use crate::admin::get;
@@ -42,17 +43,10 @@ fn an_agent_without_descriptors_lives_says_so_and_recovers() {
     third.until_event("link_up", "n2");
 
     drop(held);
-    let deadline = Instant::now() + TIMEOUT;
-    let answered = || {
+    let members = wait::until_blocking(TIMEOUT, Duration::ZERO, || {
         let members = cluster(&["members", "--admin", &admin]);
-        members.status.success().then(|| text(&members.stdout))
-    };
-    let members = loop {
-        if let Some(members) = answered() {
-            break members;
-        }
-        assert!(Instant::now() < deadline, "it does not recover");
-    };
+        members.status.success().then(|| text(&members.stdout)).ok_or("it does not recover")
+    });
     assert_eq!(members.lines().count(), 4, "{members}");
     second.signal(Signal::HUP);
     second.until_error("key and certificate were reloaded");
@@ -114,16 +108,12 @@ fn an_agent_that_a_quota_of_cpu_holds_up_lives_and_says_so() {
     let mut agents = site.cluster(3, &["--admin", "127.0.0.1:0"]);
     quota.hold(agents[1].id());
     let admin = agents[1].admin.clone().expect("an admin address");
-    let deadline = Instant::now() + TIMEOUT;
     // Constant requests, which need more CPU time than the quota allows.
-    let told = loop {
+    let told = wait::until_blocking(TIMEOUT, Duration::ZERO, || {
         assert_eq!(get(&admin, "/metrics").0, 200);
         let health = get(&admin, "/healthz").1;
-        if health.contains("a CPU quota throttled this process for") {
-            break health;
-        }
-        assert!(Instant::now() < deadline, "{health}");
-    };
+        if health.contains("a CPU quota throttled this process for") { Ok(health) } else { Err(health) }
+    });
     for agent in &mut agents {
         for event in ["failed", "suspected", "link_down"] {
             assert!(!agent.has_said(event), "{} said {event} ({told}): {:#?}", agent.name, agent.said);

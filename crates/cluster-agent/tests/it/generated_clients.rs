@@ -7,13 +7,12 @@ use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{ChildStdout, Command, Stdio};
 
-use outside_tools::skip_without;
+use outside_tools::{KilledOnDrop, skip_without};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::admin::get;
 use crate::agent::{Site, TIMEOUT, has, text, within};
-use crate::output::KilledOnDrop;
 use crate::shards::Server;
 
 const GENERATE: &str =

@@ -1,8 +1,9 @@
 //! The life of a cluster: members join, one fails, one pauses, one restarts, one leaves.
 
 use std::os::unix::net::UnixDatagram;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use outside_tools::wait::{self, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -16,16 +17,12 @@ fn events_about(agent: &mut Agent, node: &str) -> Vec<String> {
 
 /// The members that an agent lists, once `wanted` accepts them.
 fn until_members(admin: &str, wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+    wait::until_blocking(TIMEOUT, Duration::ZERO, || {
         let listed = cluster(&["members", "--admin", admin, "--json"]);
         assert!(listed.status.success(), "{}", text(&listed.stderr));
         let members: Vec<Value> = serde_json::from_slice(&listed.stdout).expect("a JSON array");
-        if wanted(&members) {
-            return members;
-        }
-        assert!(Instant::now() < deadline, "never as wanted: {members:#?}");
-    }
+        if wanted(&members) { Ok(members) } else { Err(format!("not as wanted: {members:#?}")) }
+    })
 }
 
 #[test]
@@ -63,10 +60,10 @@ fn lifelines_of(agent: &Agent) -> Option<f64> {
 fn a_killed_agent_is_reported_failed_by_all_with_evidence_and_nobody_else_is() {
     let site = Site::new("prod");
     let mut agents = site.cluster(4, &["--profile", "local", "--admin", "127.0.0.1:0"]);
-    let deadline = Instant::now() + TIMEOUT;
-    while agents.iter().any(|agent| lifelines_of(agent) != Some(3.0)) {
-        assert!(Instant::now() < deadline, "{:?}", agents.iter().map(lifelines_of).collect::<Vec<_>>());
-    }
+    wait::until_blocking(TIMEOUT, Duration::ZERO, || {
+        let lifelines = Vec::from_iter(agents.iter().map(lifelines_of));
+        ensure(lifelines.iter().all(|count| *count == Some(3.0)), format!("{lifelines:?}"))
+    });
     agents.pop().expect("the fourth").signal(Signal::KILL);
     for agent in &mut agents {
         let evidence = agent.until_event("failed", "n4")["evidence"].clone();

@@ -18,6 +18,7 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use cluster_testkit::lan::{NO_UDP_VARIABLE, run};
+use outside_tools::wait::{self, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -280,13 +281,10 @@ fn an_agent_whose_address_is_gone_says_so() {
     assert!(live().status.success(), "{}", text(&live().stderr));
     let taken = Instant::now();
     lan.take_address(2);
-    let said = loop {
+    let said = wait::until_blocking(TIMEOUT, Duration::ZERO, || {
         let answer = live();
-        if !answer.status.success() {
-            break text(&answer.stdout) + &text(&answer.stderr);
-        }
-        assert!(taken.elapsed() < TIMEOUT, "it never noticed");
-    };
+        ensure(!answer.status.success(), "it has not noticed").map(|()| text(&answer.stdout) + &text(&answer.stderr))
+    });
     let words = format!("the others know this node by {}, which this machine no longer has", Lan::ip(2));
     assert!(said.contains(&words), "{said}");
     checked(agents.len(), &format!("its address was taken away: said after {:.0} s", taken.elapsed().as_secs_f64()));
@@ -309,14 +307,11 @@ fn names_are_looked_up_where_the_system_says_now() {
     let mut second = lan.spawn(2, "n2", &["--discover", "dns:db.test:7000"]).ready();
     let _third = lan.spawn(3, "n3", &["--discover", "dns:db.tset:7000"]).ready();
     let until_said = |i: usize, words: &str| {
-        let started = Instant::now();
-        loop {
+        let health = wait::until_blocking(TIMEOUT, Duration::ZERO, || {
             let health = text(&lan.ask(i, &["health"]).stdout) + &text(&lan.ask(i, &["health"]).stderr);
-            if health.contains(words) {
-                return assert!(health.contains("not ready"), "{health}");
-            }
-            assert!(started.elapsed() < TIMEOUT, "never {words:?}: {health}");
-        }
+            if health.contains(words) { Ok(health) } else { Err(format!("no {words:?} in {health}")) }
+        });
+        assert!(health.contains("not ready"), "{health}");
     };
     until_said(2, "discovery is failing");
     let me = Ipv4Addr::new(10, 77, 255, 1);

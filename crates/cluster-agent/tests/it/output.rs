@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
+use outside_tools::KilledOnDrop;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -27,16 +28,6 @@ fn lines_are_numbered_without_gaps_and_timed() {
         assert!(lines[1..].iter().all(|line| age(line) < Duration::from_secs(60)), "{lines:#?}");
         assert_eq!(lines[0]["admin"], Value::Null);
         assert!(lines.iter().all(|line| line["node"] != agent.name.as_str() || line["event"] == "ready"));
-    }
-}
-
-/// Kills the process even if the test fails.
-pub(crate) struct KilledOnDrop(pub(crate) Child);
-
-impl Drop for KilledOnDrop {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = (self.0.kill(), self.0.wait());
     }
 }
 

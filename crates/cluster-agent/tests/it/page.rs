@@ -2,17 +2,18 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use axum::response::Html;
 use axum::routing::get;
 use axum::{Json, Router};
-use outside_tools::skip_without;
+use outside_tools::{KilledOnDrop, skip_without, wait};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::agent::{Site, TIMEOUT, rest};
+use crate::agent::{Site, TIMEOUT, has};
+use crate::saved::eventually;
 use crate::shards::Server;
 
 const PAGE: &str = include_str!("../../../cluster-admin/src/admin/page.html");
@@ -22,7 +23,7 @@ const DISAGREEMENTS: &str = "[...document.querySelectorAll('.matrix .odd')].map(
 
 /// A browser controlled through W3C WebDriver. Closed on drop.
 pub(crate) struct Browser {
-    driver: Child,
+    _driver: KilledOnDrop,
     addr: String,
     session: String,
     _profile: tempfile::TempDir,
@@ -35,14 +36,10 @@ impl Browser {
         let [stdin, stdout, stderr] = quiet;
         let mut command = Command::new("chromedriver");
         command.arg(format!("--port={}", free.port())).stdin(stdin).stdout(stdout).stderr(stderr);
-        let driver = command.spawn().expect("the driver starts");
+        let driver = KilledOnDrop(command.spawn().expect("the driver starts"));
         let profile = tempfile::tempdir().expect("a temporary directory");
-        let mut browser = Self { driver, addr: free.to_string(), session: String::new(), _profile: profile };
-        let deadline = Instant::now() + TIMEOUT;
-        while TcpStream::connect(free).is_err() {
-            assert!(Instant::now() < deadline, "the driver never listens");
-            rest(Duration::from_millis(20));
-        }
+        let mut browser = Self { _driver: driver, addr: free.to_string(), session: String::new(), _profile: profile };
+        eventually("the driver listens", || TcpStream::connect(free).is_ok());
         let profile = format!("--user-data-dir={}", browser._profile.path().display());
         let args = ["--headless", "--no-sandbox", "--disable-gpu", "--disable-background-networking", &profile];
         let wanted = json!({ "capabilities": { "alwaysMatch": { "goog:chromeOptions": { "args": args } } } });
@@ -97,15 +94,8 @@ impl Browser {
 
     /// Waits until an element contains these words.
     pub(crate) fn until(&self, selector: &str, words: &str) {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let text = self.read(&format!("document.querySelector('{selector}')?.textContent"));
-            if text.contains(words) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "never {words:?}: {text:?}");
-            rest(Duration::from_millis(20));
-        }
+        let script = format!("document.querySelector('{selector}')?.textContent");
+        wait::until_blocking(TIMEOUT, Duration::from_millis(20), || has(self.read(&script), words));
     }
 
     /// Checks that the page needs no sideways scrolling on a phone or a laptop. Saves pictures of both if
@@ -135,9 +125,6 @@ impl Drop for Browser {
     fn drop(&mut self) {
         // The browser is a child of the driver and ends only with its session.
         let _ = self.ask("DELETE", &format!("/session/{}", self.session), "");
-        // It may have ended already.
-        let _ = self.driver.kill();
-        let _ = self.driver.wait();
     }
 }
 

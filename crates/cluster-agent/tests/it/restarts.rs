@@ -1,10 +1,13 @@
 //! What is sent to a member that has just restarted reaches its new process.
 
+use std::time::Duration;
+
+use outside_tools::wait;
 use rustix::process::Signal;
 use serde_json::json;
 
 use crate::admin::{get, http};
-use crate::agent::{Agent, Site, TIMEOUT};
+use crate::agent::{Agent, Site, TIMEOUT, has};
 
 /// The timeout is below the 7 s after which QUIC gives up a link to a dead process.
 fn post(from: &Agent, route: &str, text: &str) -> (u16, String) {
@@ -47,10 +50,7 @@ fn a_request_during_a_restart_does_not_wait_for_the_old_address() {
     let (admin, body) = (admin(&first), r#"{"node": "n2", "text": "back?", "timeout_ms": 6500}"#);
     std::thread::scope(|scope| {
         let asked = scope.spawn(|| http(&admin, "POST", "/request", body));
-        let deadline = std::time::Instant::now() + TIMEOUT;
-        while !get(&admin, "/explain/n2").1.contains("connecting") {
-            assert!(std::time::Instant::now() < deadline, "{:?}", get(&admin, "/explain/n2"));
-        }
+        wait::until_blocking(TIMEOUT, Duration::ZERO, || has(get(&admin, "/explain/n2").1, "connecting"));
         let _second = site.agent("n2", &["--join", &first.bind]);
         let (status, answer) = asked.join().expect("no panic");
         assert_eq!(status, 200, "{answer}");

@@ -1,22 +1,20 @@
 //! Files and variables as people save them: the agent reads what is meant, or refuses once, with the cause.
 
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use outside_tools::openssl::{BOTH_USAGES, Openssl};
 use outside_tools::skip_without;
+use outside_tools::wait::{self, ensure};
 use rustix::process::Signal;
 
 use crate::admin::get;
 use crate::agent::{Agent, Site, TIMEOUT, cluster, cluster_command, text};
 
 /// Waits until a state is reached.
+#[track_caller]
 pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "never: {what}");
-        std::thread::park_timeout(Duration::from_millis(20));
-    }
+    wait::until_blocking(TIMEOUT, Duration::from_millis(20), || ensure(is_so(), what));
 }
 
 /// The authority `ca` with the members `a` and `b`.

@@ -13,6 +13,7 @@ use rustix::process::Signal;
 
 use crate::admin::{get, number};
 use crate::agent::{Agent, Site, TIMEOUT, has, rest, within};
+use crate::saved::eventually;
 
 /// How often a thread that waits for packets checks whether to stop.
 const LOOK: Duration = Duration::from_millis(20);
@@ -145,12 +146,9 @@ fn watched_through_a_sidecar() -> (Site, Sidecar, Vec<Agent>, Agent) {
         agent.until_event("joined", "behind");
         agent.until_event("link_up", "behind");
     }
-    let deadline = Instant::now() + TIMEOUT;
+    let ends = || sidecar.streams.lock().unwrap_or_else(PoisonError::into_inner).len();
     // Each lifeline has two ends.
-    while sidecar.streams.lock().unwrap_or_else(PoisonError::into_inner).len() < 2 * agents.len() {
-        assert!(Instant::now() < deadline, "nobody holds a lifeline through it");
-        thread::park_timeout(LOOK);
-    }
+    eventually("all hold a lifeline through it", || ends() >= 2 * agents.len());
     (site, sidecar, agents, behind)
 }
 

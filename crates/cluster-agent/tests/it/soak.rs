@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant};
 
+use outside_tools::wait::{self, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -59,16 +60,13 @@ impl Soak {
     /// Waits until every agent lists all agents as alive.
     fn agree(&self) {
         for agent in &self.agents {
-            let deadline = Instant::now() + TIMEOUT;
             let admin = agent.admin.as_deref().expect("an admin address");
-            loop {
+            wait::until_blocking(TIMEOUT, Duration::ZERO, || {
                 let listed = cluster(&["members", "--admin", admin, "--json"]);
                 let members: Vec<Value> = serde_json::from_slice(&listed.stdout).unwrap_or_default();
-                if members.iter().filter(|m| m["state"] == "alive").count() == self.agents.len() {
-                    break;
-                }
-                assert!(Instant::now() < deadline, "{} never saw all: {members:#?}", agent.name);
-            }
+                let alive = members.iter().filter(|m| m["state"] == "alive").count();
+                ensure(alive == self.agents.len(), format!("{} does not see all: {members:#?}", agent.name))
+            });
         }
     }
 

@@ -2,7 +2,9 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Output, Stdio};
+use std::process::{Output, Stdio};
+
+use outside_tools::KilledOnDrop;
 
 use crate::agent::{Site, TIMEOUT, cluster, cluster_command, text};
 
@@ -69,22 +71,12 @@ fn clients_ask_from_other_machines_and_operators_change_things() {
     assert_eq!(agent.wait().0, Some(0));
 }
 
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 fn the_page_of_an_agent_comes_to_this_machine() {
     let (site, agent) = with_clients();
     let mut command = cluster_command();
     command.args(["page", "--remote", &agent.bind, "--as", "ops", "--pki"]).arg(site.pki());
-    let mut showing = Killed(command.stdout(Stdio::piped()).spawn().expect("it starts"));
+    let mut showing = KilledOnDrop(command.stdout(Stdio::piped()).spawn().expect("it starts"));
     let mut line = String::new();
     BufReader::new(showing.0.stdout.take().expect("piped")).read_line(&mut line).expect("it says where");
     let place = line.split("http://").nth(1).and_then(|rest| rest.split('/').next()).expect("an address");

@@ -6,12 +6,11 @@ use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use outside_tools::skip_without;
+use outside_tools::{KilledOnDrop, skip_without};
 use rustix::process::{Pid, Signal, getuid, kill_process, kill_process_group};
 
 use super::{P, Voter, admin, started};
 use crate::agent::{Agent, TIMEOUT, cluster_command_by, has, rest, within};
-use crate::output::KilledOnDrop;
 
 /// Steps that leave the process group, the session and their parent. All keep the file `witness` locked.
 const ESCAPING: &str = r#"exec 9>>witness; flock --nonblock 9 || exit 99

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::process::Stdio;
 
 use cluster_testkit::lan::run;
+use outside_tools::KilledOnDrop;
 use serde_json::Value;
 
 use super::lan::{Lan, shell};
 use crate::agent::{Site, TIMEOUT, checked, cluster_command, has, within};
-use crate::output::KilledOnDrop;
 
 fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(path).unwrap_or_default()

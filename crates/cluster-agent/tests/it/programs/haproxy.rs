@@ -6,14 +6,14 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
-use outside_tools::skip_without;
+use outside_tools::{KilledOnDrop, skip_without};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -25,19 +25,18 @@ use crate::agent::{Agent, Site, TIMEOUT, command_of, has, text, within};
 const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/recipes/haproxy");
 
 /// A program and its children. Killed on drop.
-struct Group(Child);
+struct Group(KilledOnDrop);
 
 impl Group {
     fn start(command: &mut Command) -> Self {
-        Self(command.process_group(0).spawn().expect("it starts"))
+        Self(KilledOnDrop(command.process_group(0).spawn().expect("it starts")))
     }
 }
 
 impl Drop for Group {
     fn drop(&mut self) {
         // It may have ended already.
-        let _ = kill_process_group(Pid::from_child(&self.0), Signal::KILL);
-        let _ = self.0.wait();
+        let _ = kill_process_group(Pid::from_child(&self.0.0), Signal::KILL);
     }
 }
 

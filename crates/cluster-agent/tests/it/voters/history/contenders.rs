@@ -11,12 +11,12 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use outside_tools::KilledOnDrop;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::agent::rest;
 use crate::locks::P;
-use crate::output::KilledOnDrop;
 use crate::voters::fleet::{MACHINES, client, path};
 
 const COMMANDS: &str = "/run/commands";
