@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use cluster_testkit::lan::Lan;
+use outside_tools::KilledOnDrop;
 use rustix::process::Signal;
 
 use super::agent_of;
 use super::journal::Journal;
 use crate::admin::get;
 use crate::agent::{Agent, Site, TIMEOUT, checked, within};
-use crate::output::KilledOnDrop;
 use crate::released::{current, frozen};
 
 const VOTERS: usize = 3;
