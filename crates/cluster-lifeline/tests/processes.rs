@@ -3,11 +3,12 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_lifeline::{Acceptor, HoldError, Keys, Lifeline, port_probe};
+use outside_tools::KilledOnDrop;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
@@ -45,7 +46,7 @@ fn sockets() -> usize {
 }
 
 struct Watched {
-    child: Child,
+    child: KilledOnDrop,
     /// The number of sockets that the process itself reports.
     sockets: usize,
     addr: SocketAddr,
@@ -59,21 +60,13 @@ impl Watched {
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
         let mut said = |what: &str| lines.find_map(|line| line.strip_prefix(what).map(str::to_owned)).unwrap();
         let (sockets, addr) = (said("files ").parse().unwrap(), said("at ").parse().unwrap());
-        Self { child, sockets, addr }
+        Self { child: KilledOnDrop(child), sockets, addr }
     }
 
     fn signal(&self, signal: &str) {
         // The shell's own `kill`: the program of that name is in a package that small images lack.
-        let sent = Command::new("sh").args(["-c", &format!("kill {signal} {}", self.child.id())]).status().unwrap();
+        let sent = Command::new("sh").args(["-c", &format!("kill {signal} {}", self.child.0.id())]).status().unwrap();
         assert!(sent.success());
-    }
-}
-
-impl Drop for Watched {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -13,9 +13,10 @@ use futures_util::future::try_join_all;
 use outside_tools::openssl::Openssl;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
+use outside_tools::wait::{self, ensure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::fleet::{MS, S};
 use crate::stores::refusal;
@@ -23,12 +24,7 @@ use crate::stores::refusal;
 pub(crate) const SOCKET: &str = ".s.PGSQL.5432";
 
 pub(crate) async fn until(holds: impl AsyncFn() -> bool) {
-    let wait = async {
-        while !holds().await {
-            sleep(20 * MS).await;
-        }
-    };
-    timeout(60 * S, wait).await.unwrap();
+    wait::until(60 * S, 20 * MS, async || ensure(holds().await, "the condition holds")).await;
 }
 
 #[tokio::test]

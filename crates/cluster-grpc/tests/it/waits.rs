@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use cluster_manager::Cluster;
+use outside_tools::wait;
 
 /// Anything that takes longer counts as hung.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(TIMEOUT, future).await.unwrap_or_else(|_| panic!("never: {what}"))
+pub(crate) fn in_time<T>(what: &str, future: impl Future<Output = T>) -> impl Future<Output = T> {
+    wait::bounded(TIMEOUT, what, future)
 }
 
 /// Waits until one member sees another as live.

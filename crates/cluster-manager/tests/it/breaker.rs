@@ -16,6 +16,7 @@ use cluster_pool::identity::{ReloadError, Revocations};
 use cluster_pool::transport::{ConnectError, Connection, Incoming};
 use cluster_pool::{Authority, CloseCode, Credentials, LinkClass, Ticket, Transport};
 use cluster_testkit::{MemoryNet, SimNode, Simulation};
+use outside_tools::wait::{self, ensure};
 use tokio::time::Instant;
 
 const S: Duration = Duration::from_secs(1);
@@ -97,10 +98,6 @@ fn start(net: &MemoryNet, authority: &Authority, name: &str, is_blocked: &Arc<At
     builder.start_on(host).unwrap()
 }
 
-async fn within<T>(what: &str, work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(TIMEOUT, work).await.unwrap_or_else(|_| panic!("never: {what}"))
-}
-
 impl Scene {
     async fn set() -> Self {
         let (net, authority) = (MemoryNet::new(), Cluster::local_authority("test").unwrap());
@@ -109,12 +106,8 @@ impl Scene {
         for node in [&b, &c] {
             node.join([a.local_addr()]).await.unwrap();
         }
-        let know_all = async {
-            while [&a, &b, &c].iter().any(|node| node.members().len() < 3) {
-                tokio::time::sleep(AT_ONCE).await;
-            }
-        };
-        within("all know all", know_all).await;
+        let know_all = || [&a, &b, &c].iter().all(|node| node.members().len() >= 3);
+        wait::until(TIMEOUT, AT_ONCE, async || ensure(know_all(), "all know all")).await;
         let events = a.subscribe();
         let message = Message::new(WORDS, "at last").with_time_to_live(TIMEOUT);
         let ticket = a.send(b.node(), message).await.unwrap();
@@ -134,7 +127,7 @@ impl Scene {
                 }
             }
         };
-        let event = within("something happens to the breaker", next).await;
+        let event = wait::bounded(TIMEOUT, "something happens to the breaker", next).await;
         assert_eq!(event.kind.node(), Some(self.b.node()));
         (event.kind.as_str(), Instant::now())
     }
@@ -165,7 +158,7 @@ impl Scene {
 
     async fn end(self) {
         assert_eq!(self.a.member("b").unwrap().state, State::Alive, "no verdict");
-        assert_eq!(within("delivered", self.ticket).await, Outcome::Delivered { life: self.b.life() });
+        assert_eq!(wait::bounded(TIMEOUT, "delivered", self.ticket).await, Outcome::Delivered { life: self.b.life() });
         for node in [self.a, self.b, self.c] {
             assert!(node.shutdown(60 * S).await.is_clean());
         }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use cluster_manager::{Authority, Cluster, Discovery, FileDiscovery, FixedDiscovery, State};
-
+use outside_tools::wait::{self, ensure};
 use tokio::sync::mpsc;
 
 use crate::handle::{TIMEOUT, about, until};
@@ -35,25 +35,13 @@ async fn until_alive(seen_by: &Cluster, node: &str) {
 }
 
 async fn until_ready(node: &Cluster) {
-    let ready = async {
-        while !node.health().await.is_ready() {
-            tokio::time::sleep(LOOK).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, ready).await.expect("it is ready");
+    wait::until(TIMEOUT, LOOK, async || ensure(node.health().await.is_ready(), "it is ready")).await;
 }
 
 /// Waits for the error of a node's only discovery.
 async fn until_lookup_fails(node: &Cluster) -> String {
-    let failed = async {
-        loop {
-            if let Some(error) = node.health().await.discoveries.pop().expect("it has one").last_error {
-                return error;
-            }
-            tokio::time::sleep(LOOK).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, failed).await.expect("a lookup fails")
+    let error = async || node.health().await.discoveries.pop().expect("it has one").last_error;
+    wait::until(TIMEOUT, LOOK, async || error().await.ok_or("a lookup fails")).await
 }
 
 #[tokio::test]
@@ -161,12 +149,8 @@ impl Discovery for Panics {
 #[tokio::test]
 async fn a_discovery_that_panics_has_failed_and_is_asked_again() {
     let node = start("a", &authority(), Panics).await;
-    let asked_twice = async {
-        while node.health().await.discoveries[0].failures < 2 {
-            tokio::time::sleep(LOOK).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, asked_twice).await.expect("it is asked again");
+    let asked_twice = async || ensure(node.health().await.discoveries[0].failures >= 2, "it is asked again");
+    wait::until(TIMEOUT, LOOK, asked_twice).await;
     let health = node.health().await;
     assert!(health.to_string().contains("discovery is failing: a planted panic: it panicked"), "{health}");
     assert!(node.shutdown(TIMEOUT).await.is_clean());
@@ -222,12 +206,7 @@ async fn a_disk_that_hangs_holds_up_no_shutdown() {
         #[cfg(target_os = "linux")]
         {
             let thread = format!("cluster {name}");
-            let gone = async {
-                while has_thread(&thread) {
-                    tokio::time::sleep(LOOK).await;
-                }
-            };
-            tokio::time::timeout(TIMEOUT, gone).await.unwrap_or_else(|_| panic!("{thread} is still there"));
+            wait::until(TIMEOUT, LOOK, async || ensure(!has_thread(&thread), format!("{thread} is still there"))).await;
         }
     }
 }
@@ -352,12 +331,7 @@ mod dns {
         let mut events = b.subscribe();
         let port = a.local_addr().port();
         assert_eq!(a.local_addr().ip(), IpAddr::V4(LOOPBACK));
-        let asked_once = async {
-            while b.health().await.discoveries[0].failures == 0 {
-                tokio::time::sleep(LOOK).await;
-            }
-        };
-        tokio::time::timeout(TIMEOUT, asked_once).await.expect("it asks");
+        wait::until(TIMEOUT, LOOK, async || ensure(b.health().await.discoveries[0].failures > 0, "it asks")).await;
         records.send_replace(vec![
             (name("_cluster._udp.test."), RData::SRV(SRV::new(0, 0, port, name("a.test.")))),
             (name("a.test."), RData::A(A(LOOPBACK))),

@@ -4,6 +4,7 @@ use cluster_manager::{
     Change, Channel, Cluster, Delivery, Message, Metadata, NodeId, Outcome, Received, Router, message_fn,
 };
 use futures_util::StreamExt;
+use outside_tools::wait::bounded;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -24,10 +25,6 @@ async fn start(authority: &cluster_manager::Authority, name: &str, role: &str) -
     (builder.start().await.expect("it starts"), heard)
 }
 
-async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(TIMEOUT, future).await.unwrap_or_else(|_| panic!("never: {what}"))
-}
-
 #[tokio::test]
 async fn members_are_waited_for_followed_and_messaged_by_role() {
     let authority = Cluster::local_authority("test").expect("an authority");
@@ -39,10 +36,10 @@ async fn members_are_waited_for_followed_and_messaged_by_role() {
         node.join([a.local_addr()]).await.expect("joined");
         nodes.push((node, heard));
     }
-    assert!(in_time("four members", a.wait_for(4)).await);
+    assert!(bounded(TIMEOUT, "four members", a.wait_for(4)).await);
     let mut up = Vec::new();
     while up.len() < 2 {
-        match in_time("a store", stores.next()).await {
+        match bounded(TIMEOUT, "a store", stores.next()).await {
             Some(Change::Up(member)) => up.push(member.node.to_string()),
             other => panic!("{other:?}"),
         }
@@ -64,7 +61,8 @@ async fn members_are_waited_for_followed_and_messaged_by_role() {
     let placed = a.placement(|member| u32::from(is_store(member)));
     assert_eq!(placed.len(), 2);
     let (b, _) = &nodes[0];
-    assert!(in_time("b knows all", b.wait_until(|members| members.iter().filter(|m| is_store(m)).count() == 2)).await);
+    let knows_all = b.wait_until(|members| members.iter().filter(|m| is_store(m)).count() == 2);
+    assert!(bounded(TIMEOUT, "b knows all", knows_all).await);
     assert_eq!(b.placement(|member| u32::from(is_store(member))), placed);
 
     let (d, _) = nodes.pop().expect("three");
@@ -74,14 +72,14 @@ async fn members_are_waited_for_followed_and_messaged_by_role() {
         async move { (d.stopped().await, d.wait_for(100).await) }
     });
     d.shutdown(TIMEOUT).await;
-    let ((), reached) = in_time("its end", waiting.join_next()).await.expect("one").expect("no panic");
+    let ((), reached) = bounded(TIMEOUT, "its end", waiting.join_next()).await.expect("one").expect("no panic");
     assert!(!reached, "nobody waits for members of a node that has ended");
-    match in_time("a store less", stores.next()).await {
+    match bounded(TIMEOUT, "a store less", stores.next()).await {
         Some(Change::Down(member)) => assert_eq!(member.node.as_str(), "d"),
         other => panic!("{other:?}"),
     }
     let first = a.events().next().await;
     assert!(matches!(first, Some(Delivery::Snapshot { .. })), "{first:?}");
     a.shutdown(TIMEOUT).await;
-    assert_eq!(in_time("the end", stores.into_stream().count()).await, 0);
+    assert_eq!(bounded(TIMEOUT, "the end", stores.into_stream().count()).await, 0);
 }

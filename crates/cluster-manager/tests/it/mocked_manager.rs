@@ -13,6 +13,7 @@ use cluster_pool::transport::TransportDrops;
 use cluster_pool::{Authority, CloseCode, Credentials, RuntimeSpawner, Spawner, Transport};
 use cluster_testkit::MemoryNet;
 use cluster_testkit::mocks::{MockDiscovery, MockResolver, MockSpawner, MockStorage, MockTransport, MockWallClock};
+use outside_tools::wait::{self, ensure};
 use tokio::time::Instant;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,12 +57,7 @@ fn start(net: &MemoryNet, authority: &Authority, name: &str, resolver: MockResol
 }
 
 pub(crate) async fn until(what: &str, state: impl Fn() -> bool) {
-    let reached = async {
-        while !state() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, reached).await.unwrap_or_else(|_| panic!("never: {what}"));
+    wait::until(TIMEOUT, Duration::from_millis(10), async || ensure(state(), what)).await;
 }
 
 #[tokio::test(start_paused = true)]

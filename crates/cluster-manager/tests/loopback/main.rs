@@ -4,6 +4,4 @@
 #![expect(clippy::disallowed_methods, reason = "what is real here is bounded by the real clock")]
 
 mod probing;
-#[path = "../../../cluster-pool/tests/loopback/stage.rs"]
-mod stage;
 mod ways;

@@ -10,8 +10,8 @@ use cluster_manager::{
 };
 use cluster_pool::{LinkClass, PoolError};
 use cluster_testkit::Paths;
-
-use crate::stage::{TIMEOUT, checked, until};
+use outside_tools::stage::{TIMEOUT, checked, until};
+use outside_tools::wait::{self, ensure};
 
 /// The pause budget of the profile of these nodes. No node is declared failed for a shorter silence.
 const P: Duration = Duration::from_secs(2);
@@ -118,11 +118,9 @@ async fn test_swim_ping_ack_real_network() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let mut answered = 0;
     for (node, other) in [(&mesh.nodes[0], "b"), (&mesh.nodes[1], "a")] {
-        let deadline = Instant::now() + TIMEOUT;
-        while number(node, "cluster_probes_total").await < 5 {
-            assert!(Instant::now() < deadline, "{} does not probe", node.node());
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let probes =
+            async || ensure(number(node, "cluster_probes_total").await >= 5, format!("{} probes", node.node()));
+        wait::until(TIMEOUT, Duration::from_millis(20), probes).await;
         assert_eq!(number(node, "cluster_probes_unanswered_total").await, 0);
         let rtt = node.member(other).and_then(|member| member.rtt).expect("a round trip was measured");
         assert!(rtt > Duration::ZERO && rtt < Duration::from_millis(500), "{rtt:?}");

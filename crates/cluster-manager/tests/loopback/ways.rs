@@ -10,10 +10,10 @@ use cluster_manager::{Channel, Cluster, ClusterBuilder, JoinError, JoinSeed, Nod
 use cluster_pool::{Authority, Router, Way};
 use cluster_testkit::Relay;
 use futures_util::future::join_all;
+use outside_tools::stage::{TIMEOUT, checked, until};
+use outside_tools::wait::{self, ensure};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
-
-use crate::stage::{TIMEOUT, checked, until};
 
 /// QUIC itself would close a link after about this time without a packet.
 const BEFORE_QUIC: Duration = Duration::from_secs(28);
@@ -110,21 +110,16 @@ async fn a_link_whose_path_dies_is_replaced_by_one_that_goes_another_way() {
     all_see(&[&a, &b, &c], 3).await;
     let found = async |way| {
         let began = Instant::now();
-        loop {
+        let look = async || {
             let ways = [a.health().await.detours, b.health().await.detours].concat();
-            if ways.iter().any(|(_, found)| *found == way) {
-                return began.elapsed();
-            }
-            assert!(began.elapsed() < BEFORE_QUIC, "no other way: {ways:?}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+            ensure(ways.iter().any(|(_, found)| *found == way), format!("no other way: {ways:?}"))
+        };
+        wait::until(BEFORE_QUIC, Duration::from_millis(50), look).await;
+        began.elapsed()
     };
     for node in [&a, &b] {
-        let deadline = Instant::now() + TIMEOUT;
-        while node.health().await.links_up < 2 {
-            assert!(Instant::now() < deadline, "not linked to both others");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let is_linked = async || ensure(node.health().await.links_up >= 2, "not linked to both others");
+        wait::until(TIMEOUT, Duration::from_millis(20), is_linked).await;
     }
     to_a.kill_path_of(at_b);
     to_b.kill_path_of(at_a);
@@ -164,11 +159,8 @@ async fn where_udp_is_blocked_packets_go_over_tcp() {
     let link = || a.explain(b.node());
     assert!(link().await.expect("known").to_string().contains("over TCP: UDP does not get through"));
     relay.narrow_to(usize::MAX);
-    let deadline = Instant::now() + TIMEOUT;
-    while !a.health().await.detours.is_empty() {
-        assert!(Instant::now() < deadline, "never: back on UDP");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let is_back = async || ensure(a.health().await.detours.is_empty(), "back on UDP");
+    wait::until(TIMEOUT, Duration::from_millis(50), is_back).await;
     // The existing links continue without TCP.
     drop(tcp);
     assert_eq!(a.ask(b.node(), &Ping, TIMEOUT).await.expect("over UDP"), "b");
@@ -221,18 +213,15 @@ async fn an_address_that_cannot_be_dialled_is_reported_on_both_sides() {
     let nowhere = free_port();
     let (a, b) = (start("a", &authority, None).await, start("b", &authority, Some(nowhere)).await);
     b.join([JoinSeed::Addr(a.advertised_addr())]).await.expect("let in");
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+    let both_report = async || {
         let (at_a, at_b) = (a.health().await, b.health().await);
-        if !at_a.not_reached.is_empty() && !at_b.unreached_by.is_empty() {
-            assert_eq!(at_a.not_reached, [(b.node().clone(), nowhere)]);
-            assert_eq!(at_b.unreached_by, [(a.node().clone(), nowhere)]);
-            assert!(at_b.problems()[0].contains(&format!("a does not reach this node at {nowhere}")), "{at_b}");
-            break;
-        }
-        assert!(Instant::now() < deadline, "{at_a}\n{at_b}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        let is_reported = !at_a.not_reached.is_empty() && !at_b.unreached_by.is_empty();
+        if is_reported { Ok((at_a, at_b)) } else { Err(format!("{at_a}\n{at_b}")) }
+    };
+    let (at_a, at_b) = wait::until(TIMEOUT, Duration::from_millis(20), both_report).await;
+    assert_eq!(at_a.not_reached, [(b.node().clone(), nowhere)]);
+    assert_eq!(at_b.unreached_by, [(a.node().clone(), nowhere)]);
+    assert!(at_b.problems()[0].contains(&format!("a does not reach this node at {nowhere}")), "{at_b}");
     for node in [a, b] {
         node.shutdown(TIMEOUT).await;
     }

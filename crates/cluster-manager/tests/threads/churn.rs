@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use cluster_manager::pool::LinkClass;
 use cluster_manager::{Authority, Cluster};
+use outside_tools::stage::{TIMEOUT, checked, until};
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 
-use crate::stage::{TIMEOUT, checked, until};
 use crate::traffic::{CALLS_PER_FLOW, Journal, Order};
 use crate::{TURN, heap};
 

@@ -4,8 +4,6 @@
 
 mod churn;
 mod replies;
-#[path = "../../../cluster-pool/tests/loopback/stage.rs"]
-mod stage;
 mod traffic;
 
 use std::alloc::System;

@@ -10,8 +10,7 @@ use cluster_manager::{
 };
 use cluster_types::Seed;
 use futures_util::FutureExt;
-
-use crate::stage::TIMEOUT;
+use outside_tools::stage::TIMEOUT;
 
 /// Its handlers get tasks of their own. Those of the other channel mostly do not.
 const COMPUTES: Channel = Channel(1);

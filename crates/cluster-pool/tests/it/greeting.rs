@@ -12,7 +12,8 @@ use cluster_pool::{
 };
 use tokio::sync::Semaphore;
 
-use crate::node::{Node, TIMEOUT, authority, credentials};
+use crate::node::{Node, authority, credentials};
+use crate::speakers::in_time;
 
 const HELLO: u16 = 1;
 const WELCOME: u16 = 2;
@@ -38,10 +39,6 @@ impl Admission for Hesitating {
         self.decided.acquire().await.unwrap().forget();
         Ok(())
     }
-}
-
-async fn in_time<T>(what: &str, work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(TIMEOUT, work).await.unwrap_or_else(|_| panic!("never: {what}"))
 }
 
 /// Reads the next frame, which must be of this kind.

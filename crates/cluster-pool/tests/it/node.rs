@@ -12,6 +12,7 @@ use cluster_pool::{
     QuicConfig, QuicTransport, Serving, StreamServer, Transport,
 };
 use cluster_types::{Incarnation, Life, NodeId};
+use outside_tools::wait::{self, ensure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 
@@ -169,10 +170,5 @@ pub(crate) async fn echo_on(mut stream: LinkStream, text: &[u8]) -> Vec<u8> {
 
 /// Waits until `state` holds.
 pub(crate) async fn until(what: &str, mut state: impl FnMut() -> bool) {
-    let wait = async {
-        while !state() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("never: {what}"));
+    wait::until(TIMEOUT, Duration::from_millis(2), async || ensure(state(), what)).await;
 }

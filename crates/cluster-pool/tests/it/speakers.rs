@@ -8,6 +8,7 @@ use cluster_pool::{
     Channel, Message, Outcome, OwnedPeer, Peer, PeerConfig, PoolConfig, QuicConfig, Received, Router, Serving, Ticket,
     request_fn,
 };
+use outside_tools::wait;
 use tokio::task::JoinSet;
 
 use crate::node::{Node, TIMEOUT, authority, credentials};
@@ -63,8 +64,8 @@ pub(crate) fn words(text: &str) -> Message {
     Message::new(WORDS, text.as_bytes().to_vec())
 }
 
-pub(crate) async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(TIMEOUT, future).await.unwrap_or_else(|_| panic!("never: {what}"))
+pub(crate) fn in_time<T>(what: &str, future: impl Future<Output = T>) -> impl Future<Output = T> {
+    wait::bounded(TIMEOUT, what, future)
 }
 
 pub(crate) async fn outcome(ticket: Ticket) -> Outcome {

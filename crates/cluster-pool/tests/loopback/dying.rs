@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 use cluster_pool::{ConnectionConfig, ConnectionManager, Fate, LinkClass, PeerConfig, PoolConfig, Router};
 use cluster_testkit::links::{ECHO, Script};
 use cluster_testkit::{TestCluster, TestServer, Wire};
-
-use crate::stage::{TIMEOUT, checked, until};
+use outside_tools::stage::{TIMEOUT, checked, until};
 
 /// The server closes the connection in the middle of the request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,13 +5,7 @@
 
 mod dying;
 mod many;
-mod stage;
 mod storms;
 
 /// The test with 501 nodes needs all cores and half of the open files, so it writes, and the other busy tests read.
 static MACHINE: tokio::sync::RwLock<()> = tokio::sync::RwLock::const_new(());
-
-/// The number of nodes, for tests that work with any number.
-fn nodes_or(own: usize) -> usize {
-    std::env::var("INTEGRATION_NODES").ok().and_then(|nodes| nodes.parse().ok()).unwrap_or(own)
-}

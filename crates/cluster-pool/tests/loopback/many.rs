@@ -7,10 +7,8 @@ use bytes::Bytes;
 use cluster_pool::{Channel, LinkClass, Message, Outcome, Overflow, PeerConfig, PoolConfig, Router, request_fn};
 use cluster_testkit::{TestCluster, TestNode, Wire};
 use cluster_types::NodeId;
+use outside_tools::stage::{TIMEOUT, checked, nodes_or, until};
 use tokio::task::JoinSet;
-
-use crate::nodes_or;
-use crate::stage::{TIMEOUT, checked, until};
 
 const ECHO: Channel = Channel(1);
 const ENOUGH: Duration = Duration::from_secs(5);

@@ -13,9 +13,8 @@ use cluster_pool::{
     message_fn, request_fn,
 };
 use cluster_testkit::{TestCluster, Wire};
+use outside_tools::stage::{TIMEOUT, checked, until};
 use tokio::task::JoinSet;
-
-use crate::stage::{TIMEOUT, checked, until};
 
 const WORDS: Channel = Channel(1);
 const ECHO: Channel = Channel(2);

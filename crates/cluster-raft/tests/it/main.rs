@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use cluster_manager::{Authority, Cluster, ClusterConfig};
 use cluster_raft::RaftBuilder;
+use outside_tools::wait::{self, ensure};
 use raft_kv::change::{Batch, Change, Ticket, Write};
 use raft_kv::node::Node;
 use raft_kv::store::Store;
@@ -32,12 +33,7 @@ fn put(key: &str, value: impl Into<bytes::Bytes>) -> Batch {
 }
 
 async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let wait = async {
-        while !holds().await {
-            tokio::time::sleep(LOOK).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_late| panic!("never: {what}"));
+    wait::until(TIMEOUT, LOOK, async || ensure(holds().await, what)).await;
 }
 
 type Settings = fn(RaftBuilder) -> RaftBuilder;

@@ -2,16 +2,16 @@
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Duration;
 
+use outside_tools::{KilledOnDrop, wait};
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep};
 
 use crate::session::{PATIENCE, Session};
 
 pub(crate) struct MariaDb {
-    process: Child,
+    _process: KilledOnDrop,
     dir: TempDir,
 }
 
@@ -27,12 +27,10 @@ impl MariaDb {
         command.args(["--no-defaults", "--skip-networking", "--skip-grant-tables", "--user=root"]);
         command.arg("--datadir").arg(dir.path()).arg("--socket").arg(dir.path().join("socket"));
         let process = command.stderr(File::create(&log).unwrap()).spawn().expect("install mariadb-server-core");
-        let server = Self { process, dir };
-        let began = Instant::now();
-        while let Err(error) = server.connect().run("DO 0;").await {
-            assert!(began.elapsed() < PATIENCE, "{error}{}", fs::read_to_string(&log).unwrap());
-            sleep(Duration::from_millis(100)).await;
-        }
+        let server = Self { _process: KilledOnDrop(process), dir };
+        let with_log = |error| format!("{error}{}", fs::read_to_string(&log).unwrap());
+        let answers = async || server.connect().run("DO 0;").await.map_err(with_log);
+        wait::until(PATIENCE, Duration::from_millis(100), answers).await;
         server
     }
 
@@ -42,11 +40,5 @@ impl MariaDb {
         client.args(["--host=localhost", "--protocol=socket", "--database=guide"]);
         client.arg("--socket").arg(self.dir.path().join("socket"));
         Session::new(client.into(), "SELECT ROW_COUNT();")
-    }
-}
-
-impl Drop for MariaDb {
-    fn drop(&mut self) {
-        let _ = self.process.kill().and_then(|()| self.process.wait());
     }
 }

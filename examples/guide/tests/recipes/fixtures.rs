@@ -5,6 +5,7 @@ use std::time::Duration;
 use cluster_durable::{Channel, Durable, Entity, HandlerError, Settings, Turn, store};
 use cluster_manager::Cluster;
 use outside_tools::postgres::Postgres;
+use outside_tools::wait;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -50,8 +51,7 @@ pub(crate) async fn connect(server: &Postgres, tasks: &mut JoinSet<()>) -> Clien
 
 #[track_caller]
 pub(crate) fn in_time<T>(future: impl Future<Output = T>) -> impl Future<Output = T> {
-    let caller = std::panic::Location::caller();
-    async move { tokio::time::timeout(TIMEOUT, future).await.unwrap_or_else(|_| panic!("timed out at {caller}")) }
+    wait::bounded(TIMEOUT, std::panic::Location::caller(), future)
 }
 
 #[derive(Serialize, Deserialize)]

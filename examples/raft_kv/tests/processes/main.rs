@@ -14,7 +14,8 @@ mod users;
 
 use std::time::{Duration, Instant};
 
-use store::{Store, checked};
+use outside_tools::stage::checked;
+use store::Store;
 use users::Users;
 
 const S: Duration = Duration::from_secs(1);

@@ -25,12 +25,6 @@ pub(crate) struct Store {
     nodes: Vec<Option<Child>>,
 }
 
-/// Prints a line for the table of `cargo xtask integration`.
-#[expect(clippy::print_stdout, reason = "the output is read from stdout")]
-pub(crate) fn checked(nodes: usize, what: &str) {
-    println!("checked: {nodes} | {what}");
-}
-
 fn run(program: &str, args: &[&str]) {
     let status = std::process::Command::new(program).args(args).status().expect("it runs");
     assert!(status.success(), "{program} {args:?}");

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use cluster_manager::Pki;
 use cluster_manager::pool::identity::Role;
 use cluster_manager::pool::{ConnectionConfig, ConnectionManager};
+use outside_tools::wait::{self, ensure};
 use raft_kv::change::{Change, Outcome};
 use raft_kv::client::Client;
 use tokio::task::JoinSet;
@@ -99,11 +100,8 @@ impl Users {
     /// Waits up to `timeout` until a write succeeds again, stops the clients, and checks the history. Returns a
     /// summary.
     pub(crate) async fn end(mut self, timeout: Duration) -> String {
-        let (healed, written) = (Instant::now(), self.written());
-        while self.written() == written {
-            assert!(healed.elapsed() < timeout, "nobody can write {timeout:?} after the last fault");
-            tokio::time::sleep(PAUSE).await;
-        }
+        let written = self.written();
+        wait::until(timeout, PAUSE, async || ensure(self.written() != written, "a write after the last fault")).await;
         self.inner.over.store(true, Ordering::Relaxed);
         while let Some(user) = self.tasks.join_next().await {
             user.expect("no user panics");

@@ -1,12 +1,13 @@
 //! Separate processes: one is killed in the middle of calls, and restarted.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
 use cluster_grpc::channel;
 use cluster_manager::{Cluster, NodeId, Pki, Profile};
 use futures_util::{TryStreamExt, stream};
+use outside_tools::KilledOnDrop;
 use services::proto::echo::EchoRequest;
 use services::proto::echo::echo_client::EchoClient;
 use services::proto::helloworld::HelloRequest;
@@ -17,27 +18,14 @@ use tonic::{Code, Request};
 
 use crate::waits::{in_time, meet};
 
-/// Killed when the test ends, even if it fails.
-struct Server(Child);
-
-impl Server {
-    fn start(directory: &std::path::Path, seed: &Cluster) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_services"));
-        command.arg(directory).arg("server").arg(seed.local_addr().to_string()).stdout(Stdio::piped());
-        let mut child = command.spawn().expect("it is built");
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().expect("it is piped")).read_line(&mut line).expect("it says something");
-        assert!(line.starts_with("127.0.0.1:"), "{line:?}");
-        Self(child)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+fn start_server(directory: &std::path::Path, seed: &Cluster) -> KilledOnDrop {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_services"));
+    command.arg(directory).arg("server").arg(seed.local_addr().to_string()).stdout(Stdio::piped());
+    let mut child = command.spawn().expect("it is built");
+    let mut line = String::new();
+    BufReader::new(child.stdout.take().expect("it is piped")).read_line(&mut line).expect("it says something");
+    assert!(line.starts_with("127.0.0.1:"), "{line:?}");
+    KilledOnDrop(child)
 }
 
 fn point() -> Point {
@@ -60,7 +48,7 @@ async fn a_server_that_is_killed_is_called_again_when_it_is_back() {
     let mut echo = EchoClient::new(channel(&cluster, &server));
 
     for _life in 0..2 {
-        let running = Server::start(directory.path(), &cluster);
+        let running = start_server(directory.path(), &cluster);
         meet(&cluster, "server").await;
         let ask = || {
             let mut request = Request::new(point());

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use cluster_manager::{Cluster, JoinError, JoinSeed, SeedOutcome};
+use outside_tools::stage::{TIMEOUT, checked};
 
 use super::{authority, free_port, start};
-use crate::stage::{TIMEOUT, checked};
 
 /// A list with 130 silent seeds before the live one takes less time than one of them needs to fail: none has been given
 /// up when the live one is found.
