@@ -43,11 +43,13 @@ fn a_node_stays_out_of_a_group_that_has_voters() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_planted_disregard_of_the_voters_is_found() {
     assert_eq!(newcomer_among_voters(Some(Bug::IgnoresVoters)), None);
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_node_with_voters_stays_out_of_a_group_of_the_store() {
     let mut replicas = Replicas::of(2, None);
     let began = replicas.now();
@@ -60,6 +62,7 @@ fn a_node_with_voters_stays_out_of_a_group_of_the_store() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_group_goes_from_voters_to_the_store_and_back_even_while_the_former_nodes_run() {
     let mut replicas = Replicas::empty(None);
     start_with_voters(&mut replicas);
@@ -79,6 +82,7 @@ fn a_group_goes_from_voters_to_the_store_and_back_even_while_the_former_nodes_ru
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_voter_for_locks_finds_no_fault_with_a_group_of_the_store() {
     let mut replicas = Replicas::of(2, None);
     replicas.world.cluster(0).set_roster(Roster::new(["n000"]).unwrap());
@@ -123,6 +127,7 @@ async fn stays_out(cluster: &Cluster) -> bool {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_later_cluster_stays_out_of_a_group_also_while_the_first_restarts() {
     let store = SimStore::new(Tables::default(), LATENCY, 16);
     let (production, marks) = with_token(1, 0, "marks", &store).await;
@@ -139,6 +144,7 @@ async fn a_later_cluster_stays_out_of_a_group_also_while_the_first_restarts() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_copy_of_the_store_is_served_under_another_token_and_production_notices_nothing() {
     let store = SimStore::new(Tables::default(), LATENCY, 16);
     let (production, marks) = with_token(1, 0, "marks", &store).await;
@@ -152,6 +158,7 @@ async fn a_copy_of_the_store_is_served_under_another_token_and_production_notice
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_newcomer_with_only_the_new_token_joins_a_cluster_that_has_rotated_to_it() {
     let (store, dir) = (SimStore::new(Tables::default(), LATENCY, 16), tempfile::tempdir().unwrap());
     let [old, new] = [1, 2].map(|byte| Token::from_bytes([byte; 32]).reveal());

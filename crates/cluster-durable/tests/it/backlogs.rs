@@ -34,6 +34,7 @@ fn a_request_waits_for_the_handler_of_one_message_at_most() {
 
 /// The message's own look-up leaves the request no time for its look-up. What follows depends on the phase of the calls.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_request_waits_for_one_message_also_on_a_far_store_without_a_cache() {
     for phase_ms in [0, 300, 1_800, 5_000] {
         let mut fleet = Fleet::without_servers(4, 900 * MS, Methods::All);
@@ -48,6 +49,7 @@ fn a_request_waits_for_one_message_also_on_a_far_store_without_a_cache() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_request_does_not_wait_for_a_message_that_waits_for_memory() {
     let mut fleet = Fleet::new();
     for n in 0..100 {
@@ -74,6 +76,7 @@ fn the_messages_of_a_key_go_on_while_its_requests_never_stop() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn long_messages_that_take_over_five_seconds_to_read_are_applied() {
     for methods in Methods::BOTH {
         let mut fleet = Fleet::without_servers(1, 2 * MS, methods).served();
@@ -95,6 +98,7 @@ fn long_messages_that_take_over_five_seconds_to_read_are_applied() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_timers_of_long_states_fire_and_leave_other_keys_alone() {
     for methods in Methods::BOTH {
         let mut fleet = Fleet::without_servers(4, 2 * MS, methods);
@@ -134,6 +138,7 @@ fn an_unreadable_message_is_named_and_all_others_are_applied() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn an_unreadable_state_is_named_and_all_that_are_read_with_it_are_served() {
     for methods in Methods::BOTH {
         let mut fleet = Fleet::on(LATENCY, methods);
@@ -159,6 +164,7 @@ fn an_unreadable_state_is_named_and_all_that_are_read_with_it_are_served() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn keys_whose_messages_hang_are_hardly_noticed_by_others() {
     for methods in first_of(1, Methods::BOTH) {
         let mut fleet = Fleet::without_servers(32, 2 * MS, methods).served();
@@ -171,6 +177,7 @@ fn keys_whose_messages_hang_are_hardly_noticed_by_others() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_burst_of_timers_for_cold_keys_is_hardly_noticed_by_others() {
     for methods in first_of(1, Methods::BOTH) {
         let mut fleet = Fleet::without_servers(32, 40 * MS, methods).served();
@@ -187,6 +194,7 @@ fn a_burst_of_timers_for_cold_keys_is_hardly_noticed_by_others() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_busy_key_keeps_its_rate_beside_slow_keys() {
     let mut fleet = Fleet::new();
     for round in 0..80 {

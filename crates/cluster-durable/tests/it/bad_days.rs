@@ -20,6 +20,7 @@ async fn serve(url: &str) -> Node {
 
 /// It compares counts, not times: the trigger sleeps, so the store's capacity does not depend on this machine.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_postgres_that_is_offered_too_much_answers_what_it_can_and_the_rest_is_overloaded() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -39,6 +40,7 @@ async fn a_postgres_that_is_offered_too_much_answers_what_it_can_and_the_rest_is
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn work_waits_for_the_one_connection_that_postgres_grants() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -67,6 +69,7 @@ async fn a_statement_that_postgres_refuses_leaves_its_connection_open() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn behind_a_long_transaction_polls_pass_the_deleted_messages_and_health_names_it() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -94,6 +97,7 @@ async fn behind_a_long_transaction_polls_pass_the_deleted_messages_and_health_na
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn without_its_index_postgres_serves_all_the_same_and_health_has_the_statement_that_makes_it() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();

@@ -83,6 +83,7 @@ fn a_state_that_cannot_be_decoded_is_an_error_and_is_kept() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn what_a_later_version_has_written_waits_for_that_version() {
     let mut fleet = Fleet::new();
     fleet.ask("read", &[append("1")]).unwrap();
@@ -172,6 +173,7 @@ fn a_store_that_is_ahead_of_the_voters_names_the_floor_that_mends_it() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_node_with_another_database_serves_nothing_even_if_that_is_older() {
     for is_older in [false, true] {
         let mut fleet = Fleet::new();

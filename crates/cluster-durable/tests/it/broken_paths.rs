@@ -47,6 +47,7 @@ fn assert_served(replicas: &mut Replicas, visits: &Durable<Visits>) {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn one_broken_path_to_the_only_server_of_a_group_leaves_all_groups_served() {
     for (serves, servers_of_marks) in [(Serves::OnlyVisits, &[0, 2][..]), (Serves::Both, &[0, 2, 3])] {
         let mut replicas = started_in_order(3, None);
@@ -64,6 +65,7 @@ fn one_broken_path_to_the_only_server_of_a_group_leaves_all_groups_served() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_partition_between_the_only_servers_of_two_groups_keeps_no_successor_out() {
     let mut replicas = started_in_order(1, None);
     start_worker(&mut replicas, 1, Serves::OnlyVisits);
@@ -74,6 +76,7 @@ fn a_partition_between_the_only_servers_of_two_groups_keeps_no_successor_out() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_only_server_of_a_group_makes_room_for_a_successor_if_it_reaches_nobody() {
     let mut replicas = started_in_order(3, None);
     start_worker(&mut replicas, 3, Serves::OnlyVisits);
@@ -84,6 +87,7 @@ fn the_only_server_of_a_group_makes_room_for_a_successor_if_it_reaches_nobody() 
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_that_loses_most_of_its_packets_fails_few_requests() {
     // Each case has the replica, the shares that are lost from it and to it, and the time to notice. Milder loss lets
     // more probes pass, and so takes longer.
@@ -104,6 +108,7 @@ fn a_replica_that_loses_most_of_its_packets_fails_few_requests() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_that_is_cut_off_gives_way_in_time_although_some_of_its_heartbeats_fail() {
     for one_in in first_of(1, [3, 5, 7]) {
         let mut replicas = started_in_order(3, None);
@@ -114,6 +119,7 @@ fn a_replica_that_is_cut_off_gives_way_in_time_although_some_of_its_heartbeats_f
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn repeated_pauses_are_not_taken_for_a_bad_path() {
     for pause in first_of(1, [5 * S, 2_500 * MS]) {
         let mut replicas = started_in_order(3, None);

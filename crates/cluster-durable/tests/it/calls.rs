@@ -132,6 +132,7 @@ fn a_stop_that_cuts_calls_short_says_so_and_the_next_owner_makes_them_again() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_repeats_of_messages_that_have_failed_together_spread_out() {
     let (mut fleet, mailer) = Mailer::serve(|_| {});
     fleet.send_all((0..300).map(|n| tell(n, &[Step::Panic])), 300);
@@ -194,6 +195,7 @@ impl Entity for Meeting {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn the_messages_of_different_keys_run_on_different_threads() {
     let dir = tempfile::tempdir().unwrap();
     let store = store::connect(&format!("sqlite:{}/a.db", dir.path().display())).await.unwrap();

@@ -79,6 +79,7 @@ async fn server_with_path(path: &str) -> (Postgres, String) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_grant_to_the_user_or_through_a_role_creates_no_other_tables_and_no_warning() {
     skip_without!(POSTGRES);
     let (server, url) = server_with_path("shop, public").await;
@@ -93,6 +94,7 @@ async fn a_grant_to_the_user_or_through_a_role_creates_no_other_tables_and_no_wa
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_revoke_creates_no_other_tables() {
     skip_without!(POSTGRES);
     let (server, url) = server_with_path("shop, public").await;
@@ -101,6 +103,7 @@ async fn a_revoke_creates_no_other_tables() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_change_on_an_earlier_schema_creates_no_tables_behind_a_closed_one() {
     skip_without!(POSTGRES);
     let (server, url) = server_with_path("own, shop, public").await;
@@ -115,6 +118,7 @@ async fn a_change_on_an_earlier_schema_creates_no_tables_behind_a_closed_one() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_grant_does_not_let_a_newer_format_pass() {
     skip_without!(POSTGRES);
     let (server, url) = server().await;

@@ -72,6 +72,7 @@ fn idle_groups_cost_their_store_no_more_than_one() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn each_row_of_a_slow_keys_backlog_is_read_three_times_at_most() {
     for methods in first_of(1, Methods::BOTH) {
         for keys in [1, 20] {

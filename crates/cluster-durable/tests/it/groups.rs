@@ -61,6 +61,7 @@ fn groups_on_different_nodes_answer_each_other_at_once_and_in_order() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_timer_for_another_group_outlasts_both_nodes_and_lost_replies() {
     let mut fleet = Fleet::new();
     fleet.serve_copies(1, Arc::new(fleet.store.pool(4)));

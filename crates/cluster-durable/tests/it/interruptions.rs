@@ -134,6 +134,7 @@ fn a_message_waits_for_an_unreadable_state_without_an_attempt_and_holds_up_no_ot
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn hundreds_of_unreadable_keys_with_long_messages_hold_up_no_other_key() {
     let mut trial = Trial::new(1, |settings| {
         settings.cache_bytes = 0;
@@ -204,6 +205,7 @@ fn a_call_that_one_orderly_stop_after_another_cuts_short_is_not_taken_for_a_cras
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_call_whose_owners_lose_the_store_one_after_another_is_not_taken_for_a_crash() {
     let faults = [StoreFault::Down, StoreFault::LostReplies { one_in: 1 }, StoreFault::Slow(20 * S)];
     for fault in faults {
@@ -258,6 +260,7 @@ fn long_calls_are_made_once_through_a_rollout_and_back_and_are_not_late() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_long_call_adds_nothing_to_the_lag_that_the_alert_watches_even_in_a_second_attempt() {
     for steps in [&[Step::Wait(100 * S)][..], &[Step::Reject, Step::Wait(100 * S)]] {
         let mut fleet = Trial::new(1, |_| {}).fleet;

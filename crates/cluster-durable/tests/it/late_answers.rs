@@ -26,6 +26,7 @@ use crate::wrapper::Methods;
 const TOO_LATE: StoreFault = StoreFault::Slow(std::time::Duration::from_millis(3_500));
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_whose_answers_are_late_serves_or_the_others_do() {
     let slow = [3_500, 1_200, 3_000, 4_900].map(|ms| StoreFault::Slow(ms * MS));
     for fault in first_of(2, slow.into_iter().chain([StoreFault::LostReplies { one_in: 1 }])) {
@@ -42,6 +43,7 @@ fn a_replica_whose_answers_are_late_serves_or_the_others_do() {
 
 /// The older replica would win the partition, and no gossip tells it that the other has the store.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_that_hears_no_answer_loses_its_shards_also_in_a_partition() {
     let mut replicas = started_in_order(2, None);
     replicas.world.partition(&[0], &[1]);
@@ -187,6 +189,7 @@ async fn with_late_replica(profile: Profile, check: impl AsyncFnOnce(&Postgres, 
 
 /// P is 2 s here, so each heartbeat is answered within its timeout, and yet the terms expire before the next answer.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn on_postgres_the_shards_of_a_replica_with_late_answers_go_to_another() {
     skip_without!(POSTGRES);
     with_late_replica(Profile::Local, async |_, late, marks| {
@@ -201,6 +204,7 @@ async fn on_postgres_the_shards_of_a_replica_with_late_answers_go_to_another() {
 
 /// A login takes several late answers, which leaves the first call on a new connection too little time.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn all_keys_are_served_after_a_replica_with_late_answers_has_lost_its_connections() {
     skip_without!(POSTGRES);
     with_late_replica(Profile::Lan, async |server, _, marks| {

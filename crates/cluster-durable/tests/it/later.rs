@@ -70,6 +70,7 @@ fn with_backlog(shards: u32, rate: u32) -> Fleet {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_burst_of_timers_gets_half_of_the_rate_beside_a_backlog() {
     let mut fleet = with_backlog(64, 10_000);
     fleet.ask("a", &vec![send("sum", &[append("x")], 3 * S); 1_000]).unwrap();
@@ -78,6 +79,7 @@ fn a_burst_of_timers_gets_half_of_the_rate_beside_a_backlog() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_message_of_a_slow_handler_passes_a_backlog_also_at_a_low_rate() {
     for rate in [10_000, 100] {
         let mut fleet = with_backlog(1, rate);
@@ -91,6 +93,7 @@ fn the_message_of_a_slow_handler_passes_a_backlog_also_at_a_low_rate() {
 
 /// It grows just faster than late messages are read, so a scan without an end would only ever see young ones.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_backlog_that_keeps_growing_shows_in_health() {
     let mut fleet = Fleet::with(|settings| settings.messages_per_second = 1_000);
     for _ in 0..900 {
@@ -101,6 +104,7 @@ fn a_backlog_that_keeps_growing_shows_in_health() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_backlog_of_one_key_does_not_delay_the_timers_of_its_shard() {
     let mut fleet = with_backlog(4, 10_000);
     for round in 1..=10 {
@@ -115,6 +119,7 @@ fn the_backlog_of_one_key_does_not_delay_the_timers_of_its_shard() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_message_that_fails_backs_off_is_shown_and_is_applied_once_it_can_be() {
     let mut fleet = Fleet::new();
     let picky = send("b", &[append("!"), Step::Require("key".into())], Duration::ZERO);

@@ -50,6 +50,7 @@ fn a_page_has_every_key_that_was_written_before_it_although_a_stale_server_answe
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn postgres_reads_only_a_pages_rows_beside_a_larger_group_and_lists_without_its_index_too() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -70,6 +71,7 @@ async fn postgres_reads_only_a_pages_rows_beside_a_larger_group_and_lists_withou
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn postgres_pages_through_a_new_backlog_without_a_scan_and_finds_and_counts_its_few_failures_in_one() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -111,6 +113,7 @@ fn record(value: &impl Serialize) -> Bytes {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn the_view_shows_each_state_as_json_and_a_damaged_one_as_null() {
     skip_without!(POSTGRES);
     let text = |len| "é\"\\\n<".repeat(len);

@@ -116,12 +116,14 @@ async fn long_and_short_messages_arrive_in_order(url: &str) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn sqlite_carries_them() {
     let dir = tempfile::tempdir().unwrap();
     long_and_short_messages_arrive_in_order(&format!("sqlite:{}/a.db", dir.path().display())).await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn postgres_carries_them() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();

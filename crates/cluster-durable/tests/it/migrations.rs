@@ -26,6 +26,7 @@ async fn restore(server: &Postgres, options: &str) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn nodes_that_start_together_migrate_a_database_of_0_5_0_and_leave_its_format() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -47,6 +48,7 @@ async fn nodes_that_start_together_migrate_a_database_of_0_5_0_and_leave_its_for
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn migrations_that_end_while_a_node_inspects_the_database_are_not_taken_for_lost_tables() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -71,6 +73,7 @@ async fn migrations_that_end_while_a_node_inspects_the_database_are_not_taken_fo
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_dump_without_procedures_or_without_rows_is_repaired() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -98,6 +101,7 @@ const DAMAGES: [(&str, &str); 7] = [
 ];
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn lost_tables_and_rows_of_postgres_are_named_and_never_served_as_empty() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -122,6 +126,7 @@ async fn lost_tables_and_rows_of_sqlite_are_named_and_never_served_as_empty() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn the_manuals_migrations_and_grants_suffice_for_a_user_who_may_not_create() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -158,6 +163,7 @@ async fn the_manuals_migrations_and_grants_suffice_for_a_user_who_may_not_create
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_user_with_the_rights_of_0_5_0_needs_no_grant_to_record_a_version() {
     skip_without!(POSTGRES);
     let grant = "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO";
@@ -174,6 +180,7 @@ async fn a_user_with_the_rights_of_0_5_0_needs_no_grant_to_record_a_version() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_user_of_0_6_0_who_may_not_migrate_is_told_the_file_and_then_needs_no_grant() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -196,6 +203,7 @@ async fn a_user_of_0_6_0_who_may_not_migrate_is_told_the_file_and_then_needs_no_
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_search_path_keeps_its_tables_with_a_warning_and_an_option_selects_a_schema_of_ones_own() {
     skip_without!(POSTGRES);
     let (log, _guard) = Log::capture();
@@ -217,6 +225,7 @@ async fn a_search_path_keeps_its_tables_with_a_warning_and_an_option_selects_a_s
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn two_clusters_on_one_group_are_reported() {
     let (log, _guard) = Log::capture();
     let dir = tempfile::tempdir().unwrap();

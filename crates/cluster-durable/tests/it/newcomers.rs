@@ -31,6 +31,7 @@ fn before_one_that_advertises(count: usize, address: fn(SocketAddr) -> SocketAdd
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn health_names_a_stray_process_that_holds_the_shards_and_both_of_its_remedies_work() {
     for is_stopped in [true, false] {
         let mut replicas = Replicas::of(1, None);
@@ -55,6 +56,7 @@ fn health_names_a_stray_process_that_holds_the_shards_and_both_of_its_remedies_w
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_process_that_cannot_be_dialled_stays_out_and_holds_up_no_rollout() {
     let nobodys: fn(SocketAddr) -> SocketAddr = |_| ([192, 168, 1, 7], 7946).into();
     for address in [nobodys, |of_a_server| of_a_server] {

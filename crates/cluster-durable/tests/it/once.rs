@@ -7,6 +7,7 @@ use cluster_testkit::StoreFault;
 use crate::fleet::{Fleet, LATENCY, MS, S, Step, append};
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_crash_or_a_pause_at_any_moment_of_a_request_applies_it_once() {
     for moment in (0..20).step_by(3) {
         for is_crash in [true, false] {

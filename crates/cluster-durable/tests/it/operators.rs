@@ -103,6 +103,7 @@ fn a_retry_runs_only_its_message_and_a_drop_none() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_retry_or_a_drop_at_any_moment_of_a_messages_own_attempt_counts_once() {
     let mut fleet = Fleet::new();
     let mut outcomes = std::collections::BTreeSet::new();
@@ -207,6 +208,7 @@ fn a_wrong_request_is_refused_with_what_is_allowed() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_lag_is_the_age_of_the_oldest_message_in_every_scrape_until_that_is_applied() {
     for is_failing in [false, true] {
         let mut fleet = Fleet::new();
@@ -266,6 +268,7 @@ fn slow_commits_are_blamed_on_the_store_also_for_late_messages() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_key_with_four_thousand_requests_a_second_is_named() {
     let mut fleet = Fleet::new();
     let mut has_been_named = false;
@@ -310,6 +313,7 @@ fn the_layers_metrics_are_on_the_page_and_every_sample_is_still_in_the_table() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_locked_table_is_blamed_on_the_store_and_on_no_message_or_key() {
     let mut fleet = Fleet::without_servers(SHARDS, MS, Methods::All);
     let is_locked = Arc::new(AtomicBool::new(false));

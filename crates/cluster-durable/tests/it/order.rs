@@ -24,6 +24,7 @@ pub(crate) fn pair(latency: Duration, methods: Methods) -> (Fleet, [String; 2]) 
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn no_clock_delays_a_plain_message() {
     for methods in Methods::BOTH {
         for (node, step_ms) in [(1, 45_000), (1, -45_000), (2, 45_000), (2, -3_600_000)] {
@@ -52,6 +53,7 @@ fn no_clock_delays_a_message_whose_hint_is_lost_or_its_repeat() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_messages_from_one_key_to_another_keep_their_order() {
     for methods in Methods::BOTH {
         for (handler, apart) in [(150 * MS, 100 * MS), (20 * MS, MS), (Duration::ZERO, 3 * MS)] {
@@ -167,6 +169,7 @@ impl Entity for Counted {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_join_and_an_orderly_stop_let_running_messages_end_and_delay_no_request() {
     for (is_join, call) in first_of(2, [(true, S), (false, S), (false, 3 * S)]) {
         let mut fleet = Fleet::without_servers(32, 2 * MS, Methods::All);

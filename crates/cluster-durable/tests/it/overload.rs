@@ -23,6 +23,7 @@ fn disturbed(fleet: &mut Fleet, load: impl Future<Output = Outcomes>, fault: Sto
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn look_ups_recover_from_a_stall_while_the_load_goes_on() {
     // That is 60 % of what 128 look-ups in a call allow.
     for (latency, rate) in first_of(1, [(200 * MS, 192), (50 * MS, 768)]) {
@@ -43,6 +44,7 @@ fn limit_writes(fleet: &Fleet, per_second: u32) {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_store_that_is_offered_too_much_answers_what_it_can_and_the_rest_is_overloaded() {
     for (latency, timeout) in first_of(2, [(2 * MS, 5 * S), (200 * MS, 20 * S), (40 * MS, 5 * S), (2 * MS, 2 * S)]) {
         let mut fleet = Fleet::on(latency, Methods::All);
@@ -81,6 +83,7 @@ fn an_overloaded_store_has_its_goodput_back_within_ten_seconds_of_any_fault() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn while_the_store_refuses_writes_no_shard_is_reloaded_and_new_requests_are_certain() {
     let mut fleet = Fleet::new();
     let loads = fleet.health(1).shard_stats[0].loads;
@@ -94,6 +97,7 @@ fn while_the_store_refuses_writes_no_shard_is_reloaded_and_new_requests_are_cert
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn while_the_store_is_down_look_ups_are_refused_with_its_error_and_not_as_overloaded() {
     let mut fleet = Fleet::on(40 * MS, Methods::All);
     let load = offer_writes(fleet.caller.clone(), 100, 8, S);
@@ -103,6 +107,7 @@ fn while_the_store_is_down_look_ups_are_refused_with_its_error_and_not_as_overlo
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_node_that_alone_has_lost_the_store_gives_its_shards_to_the_others() {
     for fault in [StoreFault::Down, StoreFault::ReadOnly, StoreFault::Slow(60 * S)] {
         let mut fleet = Fleet::new();

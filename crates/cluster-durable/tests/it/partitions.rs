@@ -61,6 +61,7 @@ fn in_a_partition_the_larger_side_serves_and_of_equal_halves_one() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_partition_in_one_direction_is_settled_too() {
     for (from, to) in [(&[0][..], &[1, 2][..]), (&[1, 2], &[0])] {
         let mut replicas = started_in_order(3, None);
@@ -71,6 +72,7 @@ fn a_partition_in_one_direction_is_settled_too() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn of_two_nodes_with_a_broken_path_the_younger_gives_way() {
     let mut replicas = started_in_order(4, None);
     replicas.world.partition(&[1], &[2]);
@@ -79,6 +81,7 @@ fn of_two_nodes_with_a_broken_path_the_younger_gives_way() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_path_that_has_healed_is_soon_used_again() {
     for seconds in first_of(1, [12, 20]) {
         let mut replicas = started_in_order(3, None);
@@ -94,6 +97,7 @@ fn a_path_that_has_healed_is_soon_used_again() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_side_that_gave_way_does_not_win_by_growing_but_takes_over_if_the_other_ends() {
     let mut replicas = started_in_order(3, None);
     replicas.world.partition(&[0, 1], &[2]);
@@ -107,6 +111,7 @@ fn the_side_that_gave_way_does_not_win_by_growing_but_takes_over_if_the_other_en
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn planted_trust_in_silence_is_found() {
     let mut replicas = started_in_order(4, Some(Bug::TrustsSilence));
     replicas.world.partition(&[1, 2], &[0, 3]);
@@ -116,6 +121,7 @@ fn planted_trust_in_silence_is_found() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn nodes_that_never_reach_each_other_name_the_port() {
     let mut replicas = Replicas::of(1, None);
     replicas.start(1);
@@ -130,6 +136,7 @@ fn nodes_that_never_reach_each_other_name_the_port() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_node_that_loses_only_the_store_gives_way_and_is_unready() {
     for fault in first_of(1, [StoreFault::Down, StoreFault::ReadOnly, StoreFault::Slow(30 * S)]) {
         let mut replicas = started_in_order(3, None);
@@ -145,6 +152,7 @@ fn a_node_that_loses_only_the_store_gives_way_and_is_unready() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_node_is_unready_as_soon_as_its_terms_have_run_out() {
     for fault in [StoreFault::Down, StoreFault::Slow(30 * S)] {
         let mut replicas = started_in_order(2, None);
@@ -171,11 +179,13 @@ fn outage_moves_nothing(bug: Option<Bug>) -> bool {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn after_an_outage_of_the_store_all_have_time_to_renew() {
     assert!(outage_moves_nothing(None));
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_planted_eviction_after_an_outage_is_found() {
     assert!(!outage_moves_nothing(Some(Bug::EvictsAfterOutage)));
 }
@@ -192,6 +202,7 @@ fn assert_goodput_is_back_within_5_s(replicas: &mut Replicas) {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn goodput_is_back_within_5_s_after_any_outage_of_the_store() {
     let mut replicas = Replicas::of(3, None);
     for fault in first_of(1, [StoreFault::Down, StoreFault::ReadOnly]) {
@@ -205,6 +216,7 @@ fn goodput_is_back_within_5_s_after_any_outage_of_the_store() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn after_an_outage_also_the_replicas_without_a_share_are_ready_at_once() {
     for outage in first_of(1, [20, 35, 50]) {
         let mut replicas = Replicas::empty(None);
@@ -233,6 +245,7 @@ fn nodes_that_start_before_their_store_wait_for_it() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn all_shards_are_served_again_after_a_restore_that_names_other_owners() {
     let mut replicas = Replicas::of(2, None);
     let backup = replicas.store.inspect(Tables::clone);

@@ -31,6 +31,7 @@ async fn is_refused(store: &dyn Store) -> bool {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_new_password_is_read_from_a_file_or_a_callback_and_an_old_one_is_seldom_tried() {
     skip_without!(POSTGRES);
     let server = server().await;
@@ -70,6 +71,7 @@ async fn a_new_password_is_read_from_a_file_or_a_callback_and_an_old_one_is_seld
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_password_file_is_read_as_any_editor_saves_it_and_is_named_if_it_is_wrong() {
     skip_without!(POSTGRES);
     let server = server().await;
@@ -94,6 +96,7 @@ async fn a_password_file_is_read_as_any_editor_saves_it_and_is_named_if_it_is_wr
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_program_can_tell_the_causes_of_a_failed_start_apart() {
     skip_without!(POSTGRES);
     let mut server = server().await;

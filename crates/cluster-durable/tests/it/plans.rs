@@ -88,6 +88,7 @@ async fn use_one_key(store: &dyn Store, group: Group) -> io::Result<()> {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn no_statement_scans_a_table_whatever_analyze_has_seen() {
     skip_without!(POSTGRES);
     let mut server = Postgres::new().await.unwrap();

@@ -23,6 +23,7 @@ fn slowest_since(replicas: &Replicas, since: tokio::time::Instant) -> Duration {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn replicas_scale_to_ten_one_none_and_three_without_a_failed_request() {
     let mut replicas = Replicas::of(1, None);
     let began = replicas.now();
@@ -61,6 +62,7 @@ fn a_rollout_that_starts_new_ones_first_fails_no_request() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_release_that_cannot_load_stays_unready_and_fails_no_request() {
     let mut replicas = Replicas::of(3, None);
     replicas.world.start(3, &[]);
@@ -89,6 +91,7 @@ fn the_shards_of_a_killed_process_are_served_within_200_ms_also_by_the_last_surv
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_shards_of_lost_machines_and_paused_processes_are_served_within_a_second_after_the_budget() {
     for (count, lost, is_pause) in
         first_of(2, [(3, &[0][..], true), (3, &[0, 2], false), (2, &[0], false), (12, &[0, 4, 5], false)])
@@ -114,6 +117,7 @@ fn the_shards_of_lost_machines_and_paused_processes_are_served_within_a_second_a
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_pause_within_the_budget_moves_no_shard() {
     let mut replicas = Replicas::of(3, None);
     let began = replicas.now();
@@ -126,6 +130,7 @@ fn a_pause_within_the_budget_moves_no_shard() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_process_whose_application_hangs_is_replaced_although_membership_hears_it() {
     let mut replicas = Replicas::empty(None);
     replicas.world.run_handlers_in_application();
@@ -160,6 +165,7 @@ fn a_sole_process_that_was_killed_is_replaced_at_once_in_its_place_and_after_the
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_replacement_of_a_lost_machine_may_have_its_name() {
     let mut replicas = Replicas::of(3, None);
     replicas.world.partition(&[0], &[1, 2]);
@@ -173,6 +179,7 @@ fn the_replacement_of_a_lost_machine_may_have_its_name() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn lost_machines_leave_no_problem_behind() {
     let mut replicas = Replicas::of(3, None);
     replicas.world.partition(&[0, 1], &[2]);
@@ -183,6 +190,7 @@ fn lost_machines_leave_no_problem_behind() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_killed_replica_is_forgotten_although_rollouts_replace_all_that_saw_it_end() {
     let mut replicas = Replicas::of(3, None);
     replicas.spacing = S;
@@ -199,6 +207,7 @@ fn a_killed_replica_is_forgotten_although_rollouts_replace_all_that_saw_it_end()
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn clocks_that_are_an_hour_off_change_nothing() {
     let mut replicas = Replicas::of(3, None);
     let began = replicas.now();
@@ -228,11 +237,13 @@ impl Entity for Visits {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_group_that_only_some_replicas_add_later_shares_their_heartbeats_and_answers_a_member_without_a_store() {
     add_a_group(3, |store, _| Arc::clone(store));
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_group_may_have_its_own_connections_to_the_same_database() {
     add_a_group(5, |_, replicas| Arc::new(replicas.store.pool(4)));
 }
@@ -272,6 +283,7 @@ fn add_a_group(rows: usize, store_for: impl Fn(&Arc<dyn Store>, &Replicas) -> Ar
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn thousands_of_shards_are_claimed_and_a_slow_store_still_renews_the_terms() {
     let mut replicas = Replicas::empty(None);
     replicas.shards = 2_500;
@@ -286,6 +298,7 @@ fn thousands_of_shards_are_claimed_and_a_slow_store_still_renews_the_terms() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_last_survivors_requests_to_lost_machines_end_with_their_eviction() {
     for lost in [&[1, 2][..], &[1, 2, 3]] {
         let mut replicas = Replicas::of(lost.len() + 1, None);

@@ -28,6 +28,7 @@ pub(crate) async fn until(holds: impl AsyncFn() -> bool) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn postgres_is_created_once_conforms_outlasts_a_crash_and_refuses_a_newer_format() {
     skip_without!(POSTGRES);
     let mut server = Postgres::new().await.unwrap();
@@ -80,6 +81,7 @@ async fn a_heartbeat_waits_neither_for_the_locks_of_other_calls_nor_for_their_co
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn erasures_do_not_deadlock_with_the_sweep_that_finishes_earlier_ones() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -142,6 +144,7 @@ pub(crate) async fn start_pgbouncer(server: &Postgres) -> tokio::process::Child 
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn it_conforms_behind_pgbouncer_in_transaction_mode() {
     skip_without!(POSTGRES, PGBOUNCER);
     let server = Postgres::new().await.unwrap();
@@ -157,6 +160,7 @@ async fn it_conforms_behind_pgbouncer_in_transaction_mode() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn tls_checks_the_authority_and_the_name_and_never_falls_back() {
     skip_without!(POSTGRES, OPENSSL);
     let pki = Openssl::new();
@@ -218,6 +222,7 @@ async fn the_statements_of_the_manual_list_and_delete_failing_messages() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn calls_that_are_given_up_while_the_standby_is_down_leave_no_backends() {
     skip_without!(POSTGRES);
     let mut server = Postgres::new().await.unwrap();
@@ -283,6 +288,7 @@ async fn a_process_that_stops_in_mid_commit_holds_no_lock() {
 
 /// PostgreSQL then only warns, and reports success.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_commit_fails_if_its_wait_for_the_standby_is_cut_short() {
     skip_without!(POSTGRES);
     let mut server = Postgres::new().await.unwrap();
@@ -306,6 +312,7 @@ async fn a_commit_fails_if_its_wait_for_the_standby_is_cut_short() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_host_that_hangs_does_not_hide_the_other() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();

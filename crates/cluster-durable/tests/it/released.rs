@@ -110,6 +110,7 @@ async fn import_and_check(url: &str) {
 const REPLICAS: &str = "SELECT string_agg(name, ' ') FROM durable_nodes";
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_replica_takes_over_a_sqlite_file_of_0_6_0() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a");
@@ -126,6 +127,7 @@ async fn exports_of_0_6_0_are_imported_into_sqlite() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_replica_takes_over_a_postgres_database_of_0_6_0_and_another_schema_takes_its_exports() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();

@@ -341,6 +341,7 @@ fn a_raised_version_removes_a_field_from_states_and_timers() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn an_older_newcomer_reports_its_groups_later_version_and_stays_unready_if_it_may_wait() {
     for waits_for_store in [true, false] {
         let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);

@@ -45,6 +45,7 @@ async fn start_unready(url: &str, words: &str) -> (Node, String) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_replica_that_lacks_any_one_of_the_manuals_grants_is_unready_and_takes_no_shard() {
     skip_without!(POSTGRES);
     let (server, url) = server().await;
@@ -58,6 +59,7 @@ async fn a_replica_that_lacks_any_one_of_the_manuals_grants_is_unready_and_takes
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_replica_whose_search_path_names_a_closed_schema_waits_for_the_grant_and_creates_no_other_tables() {
     skip_without!(POSTGRES);
     let (server, url) = server().await;
@@ -85,6 +87,7 @@ async fn a_replica_whose_search_path_names_a_closed_schema_waits_for_the_grant_a
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_closed_schema_behind_the_users_own_is_another_programs() {
     skip_without!(POSTGRES);
     let (server, url) = server().await;
@@ -95,6 +98,7 @@ async fn a_closed_schema_behind_the_users_own_is_another_programs() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn the_grants_that_health_names_suffice_without_a_restart() {
     skip_without!(POSTGRES);
     let (server, url) = server().await;
@@ -117,6 +121,7 @@ async fn the_grants_that_health_names_suffice_without_a_restart() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_replica_is_unready_while_a_table_refuses_commits_for_another_reason() {
     skip_without!(POSTGRES);
     let (server, url) = server().await;

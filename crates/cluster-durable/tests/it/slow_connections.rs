@@ -36,6 +36,7 @@ async fn until_it_answers_within(limit: Duration, store: &dyn Store) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_replica_is_back_after_a_slow_login_and_health_names_that_step() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -51,6 +52,7 @@ async fn a_replica_is_back_after_a_slow_login_and_health_names_that_step() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_replica_starts_although_its_password_is_slow_and_health_names_that_step() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -101,6 +103,7 @@ async fn attempts_that_hang_are_bounded_and_end_with_their_store() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_connection_that_leaves_its_first_call_too_little_time_serves_the_next() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -112,6 +115,7 @@ async fn a_connection_that_leaves_its_first_call_too_little_time_serves_the_next
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_migration_that_takes_longer_than_a_call_is_resumed_by_the_next() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
@@ -123,6 +127,7 @@ async fn a_migration_that_takes_longer_than_a_call_is_resumed_by_the_next() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_group_opens_although_each_attempt_has_time_for_only_one_call() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();

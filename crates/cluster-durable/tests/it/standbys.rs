@@ -120,6 +120,7 @@ async fn pair() -> (Postgres, Postgres) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_former_primary_that_starts_again_costs_no_acknowledged_write() {
     skip_without!(POSTGRES);
     let (mut former, promoted) = pair().await;
@@ -152,6 +153,7 @@ async fn a_former_primary_that_starts_again_costs_no_acknowledged_write() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn timers_are_applied_once_through_a_switch_over() {
     skip_without!(POSTGRES);
     let (former, promoted) = pair().await;
@@ -175,6 +177,7 @@ async fn timers_are_applied_once_through_a_switch_over() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_pooler_that_sends_reads_to_a_lagging_standby_costs_no_write_and_no_start() {
     skip_without!(POSTGRES);
     let (primary, standby) = pair().await;
@@ -220,6 +223,7 @@ async fn a_message_that_the_standby_lacks_is_not_handed_out() {
 
 /// A message that sends to the group would fail if the group were denied. After an error, it waits in its place.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_former_primary_does_not_deny_a_group_that_its_successor_has_created() {
     skip_without!(POSTGRES);
     let (former, promoted) = pair().await;
@@ -236,6 +240,7 @@ async fn a_former_primary_does_not_deny_a_group_that_its_successor_has_created()
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn of_two_servers_that_accept_writes_the_promoted_one_is_used() {
     skip_without!(POSTGRES);
     let (former, promoted) = pair().await;

@@ -13,6 +13,7 @@ use crate::postgres::until;
 const AWAITED: &str = "durable_store_awaited";
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_node_waits_unready_for_its_database_and_says_why() {
     skip_without!(POSTGRES);
     let mut server = Postgres::new().await.unwrap();
@@ -30,6 +31,7 @@ async fn a_node_waits_unready_for_its_database_and_says_why() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_waiting_node_takes_no_shard_and_leaves_in_order_or_shows_a_late_refusal() {
     let mut fleet = Fleet::with(|settings| settings.waits_for_store = true);
     assert!(matches!(fleet.start_with(2, Texts::<1>, SHARDS + 1), Err(DurableError::Store(_))));

@@ -89,6 +89,7 @@ fn handlers_in_outage(fault: StoreFault, bug: Option<Bug>) -> Vec<usize> {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_without_its_database_passes_no_request_to_a_copy() {
     for fault in [StoreFault::Down, StoreFault::ReadOnly, StoreFault::Slow(30 * S)] {
         assert_eq!(handlers_in_outage(fault, None), [FAILED], "{fault:?}");
@@ -121,6 +122,7 @@ fn a_preview_does_not_trust_copied_rows_even_if_a_later_copy_has_higher_beats() 
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_that_starts_or_restarts_without_its_database_passes_no_request_on() {
     let (mut replicas, _copy) = with_preview(None);
     replicas.store.set_fault(Some(StoreFault::Down));
@@ -137,6 +139,7 @@ fn a_replica_that_starts_or_restarts_without_its_database_passes_no_request_on()
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn an_evicted_replica_reaches_only_its_true_peers_until_and_after_it_has_a_new_row() {
     let (mut replicas, _copy) = with_preview(None);
     replicas.pools[&0].set_pool_fault(Some(StoreFault::Down));
@@ -154,6 +157,7 @@ fn an_evicted_replica_reaches_only_its_true_peers_until_and_after_it_has_a_new_r
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_without_its_database_follows_a_rollout_of_all_its_peers() {
     let (mut replicas, _copy) = with_preview(None);
     replicas.pools[&0].set_pool_fault(Some(StoreFault::Down));
@@ -194,6 +198,7 @@ fn a_stranger_gets_no_requests_by_taking_the_name_of_a_server() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_that_shuts_down_calls_its_peer_but_no_stranger_who_takes_that_name() {
     for (stranger, is_orderly) in [(1, false), (1, true), (PREVIEW, false), (PREVIEW, true)] {
         let mut replicas = production(None);
@@ -355,6 +360,7 @@ fn a_member_that_only_calls_stays_with_its_database_through_an_outage_and_a_rede
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_member_that_only_calls_and_finds_two_databases_calls_neither_until_it_is_replaced() {
     let (original, copy) = (&[0, 1][..], &[PREVIEW][..]);
     for (stopped, left) in [(copy, original), (original, copy)] {

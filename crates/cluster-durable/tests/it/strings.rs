@@ -209,6 +209,7 @@ async fn try_one(group: &str, string: &str) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn each_string_leads_where_it_leads_psql_or_names_its_change() {
     if let Ok(task) = std::env::var(TO_TRY) {
         let (group, string) = task.split_once(' ').unwrap();

@@ -86,6 +86,7 @@ async fn contents(url: &str, name: &str) -> Option<(u32, Vec<Option<store::Bytes
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_group_goes_from_store_to_store_whole_and_leaves_its_neighbours_alone() {
     skip_without!(POSTGRES);
     let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::new().await.unwrap());
@@ -121,6 +122,7 @@ async fn an_import_that_does_not_end_leaves_nothing_that_can_be_served() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn an_import_into_postgres_that_does_not_end_leaves_nothing_either() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();

@@ -107,6 +107,7 @@ fn a_cancelled_timer_never_runs_although_it_has_been_read() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn an_erased_message_never_runs_and_a_later_one_does() {
     let texts = race(&Step::Erase, None);
     assert!(texts.iter().all(|text| text == "|"), "{texts:?}");
@@ -166,6 +167,7 @@ async fn postgres_withdraws_messages_without_its_index_too_and_gets_a_dropped_vi
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn on_postgres_the_sweep_finishes_a_large_erasure_and_spares_later_replies() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();

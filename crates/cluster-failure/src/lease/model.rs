@@ -166,21 +166,25 @@ impl Leases {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn three_voters_never_elect_two() {
     Leases::three(sized(1, 2)).holds("three voters");
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn five_voters_never_elect_two() {
     Leases::five(sized(1, 2)).holds("five voters");
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn voters_without_disks_and_with_mixed_profiles_never_elect_two() {
     Leases::forgetful(sized(1, 2)).holds("no disks");
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn rivals_with_mixed_profiles_do_not_keep_step_for_ever() {
     let mut model = Leases::forgetful(3);
     model.kinds.retain(|kind| matches!(kind, Fault::Delay | Fault::Drift(_)));
@@ -189,6 +193,7 @@ fn rivals_with_mixed_profiles_do_not_keep_step_for_ever() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn nodes_whose_rosters_differ_never_elect_two() {
     Leases::differing(1).holds("differing rosters");
 }
@@ -203,6 +208,7 @@ fn full_size() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_checker_finds_each_planted_bug() {
     for (bug, broken) in first_of(
         1,

@@ -299,6 +299,7 @@ fn batch_means(beats: usize, seed: u64, score: impl Fn(&PhiAccrualDetector, Inst
 const BAND: f64 = 3.29;
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn test_phi_statistical_properties() {
     for (threshold, probability) in pairs(MISTAKES).filter(|(threshold, _)| *threshold <= 4.0) {
         let mistake = |detector: &PhiAccrualDetector, last: Instant, deviate: f64| {
@@ -313,6 +314,7 @@ fn test_phi_statistical_properties() {
 /// Wrong suspicions beyond phi 4 are too rare to wait for. So the arrivals are drawn from a distribution shifted
 /// towards the threshold, and each wrong suspicion is weighted by how much rarer it really is (importance sampling).
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn mistakes_beyond_phi_four_are_as_rare_as_theory_says() {
     for (threshold, probability) in pairs(MISTAKES).filter(|(threshold, _)| *threshold > 4.0) {
         let shift = (2.0 * threshold * std::f64::consts::LN_10).sqrt() * 0.9;

@@ -253,6 +253,7 @@ proptest! {
 
     /// Whatever arrives in whatever order, the core neither panics nor spins, and incarnations never decrease.
     #[test]
+    #[cfg_attr(not(long_tests), ignore = "long")]
     fn no_sequence_of_inputs_breaks_the_core(inputs in prop::collection::vec(any_input(), 1..80)) {
         let mut hand = Hand::with(&["a", "b", "c", "d"]);
         let mut known: std::collections::BTreeMap<String, Incarnation> = std::collections::BTreeMap::new();

@@ -45,6 +45,7 @@ async fn they_link(a: &Credentials, b: &Credentials) {
 
 /// Covers each kind of key for a root, its intermediate authority and members, and each way to name members.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn members_of_anybodys_authority_link() {
     skip_without!(OPENSSL);
     let files = Openssl::new();
@@ -368,6 +369,7 @@ async fn a_key_need_not_leave_its_hardware() {
 
 /// Members' signatures travel in datagrams.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_key_that_is_too_long_for_gossip_is_refused() {
     skip_without!(OPENSSL);
     let files = Openssl::new();

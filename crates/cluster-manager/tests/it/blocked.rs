@@ -11,6 +11,7 @@ use crate::handle::{about, until};
 const BLOCKED_FOR: Duration = Duration::from_secs(20);
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn an_application_that_blocks_its_runtime_for_20_s_is_suspected_by_nobody() {
     let authority = Cluster::local_authority("test").expect("an authority");
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -45,6 +45,7 @@ async fn until_lookup_fails(node: &Cluster) -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_node_is_ready_once_a_stale_record_is_gone() {
     let dir = tempfile::tempdir().expect("a directory");
     let (path, silent) = (dir.path().join("seeds"), std::net::UdpSocket::bind("127.0.0.1:0").expect("a port"));
@@ -58,6 +59,7 @@ async fn a_node_is_ready_once_a_stale_record_is_gone() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_fixed_list_is_retried_until_a_node_answers() {
     let authority = authority();
     let later = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port");
@@ -112,6 +114,7 @@ async fn two_clusters_become_one_when_one_is_told_of_the_other() {
 
 /// A member leaves, and another one with a new name takes its address: a list with that address still leads there.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_new_node_at_the_address_of_a_left_member_is_discovered() {
     let authority = authority();
     let gone = Cluster::local("gone", &authority).start().await.expect("it starts");
@@ -274,6 +277,7 @@ mod dns {
     const LOOPBACK: Ipv4Addr = Ipv4Addr::LOCALHOST;
 
     #[tokio::test]
+    #[cfg_attr(not(long_tests), ignore = "long")]
     async fn addresses_and_services_are_found_with_their_ports_and_errors_are_reported() {
         let service = |port, target: &str| RData::SRV(SRV::new(0, 0, port, name(target)));
         let records = vec![

@@ -53,6 +53,7 @@ fn clusters_of_many_sizes_meet_and_say_joined_once() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_crash_is_declared_by_all_between_5_and_7_seconds_after_it() {
     for (n, seed) in [(2, 1), (3, 2), (5, 3), (11, 7), (12, 8), (16, 4), (16, 5), (40, 6), (100, 9)] {
         let mut world = met(n, seed, WorldConfig::default());
@@ -73,6 +74,7 @@ fn a_crash_is_declared_by_all_between_5_and_7_seconds_after_it() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_pause_of_five_seconds_is_forgiven_and_the_paused_one_accuses_nobody() {
     for seed in 0..10 {
         let mut world = met(16, seed, WorldConfig::default());
@@ -92,6 +94,7 @@ fn a_pause_of_five_seconds_is_forgiven_and_the_paused_one_accuses_nobody() {
 /// With a full connection table, the system refuses three packets in ten and sends the others. That is a slow path, and
 /// no reason to suspect a member.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn sends_that_are_refused_now_and_then_accuse_nobody() {
     for n in [2, 3, 16] {
         for seed in 0..sized(1, 5) {
@@ -108,6 +111,7 @@ fn sends_that_are_refused_now_and_then_accuse_nobody() {
 /// The process runs, but no packet passes in either direction any more. The node cannot know that the others are not
 /// the ones who are gone, but it keeps its conclusions to itself, and no member has to refute them when it is back.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_lost_host_is_declared_like_a_crash_and_convinces_nobody_when_it_is_back() {
     for (n, seed) in [(5, 1), (16, 2), (60, 3)] {
         let mut world = met(n, seed, WorldConfig::default());
@@ -166,6 +170,7 @@ fn a_restart_is_seen_as_a_new_life_and_never_as_a_failure() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn fifteen_percent_loss_for_ten_minutes_fails_nobody() {
     for seed in 0..2 {
         let config = WorldConfig::default().with_loss(0.15);
@@ -206,6 +211,7 @@ fn wrongly_failed(world: &EngineWorld, since: Instant, such: impl Fn(usize, usiz
 /// A node that was isolated for so long that it declared all others failed comes back. The others trust what they hear
 /// themselves.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_node_returning_with_wrong_verdicts_convinces_no_other_member() {
     for n in [5, 16, 40] {
         let mut config = WorldConfig::default();
@@ -226,6 +232,7 @@ fn a_node_returning_with_wrong_verdicts_convinces_no_other_member() {
 
 /// A process ends without a leave but closes its links, so no link is left to probe it over.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_member_whose_links_are_closed_is_declared_all_the_same() {
     for n in [2, 3, 16, 60] {
         let mut world = met(n, 13, WorldConfig::default());
@@ -259,6 +266,7 @@ fn dead_members_are_reaped_by_all_and_the_views_converge() {
 
 /// Equal views have equal roots: nothing is pushed, and comparisons stay at their interval.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn equal_views_are_compared_once_an_interval_and_found_equal() {
     let mut world = met(40, 6, WorldConfig::default());
     world.crash(7);
@@ -274,6 +282,7 @@ fn equal_views_are_compared_once_an_interval_and_found_equal() {
 /// Gossip delivers each user broadcast once to every node, even if few nodes are linked and 15 % of the packets are
 /// lost. Meanwhile it does not delay news about members.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_broadcast_reaches_everybody_once() {
     for (n, loss) in [(2, 0.0), (16, 0.0), (60, 0.15)] {
         let mut world = met(n, 7, WorldConfig::default().with_loss(loss));

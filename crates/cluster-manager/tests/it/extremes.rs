@@ -24,6 +24,7 @@ const S: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(86_400);
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn extremes() {
     check(rows! { |x|
         to_each(async |a, to| a.request(to, Channel(x.u16), "", x.span).await);

@@ -94,6 +94,7 @@ fn last_one_declares_after(nodes: usize, swim: SwimConfig) -> Duration {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn one_vote_takes_six_pause_budgets_except_in_a_pair_or_by_a_setting() {
     let mut going_on = SwimConfig::lan();
     going_on.go_on_alone = true;
@@ -111,6 +112,7 @@ fn one_vote_takes_six_pause_budgets_except_in_a_pair_or_by_a_setting() {
 
 /// A switch restarts.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn an_outage_of_the_whole_network_fails_nobody_and_needs_no_refutation() {
     for (nodes, seed) in first_of(3, [(3, 1), (5, 2), (16, 3), (60, 4)]) {
         let mut world = met(nodes, seed, WorldConfig::default());
@@ -127,6 +129,7 @@ fn an_outage_of_the_whole_network_fails_nobody_and_needs_no_refutation() {
 
 /// Blocked for two minutes, with a millisecond in between, as in the Lifeguard paper.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_node_whose_network_calls_block_declares_no_healthy_member_failed() {
     for (span, pause) in first_of(2, [(8_192, 1), (8_192, 256), (32_768, 1), (32_768, 256), (32_768, 16_384)]) {
         let world = EngineWorld::new(WorldConfig::default(), span + pause);
@@ -136,6 +139,7 @@ fn a_node_whose_network_calls_block_declares_no_healthy_member_failed() {
 
 /// In their free moments they exchange their votes, so that none of them has concluded anything alone.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn blocked_nodes_that_hear_each_other_convict_no_healthy_one() {
     let links = LinkModel::lan().with_latency(Latency::Uniform(Duration::from_millis(1), Duration::from_millis(2)));
     let world = EngineWorld::new(WorldConfig { links, ..WorldConfig::default() }, 1);
@@ -207,6 +211,7 @@ fn a_stopped_process_is_declared_failed_if_two_observers_get_the_whole_forgery_a
 
 /// `cargo xtask sim verdicts` plays three steps on two to five nodes.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn no_schedule_of_two_steps_on_three_nodes_makes_a_false_report() {
     for (seed, schedule) in cluster_testkit::leaders::Schedule::all(3, 2).iter().enumerate().step_by(sized(23, 1)) {
         for pace in cluster_testkit::verdicts::PACES {

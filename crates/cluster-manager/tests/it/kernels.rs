@@ -46,6 +46,7 @@ fn all_know_of_a_killed_process_within_fifty_milliseconds() {
 
 /// A few seeds, for CI. `cargo xtask sim forged-ends forged-of-stopped` runs any number of seeds.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn no_forged_report_of_a_kernel_gets_a_living_process_declared_failed() {
     for name in ["forged-ends", "forged-of-stopped"] {
         let entry = entry(name).expect("it is in the catalogue");

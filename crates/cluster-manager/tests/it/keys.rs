@@ -34,6 +34,7 @@ async fn next(watch: &mut KeyWatch) -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_newcomer_catches_up_follows_changes_and_sees_keys_go_with_their_member() {
     let authority = Cluster::local_authority("test").expect("an authority");
     let a = member("a", &authority, None).await;
@@ -144,6 +145,7 @@ async fn a_shutdown_waits_for_keys_only_until_they_are_confirmed() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_client_keeps_its_keys_while_its_node_is_isolated() {
     let authority = Cluster::local_authority("test").expect("an authority");
     let a = member("a", &authority, None).await;

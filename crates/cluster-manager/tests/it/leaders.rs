@@ -132,6 +132,7 @@ fn a_leader_stays_while_the_others_restart_and_every_voter_knows_it() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_shutdown_hands_over_within_a_few_round_trips() {
     for nodes in [3, 5] {
         let (mut office, leader) = Office::elected(nodes, |_, _| {});
@@ -267,6 +268,7 @@ fn bad_rosters_and_names_are_errors_or_problems() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn with_a_roster_only_its_majority_is_good_and_ready() {
     let configure = |_, config: &mut ClusterConfig| {
         (config.roster, config.readiness) = (Some(roster(0..5)), Readiness::Majority);
@@ -307,6 +309,7 @@ fn a_voter_of_an_earlier_version_is_named_and_there_is_no_leader() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn voters_that_are_not_neighbours_link_to_each_other() {
     let mut world = engines(0, roster([0, 20, 40, 60, 79]));
     world.start_cluster(80);
@@ -316,6 +319,7 @@ fn voters_that_are_not_neighbours_link_to_each_other() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_thousand_names_cost_the_traffic_of_one() {
     let bytes = |names: usize| {
         let mut world = engines(3, roster(0..3));

@@ -66,6 +66,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn handlers_get_the_time_of_a_shutdown_and_their_senders_the_outcome() {
     let (began, mut begun) = mpsc::channel(3);
     let work = move || {

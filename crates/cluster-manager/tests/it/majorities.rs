@@ -39,6 +39,7 @@ fn ready(world: &mut StackWorld) -> Vec<usize> {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_restart_on_the_smaller_side_makes_no_majority() {
     for expect in [Some(5), None] {
         let mut world = expecting(5, expect);
@@ -55,6 +56,7 @@ fn a_restart_on_the_smaller_side_makes_no_majority() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn newcomers_on_the_smaller_side_make_no_majority() {
     // They come before the cut is noticed, or after the verdicts.
     for after in [S / 4, 15 * S] {

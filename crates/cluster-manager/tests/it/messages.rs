@@ -118,6 +118,7 @@ async fn members_talk_by_name() {
 
 /// Through the same handlers as others' messages, but without a link.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_node_talks_with_itself() {
     let authority = Cluster::local_authority("test").expect("an authority");
     let (serving, mut heard) = router();

@@ -22,6 +22,7 @@ fn known_after(world: &mut EngineWorld, nodes: usize, changed: usize, len: usize
 /// As after a rollout, when most nodes are not linked to a node that has the news. `cargo xtask sim membership --part
 /// metadata` measures larger clusters.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn simultaneous_metadata_changes_reach_all_members_within_seconds() {
     for (nodes, len) in [(16, 8), (40, 8), (40, 2_000), (100, 8)] {
         let mut world = EngineWorld::new(WorldConfig::default(), 1);
@@ -36,6 +37,7 @@ fn simultaneous_metadata_changes_reach_all_members_within_seconds() {
 
 /// An application that decides by zone or role when a member joins cannot use metadata that arrives later.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_joined_event_carries_the_metadata_of_the_new_member() {
     for seed in 0..5 {
         let nodes = 20;

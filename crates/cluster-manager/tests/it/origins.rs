@@ -89,6 +89,7 @@ fn a_liar_cannot_switch_the_proofs_off() {
 
 /// With 4,000, the list for the newcomer takes several pages.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn invented_members_own_no_key_not_even_at_a_newcomer() {
     for count in [1_000, 4_000] {
         let mut world = cluster(5, |i| i == LIAR);
@@ -123,6 +124,7 @@ fn a_lying_seed_misleads_only_those_who_join_by_its_list() {
 
 /// Most of these members are never linked to each other.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn large_clusters_of_two_versions_agree_on_owners_and_deliver_every_broadcast() {
     const NODES: usize = 60;
     for old in [0, 1, 6, 30, 54] {
@@ -141,6 +143,7 @@ fn large_clusters_of_two_versions_agree_on_owners_and_deliver_every_broadcast() 
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn proofs_cost_nothing_at_rest() {
     let [old, new] = [true, false].map(|is_old| {
         let mut world = cluster(40, |_| is_old);

@@ -26,6 +26,7 @@ fn ready(world: &mut StackWorld, i: usize) -> [bool; 3] {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn each_side_of_a_partition_is_as_ready_as_its_policy_says() {
     for (small, large, on_small, on_large) in [
         (1, 1, [true, false, true], [true, false, true]),
@@ -44,6 +45,7 @@ fn each_side_of_a_partition_is_as_ready_as_its_policy_says() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_whole_node_that_is_deaf_is_unready_in_five_seconds_and_declared_soon_after_p() {
     for nodes in [5, 16] {
         let mut world = joined(nodes);

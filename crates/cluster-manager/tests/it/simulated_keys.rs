@@ -54,6 +54,7 @@ fn holds_the_last_batch_of_the_living_alone(node: &SimNode) -> bool {
 
 /// With three observers each, some of the nodes are not neighbours.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn whole_nodes_converge_on_whole_batches_and_never_go_back() {
     Simulation::new(8)
         .named("keys")

@@ -65,6 +65,7 @@ fn a_process_that_has_lost_its_name_stays_out_when_the_name_is_free() {
 
 /// The watches are read only after the departure. Among 24 nodes, not all have a link to the writer.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_last_value_comes_before_the_departure() {
     for (nodes, earlier_writes, is_path_broken) in [(2, 0, false), (3, 5, false), (5, 5, true), (24, 5, false)] {
         let mut world = joined(nodes);

@@ -59,6 +59,7 @@ fn idle_data_connections_are_closed_after_a_minute_and_control_links_stay() {
 /// If the address of the node that dialled a link changes, the other side follows it. If the address of the dialled
 /// node changes, it still receives and answers at the address to which it is bound.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn links_outlive_an_address_that_others_see_change() {
     let mut world = StackWorld::new(StackConfig::default(), 8);
     world.start_cluster(2);

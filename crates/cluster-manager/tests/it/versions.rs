@@ -73,6 +73,7 @@ fn facts_have_arrived(world: &EngineWorld, seed: u64) {
 
 /// Joins, a metadata change, a leave, a crash and a return all work as in a cluster of one version.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn nodes_of_three_versions_are_one_cluster() {
     for seed in 0..5 {
         let mut world = mixed(seed);
@@ -218,6 +219,7 @@ fn a_newcomer_turns_nothing_on_before_it_knows_the_others() {
 /// Complete nodes, from the handle down to the packets: membership, messages, requests and streams between three
 /// versions.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn whole_nodes_of_three_versions_talk() {
     let configure_one = |i: usize, config: &mut cluster_manager::ClusterConfig| config.facts = facts(i);
     let config = StackConfig {

@@ -75,6 +75,7 @@ fn killed_at_once(nodes: usize, count: usize, seed: u64) {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn any_number_of_sixteen_may_die_at_once() {
     for count in [8, 12, 14, 15] {
         (1..=5).for_each(|seed| killed_at_once(16, count, seed));
@@ -90,12 +91,14 @@ fn half_of_a_hundred_or_nine_in_ten_may_die_at_once() {
 
 /// Few of them are linked to each other. Those that meet no others lack the votes, and take 6P.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn six_survivors_of_sixty_find_each_other() {
     (1..=sized(1, 3)).for_each(|seed| killed_at_once(60, 54, seed));
 }
 
 /// After a pause of five seconds, the first verdicts are due in 300 ms.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn nodes_that_wake_together_have_refuted_everywhere_within_a_tenth_of_a_second() {
     let (nodes, paused) = (100, 0..4);
     let mut world = joined(nodes, SwimConfig::lan(), (1, 2), 1);
@@ -121,6 +124,7 @@ fn killed_far_away(nodes: usize, swim: SwimConfig, path: (u64, u64), seed: u64) 
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_crash_over_long_paths_is_known_to_all_soon_after_p() {
     for seed in 1..=5 {
         killed_far_away(16, SwimConfig::lan(), (100, 150), seed);
@@ -148,6 +152,7 @@ fn a_crash_in_one_of_three_regions_is_known_in_all() {
 /// A judge that is stopped for 300 ms out of every 800 ms still reaches a verdict: its probes and accusations are
 /// postponed by that time, not dropped.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_busy_judge_still_judges() {
     for (nodes, seed) in [(3, 1), (5, 2), (16, 3), (64, 4)] {
         let mut world = joined(nodes, SwimConfig::lan(), (1, 2), seed);
@@ -191,6 +196,7 @@ fn cut_off_and_back(nodes: usize, away: usize, span: Duration, path: (u64, u64),
 /// The returning node has lost its links, its votes are forty seconds old, and the path is longer than the judges once
 /// allowed for.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn one_who_comes_back_convicts_nobody_and_is_refuted_by_nobody() {
     for (path, seed) in [((1, 2), 1), ((5, 10), 2), ((5, 10), 3), ((100, 150), 4)] {
         let world = cut_off_and_back(16, 1, secs(44), path, seed);
@@ -201,6 +207,7 @@ fn one_who_comes_back_convicts_nobody_and_is_refuted_by_nobody() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_third_or_half_that_comes_back_convicts_nobody() {
     let cases = [(16, 5, 44, (5, 10), 1), (16, 8, 60, (5, 10), 2), (64, 21, 60, (5, 10), 3), (64, 32, 44, (20, 40), 4)];
     for (nodes, away, span, path, seed) in first_of(2, cases) {
@@ -210,6 +217,7 @@ fn a_third_or_half_that_comes_back_convicts_nobody() {
 
 /// Absences that end before, at and after the time of a verdict.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn short_absences_convict_nobody_either() {
     for (span, seed) in [(ms(1_500), 1), (secs(3), 2), (ms(6_200), 3), (secs(7), 4), (secs(10), 5)] {
         cut_off_and_back(16, 1, span, (5, 10), seed);
@@ -249,6 +257,7 @@ fn one_dead_path(nodes: usize, span: Duration, seed: u64) {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn one_dead_path_among_a_thousand_makes_no_suspicion() {
     for (nodes, span, seed) in first_of(1, [(200, secs(sized(45, 600)), 2), (1_000, secs(45), 1)]) {
         one_dead_path(nodes, span, seed);
@@ -272,6 +281,7 @@ fn ten_crashes_are_one_change(nodes: usize) {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn ten_crashes_are_one_change_of_the_view_everywhere() {
     ten_crashes_are_one_change(200);
 }
@@ -285,6 +295,7 @@ fn ten_crashes_among_a_thousand_are_one_change_of_the_view_everywhere() {
 /// `cargo xtask sim returns` runs thousands. In 387, a liar raises the incarnation of a member that is held to be failed,
 /// and has it forgotten. In 4,249, it invents another process of such a member.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn returning_nodes_convict_nobody_even_if_one_of_them_lies() {
     for seed in first_of(1, 380..390).chain([4_249]) {
         assert_eq!(cluster_testkit::returns::run_world(seed), [""; 0], "seed {seed}");
@@ -293,6 +304,7 @@ fn returning_nodes_convict_nobody_even_if_one_of_them_lies() {
 
 /// The first sixteen link to each other, and their seed gossips none of the later joins.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_first_newcomers_of_a_surge_learn_of_the_rest_before_those_dial_anybody() {
     for seed in 1..=5 {
         let mut world = EngineWorld::new(WorldConfig { swim: SwimConfig::lan(), links: LinkModel::lan() }, seed);

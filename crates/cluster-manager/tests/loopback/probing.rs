@@ -148,6 +148,7 @@ async fn test_direct_ping_ack_over_network() {
 /// The path between two of four nodes is cut. Each reaches the other through the rest for many times the pause budget,
 /// and none is declared failed. The other nodes' probes go on as before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn test_swim_indirect_ping_real_network() {
     let mesh = Mesh::of(&["a", "b", "c", "d"]).await;
     let mut watching: Vec<_> = mesh.nodes.iter().map(Cluster::subscribe).collect();
@@ -189,6 +190,7 @@ async fn test_swim_indirect_ping_real_network() {
 /// All paths to one of four nodes are cut. The direct probe times out, and the helpers do not reach it either. The node
 /// is suspected with this evidence, and declared failed after the pause budget and not before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn test_indirect_ping_via_intermediaries() {
     let mesh = Mesh::of(&["a", "b", "c", "d"]).await;
     let mut events = mesh.nodes[0].subscribe();
@@ -215,6 +217,7 @@ async fn test_indirect_ping_via_intermediaries() {
 /// A member cannot be reached. A dial to it times out with an error that names it and leaves nothing in the pool, and
 /// membership reaches its own verdict.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn test_unreachable_target_handling() {
     let mesh = Mesh::of(&["a", "b", "c"]).await;
     let (a, b) = (&mesh.nodes[0], mesh.nodes[1].node().clone());

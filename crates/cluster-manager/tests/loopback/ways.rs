@@ -93,6 +93,7 @@ async fn a_path_that_is_dead_for_one_port_is_gone_round() {
 /// The path under a link dies while both ends are alive and heard by others: first for one pair of ports, then for all
 /// of UDP. The link is given up long before QUIC would do so, and the next one takes another path.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_link_whose_path_dies_is_replaced_by_one_that_goes_another_way() {
     let authority = authority();
     let (at_a, at_b) = (free_port(), free_port());
@@ -140,6 +141,7 @@ async fn a_link_whose_path_dies_is_replaced_by_one_that_goes_another_way() {
 /// UDP is blocked but TCP is not. The two nodes find that out, and switch to UDP when it works again, without losing a
 /// link.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn where_udp_is_blocked_packets_go_over_tcp() {
     let authority = authority();
     let place = free_port();
@@ -178,6 +180,7 @@ async fn where_udp_is_blocked_packets_go_over_tcp() {
 /// A node restarts behind an address translation that still leads to its former address. Every attempt of its peers
 /// keeps the old translation alive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_translation_that_is_out_of_date_keeps_nobody_apart() {
     let authority = authority();
     let (former, later) = (free_port(), free_port());
@@ -208,6 +211,7 @@ async fn a_translation_that_is_out_of_date_keeps_nobody_apart() {
 
 /// If a node advertises an address that cannot be dialled, both the node and the others report it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn an_address_that_cannot_be_dialled_is_reported_on_both_sides() {
     let authority = authority();
     let nowhere = free_port();
@@ -229,6 +233,7 @@ async fn an_address_that_cannot_be_dialled_is_reported_on_both_sides() {
 
 /// The reasons for a failed join that can be told apart from outside. Each has its own kind and says what to do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn reasons_for_silence_are_told_apart() {
     let authority = authority();
     let (a, b) = (start("a", &authority, None).await, start("b", &authority, None).await);
@@ -302,6 +307,7 @@ async fn a_node_of_both_families_is_reached_by_those_of_either() {
 /// A member that does not answer does not delay requests to another one. Its callers are told when their timeout is
 /// over, however many requests wait for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_silent_member_keeps_nobody_from_asking_the_others() {
     const PHASE: Duration = Duration::from_secs(5);
     const PATIENT_FOR: Duration = Duration::from_secs(2);

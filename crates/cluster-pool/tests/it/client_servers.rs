@@ -114,6 +114,7 @@ fn prop_load_distribution() {
 
 /// A server that is marked unhealthy gets no requests until its time is over, and then gets some again.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn prop_unhealthy_node_avoidance() {
     property(6, (0usize..3, prop::bool::ANY), async |(bad, in_turn)| {
         let servers = TestServer::start_all(3);
@@ -193,6 +194,7 @@ async fn a_rejected_request_is_retried_on_another_server() {
 
 /// Each kind of failure affects only the server that causes it.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn each_kind_of_bad_server_is_told_apart() {
     let servers = TestServer::start_all(2);
     let (bad, good) = (&servers[0], &servers[1]);
@@ -234,6 +236,7 @@ async fn each_kind_of_bad_server_is_told_apart() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn hosts_that_make_no_sense_are_named() {
     let server = TestServer::start();
     let app = server.client("app");

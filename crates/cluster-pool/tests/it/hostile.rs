@@ -269,6 +269,7 @@ async fn a_malformed_answer_is_reported_as_such() {
 
 /// While many callers wait for a dead peer, a caller that wants another peer is served at once.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_dead_peer_with_a_hundred_waiters_delays_nobody() {
     let prod = authority("prod");
     let mut long_dials = PoolConfig::default();

@@ -9,6 +9,7 @@ use crate::node::{Node, authority, credentials};
 use crate::speakers::{ECHO, Speaker};
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn only_a_timeout_of_a_second_counts_against_a_host_and_only_once() {
     let prod = authority("prod");
     let silent = Router::builder().on_request(ECHO, request_fn(|_, _| std::future::pending())).build().unwrap();

@@ -154,6 +154,7 @@ async fn agreed(class: LinkClass, a: &Node, b: &Node) -> [Link; 2] {
 /// both keep the dial of the smaller name. To find out which link that is, the test checks on both sides what arrives
 /// on it.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn simultaneous_dials_end_with_one_link_the_same_on_both_sides() {
     for _ in 0..5 {
         let (mut a, mut b) = crossing_pair();

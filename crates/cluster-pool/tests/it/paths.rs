@@ -180,6 +180,7 @@ async fn a_transfer_on_a_long_path_recovers_from_an_early_loss() {
 
 /// A stream that is not read uses up its own credit and no other stream's.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn eight_streams_that_nobody_reads_hold_up_nobody() {
     let pair = pair(2, path(1_000, ms(1), ms(5)), Congestion::Cubic);
     let mut stuck = Vec::new();
@@ -208,6 +209,7 @@ async fn a_large_transfer_fills_a_long_path() {
 
 /// Paths that lose packets for other reasons than a full queue, and paths that reorder them.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn there_is_a_setting_for_paths_that_lose_and_reorder() {
     let rate = async |model| rate_after(&pair(4, model, Congestion::Bbr), ms(2_000), ms(sized(200, 1_000))).await;
     let lossy = rate(path(1_000, ms(5), ms(20)).with_loss(0.01)).await;
@@ -226,6 +228,7 @@ async fn there_is_a_setting_for_paths_that_lose_and_reorder() {
 
 /// The same paths of 125 MB/s with the default setting: at least half of the best that `bbr` reaches on each.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn by_default_losses_and_reordering_without_a_queue_do_not_stop_a_transfer() {
     let lossy = path(1_000, ms(5), ms(20)).with_loss(0.01);
     let reordering = LinkModel { reorder: 0.25, ..path(1_000, ms(10), ms(20)) };

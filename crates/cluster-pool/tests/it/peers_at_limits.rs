@@ -86,6 +86,7 @@ async fn flushed_is_when_everything_has_ended() {
 
 /// A reply and a request of the greatest length that is accepted.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn the_longest_of_all_bodies_goes_there_and_back() {
     let (mut a, b) = pair(echo_router());
     let peer = a.peer(&b);

@@ -115,6 +115,7 @@ async fn ping_pong_over_tcp() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn ping_pong_over_the_simulated_network() {
     check(&play(Wire::simulated(3, LinkModel::lan()), 3).await);
     check(&play(Wire::simulated(4, LinkModel::lan().with_loss(0.1)), 4).await);

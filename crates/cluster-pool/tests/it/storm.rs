@@ -290,6 +290,7 @@ fn storm(seed: u64, bug: Option<Bug>) -> (BTreeSet<String>, usize, usize) {
 
 /// `STORMS=0..2000` chooses other seeds than the first 25.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn whatever_happens_to_links_everything_ends_once_and_nothing_is_left() {
     let seeds = std::env::var("STORMS").unwrap_or_else(|_| sized("0..3", "0..25").to_owned());
     let seeds = seeds.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));

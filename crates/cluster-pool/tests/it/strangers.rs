@@ -52,6 +52,7 @@ async fn garbage_datagrams_do_nothing() {
 
 /// A member whose process hangs right after the handshake, or a stranger with a stolen certificate.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_connection_that_says_nothing_is_ended() {
     let prod = authority("prod");
     let member = Node::fresh(&credentials(&prod, "member"));
@@ -65,6 +66,7 @@ async fn a_connection_that_says_nothing_is_ended() {
 
 /// The control stream is opened and part of a header sent, then nothing.
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_stream_that_stops_in_the_middle_is_ended_and_the_link_stays() {
     let prod = authority("prod");
     let (mut a, b) = (Node::fresh(&credentials(&prod, "a")), Node::fresh(&credentials(&prod, "b")));

@@ -145,11 +145,13 @@ async fn check_bound(reader: Reader) {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn past_the_bound_the_streams_that_a_caller_left_unread_longest_are_stopped() {
     check_bound(Reader::Caller).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn past_the_bound_the_streams_that_a_handler_left_unread_longest_are_stopped() {
     check_bound(Reader::Handler).await;
 }

@@ -30,6 +30,7 @@ async fn test_connection_dies_during_ping() {
 
 /// The other process disappears in the middle of the request without closing the connection. The silence is detected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn test_connection_fails_during_ping() {
     let mut cluster = TestCluster::new(Wire::Loopback);
     let a = cluster.node("a", Router::new(), PoolConfig::default());

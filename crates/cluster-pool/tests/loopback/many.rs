@@ -36,6 +36,7 @@ async fn ask(spoke: &TestNode, hub_name: NodeId, hub: std::net::SocketAddr, body
 /// Five hundred nodes, each with its own endpoint, connect to one node at the same time, send a request, and stay
 /// connected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn five_hundred_connections_at_once() {
     const SPOKES: usize = 500;
     let _alone = crate::MACHINE.write().await;
@@ -81,6 +82,7 @@ async fn five_hundred_connections_at_once() {
 /// Round after round, new nodes connect, send a request and stop. The node that they talk to is the same afterwards as
 /// before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn nodes_come_and_go_by_the_hundred_and_leave_nothing() {
     const ROUNDS: usize = 5;
     let _shared = crate::MACHINE.read().await;

@@ -140,12 +140,14 @@ async fn flapping(wire: Wire) {
 
 /// Connects and closes as fast as possible: no place and no link is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_storm_of_connecting_and_closing_leaves_nothing() {
     let _shared = crate::MACHINE.read().await;
     connecting(Wire::Loopback).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_storm_of_connecting_and_closing_over_tcp_leaves_nothing() {
     let _shared = crate::MACHINE.read().await;
     connecting(Wire::Tcp).await;

@@ -72,6 +72,7 @@ impl Service for Panicking {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn bad_groups_are_refused_and_a_panic_reloads_only_its_shard() {
     // With the 1.5 s of `local`, a stall of a busy machine would end every term.
     let builder = Cluster::local("a", &Cluster::local_authority("test").unwrap());

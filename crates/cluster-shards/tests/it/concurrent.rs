@@ -69,6 +69,7 @@ fn shared_requests_run_together_and_a_move_waits_for_them() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_failure_a_reload_or_a_panic_in_a_task_drops_the_state() {
     for (ask, moves) in
         [(Ask::Fail, false), (Ask::Fail, true), (Ask::Reject, false), (Ask::Reject, true), (Ask::Hang, false)]

@@ -5,6 +5,7 @@ use crate::fleet::{MS, P, S};
 
 /// 320 loads of ten queries of 100 ms, eight at a time, are 40 s of work.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn loads_that_share_a_store_end_in_the_time_of_their_work_and_first_those_with_callers() {
     let mut bank = Bank::new(320, 100 * MS, 8);
     bank.books().queries_per_load = 10;
@@ -58,6 +59,7 @@ fn loads_that_hang_hold_up_no_others() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_shard_is_given_up_only_when_its_load_can_begin() {
     let mut bank = Bank::new(96, 200 * MS, 1).open(1);
     bank.start(4);
@@ -68,6 +70,7 @@ fn a_shard_is_given_up_only_when_its_load_can_begin() {
 
 /// A load takes 2 s alone, and the service gives it 5 s.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn fewer_loads_run_after_the_store_has_timed_them_out() {
     let mut bank = Bank::new(32, 100 * MS, 1);
     bank.books().queries_per_load = 20;
@@ -78,6 +81,7 @@ fn fewer_loads_run_after_the_store_has_timed_them_out() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_first_server_of_a_cold_start_leaves_unasked_shards_to_those_that_are_arriving() {
     let mut bank = Bank::new(256, 100 * MS, 64);
     for i in 3..11 {

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use crate::fleet::{Ask, COUNT, Fleet, MS, P, S};
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn callers_notice_neither_a_scale_out_nor_a_rolling_restart_and_the_state_moves_along() {
     let mut fleet = Fleet::new(2, false);
     let calls = Arc::new(Mutex::new(Vec::new()));
@@ -57,6 +58,7 @@ fn the_shards_of_a_killed_owner_are_served_again_within_p_and_a_second() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn another_member_stands_in_for_one_whose_application_hangs_or_that_reaches_no_voter() {
     let hang: fn(&mut Fleet) = |fleet| fleet.world.block_application(3);
     let cut: fn(&mut Fleet) = |fleet| fleet.world.partition(&[3], &[1, 2]);

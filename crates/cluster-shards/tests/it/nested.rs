@@ -43,6 +43,7 @@ fn a_long_wait_without_a_cycle_succeeds() {
 
 /// One transfer in 64 is to its own shard.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn transfers_go_on_beside_cycles() {
     let mut bank = Bank::new(64, 5 * MS, 8).open(3);
     let mut draws = Seed::new(1).stream();

@@ -9,6 +9,7 @@ fn shares(fleet: &mut Fleet) -> Vec<usize> {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_drain_and_its_end_keep_all_state_and_draining_everyone_stops_nothing() {
     let mut fleet = Fleet::new(2, false);
     fleet.world.run_for(P);

@@ -7,6 +7,7 @@ use crate::bank::{Bank, Order, tally};
 use crate::fleet::{MS, P, S};
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn state_moves_along_when_shutdowns_overlap() {
     for apart in [10 * MS, 70 * MS] {
         let mut bank = Bank::new(128, 10 * MS, 64).open(6);
@@ -23,6 +24,7 @@ fn state_moves_along_when_shutdowns_overlap() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn state_moves_along_when_joins_overlap() {
     for (save_takes, apart) in first_of(1, [(50 * MS, 50 * MS), (S, 500 * MS)]) {
         let mut bank = Bank::new(128, 10 * MS, 64).open(2);
@@ -52,6 +54,7 @@ fn the_successor_goes_before_a_member_that_stands_in() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_shutdown_that_runs_short_of_time_moves_the_rest_at_once() {
     let mut bank = Bank::new(128, 10 * MS, 64).open(2);
     bank.books().save_takes = 2 * S;

@@ -31,6 +31,7 @@ fn an_overloaded_shard_answers_what_it_can_and_refuses_the_rest() {
 
 /// With one request of each shard in the store's queue, each would wait for 3.2 s.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn an_overloaded_store_keeps_its_goodput() {
     let mut bank = Bank::new(256, 100 * MS, 8).open(2);
     bank.repeat(160, 10, |bank, n| bank.send(n, Order::Deposit, S));
@@ -84,6 +85,7 @@ fn an_outage_does_not_multiply_the_load() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn goodput_returns_soon_after_the_store() {
     let mut bank = Bank::new(64, 10 * MS, 8).open(3);
     bank.store.set_fault(Some(StoreFault::Down));

@@ -38,6 +38,7 @@ fn a_release_that_cannot_load_is_never_ready_and_returns_each_shard_with_its_sta
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_release_with_another_number_of_shards_is_never_ready() {
     let mut bank = Bank::new(64, 10 * MS, 8).open(3);
     bank.count = 128;
@@ -47,6 +48,7 @@ fn a_release_with_another_number_of_shards_is_never_ready() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn sound_members_take_the_shards_of_those_that_go_beside_a_bad_release() {
     let mut bank = Bank::new(64, 100 * MS, 64).open(3);
     bank.books().broken.insert(6);
@@ -62,6 +64,7 @@ fn sound_members_take_the_shards_of_those_that_go_beside_a_bad_release() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_member_that_has_served_and_can_no_longer_load_loses_no_state() {
     let mut bank = Bank::new(64, 100 * MS, 64).open(3);
     bank.books().broken.insert(5);
@@ -72,6 +75,7 @@ fn a_member_that_has_served_and_can_no_longer_load_loses_no_state() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_member_that_crashes_again_and_again_gets_few_shards_and_then_none() {
     let mut bank = Bank::new(128, 10 * MS, 64).open(2);
     let mut taken = Vec::new();

@@ -71,6 +71,7 @@ fn serve<const CHANNEL: u16>(fleet: &mut Fleet, i: usize, order: &Order) -> Shar
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_groups_of_a_drained_member_move_in_the_same_order_in_each_run() {
     const DRAINS: usize = 12;
     let run = || {

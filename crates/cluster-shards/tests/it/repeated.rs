@@ -11,6 +11,7 @@ fn has_problem(bank: &mut Bank, i: usize, kind: &str) -> bool {
 
 /// A fourth server lives for 2 s of every 8 s. It starts again before the leases of its last life have run out.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_server_in_a_crash_loop_fails_no_request_after_its_first_crashes_whatever_its_names() {
     for has_new_names in [false, true] {
         let mut bank = Bank::new(64, 100 * MS, 64).open(3);
@@ -68,6 +69,7 @@ fn a_request_that_always_fails_backs_off_and_its_neighbours_are_served() {
 
 /// Each holds its shard twice: for the service's 30 s, or for 10 s.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_request_that_always_hangs_or_fails_slowly_backs_off_too() {
     let (_, answered) = read_beside(|_| Order::Wait(3_600 * S), 20, 130);
     assert!(answered >= 5 * 60, "{answered}");

@@ -3,6 +3,7 @@
 use crate::fleet::{Ask, COUNT, Fleet, MS, P, S};
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_shard_stays_served_while_its_assigned_member_cannot_load_it() {
     let mut fleet = Fleet::new(1, false);
     fleet.script.lock().unwrap().broken = Some(4);

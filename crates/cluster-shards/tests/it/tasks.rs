@@ -128,6 +128,7 @@ impl Service for Busy {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_shard_takes_requests_while_it_winds_down_for_half_of_its_timeout_at_most() {
     for (takes, seconds) in [(3 * S, 3), (3_600 * S, 15)] {
         let mut fleet = Fleet::new(2, false);

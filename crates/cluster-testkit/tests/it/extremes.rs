@@ -112,6 +112,7 @@ const ROWS: &[Row] = &[
 ];
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn extremes() {
     let cases = ROWS.iter().flat_map(|row| EXTREMES.map(|x| (row, x)));
     let failed = cases.filter(|((_, row), x)| catch_unwind(|| row(*x)).is_err());

@@ -82,6 +82,7 @@ fn each_seed_is_a_world_of_its_own_and_the_first_that_fails_is_named() {
 
 /// Each seed has its own selection of faults. The schedule of a failing seed lists them and can be run again.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_swarm_draws_faults_for_each_seed_and_heals_at_its_end() {
     let simulation = Simulation::new(4).swarm(10 * S..50 * S).seeds(0..sized(1, 8));
     simulation.run();

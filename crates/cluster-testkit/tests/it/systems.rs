@@ -217,6 +217,7 @@ fn a_failure_is_written_down_and_plays_again() {
 
 /// A failure is reduced to the steps that it needs, and can be run again on its own.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_failure_is_made_smaller() {
     let dir = tempfile::tempdir().expect("a directory");
     let failing = Simulation::new(5)

@@ -110,6 +110,7 @@ fn send(world: &mut World, commits: &mut [(u64, Vec<Message>)], sent: &mut u64, 
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn each_message_runs_once_and_by_key_in_its_senders_order_and_all_memory_comes_back() {
     for seed in 0..60 {
         let evicts = seed >= 40;

@@ -209,6 +209,7 @@ impl<const CHARGES: bool> Post for WithFields<CHARGES> {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_field_that_is_released_before_its_use_loses_nothing_in_a_rollout_and_back() {
     let mut service = Service::new::<First>();
     service.roll_to::<WithFields<false>>();
@@ -258,6 +259,7 @@ fn a_request_waits_for_a_field_that_its_owner_only_carries_unless_its_sender_onl
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_variant_is_added_used_retired_and_removed_without_a_loss() {
     #[derive(Clone, Serialize, Deserialize)]
     struct EndingPolls(First<MoreKinds>);
@@ -287,6 +289,7 @@ fn a_variant_is_added_used_retired_and_removed_without_a_loss() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_field_and_a_variant_are_renamed_and_back_without_a_loss() {
     #[derive(Clone, Serialize, Deserialize)]
     enum Style {
@@ -308,6 +311,7 @@ fn a_field_and_a_variant_are_renamed_and_back_without_a_loss() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_messages_for_an_added_group_wait_through_a_rollback() {
     #[derive(Clone, Serialize, Deserialize)]
     struct Billed(WithFields<false>);
@@ -337,6 +341,7 @@ fn the_messages_for_an_added_group_wait_through_a_rollback() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_raised_version_removes_one_field_and_supersedes_another_under_load() {
     #[derive(Clone, Serialize, Deserialize)]
     struct InCents {
@@ -371,6 +376,7 @@ fn a_raised_version_removes_one_field_and_supersedes_another_under_load() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_raised_version_changes_the_type_and_the_meaning_of_a_field_under_load() {
     #[derive(Clone, Serialize, Deserialize)]
     #[serde(untagged)]

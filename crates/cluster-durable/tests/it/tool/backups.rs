@@ -42,6 +42,7 @@ async fn a_backup_has_all_groups_as_they_were_at_one_moment() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_restore_replaces_its_whole_store_and_nothing_else() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -70,6 +71,7 @@ async fn a_restore_replaces_its_whole_store_and_nothing_else() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_restore_replaces_nothing_if_its_file_is_cut_or_a_node_serves_meanwhile() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -91,6 +93,7 @@ async fn a_restore_replaces_nothing_if_its_file_is_cut_or_a_node_serves_meanwhil
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_replica_waits_for_a_restore_that_is_killed_at_each_step() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -110,6 +113,7 @@ async fn a_replica_waits_for_a_restore_that_is_killed_at_each_step() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_replica_waits_during_an_import_and_after_a_failed_one() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -137,6 +141,7 @@ async fn a_replica_waits_during_an_import_and_after_a_failed_one() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn an_erasure_that_postgres_has_not_finished_is_finished_in_a_backup_and_by_a_move() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;

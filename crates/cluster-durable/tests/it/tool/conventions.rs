@@ -26,6 +26,7 @@ fn outcome(command: &mut Command) -> (bool, String) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn each_command_names_its_store_and_changes_nothing_if_psql_could_reach_another() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -136,6 +137,7 @@ async fn files_are_private_and_whole_or_absent_and_pipes_work() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_closed_name_is_left_out_with_a_warning_unless_its_move_is_under_way() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;

@@ -58,18 +58,21 @@ async fn kill_each_step(from: Kind, to: Option<Kind>) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_move_to_postgres_that_is_killed_at_each_step_loses_and_doubles_nothing() {
     skip_without!(POSTGRES);
     kill_each_step(Kind::Sqlite, Some(Kind::Postgres)).await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_move_to_sqlite_that_is_killed_at_each_step_loses_and_doubles_nothing() {
     skip_without!(POSTGRES);
     kill_each_step(Kind::Postgres, Some(Kind::Sqlite)).await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_change_of_shards_that_is_killed_at_each_step_loses_and_doubles_nothing() {
     skip_without!(POSTGRES);
     for kind in KINDS {
@@ -99,6 +102,7 @@ async fn an_undo_overtakes_a_move_at_each_step_and_only_the_source_is_served() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn an_undo_that_is_killed_at_each_step_keeps_the_old_rows_and_can_be_run_again() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -123,6 +127,7 @@ async fn an_undo_that_is_killed_at_each_step_keeps_the_old_rows_and_can_be_run_a
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_served_target_is_not_undone_but_can_move_back_once_the_source_is_pruned() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -151,6 +156,7 @@ async fn a_served_target_is_not_undone_but_can_move_back_once_the_source_is_prun
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_restore_opens_a_store_that_has_moved_only_after_its_names_are_removed() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -187,6 +193,7 @@ async fn send_from_new_group(store: &dyn Store, receiver: Group) -> std::io::Res
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_commit_before_the_fence_moves_along_and_none_after_it_applies() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -215,6 +222,7 @@ async fn a_commit_before_the_fence_moves_along_and_none_after_it_applies() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_replica_that_slips_in_before_the_fence_says_why_it_no_longer_serves() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -229,6 +237,7 @@ async fn a_replica_that_slips_in_before_the_fence_says_why_it_no_longer_serves()
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_fenced_source_belongs_to_one_target_and_no_other_command_takes_its_names() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -262,6 +271,7 @@ async fn a_fenced_source_belongs_to_one_target_and_no_other_command_takes_its_na
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_copy_that_differs_is_not_published_and_of_two_runs_only_the_later_one_is() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -281,6 +291,7 @@ async fn a_copy_that_differs_is_not_published_and_of_two_runs_only_the_later_one
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn every_row_outlasts_moves_through_pgbouncer_and_pruning_leaves_one_copy() {
     skip_without!(POSTGRES, PGBOUNCER);
     let stores = Stores::new().await;
@@ -299,6 +310,7 @@ async fn every_row_outlasts_moves_through_pgbouncer_and_pruning_leaves_one_copy(
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn the_target_is_closed_before_the_source_is_watched_and_stays_so_after_a_refusal() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -316,6 +328,7 @@ async fn the_target_is_closed_before_the_source_is_watched_and_stays_so_after_a_
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_repeat_writes_to_a_published_target_before_it_retires_the_source() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
@@ -332,6 +345,7 @@ async fn a_repeat_writes_to_a_published_target_before_it_retires_the_source() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn the_view_shows_each_state_once_after_a_change_of_shards_and_after_its_own_repair() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;

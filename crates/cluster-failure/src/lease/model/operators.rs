@@ -199,11 +199,13 @@ impl Model for Operators {
 const ONE_HISTORY: &str = "a voter that was not touched keeps its history";
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn no_three_acts_of_an_operator_make_a_second_leader_or_stop_the_first() {
     Operators(None).checker().spawn_dfs().join().assert_properties();
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn the_checker_finds_what_lost_and_foreign_files_and_layouts_would_do() {
     for (bug, broken) in first_of(
         1,
@@ -266,6 +268,7 @@ fn walks(seeds: impl Iterator<Item = u64>) {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn long_walks_of_operators_and_faults_keep_every_promise() {
     walks(0..sized(5, 100));
 }

@@ -192,6 +192,7 @@ fn a_longer_duration_takes_effect_when_all_voters_have_it() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn ten_times_the_names_take_ten_times_the_messages() {
     let messages = |names: usize| {
         let mut fleet = Fleet::formed("abc", |_| {});

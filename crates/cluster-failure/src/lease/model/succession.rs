@@ -131,6 +131,7 @@ fn a_term_of_another_layout_counts_as_an_earlier_one() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn claims_that_come_to_nothing_do_not_count_as_terms() {
     let mut fleet = fleet();
     let name = shard(1);

@@ -205,6 +205,7 @@ fn changes_are_taken_into_account_together() {
 proptest! {
     /// Neighbours are symmetric if the views are equal, and a plan that grew and shrank equals a new one.
     #[test]
+    #[cfg_attr(not(long_tests), ignore = "long")]
     fn links_are_wanted_from_both_sides(
         members in prop::collection::btree_set(0usize..90, 2..80),
         gone in 90usize..99,

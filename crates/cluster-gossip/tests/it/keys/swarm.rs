@@ -221,6 +221,7 @@ fn swarm(seed: u64) -> Vec<Act> {
 
 /// `KEYS_SEEDS` sets the number of seeds.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn readers_converge_on_whole_batches_and_never_go_back_in_a_swarm() {
     for seed in 0..std::env::var("KEYS_SEEDS").map_or(24, |seeds| seeds.parse().expect("a number")) {
         assert_eq!(play(seed, &swarm(seed), |replica| replica), Ok(()), "seed {seed}");
@@ -238,6 +239,7 @@ proptest! {
 
 #[cfg(feature = "planted")]
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn each_planted_bug_of_keys_is_found() {
     use cluster_gossip::keys::planted::Bug;
     for &bug in Bug::ALL {

@@ -24,6 +24,7 @@ fn forwarded_requests_all_succeed_after_a_hiccup() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_burst_that_is_forwarded_eight_times_succeeds() {
     for (from_a_task, len) in [(false, 1), (true, 1), (false, 5_000), (true, 5_000)] {
         let (mut world, nodes) = world();

@@ -204,16 +204,19 @@ async fn use_connection(shared: &Shared) {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn handlers_may_await_while_they_hold_a_connection_of_a_blocking_pool() {
     check(CALLS, |shared, _| use_connection(shared).boxed());
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn handlers_may_await_before_they_use_a_blocking_pool() {
     check(CALLS, |shared, _| shared.all_calls.wait().then(|_| use_connection(shared)).boxed());
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn handlers_may_share_a_blocking_mutex() {
     check(CALLS, |shared, number| {
         Box::pin(async move {
@@ -226,6 +229,7 @@ fn handlers_may_share_a_blocking_mutex() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn handlers_may_await_and_block_on_one_async_mutex() {
     check(CALLS, |shared, number| {
         Box::pin(async move {
@@ -238,6 +242,7 @@ fn handlers_may_await_and_block_on_one_async_mutex() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn handlers_may_block_on_a_channel_that_other_handlers_fill() {
     check(CALLS, |shared, number| {
         Box::pin(async move {
@@ -254,6 +259,7 @@ fn handlers_may_block_on_a_channel_that_other_handlers_fill() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn handlers_that_have_yielded_may_block_until_a_later_one_begins() {
     check(CALLS, |shared, number| {
         Box::pin(async move {
@@ -267,6 +273,7 @@ fn handlers_that_have_yielded_may_block_until_a_later_one_begins() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn handlers_may_compute_between_their_awaits() {
     check(CALLS, |_, number| {
         Box::pin(async move {
@@ -278,6 +285,7 @@ fn handlers_may_compute_between_their_awaits() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn handlers_may_make_requests_while_they_hold_a_connection() {
     check(CALLS, |Shared { server, caller, ten_connections, .. }, number| {
         Box::pin(async move {
@@ -292,6 +300,7 @@ fn handlers_may_make_requests_while_they_hold_a_connection() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_panic_in_any_poll_ends_only_its_own_handler() {
     check(CALLS / 3, |shared, number| {
         // Unlike `panic!`, this writes no backtrace.
@@ -341,6 +350,7 @@ fn assert_responsive(nodes: &Nodes) {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn handlers_that_await_and_then_block_leave_a_worker_while_the_blocking_pool_has_threads() {
     for (workers, count) in [(2, 1), (2, 1_000), (8, 1_000)] {
         let nodes = Nodes::start(workers, 1_024);
@@ -349,6 +359,7 @@ fn handlers_that_await_and_then_block_leave_a_worker_while_the_blocking_pool_has
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn more_blocked_handlers_than_the_blocking_pool_has_threads_are_all_answered() {
     for (workers, blocked) in [(1, 1), (2, 512), (8, 512)] {
         let nodes = Nodes::start(workers, TOKIOS_BLOCKING_THREADS);

@@ -24,6 +24,7 @@ fn a_quiet_cluster_sends_nothing_but_probes() {
 
 /// Each member is probed once per period, whatever the size of the cluster. This is what a cluster costs.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn every_subject_is_probed_once_a_second_in_clusters_of_any_size() {
     for n in [2, 5, 11, 12, 50] {
         let mut world = met(n, 4, WorldConfig::default());
@@ -39,6 +40,7 @@ fn every_subject_is_probed_once_a_second_in_clusters_of_any_size() {
 
 /// Zones are learnt from metadata. Once all nodes know them, all compute the same graph, and no member is left out.
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn zones_change_who_watches_whom_and_nobody_is_lost() {
     let mut world = met(30, 12, WorldConfig::default());
     for i in 0..30 {

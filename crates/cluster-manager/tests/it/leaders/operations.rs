@@ -116,6 +116,7 @@ fn two_waiters_on_one_node_do_not_shut_out_a_third() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_distant_node_gets_a_free_name_while_others_are_busy() {
     let mut office = Office::with(3, three_vote);
     office.world.set_link(LinkModel { latency: Latency::Constant(75 * MS), ..LinkModel::lan() });
@@ -129,6 +130,7 @@ fn a_distant_node_gets_a_free_name_while_others_are_busy() {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_voter_that_cannot_write_is_unready_and_missing_but_renews_its_grants() {
     // Its own restart makes it write, and so does that of another voter.
     for restarted in [1, 2] {

@@ -78,16 +78,19 @@ async fn nobody_suspects_a_node_whose_handler_blocks(place: Place) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_handler_that_blocks_the_applications_thread_stops_no_acknowledgement() {
     nobody_suspects_a_node_whose_handler_blocks(Place::Handlers).await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn links_beside_the_application_leave_membership_alone() {
     nobody_suspects_a_node_whose_handler_blocks(Place::Here).await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn links_on_threads_of_their_own_leave_membership_alone() {
     nobody_suspects_a_node_whose_handler_blocks(Place::Threads).await;
 }

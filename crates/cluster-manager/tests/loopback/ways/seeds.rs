@@ -11,6 +11,7 @@ use super::{authority, free_port, start};
 /// A list with 130 silent seeds before the live one takes less time than one of them needs to fail: none has been given
 /// up when the live one is found.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_long_list_of_the_dead_hides_nobody() {
     let authority = authority();
     let (a, b) = (start("a", &authority, None).await, start("b", &authority, None).await);
@@ -30,6 +31,7 @@ async fn a_long_list_of_the_dead_hides_nobody() {
 
 /// A join that begins during another one includes the seeds of that one. Both callers are told the result.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_join_takes_the_seeds_of_the_one_before_along() {
     let authority = authority();
     let (a, b) = (start("a", &authority, None).await, start("b", &authority, None).await);

@@ -193,6 +193,7 @@ async fn a_link_dies(stage: Stage, by_the_peer: bool) {
 }
 
 #[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 fn a_dead_link_is_out_of_the_pool_before_anybody_hears_of_it_in_any_order() {
     in_any_order(200, |stage| a_link_dies(stage, true));
     in_any_order(100, |stage| a_link_dies(stage, false));

@@ -113,6 +113,7 @@ fn on_the_wire(mebibytes: usize, mbit_per_s: u64) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn two_hundred_echoes_of_a_mebibyte_keep_both_directions_busy() {
     let pair = pair(path(1_000, ms(1), ms(5)));
     let took = all_at_once(&pair.peer, 200, ECHO, MIB).await;
@@ -128,6 +129,7 @@ async fn two_hundred_echoes_of_a_mebibyte_all_succeed_on_loopback() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn forty_echoes_of_a_mebibyte_get_over_two_megabytes_a_second() {
     let pair = pair(path(16, ms(5), ms(50)));
     let took = all_at_once(&pair.peer, 40, ECHO, MIB).await;
@@ -136,6 +138,7 @@ async fn forty_echoes_of_a_mebibyte_get_over_two_megabytes_a_second() {
 
 /// The receiver has room for 31 at a time, so there are three rounds.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn long_requests_wait_for_slow_handlers_and_messages_do_not() {
     let pair = pair(path(1_000, ms(1), ms(5)));
     let message = async {

@@ -13,6 +13,7 @@ const ECHO: Channel = Channel(1);
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn eviction_leaves_no_request_in_doubt() {
     for (seed, burst) in first_of(1, [(1, 1), (2, 5)]) {
         evictions(seed, burst).await;

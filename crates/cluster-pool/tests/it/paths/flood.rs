@@ -21,6 +21,7 @@ const NEVER: Channel = Channel(2);
 /// A thousand forged packets a second for five seconds, each from its own address. Members are not affected, and a new
 /// node is connected within two seconds.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn invented_addresses_keep_nobody_out() {
     let mut cluster = TestCluster::new(Wire::simulated(1, LinkModel::lan()));
     let Wire::Simulated(net, _) = cluster.wire().clone() else { unreachable!("simulated") };

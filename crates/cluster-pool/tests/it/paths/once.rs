@@ -21,6 +21,7 @@ fn number_of(message: &Received) -> (usize, u32) {
 
 /// Links break all the time, from either side, with messages in flight, handlers at work, and a full inbox.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn messages_in_flight_when_a_link_breaks_are_handled_once_and_in_order() {
     for seed in 0..5 {
         let mut cluster = TestCluster::new(Wire::simulated(seed, LinkModel::lan().with_loss(0.01)));
