@@ -25,18 +25,20 @@ use crate::agent::{Agent, Site, TIMEOUT, command_of, has, text, within};
 const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/recipes/haproxy");
 
 /// A program and its children. Killed on drop.
-struct Group(KilledOnDrop);
+struct Group {
+    leader: KilledOnDrop,
+}
 
 impl Group {
     fn start(command: &mut Command) -> Self {
-        Self(KilledOnDrop(command.process_group(0).spawn().expect("it starts")))
+        Self { leader: KilledOnDrop(command.process_group(0).spawn().expect("it starts")) }
     }
 }
 
 impl Drop for Group {
     fn drop(&mut self) {
         // It may have ended already.
-        let _ = kill_process_group(Pid::from_child(&self.0.0), Signal::KILL);
+        let _ = kill_process_group(Pid::from_child(&self.leader.0), Signal::KILL);
     }
 }
 
@@ -108,7 +110,7 @@ fn haproxy_loses_no_backend_when_agents_restart_and_drops_an_unhealthy_one() {
     let reload = format!(
         r#"echo >>"$0/reloads"; kill -USR2 {}
         until [ "$(grep -c 'Loading success' "$0/log")" -gt "$(wc -l <"$0/reloads")" ]; do sleep 0.1; done"#,
-        haproxy.0.id()
+        haproxy.leader.0.id()
     );
     let recipe = [&format!("{RECIPE}/backends.sh"), &backends, "timeout", "30", "sh", "-c", &reload, &path("")];
     let mut watch =
