@@ -1,7 +1,7 @@
-//! What the wallet of 0.5.0 has stored still opens, and released wallets work beside this version's.
+//! What released wallets have stored still opens, and their processes work beside this version's.
 //!
-//! It deposited 500 under the id `first`, held 200 and then 100, and was killed. In the files, the tokens and the time of
-//! the first timer were then set to 1, and that of the second to the year 5138, so that the tests do not depend on the date.
+//! The wallet of 0.5.0 deposited 500 under the id `first`, held 200 and then 100, and was killed. In the files, the tokens and the
+//! time of the first timer were then set to 1, and that of the second to the year 5138, so that the tests do not depend on the date.
 
 use std::time::Duration;
 
@@ -48,6 +48,14 @@ async fn a_postgres_database_of_0_5_0_opens() {
     let server = Postgres::new().await.unwrap();
     server.sql(include_str!("../../../compat/0.5.0/stored/wallet.sql")).await.unwrap();
     has_its_state_its_id_and_its_timer(&server.url()).await.unwrap();
+}
+
+/// The files that the wallet and `cluster-durable` of 0.7.0 have written.
+mod stored {
+    mod accounts;
+    mod files;
+    mod moves;
+    mod replicas;
 }
 
 mod old_wallets {
