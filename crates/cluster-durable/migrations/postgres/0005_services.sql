@@ -281,6 +281,9 @@ BEGIN
 EXCEPTION WHEN data_exception OR program_limit_exceeded THEN RETURN NULL;
 END $$;
 
+-- A view that exists is left alone, since replacing it would reset its options, and undo a later migration.
+DO $view$ BEGIN IF to_regclass(format('%I.durable_json_states', current_schema())) IS NULL THEN
 CREATE OR REPLACE VIEW durable_json_states AS
     SELECT name AS group_name, durable_text(key) AS key, durable_json(body) AS state, key AS key_bytes
     FROM durable_states JOIN durable_groups ON id = group_id;
+END IF; END $view$;

@@ -230,10 +230,20 @@ END $$;
 
 -- Leaves out the groups without shards, which hold unfinished copies and the old rows of a move. Only the view's owner may
 -- replace it, which must not stop an upgrade. The statement begins its line, so that it counts among this file's objects.
-DO $$ BEGIN
+DO $$ DECLARE _options text; BEGIN
+    -- Replacing a view resets its options, such as `security_invoker`, so they are set again. Resetting one that does not
+    -- exist locks the view against a change in between. LOCK would also lock the tables.
+    ALTER VIEW IF EXISTS durable_json_states RESET (no_such_option);
+    _options := (SELECT array_to_string(reloptions, ', ') FROM pg_class WHERE oid = to_regclass('durable_json_states'));
 CREATE OR REPLACE VIEW durable_json_states AS
     SELECT name AS group_name, durable_text(key) AS key, durable_json(body) AS state, key AS key_bytes
     FROM durable_states JOIN durable_groups ON id = group_id WHERE shards > 0;
-EXCEPTION WHEN insufficient_privilege THEN
+    IF _options <> '' THEN EXECUTE format('ALTER VIEW durable_json_states SET (%s)', _options); END IF;
+    IF EXISTS (SELECT FROM durable_migrations WHERE number = -6) THEN DELETE FROM durable_migrations WHERE number = -6; END IF;
+EXCEPTION WHEN lock_not_available THEN
+    -- A dump holds a lock on the view until it ends. This row makes a later start run the block again.
+    IF NOT EXISTS (SELECT FROM durable_migrations WHERE number = -6) THEN INSERT INTO durable_migrations VALUES (-6); END IF;
+    RAISE WARNING 'durable_json_states is locked, and still shows the old rows of moves: run the end of 0006_bounded_calls.sql again';
+WHEN insufficient_privilege THEN
     RAISE WARNING 'durable_json_states still shows the old rows of moves: have its owner run the end of 0006_bounded_calls.sql';
 END $$;

@@ -8,6 +8,7 @@ mod broken_paths;
 mod calls;
 mod changing_rights;
 mod costs;
+mod customised;
 mod determinism;
 mod fleet;
 mod groups;

@@ -3,6 +3,8 @@
 //! Each migration is one transaction under an advisory lock, so nodes can start together. It is sent as one message of
 //! the simple protocol, so no lock waits for a client. `store/migrations.rs` decides which migrations are pending.
 
+mod view;
+
 use std::fmt;
 
 use tokio_postgres::error::SqlState;
@@ -31,6 +33,9 @@ pub(super) static MIGRATIONS: [Migration; 6] = [
 
 /// PostgreSQL would cut a longer name.
 const NAME_LEN_MAX: usize = 63;
+
+/// How long a migration waits for a lock, while other statements queue behind it.
+const LOCK_TIMEOUT: &str = "2s";
 
 /// The tables and routines in the first schema of the path.
 const OBJECTS: &str =
@@ -118,11 +123,21 @@ pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &st
             )));
         }
         let outcome = client.batch_execute(&script(migration, &catalog, &schema, is_missing)).await;
-        outcome.map_err(|error| explain(describe(error), &schema, is_missing, &pending[done..]))?;
+        match outcome.map_err(describe) {
+            Err(error) if error.code() == Some(SqlState::LOCK_NOT_AVAILABLE.code()) => {
+                let holders = lock_holders(client, &schema).await;
+                return Err(error.advising(&format!("{} needs a lock{holders}", migration.file)));
+            }
+            outcome => outcome.map_err(|error| explain(error, &schema, is_missing, &pending[done..]))?,
+        }
     }
     if let Some(last) = pending.last() {
         // A closed schema looks empty. If it has been opened meanwhile, its tables have not been checked yet.
-        check(&self::catalog(client, &schema).await?)?;
+        let migrated = self::catalog(client, &schema).await?;
+        check(&migrated)?;
+        if view::is_postponed(&migrated) {
+            view::warn_of_old_rows(client, &schema, store).await;
+        }
         tracing::warn!(
             store,
             database,
@@ -131,7 +146,10 @@ pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &st
             migration = last.file,
             "created tables and procedures in the store"
         );
+    } else if view::is_postponed(&catalog) {
+        view::replace(client, &schema, store).await?;
     }
+    view::warn_if_row_security_is_bypassed(client, &schema, store).await?;
     tracing::info!(store, database, schema = schema.0, "the store is PostgreSQL");
     Ok(())
 }
@@ -189,14 +207,8 @@ fn script(migration: &Migration, catalog: &Catalog, schema: &Schema, is_missing:
     };
     // Even with IF NOT EXISTS, creating a schema needs a right that few users have.
     let create = if is_missing { format!("CREATE SCHEMA IF NOT EXISTS {schema};") } else { String::new() };
-    // The lock's number is "durable" in ASCII.
-    format!(
-        "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
-        SELECT pg_advisory_xact_lock(x'64757261626c65'::bigint);
-        SET LOCAL lock_timeout = '2s';
-        {create}
-        SET LOCAL search_path = {schema};
-        DO $migration$ BEGIN
+    let block = format!(
+        "DO $migration$ BEGIN
             IF (SELECT count(*) FROM ({OBJECTS}) AS found WHERE name = ANY ('{{{}}}')) = {} THEN
                 IF NOT {is_repair} AND EXISTS (SELECT FROM {record}) THEN RETURN; END IF;
             END IF;
@@ -205,7 +217,37 @@ fn script(migration: &Migration, catalog: &Catalog, schema: &Schema, is_missing:
         objects.join(","),
         objects.len(),
         migration.sql
+    );
+    in_transaction(schema, &create, &block)
+}
+
+/// Puts statements into the schema, under the lock of all migrations. `create` may create the schema first.
+fn in_transaction(schema: &Schema, create: &str, statements: &str) -> String {
+    // The lock's number is "durable" in ASCII.
+    format!(
+        "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+        SELECT pg_advisory_xact_lock(x'64757261626c65'::bigint);
+        SET LOCAL lock_timeout = '{LOCK_TIMEOUT}';
+        {create}
+        SET LOCAL search_path = {schema};
+        {statements}"
     )
+}
+
+/// A clause that names the sessions which can have made a lock time out, or nothing if none is found.
+async fn lock_holders(client: &Client, schema: &Schema) -> String {
+    // Without `pg_read_all_stats`, the start of another user's transaction is hidden.
+    let query = format!(
+        "SELECT DISTINCT format('process %s (%s)', pid, concat_ws(', ', nullif(application_name, ''), 'user ' || usename))
+         FROM pg_locks JOIN pg_stat_activity USING (pid) JOIN pg_class c ON c.oid = relation JOIN pg_namespace n ON n.oid = relnamespace
+         WHERE granted AND database = datid AND datname = current_database() AND nspname = current_schema()
+            AND relname LIKE 'durable%' AND coalesce(xact_start < now() - interval '{LOCK_TIMEOUT}', true)
+         ORDER BY 1 LIMIT 5"
+    );
+    match texts(client, Some(schema), &query).await.unwrap_or_default().join(", ") {
+        holders if holders.is_empty() => holders,
+        holders => format!(", and must wait for the transaction of {holders}"),
+    }
 }
 
 /// Tells a user who may not migrate what to ask of the schema's owner.

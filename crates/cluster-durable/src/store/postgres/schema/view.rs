@@ -1,0 +1,65 @@
+//! What a start does about the view `durable_json_states`. No node needs the view, so its troubles are only warnings.
+
+use tokio_postgres::Client;
+
+use super::{MIGRATIONS, Schema, in_transaction, lock_holders, texts};
+use crate::store::StoreError;
+use crate::store::migrations::Catalog;
+use crate::store::postgres::errors::describe;
+
+/// The fact that migration 6 records if it has found the view locked, and has left it as it was.
+const POSTPONED: &str = "migration -6";
+
+/// The tables whose row security does not apply to a reader of the view, because the view runs as an owner who is exempt.
+const BYPASSED: &str = "
+    SELECT t.relname FROM pg_class v, pg_namespace n, pg_class t, pg_roles owner
+    WHERE v.relname = 'durable_json_states' AND v.relnamespace = n.oid AND nspname = current_schema() AND owner.oid = v.relowner
+        AND t.relname IN ('durable_groups', 'durable_states') AND t.relnamespace = n.oid AND t.relrowsecurity
+        AND (rolsuper OR rolbypassrls OR pg_has_role(owner.oid, t.relowner, 'USAGE') AND NOT t.relforcerowsecurity)
+        AND NOT EXISTS (SELECT FROM pg_options_to_table(v.reloptions)
+            WHERE CASE option_name WHEN 'security_invoker' THEN option_value::boolean END)
+    ORDER BY 1";
+
+/// Whether migration 6 has yet to replace the view.
+pub(super) fn is_postponed(catalog: &Catalog) -> bool {
+    catalog.0.contains(POSTPONED)
+}
+
+/// Runs the last statement of migration 6 again, and warns if it still cannot replace the view.
+pub(super) async fn replace(client: &Client, schema: &Schema, store: &str) -> Result<(), StoreError> {
+    let file = MIGRATIONS[5].sql;
+    let statement = &file[file.rfind("\nDO ").expect("the file ends with a block")..];
+    client.batch_execute(&in_transaction(schema, "", statement)).await.map_err(describe)?;
+    if is_postponed(&super::catalog(client, schema).await?) {
+        warn_of_old_rows(client, schema, store).await;
+    }
+    Ok(())
+}
+
+pub(super) async fn warn_of_old_rows(client: &Client, schema: &Schema, store: &str) {
+    let problem = format!(
+        "it could not be replaced{}: the next start tries again, or its owner can run the last statement of {}",
+        lock_holders(client, schema).await,
+        MIGRATIONS[5].file
+    );
+    tracing::warn!(store, problem, "the view durable_json_states still shows the old rows of moves");
+}
+
+/// Whether the owner wants this cannot be known, so the view is left as it is.
+pub(super) async fn warn_if_row_security_is_bypassed(
+    client: &Client,
+    schema: &Schema,
+    store: &str,
+) -> Result<(), StoreError> {
+    let tables = texts(client, Some(schema), BYPASSED).await?;
+    if !tables.is_empty() {
+        let problem = format!(
+            "whoever may read it sees all rows of {}, and an upgrade to 0.7.0 may have removed its options: unless you \
+             want that, run `ALTER VIEW {schema}.durable_json_states SET (security_invoker = on)`, or before PostgreSQL 15 \
+             revoke the rights on it",
+            tables.join(" and ")
+        );
+        tracing::warn!(store, problem, "the view durable_json_states bypasses row security");
+    }
+    Ok(())
+}
