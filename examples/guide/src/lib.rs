@@ -115,3 +115,7 @@ struct Released050;
 #[cfg(doctest)]
 #[doc = include_str!("../../../compat/0.6.0/programs.md")]
 struct Released060;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../compat/0.7.0/programs.md")]
+struct Released070;
