@@ -18,7 +18,7 @@ use serde::Deserialize;
 use crate::shards::Ping;
 use surface::Facts;
 
-pub(crate) const RELEASES: [&str; 6] = ["0.1", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
+pub(crate) const RELEASES: [&str; 7] = ["0.1", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"];
 
 /// Some fields have a value only after a probe or a second comparison, so a single visit may miss them.
 const VISITS: usize = 3;
@@ -79,7 +79,7 @@ fn every_metric_and_kind_of_problem_is_kept() {
     // The tables of durable state's problems are not generated, so a row there does not show that the code has its kind.
     let (generated, _) = health.split_once("## Problems of durable state").expect("a heading");
     let tables = read("docs/metrics.md") + generated;
-    let durable = ["arbiter/health", "owner/health/monitor", "node/opening"]
+    let durable = ["arbiter/health", "caller/affinity", "owner/health/monitor", "node/opening"]
         .map(|module| read(&format!("crates/cluster-durable/src/{module}.rs")))
         .concat();
     let has_row = |cells: &str| tables.lines().any(|row| row.replace('`', "").starts_with(&format!("| {cells} |")));

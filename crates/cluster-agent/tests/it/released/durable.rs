@@ -1,7 +1,8 @@
-//! The facts that 0.6.0 added: the routes below `/layers`, `cluster durable`, and the program `cluster-durable`.
+//! The facts that 0.6.0 and 0.7.0 added: the routes below `/layers`, `cluster durable`, and the program `cluster-durable`.
 //!
 //! The wallet and that program are those beside the agent, or else this tree's. Each fact has the word `durable`.
 
+use std::net::TcpListener;
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -14,11 +15,13 @@ use crate::durable::wallets::{self, Wallets};
 
 const ROUTES: &str = "/layers/durable";
 
-const READS: [&str; 10] = [
+const READS: [&str; 12] = [
     "",
     "/keys",
     "/keys?group=nobody",
     "/keys?group=accounts&prefix=&after=a&limit=1",
+    "/keys?group=payouts&state=%22InDoubt%22",
+    "/keys?group=payouts&state=no-json",
     "/state?group=accounts&key=ann",
     "/state?group=accounts&key=damaged",
     "/state?group=accounts&key=nobody",
@@ -27,22 +30,44 @@ const READS: [&str; 10] = [
     "/messages?group=accounts&key=damaged&only=failing",
 ];
 
-/// `ID` names the next timer of `ann`.
-const COMMANDS: [&str; 10] = [
+/// The record of a payout in doubt: version 1, revision 1, and `"InDoubt"` in MessagePack.
+const IN_DOUBT: &str = concat!("00000001", "0000000000000001", "a7496e446f756274");
+
+const DECLINE: &str = r#"{"settle": {"is_paid": false}}"#;
+
+/// What an operator asks in this order, each as a description, a group, a key, an id and a request.
+const ASKS: [(&str, &str, &str, &str, &str); 5] = [
+    ("a settlement", "payouts", "ann/rent", "1", DECLINE),
+    ("a reused id", "payouts", "ann/rent", "1", r#"{"settle": {"is_paid": true}}"#),
+    ("a rejected request", "payouts", "ann/rent", "2", DECLINE),
+    ("a request of another form", "payouts", "ann/rent", "3", r#"{"settle": 1}"#),
+    ("a request that is not allowed", "accounts", "ann", "4", r#"{"deposit": {"amount": 1}}"#),
+];
+
+/// `ID` names the next timer of `ann`, and `DECLINE` is [`DECLINE`].
+const COMMANDS: [&str; 18] = [
     "groups --json",
     "keys accounts --limit 1 --json",
     "keys nobody",
+    r#"keys payouts --state '"InDoubt"' --json"#,
+    "keys payouts --state no-json",
     "state accounts ann --json",
+    r#"state accounts '"\u{61}nn"' --quoted"#,
     "state accounts damaged",
     "state accounts nobody",
     "messages accounts --failing --limit 2 --json",
     "retry accounts ann $ID --json",
+    "retry accounts ann $ID --ignore-unknown-fields --json",
     "drop accounts ann $ID --json",
     "drop accounts nobody $ID",
+    r#"ask payouts ann/gas "$DECLINE" --id 1 --json"#,
+    r#"ask payouts ann/gas "$DECLINE" --id 1"#,
+    r#"ask payouts ann/gas "$DECLINE" --id 2"#,
+    r#"ask payouts ann/gas "$DECLINE""#,
 ];
 
 /// Run in this order, once the wallet has stopped.
-const OF_TOOL: [&str; 9] = [
+const OF_TOOL: [&str; 38] = [
     "--version",
     "--no-such-flag",
     "groups",
@@ -52,6 +77,35 @@ const OF_TOOL: [&str; 9] = [
     "remove accounts",
     "remove accounts --yes --beside-others",
     "import - --shards 2 < file",
+    "backup backup",
+    "backup file",
+    "backup - > piped",
+    "verify backup",
+    "verify file",
+    "verify - < piped",
+    "verify wallet.db",
+    "import backup",
+    "restore backup",
+    "restore file --replace",
+    "restore backup --replace",
+    "restore - --store sqlite:restored.db < piped",
+    "move",
+    "move --shards accounts=0",
+    "move --shards nobody=3",
+    "undo-move --store sqlite:restored.db",
+    "move --shards accounts=3",
+    "undo-move",
+    "move --to sqlite:restored.db",
+    "move --to sqlite:undone.db --shards accounts=4 --shards payouts=1",
+    "backup of-closed-store",
+    "undo-move --to sqlite:restored.db",
+    "undo-move --to sqlite:undone.db",
+    "move --to sqlite:lost.db",
+    "undo-move --target-is-lost --to sqlite:lost.db",
+    "undo-move --target-is-lost",
+    "move --to sqlite:last.db",
+    "prune",
+    "prune --yes",
 ];
 
 /// If not, the test is reported as skipped.
@@ -63,6 +117,10 @@ pub(super) fn can_visit() -> bool {
 pub(super) async fn visit(agent: &Path) -> Facts {
     let mut facts = Facts::new();
     let mut wallets = Wallets::on_sqlite().expect("they are built");
+    // With a provider, the wallet has the only group that takes an operator's requests. No payout is open, so it gets no call.
+    let provider = TcpListener::bind("127.0.0.1:0").expect("a port");
+    wallets.set("WALLET_PROVIDER", &format!("http://{}/pay", provider.local_addr().expect("an address")));
+    wallets.set("DECLINE", DECLINE);
     wallets.prefer(agent.parent().expect("a directory")).start(&["a"]).await;
     fill(&wallets);
     routes(&wallets, &mut facts);
@@ -81,16 +139,21 @@ pub(super) async fn visit(agent: &Path) -> Facts {
     facts
 }
 
-/// Gives `ann` five timers and `damaged` a message that fails, and waits until the group has rates.
+/// Gives `ann` seven timers and two payouts in doubt, and `damaged` a message that fails. Then waits until the group has rates.
 fn fill(wallets: &Wallets) {
     let deposit = json!({ "deposit": { "amount": 100 } });
     wallets.apply("ann", "deposit", &deposit);
-    for hold in 0..5 {
+    for hold in 0..7 {
         wallets.apply("ann", &format!("hold {hold}"), &json!({ "hold": { "amount": 1, "seconds": 3_600 } }));
     }
     // Only what has failed can be retried. After a real failure, the next attempt might come before the retry.
     wallets.sqlite("UPDATE durable_messages SET failures = 1");
-    wallets.sqlite("INSERT INTO durable_states SELECT id, 'damaged', x'00' FROM durable_groups");
+    wallets
+        .sqlite("INSERT INTO durable_states SELECT id, 'damaged', x'00' FROM durable_groups WHERE name = 'accounts'");
+    for key in ["ann/gas", "ann/rent"] {
+        let row = format!("SELECT id, '{key}', x'{IN_DOUBT}' FROM durable_groups WHERE name = 'payouts'");
+        wallets.sqlite(&format!("INSERT INTO durable_states {row}"));
+    }
     wallets.apply("ann", "transfer", &json!({ "transfer": { "to": "damaged", "amount": 1 } }));
     let mut id = 0;
     within(TIMEOUT, || {
@@ -121,6 +184,15 @@ fn routes(wallets: &Wallets, facts: &mut Facts) {
         let body = json!({ "group": "accounts", "key": key, "id": next_id(wallets, id_of) }).to_string();
         let route = format!("{ROUTES}/{verb}");
         answer(&format!("POST {route} for {key}"), http(admin, "POST", &route, &body), facts);
+    }
+    let mut post = |verb: &str, what: &str, body: Value| {
+        let route = format!("{ROUTES}/{verb}");
+        answer(&format!("POST {route} with {what}"), http(admin, "POST", &route, &body.to_string()), facts);
+    };
+    let id = next_id(wallets, "ann");
+    post("retry", "unknown_fields", json!({ "group": "accounts", "key": "ann", "id": id, "unknown_fields": "ignore" }));
+    for (what, group, key, id, request) in ASKS {
+        post("ask", what, json!({ "group": group, "key": key, "id": id, "request": request }));
     }
 }
 

@@ -94,3 +94,11 @@ fn the_role_and_the_socket_for_services_of_released_settings_are_in_effect() {
     let set = cluster_command().args(["kv", "set", "b=2", "--admin"]).arg(socket).output().expect("it runs");
     assert!(set.status.success(), "{}", text(&set.stderr));
 }
+
+#[test]
+fn released_settings_with_a_network_to_advertise_start_an_agent() {
+    let site = Site::new("prod");
+    let agent = started_with(&site, &frozen("0.7.0", "stored/agent-with-network.toml"));
+    let (_, members) = get(agent.admin.as_deref().expect("an admin address"), "/members");
+    assert_eq!(serde_json::from_str::<Value>(&members).expect("JSON")[0]["addr"], json!(agent.bind));
+}
