@@ -21,7 +21,7 @@ pub(super) struct Example {
 /// The programs of the manual, of `examples/` and of the crates' own `examples/`.
 pub(super) fn in_files(root: &Path) -> Result<Vec<Example>, String> {
     let list = ["ls-files", "--cached", "--others", "--exclude-standard"];
-    let files = shell::output(root, "git", &[list, FILES].concat())?;
+    let files = shell::output(root, "git", &[&list[..], &FILES].concat())?;
     let mut examples = Vec::new();
     for file in files.lines().filter(|file| root.join(file).exists()) {
         let text = fs::read_to_string(root.join(file)).map_err(|e| format!("{file}: {e}"))?;
