@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
+use outside_tools::KilledOnDrop;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 
@@ -26,27 +27,19 @@ struct Term {
 }
 
 /// A `cluster lock`. Killed when dropped, and its job with it.
-struct Client(Child);
+struct Client(KilledOnDrop);
 
 impl Client {
     fn is_running(&mut self) -> bool {
-        self.0.try_wait().expect("it can be waited for").is_none()
+        self.0.0.try_wait().expect("it can be waited for").is_none()
     }
 
     /// Unlike a kill, this ends the job before the lock is released.
     fn stop(mut self) {
         if self.is_running() {
-            kill_process(Pid::from_child(&self.0), Signal::TERM).expect("the signal is sent");
+            kill_process(Pid::from_child(&self.0.0), Signal::TERM).expect("the signal is sent");
         }
         within(TIMEOUT, || if self.is_running() { Err("`cluster lock` does not end".into()) } else { Ok(()) });
-    }
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 
@@ -92,7 +85,9 @@ impl Lock {
         within(TIMEOUT, || {
             agents.iter().for_each(|agent| self.contend(*agent));
             match self.checked_terms().last() {
-                Some(term) if agents.contains(&term.agent) && self.clients[&term.agent].0.id() == term.client => Ok(()),
+                Some(term) if agents.contains(&term.agent) && self.clients[&term.agent].0.0.id() == term.client => {
+                    Ok(())
+                }
                 last => Err(format!("none of the agents {agents:?} holds the lock; the last term is {last:?}")),
             }
         });
@@ -107,7 +102,7 @@ impl Lock {
         let mut command = command_of_by(&self.program, "sh", &["-c", r#"export CLIENT=$$; exec "$0" "$@""#]);
         command.args(["lock", "job", "--admin"]).arg(&self.sockets[agent]).args(["--", "sh", "-c", JOB]);
         command.env("AGENT", agent.to_string()).current_dir(self.dir.path()).stdin(Stdio::null());
-        self.clients.insert(agent, Client(command.spawn().expect("it starts")));
+        self.clients.insert(agent, Client(KilledOnDrop(command.spawn().expect("it starts"))));
     }
 
     /// The terms so far, none of which overlap, and whose tokens rise.
