@@ -46,7 +46,7 @@ pub(crate) fn of_gate(root: &Path) -> Outcome {
     outcome.and(run_doctests(root, &args))
 }
 
-/// What to do after nextest, which runs none.
+/// What to do after the other tests. nextest runs no doctest, and plain cargo not those of the largest libraries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Doctests {
     Run,
@@ -72,14 +72,13 @@ pub(crate) fn run_as_given(root: &Path, variables: &[(&str, &str)], args: &[&str
 }
 
 fn call_runner(root: &Path, variables: &[(&str, &str)], args: &[&str], doctests: Doctests) -> Outcome {
-    if !has_cargo_command("nextest") {
-        return run_with(root, variables, "cargo", &[&["test", "--quiet"], args].concat());
-    }
     let threads = threads();
     let variables = [variables, &[("NEXTEST_TEST_THREADS", &threads)]].concat();
     let nextest = [&["nextest", "run"], args].concat();
-    // Through a pipe, nextest would show no colours and no progress bar.
-    if io::stderr().is_terminal() {
+    if !has_cargo_command("nextest") {
+        run_with(root, &variables, "cargo", &[&["test", "--quiet"], args].concat())?;
+    } else if io::stderr().is_terminal() {
+        // Through a pipe, nextest would show no colours and no progress bar.
         run_with(root, &variables, "cargo", &nextest)?;
     } else {
         failed_tests::run_nextest(&mut shell::announce(root, &variables, "cargo", &nextest)?.0)?.0?;
