@@ -88,6 +88,9 @@ enum StoreCommand {
     },
     /// Delete the old rows that a finished move has kept. That move can then no longer be undone
     Prune {
+        /// The move's target, if that is another store. Nothing is deleted unless it still has the groups
+        #[arg(long, value_name = "URL")]
+        to: Option<String>,
         /// Do it. Without this, it only says what would be deleted
         #[arg(long)]
         yes: bool,
@@ -182,7 +185,7 @@ async fn run(url: &str, command: StoreCommand) -> io::Result<()> {
         StoreCommand::Move { to, shards } => moving::run(url, to.as_deref(), &shards).await,
         StoreCommand::UndoMove { target_is_lost: true, .. } => undo::without_target(url).await,
         StoreCommand::UndoMove { to, .. } => undo::run(url, to.as_deref().unwrap_or(url)).await,
-        StoreCommand::Prune { yes } => removal::prune(url, yes).await,
+        StoreCommand::Prune { to, yes } => removal::prune(url, to.as_deref(), yes).await,
         StoreCommand::Export { source, file } => backup::export(url, &source, &file).await,
         StoreCommand::Import { file, shards } => restore::import(url, &file, shards).await,
         StoreCommand::Remove { source, yes } => removal::remove(url, &source, yes).await,

@@ -97,6 +97,20 @@ impl<'a> Change<'a> {
         self.rename(id, Role::Removed.label(&id.to_string()), 0).await
     }
 
+    /// Discards the old rows of a move. If an earlier move had brought them here, its record leads to their successor.
+    pub(super) async fn discard_retired(&self, group: &GroupRow) -> io::Result<()> {
+        let groups = self.groups().await?;
+        let is_its_record = |record: &&GroupRow| {
+            matches!(record.role, Role::Target(_, TargetPhase::Published)) && record.origin == u64::from(group.id)
+        };
+        if let Some(successor) = groups.successor(group) {
+            for record in groups.named(&group.name).filter(is_its_record) {
+                self.set_origin(record.id, successor).await?;
+            }
+        }
+        self.discard(group.id).await
+    }
+
     /// Ends every import, restore or move that has yet to publish this name here.
     pub(super) async fn cancel_arrivals(&self, name: &str) -> io::Result<()> {
         for group in self.groups().await?.named(name) {

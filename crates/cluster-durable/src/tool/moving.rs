@@ -38,8 +38,19 @@ struct Move<'a> {
     shards: &'a Shards,
 }
 
-pub(super) fn wrong_target(target: &Archive) -> io::Error {
-    failed(format!("the source's move has another target than {}: give the same --to as at first", target.name()))
+/// Fails unless this is the move's target, and still has all that the move has published.
+pub(super) async fn check_target(target: &Archive, id: MoveId) -> io::Result<()> {
+    let groups = target.groups().await?;
+    groups.incoming(id).ok_or_else(|| wrong_target(target))?;
+    groups.check_published(id)
+}
+
+fn wrong_target(target: &Archive) -> io::Error {
+    failed(format!(
+        "the source's move has another target than {}: give the same --to as at first, or if that store is lost, run \
+         `undo-move --target-is-lost`",
+        target.name()
+    ))
 }
 
 pub(super) async fn run(url: &str, to: Option<&str>, shards: &Shards) -> io::Result<()> {
@@ -139,7 +150,7 @@ impl Move<'_> {
         for group in &groups.0 {
             match group.role {
                 Role::Open => change.fence(group, self.id).await?,
-                Role::Source(_, SourcePhase::Retired) => change.discard(group.id).await?,
+                Role::Source(_, SourcePhase::Retired) => change.discard_retired(group).await?,
                 Role::Source(..) => return Err(overtaken()),
                 _ => {}
             }
@@ -158,12 +169,14 @@ impl Move<'_> {
                 // This writes, so the target's synchronous standbys have the groups before the source is retired.
                 let published = self.at_target(TargetPhase::Published);
                 self.target.change(async |change| change.advance(published, published).await).await?;
+                self.published().await?;
                 say("the target has been published already");
             }
             Some(phase) => {
                 let transferred = self.transfer(phase).await;
                 // If another command has discarded the copy, this one may have added rows to it after that command's sweep.
                 transferred.and(self.target.sweep().await)?;
+                self.published().await?;
             }
         }
         self.source.change(async |change| change.retire(self.id, SourcePhase::Fenced).await).await?;
@@ -223,9 +236,15 @@ impl Move<'_> {
         Ok(())
     }
 
+    /// The target's open groups. Fails if one that this move has published is gone, which the phase does not show.
+    async fn published(&self) -> io::Result<Vec<GroupRow>> {
+        let groups = self.target.groups().await?;
+        groups.check_published(self.id).map(|()| groups.with(Role::Open))
+    }
+
     /// Fails if the outcome is not all that was asked for.
     async fn report(&self) -> io::Result<()> {
-        let published = self.target.groups().await?.with(Role::Open);
+        let published = self.published().await?;
         if let Some(GroupRow { name, shards, .. }) = published.iter().find(|it| !has_wanted_shards(it, self.shards)) {
             return Err(failed(format!(
                 "an earlier run has moved {name:?} into {shards} shards: to change that, run `move --shards` on the target"

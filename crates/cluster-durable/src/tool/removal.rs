@@ -7,6 +7,7 @@ use std::io;
 use super::archive::{Archive, Purpose};
 use super::change::{Change, overtaken};
 use super::group::Counts;
+use super::moving::check_target;
 use super::roles::{GroupRow, Groups, Role, SourcePhase, unfinished_move, unpruned};
 use super::{Source, failed, quiescence, say};
 
@@ -65,17 +66,23 @@ fn removable(groups: &Groups, name: &str) -> io::Result<GroupRow> {
     groups.find(name).or_else(|missing| staged.or(groups.visible(name)).ok_or(missing)).cloned()
 }
 
-pub(super) async fn prune(url: &str, is_confirmed: bool) -> io::Result<()> {
+pub(super) async fn prune(url: &str, to: Option<&str>, is_confirmed: bool) -> io::Result<()> {
     let archive = open(url, is_confirmed).await?;
     let groups = archive.groups().await?;
-    let retired = match groups.outgoing() {
-        Some((id, SourcePhase::Retired)) => Role::Source(id, SourcePhase::Retired),
+    let id = match groups.outgoing() {
+        Some((id, SourcePhase::Retired)) => id,
         Some(_) => return Err(failed("the store's move is not finished: run `move` again, or `undo-move`")),
         None => {
             say("the store has no old rows of a move");
             return Ok(());
         }
     };
+    if let Some(to) = to {
+        check_target(&Archive::open("target", to, Purpose::Read).await?, id).await?;
+    } else if groups.incoming(id).is_none() {
+        say("the move's target has not been checked, so these rows may be the only copy: --to checks it");
+    }
+    let retired = Role::Source(id, SourcePhase::Retired);
     for group in groups.with(retired) {
         say(&format!("the old rows of {}: {}", group.name, count(&archive, &group).await?));
     }
@@ -85,7 +92,7 @@ pub(super) async fn prune(url: &str, is_confirmed: bool) -> io::Result<()> {
     let discard = async |change: &Change<'_>| {
         // This fails if an undo has begun meanwhile, for which these rows are the only ones.
         for group in change.advance(retired, retired).await? {
-            change.discard(group.id).await?;
+            change.discard_retired(&group).await?;
         }
         Ok(())
     };

@@ -26,7 +26,7 @@ pub(super) enum Role {
     /// It has the data that a move has taken out of service.
     Source(MoveId, SourcePhase),
     /// It has no data, and records that this store is a move's target. Once that is published, its origin is the id of
-    /// the new group.
+    /// the new group, or of the one that a later change of shards has made of it.
     Target(MoveId, TargetPhase),
     /// A later release has hidden it.
     Unknown,
@@ -191,6 +191,38 @@ impl Groups {
         })
     }
 
+    /// Fails if this store is a move's target, and no longer has a group that the move has published.
+    pub(super) fn check_published(&self, id: MoveId) -> io::Result<()> {
+        let records = self.with(Role::Target(id, TargetPhase::Published));
+        let Some(GroupRow { name, .. }) = records.iter().find(|record| !self.has_data_of(record.origin)) else {
+            return Ok(());
+        };
+        let advice = match self.outgoing() {
+            Some((own, _)) if own == id => "to go back, restore a backup",
+            _ => "to go back to it, make sure that no node can serve the target, and run `undo-move --target-is-lost`",
+        };
+        Err(failed(format!(
+            "the target no longer has the group {name:?} that the move has published, as after a `remove` or a `restore` \
+             there, so the source may hold the only copy: {advice}"
+        )))
+    }
+
+    /// Whether the group with this id is still here, if only as the source of a later move.
+    fn has_data_of(&self, id: u64) -> bool {
+        self.0.iter().find(|group| u64::from(group.id) == id).is_some_and(|group| match group.role {
+            Role::Open => true,
+            Role::Source(..) => self.successor(group).is_none_or(|later| self.has_data_of(later)),
+            _ => false,
+        })
+    }
+
+    /// The id of the group that a move within this store has published in place of this one.
+    pub(super) fn successor(&self, source: &GroupRow) -> Option<u64> {
+        let Role::Source(id, _) = source.role else { return None };
+        let record = self.named(&source.name).find(|group| group.role == Role::Target(id, TargetPhase::Published))?;
+        Some(record.origin)
+    }
+
     /// Fails if a move still needs this name, to finish or to be undone.
     pub(super) fn check_no_move_needs(&self, name: &str) -> io::Result<()> {
         for group in self.named(name) {
@@ -220,7 +252,10 @@ pub(super) fn unfinished_move(name: &str) -> io::Error {
 }
 
 pub(super) fn unpruned(name: &str) -> io::Error {
-    failed(format!("a move has kept the old rows of the group {name:?} here: delete them first with `prune`"))
+    failed(format!(
+        "a move has kept the old rows of the group {name:?} here, and they must go first: `prune` deletes them, and with --to \
+         it checks that they are not the only copy"
+    ))
 }
 
 pub(super) fn taken(name: &str) -> io::Error {

@@ -8,7 +8,7 @@ use std::io;
 use super::archive::{Archive, Purpose};
 use super::change::{Change, overtaken};
 use super::group::Header;
-use super::moving::wrong_target;
+use super::moving::check_target;
 use super::roles::{GroupRow, MoveId, Role, SourcePhase, TargetPhase, taken};
 use super::rows::Table;
 use super::{failed, say};
@@ -16,7 +16,7 @@ use crate::store::closure::Closure;
 
 enum Verdict {
     Cancelled,
-    /// The target's group of this name is no longer as it was published.
+    /// The target's group of this name has been served, has got messages, or has moved on.
     Used(String),
 }
 
@@ -24,9 +24,7 @@ pub(super) async fn run(url: &str, to: &str) -> io::Result<()> {
     let source = Archive::open("source", url, Purpose::Change).await?;
     let (id, phase) = last_move(&source).await?;
     let target = Archive::open("target", to, Purpose::Change).await?;
-    if target.groups().await?.incoming(id).is_none() {
-        return Err(wrong_target(&target));
-    }
+    check_target(&target, id).await?;
     let groups = source.change(async |change| mark(change, id, phase).await).await?;
     let headers = source.read(async |snapshot| snapshot.headers(&groups).await).await?;
     match target.change_exclusively(async |change| cancel(change, id, &headers).await).await? {
@@ -73,6 +71,7 @@ async fn mark(change: &Change<'_>, id: MoveId, phase: SourcePhase) -> io::Result
 async fn cancel(change: &Change<'_>, id: MoveId, headers: &[Header]) -> io::Result<Verdict> {
     let groups = change.groups().await?;
     let phase = groups.incoming(id).ok_or_else(overtaken)?;
+    groups.check_published(id)?;
     if phase == TargetPhase::Published {
         let mut published = Vec::new();
         for (record, header) in groups.with(Role::Target(id, phase)).iter().zip(headers) {

@@ -2,6 +2,7 @@
 
 mod backups;
 mod conventions;
+mod lost_targets;
 mod moves;
 mod rig;
 

@@ -6,19 +6,13 @@ use std::sync::Arc;
 use cluster_durable::store::{self, Commit, Group, Lookup, Message, Position, Store};
 use outside_tools::skip_without;
 
-use super::rig::{KINDS, Kind, Paused, Replica, Stores, fail, is_open, succeed};
+use super::rig::{COPIED, FENCED, KINDS, Kind, PLANNED, PUBLISHED, Paused, Replica, Stores, fail, is_open, succeed};
 use super::{contents, fill};
 use crate::fleet::{SHARDS, append};
 use crate::postgres::until;
 
 const NEW_SHARDS: u32 = 7;
 const RESHARD: &str = "--shards=texts=7";
-
-/// The numbers of a move's commits. The test's groups take three batches after they are staged.
-const PLANNED: usize = 1;
-const FENCED: usize = 2;
-const COPIED: usize = 7;
-const PUBLISHED: usize = 8;
 
 /// Without `to`, the move is within the store.
 async fn kill_each_step(from: Kind, to: Option<Kind>) {

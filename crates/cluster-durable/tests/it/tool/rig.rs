@@ -26,6 +26,12 @@ pub(super) enum Kind {
 
 pub(super) const KINDS: [Kind; 2] = [Kind::Sqlite, Kind::Postgres];
 
+/// The numbers of a move's commits. The test's groups take three batches after they are staged.
+pub(super) const PLANNED: usize = 1;
+pub(super) const FENCED: usize = 2;
+pub(super) const COPIED: usize = 7;
+pub(super) const PUBLISHED: usize = 8;
+
 pub(super) struct Stores {
     pub(super) server: Postgres,
     dir: TempDir,

@@ -1,0 +1,95 @@
+//! Moves whose target no longer has what was published there, so that the source may hold the only copy.
+
+use cluster_durable::store;
+use outside_tools::skip_without;
+
+use super::rig::{KINDS, Kind, PUBLISHED, Paused, Replica, Stores, fail, is_open, succeed};
+use super::run;
+use crate::fleet::SHARDS;
+
+async fn remove(url: &str, names: &[&str]) {
+    for name in names {
+        succeed(url, &["remove", name, "--yes"]).await;
+    }
+}
+
+/// Each command that names the target fails, says how to go back, and deletes nothing.
+async fn check_refusals(source: &str, target: &str) {
+    for command in [&["move"][..], &["undo-move"], &["prune", "--yes"], &["move"]] {
+        let said = run(source, &[command, &["--to", target]].concat(), &[]).await.expect_err(command[0]);
+        assert!(said.contains("only copy") && said.contains("`undo-move --target-is-lost`"), "{command:?}: {said}");
+        assert!(!said.contains("`prune`"), "{command:?}: {said}");
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_repeated_move_fails_if_its_groups_were_removed_and_its_advice_leads_back() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    for kind in KINDS {
+        let (source, target) = (stores.filled(kind).await, stores.unused(kind));
+        succeed(&source, &["move", "--to", &target]).await;
+        remove(&target, &["texts", "copies"]).await;
+        check_refusals(&source, &target).await;
+        succeed(&source, &["undo-move", "--target-is-lost"]).await;
+        succeed(&source, &["move", "--to", &target]).await;
+        succeed(&source, &["prune", "--to", &target, "--yes"]).await;
+        Replica::start(&target, SHARDS).await.unwrap().audit("").await;
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn one_missing_group_is_enough_and_another_of_its_name_does_not_count() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let (source, target) = (stores.filled(Kind::Sqlite).await, stores.unused(Kind::Sqlite));
+    succeed(&source, &["move", "--to", &target]).await;
+    // The first group looks served, which must not hide that the second is gone.
+    let store = store::connect(&target).await.unwrap();
+    store.fence(store.find("copies").await.unwrap().unwrap().0, 0, 1 << 62).await.unwrap();
+    remove(&target, &["texts"]).await;
+    check_refusals(&source, &target).await;
+    store.open("texts", SHARDS, 1).await.unwrap();
+    check_refusals(&source, &target).await;
+
+    let (source, target) = (stores.filled(Kind::Sqlite).await, stores.unused(Kind::Sqlite));
+    succeed(&source, &["move", "--to", &target]).await;
+    succeed(&target, &["move", "--shards=texts=2"]).await;
+    succeed(&target, &["restore", "--replace", &stores.backup]).await;
+    check_refusals(&source, &target).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_removal_during_a_move_or_an_undo_leaves_the_source_unprunable() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let (source, target) = (stores.filled(Kind::Sqlite).await, stores.unused(Kind::Sqlite));
+    let mover = Paused::after(PUBLISHED, &source, &["move", "--to", &target]).await.unwrap();
+    let undo = Paused::after(1, &source, &["undo-move", "--to", &target]).await.unwrap();
+    remove(&target, &["texts"]).await;
+    for command in [undo, mover] {
+        assert!(command.resume().await.unwrap_err().contains("only copy"));
+        fail(&source, &["prune", "--yes"], "not finished").await;
+    }
+    succeed(&source, &["undo-move", "--target-is-lost"]).await;
+    assert!(is_open(&source).await);
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_target_that_has_changed_its_shards_still_has_the_groups() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let (source, target) = (stores.filled(Kind::Sqlite).await, stores.unused(Kind::Sqlite));
+    succeed(&source, &["move", "--to", &target]).await;
+    for later in [&["move", "--shards=texts=2"][..], &["move", "--shards=texts=3"], &["prune", "--yes"]] {
+        succeed(&target, later).await;
+        succeed(&source, &["move", "--to", &target]).await;
+    }
+    fail(&source, &["prune"], "has not been checked").await;
+    fail(&source, &["prune", "--yes", "--to", &stores.filled(Kind::Sqlite).await], "another target").await;
+    succeed(&source, &["prune", "--yes", "--to", &target]).await;
+}
