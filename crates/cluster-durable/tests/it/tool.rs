@@ -5,6 +5,7 @@ mod conventions;
 mod lost_targets;
 mod moves;
 mod rig;
+mod sequences;
 
 use std::io::Write as _;
 use std::process::{Command, Output, Stdio};

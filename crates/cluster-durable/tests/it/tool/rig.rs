@@ -167,18 +167,33 @@ impl Paused {
     }
 
     async fn start(variable: &str, pauses: usize, url: &str, args: &[&str]) -> Option<Self> {
-        let mut command = Command::from(command(url, args));
-        let mut child = command.env(variable, "1").stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
-        let lines = BufReader::new(child.stderr.take().unwrap()).lines();
-        let mut paused = Self { child, lines, said: String::new() };
-        paused.child.stdin.as_mut().unwrap().write_all(&vec![b'\n'; pauses - 1]).await.unwrap();
-        for _ in 0..pauses {
-            if !paused.reaches_pause().await {
-                paused.resume().await.unwrap();
-                return None;
-            }
+        let mut paused = Self::spawn(variable, command(url, args));
+        if !paused.reaches(pauses).await {
+            paused.resume().await.unwrap();
+            return None;
         }
         Some(paused)
+    }
+
+    /// `variable` says where the command pauses.
+    pub(super) fn spawn(variable: &str, command: std::process::Command) -> Self {
+        let mut command = Command::from(command);
+        let mut child = command.env(variable, "1").stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+        let lines = BufReader::new(child.stderr.take().unwrap()).lines();
+        Self { child, lines, said: String::new() }
+    }
+
+    /// Takes a new command to the pause with this number. False if it ends before that.
+    pub(super) async fn reaches(&mut self, pauses: usize) -> bool {
+        for pause in 1..=pauses {
+            if !self.reaches_pause().await {
+                return false;
+            }
+            if pause < pauses {
+                self.child.stdin.as_mut().unwrap().write_all(b"\n").await.unwrap();
+            }
+        }
+        true
     }
 
     async fn reaches_pause(&mut self) -> bool {
@@ -196,9 +211,15 @@ impl Paused {
     }
 
     /// Lets it run to its end.
-    pub(super) async fn resume(mut self) -> Result<(), String> {
+    pub(super) async fn resume(self) -> Result<(), String> {
+        let (has_succeeded, said) = self.finish().await;
+        if has_succeeded { Ok(()) } else { Err(said) }
+    }
+
+    /// Whether it succeeds in the end, and all that it has said.
+    pub(super) async fn finish(mut self) -> (bool, String) {
         drop(self.child.stdin.take());
         while self.reaches_pause().await {}
-        if self.child.wait().await.unwrap().success() { Ok(()) } else { Err(self.said) }
+        (self.child.wait().await.unwrap().success(), self.said)
     }
 }
