@@ -24,6 +24,7 @@ mod undo;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, Parser, Subcommand};
 use cluster_manager::pool::in_words;
@@ -144,17 +145,37 @@ fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| failed(format!("{}: {error}", path.display()))
 }
 
+/// Set while standard error leads into the backup or the export, which any message would damage.
+static IS_SILENT: AtomicBool = AtomicBool::new(false);
+
 /// Writes to standard error, since standard output may be a backup. A closed terminal does not stop the work.
 fn say(line: &str) {
-    let _ = writeln!(io::stderr(), "{line}");
+    if !IS_SILENT.load(Ordering::Relaxed) {
+        let _ = writeln!(io::stderr(), "{line}");
+    }
+}
+
+/// Says that a copy will lack something, and fails if that cannot be said.
+fn warn(line: &str) -> io::Result<()> {
+    if IS_SILENT.load(Ordering::Relaxed) {
+        return Err(failed(format!("{line}; to go on all the same, keep standard error out of the output")));
+    }
+    say(line);
+    Ok(())
 }
 
 /// Runs the program, which exits with 1 if it has failed, and with 2 if it was not understood.
 #[must_use]
 pub fn main() -> ExitCode {
     let Cli { store, command } = Cli::parse();
-    let log = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(io::stderr);
-    log.with_ansi(false).log_internal_errors(false).without_time().with_target(false).init();
+    if let Command::OnStore(StoreCommand::Backup { file } | StoreCommand::Export { file, .. }) = &command
+        && streams::is_stderr(file)
+    {
+        IS_SILENT.store(true, Ordering::Relaxed);
+    } else {
+        let log = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(io::stderr);
+        log.with_ansi(false).log_internal_errors(false).without_time().with_target(false).init();
+    }
     let outcome = match (command, store) {
         (Command::Verify { file }, _) => listing::verify(&file),
         (Command::OnStore(command), Some(url)) => {
@@ -162,19 +183,20 @@ pub fn main() -> ExitCode {
             runtime.and_then(|runtime| runtime.block_on(run(&url, command)))
         }
         (Command::OnStore(_), None) => {
-            say(
-                "error: name the store with --store, or in DATABASE_URL; a service that has no URL uses sqlite:durable.db",
-            );
-            return ExitCode::from(2);
+            let problem = "error: name the store with --store, or in DATABASE_URL; a service that has no URL uses sqlite:durable.db";
+            return exit(2, problem);
         }
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            say(&format!("error: {}", in_words(&error)));
-            ExitCode::FAILURE
-        }
+        Err(error) => exit(1, &format!("error: {}", in_words(&error))),
     }
+}
+
+/// This also writes into an output, which is of no use after a failure.
+fn exit(code: u8, problem: &str) -> ExitCode {
+    let _ = writeln!(io::stderr(), "{problem}");
+    ExitCode::from(code)
 }
 
 async fn run(url: &str, command: StoreCommand) -> io::Result<()> {

@@ -12,7 +12,7 @@ use super::progress::Progress;
 use super::roles::Role;
 use super::snapshot::Snapshot;
 use super::streams::Output;
-use super::{Source, failed, quiescence, say};
+use super::{Source, failed, quiescence, say, warn};
 
 pub(super) async fn backup(url: &str, path: &Path) -> io::Result<()> {
     let archive = Archive::open("store", url, Purpose::Read).await?;
@@ -21,7 +21,7 @@ pub(super) async fn backup(url: &str, path: &Path) -> io::Result<()> {
         let all = snapshot.groups().await?;
         let groups = all.to_back_up()?;
         for warning in all.omissions() {
-            say(&warning);
+            warn(&warning)?;
         }
         let contents = Contents::Backup(Manifest {
             store: archive.name().to_owned(),

@@ -24,7 +24,7 @@ pub(super) struct Output {
 }
 
 enum Sink {
-    Stream(Box<dyn Write>),
+    Stream(File),
     #[cfg(target_os = "linux")]
     Unnamed(File),
     Temporary(NamedTempFile),
@@ -34,16 +34,44 @@ fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
+fn is_stdout(path: &Path) -> bool {
+    path == Path::new("-") || path == Path::new("/dev/stdout")
+}
+
+#[cfg(unix)]
+fn duplicate(stream: impl std::os::fd::AsFd) -> io::Result<File> {
+    stream.as_fd().try_clone_to_owned().map(File::from)
+}
+
+#[cfg(windows)]
+fn duplicate(stream: impl std::os::windows::io::AsHandle) -> io::Result<File> {
+    stream.as_handle().try_clone_to_owned().map(File::from)
+}
+
+/// Whether messages would end up within this output, as after `2>&1`.
+#[cfg(unix)]
+pub(super) fn is_stderr(path: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt as _;
+    let output =
+        if is_stdout(path) { duplicate(io::stdout()).and_then(|it| it.metadata()) } else { fs::metadata(path) };
+    let stderr = duplicate(io::stderr()).and_then(|it| it.metadata());
+    matches!((output, stderr), (Ok(a), Ok(b)) if (a.dev(), a.ino()) == (b.dev(), b.ino()))
+}
+
+#[cfg(not(unix))]
+pub(super) const fn is_stderr(_: &Path) -> bool {
+    false
+}
+
 impl Output {
     pub(super) fn create(path: &Path) -> io::Result<Self> {
-        let is_stdout = path == Path::new("-") || path == Path::new("/dev/stdout");
         let is_special = fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir());
-        let sink = if is_stdout && io::stdout().is_terminal() {
+        let sink = if is_stdout(path) && io::stdout().is_terminal() {
             return Err(failed("the output is no text: name a file, or pipe it to a program"));
-        } else if is_stdout {
-            Sink::Stream(Box::new(io::stdout().lock()))
+        } else if is_stdout(path) {
+            duplicate(io::stdout()).and_then(Sink::stream).map_err(at(path))?
         } else if is_special || path.starts_with("/dev/fd") {
-            Sink::Stream(Box::new(File::options().append(true).open(path).map_err(at(path))?))
+            File::options().append(true).open(path).and_then(Sink::stream).map_err(at(path))?
         } else if path.symlink_metadata().is_ok() {
             return Err(failed(format!("{} exists: remove it, or name another file", path.display())));
         } else {
@@ -68,6 +96,15 @@ impl Output {
 }
 
 impl Sink {
+    fn stream(stream: File) -> io::Result<Self> {
+        if stream.metadata().is_ok_and(|found| found.is_file() && found.len() > 0) {
+            return Err(failed(
+                "it leads to a file that is not empty, which could not be read back: redirect with `>`",
+            ));
+        }
+        Ok(Self::Stream(stream))
+    }
+
     fn new_file(directory: &Path) -> io::Result<Self> {
         // Not every file system has files without a name.
         #[cfg(target_os = "linux")]
@@ -79,7 +116,9 @@ impl Sink {
 
     fn persist(self, path: &Path) -> io::Result<()> {
         match self {
-            Self::Stream(mut stream) => return stream.flush(),
+            // Some file systems report a failed write only now.
+            Self::Stream(file) if file.metadata().is_ok_and(|found| found.is_file()) => return file.sync_all(),
+            Self::Stream(_) => return Ok(()),
             #[cfg(target_os = "linux")]
             Self::Unnamed(file) => {
                 file.sync_all()?;

@@ -4,6 +4,7 @@ mod backups;
 mod conventions;
 mod lost_targets;
 mod moves;
+mod outputs;
 mod rig;
 mod sequences;
 
