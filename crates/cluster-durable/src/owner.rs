@@ -9,7 +9,7 @@
 //! ```
 //!
 //! `admission`, `health`, `shard`, `scheduler` and `database` define the state, which the `context` gathers. `term`,
-//! `turn`, `commit`, `messages`, `operator` and `yielding` do the work, and each takes that context.
+//! `turn`, `commit`, `messages`, `operator`, `replacement` and `yielding` do the work, and each takes that context.
 //!
 //! This file only wires them up: a new background loop goes into `start`, and a new kind of call into `Owner::answer`.
 //!
@@ -23,6 +23,7 @@ pub(crate) mod database;
 mod health;
 pub(crate) mod messages;
 mod operator;
+mod replacement;
 mod scheduler;
 mod shard;
 mod term;
@@ -81,7 +82,7 @@ pub(crate) fn start(
     Layers::of(cluster).add(&inspector);
     let index = poller.add(group);
     let monitored = context();
-    let loops: [BoxFuture<'static, ()>; 9] = [
+    let loops: [BoxFuture<'static, ()>; 10] = [
         Box::pin(writer.run()),
         Box::pin(hints.run()),
         Box::pin(delivery::run(context(), cluster.spawner())),
@@ -90,6 +91,7 @@ pub(crate) fn start(
         Box::pin(delivery::stop_when_draining(context())),
         Box::pin(async move { monitored.monitor.run(|| lock(&monitored.cache).bytes()).await }),
         Box::pin(inspector.run()),
+        Box::pin(replacement::run(context())),
         Box::pin(yielding::run(context(), cluster.config().swim.budget.total())),
     ];
     for work in loops.into_iter().chain(group.readers.loops()) {

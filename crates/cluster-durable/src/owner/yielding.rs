@@ -51,6 +51,7 @@ pub(super) async fn run(group: Arc<GroupContext>, pause_budget: Duration) {
 async fn decide(group: &GroupContext, pause_budget: Duration) {
     let GroupContext { address, database, monitor, .. } = group;
     let mut phase = Phase::Serving;
+    let mut has_left_share = false;
     loop {
         sleep(INTERVAL).await;
         let now = Instant::now();
@@ -66,11 +67,12 @@ async fn decide(group: &GroupContext, pause_budget: Duration) {
         database.identity.announce_answers(own);
 
         let takers = others.iter().filter(|(member, _)| address.shards.takes_shards(member));
-        let was_yielding = phase == Phase::Yielding;
         phase = phase.next(now, own, &Vec::from_iter(takers.map(|(_, answers)| *answers)), pause_budget);
         let is_yielding = phase == Phase::Yielding;
-        if is_yielding != was_yielding {
-            address.shards.set_yielding(is_yielding);
+        // Voters would go on granting shards to a node whose group has been replaced.
+        if has_left_share != (is_yielding || database.identity.is_replaced()) {
+            has_left_share = !has_left_share;
+            address.shards.set_yielding(has_left_share);
         }
         if let Some(trouble) = trouble.filter(|_| is_yielding) {
             let problem = format!(

@@ -5,6 +5,7 @@ mod conventions;
 mod lost_targets;
 mod moves;
 mod outputs;
+mod paused_nodes;
 mod rig;
 mod sequences;
 

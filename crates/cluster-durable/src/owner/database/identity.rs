@@ -4,6 +4,7 @@
 //! A group's *origin* tells its copies in different databases apart. Each member announces one byte that says whether
 //! it has served, and then its origin in eight big-endian bytes. Released nodes read these bytes and must pick the same
 //! winner, so neither these bytes nor the rule in `check` can change. An `Appendix` may follow, which they skip.
+//! A member whose own store has replaced the group announces no bytes, so no release counts it.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -23,6 +24,7 @@ pub(crate) struct StoreIdentity {
     host: ShardHost,
     origin: u64,
     has_served: AtomicBool,
+    is_replaced: AtomicBool,
     /// The lock also keeps concurrent announcements in order.
     appendix: Mutex<Appendix>,
 }
@@ -42,7 +44,8 @@ impl StoreIdentity {
     pub(crate) fn announce(host: ShardHost, origin: u64) -> Self {
         // This separate flag tells owners not to ignore unknown fields in this node's requests.
         host.announce_strict_version(AFTER_0_6_0);
-        let own = Self { host, origin, has_served: AtomicBool::new(false), appendix: Mutex::default() };
+        let own =
+            Self { host, origin, has_served: false.into(), is_replaced: false.into(), appendix: Mutex::default() };
         own.publish();
         own
     }
@@ -110,8 +113,28 @@ impl StoreIdentity {
         alike.map(|entry| (entry.node, postcard::from_bytes(&entry.value[HEADER_LEN..]).unwrap_or_default())).collect()
     }
 
+    /// Whether a member announces another origin than this node's.
+    pub(crate) fn has_rival(&self) -> bool {
+        announced_origins(&self.host).iter().any(|origin| *origin != self.origin)
+    }
+
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.is_replaced.load(Ordering::Relaxed)
+    }
+
+    /// Withdraws the announcement, or makes it anew as that of an unused store, since another may be in use by then.
+    pub(crate) fn set_replaced(&self, is_replaced: bool) {
+        if self.is_replaced.swap(is_replaced, Ordering::Relaxed) != is_replaced {
+            self.has_served.store(false, Ordering::Relaxed);
+            self.publish();
+        }
+    }
+
     fn publish(&self) {
         let appendix = lock(&self.appendix);
+        if self.is_replaced() {
+            return self.host.announce_store(Vec::new());
+        }
         let has_served = self.has_served.load(Ordering::Relaxed);
         let mut announcement = [&[has_served.into()][..], &self.origin.to_be_bytes()].concat();
         if *appendix != Appendix::default() {
@@ -123,13 +146,19 @@ impl StoreIdentity {
     /// Fails if another member's store wins. A store in use wins over an unused one, and otherwise the older wins,
     /// which has the lower origin.
     pub(crate) fn check(&self) -> Result<(), String> {
+        if self.is_replaced() {
+            return Err("the store has replaced the group since this node opened it: restart the node".into());
+        }
         let has_served = self.has_served.load(Ordering::Relaxed);
         for entry in self.host.stores() {
             let Some((is_in_use, origin)) = parse(&entry.value) else { continue };
             let other_wins = if is_in_use == has_served { origin < self.origin } else { is_in_use };
             if origin != self.origin && other_wins {
                 let node = entry.node;
-                return Err(format!("{node} serves this group from another database: give all nodes the same one"));
+                return Err(format!(
+                    "{node} serves this group from another database: give all nodes the same one, or restart {node} if \
+                     it is older than a restore"
+                ));
             }
         }
         Ok(())

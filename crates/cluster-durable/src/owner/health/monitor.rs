@@ -42,6 +42,8 @@ pub(crate) enum Problem {
     ShardsYielded,
     /// Another cluster uses the group in the same database.
     GroupShared,
+    /// The store no longer has the group that this node has opened. This alone makes the node unready.
+    GroupReplaced,
     /// A state has lost fields that this program does not know.
     FieldDropped,
     /// A request has failed, or a key's row is unreadable.
@@ -74,6 +76,7 @@ impl Problem {
             Self::ShardsYielded => ("durable_shards_yielded", 3),
             Self::Overloaded => ("durable_overloaded", 15),
             Self::GroupShared => ("durable_group_shared", 90),
+            Self::GroupReplaced => ("durable_group_replaced", 7),
             Self::StoreWentBack => ("durable_store_went_back", 3600),
             Self::FieldDropped => ("durable_field_dropped", 3600),
             Self::KeyFails => ("durable_key_fails", 60),
@@ -162,7 +165,9 @@ impl Monitor {
         self.host.update_stats(|stats| {
             let durable = stats.durable.get_or_insert_default();
             match which {
-                Problem::StoreFails | Problem::StoreStale | Problem::GroupShared => durable.store_errors += 1,
+                Problem::StoreFails | Problem::StoreStale | Problem::GroupShared | Problem::GroupReplaced => {
+                    durable.store_errors += 1
+                }
                 Problem::StoreWentBack => durable.store_regressions += 1,
                 Problem::FieldDropped => {}
                 Problem::KeyFails => durable.requests_failed += 1,
@@ -178,7 +183,9 @@ impl Monitor {
         });
         let totals = &mut self.activity().totals;
         match which {
-            Problem::StoreFails | Problem::StoreStale | Problem::GroupShared => totals.store_errors += 1,
+            Problem::StoreFails | Problem::StoreStale | Problem::GroupShared | Problem::GroupReplaced => {
+                totals.store_errors += 1
+            }
             Problem::KeyFails | Problem::KeyOverloaded | Problem::Overloaded => totals.request_errors += 1,
             Problem::MessageFails | Problem::MessageCrashes(_) => totals.message_errors += 1,
             _ => {}
@@ -199,7 +206,8 @@ impl Monitor {
         let shown = all.entry(kind).or_insert_with(new);
         shown.until = shown.until.max(now + Duration::from_secs(seconds));
         shown.text = format!("in the group {:?}, {problem}", self.group);
-        shown.slot.set(Severity::Warning, &*shown.text);
+        let severity = if which == Problem::GroupReplaced { Severity::Unready } else { Severity::Warning };
+        shown.slot.set(severity, &*shown.text);
         // A dropped field does not recur, and only the log tells an operator which keys to repair.
         if now >= shown.log_from || which == Problem::FieldDropped {
             shown.log_from = now + LOG_INTERVAL;

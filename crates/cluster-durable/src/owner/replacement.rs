@@ -1,0 +1,54 @@
+//! Notices that the store no longer has the group that this node has opened, as after a restore during its pause.
+//!
+//! Only this node's own store decides that. If the name leads to another group there, this node gives way to the nodes
+//! that have opened that one. If it leads to none, the node only becomes unready: its URL may have come to lead to an
+//! empty database, whose nodes must stay out. Both end if the group comes back, as after `undo-move`.
+//!
+//! An owner's calls fail once its group is gone, and it then loses its shards. So a node that has shards asks nothing,
+//! unless a member announces another origin.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::context::GroupContext;
+use super::health::monitor::Problem;
+use crate::store::calls::bounded;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The further pause after the store has shown the group, since a node may have no shards for good.
+const REST: Duration = Duration::from_secs(4);
+
+const REPLACED: &str = "this node serves nothing, because its store has replaced the group since the node opened it, as a \
+                        restore or a change of shards does: restart the node";
+const GONE: &str = "this node serves nothing, because the group has been moved or removed since the node opened it: see \
+                    `cluster-durable groups`, and restart the node with the right store";
+
+pub(super) async fn run(group: Arc<GroupContext>) {
+    let GroupContext { address, database, monitor, shards, .. } = &*group;
+    if database.require_services("look-up of groups").is_err() {
+        return;
+    }
+    let mut problem = None;
+    loop {
+        sleep(INTERVAL).await;
+        if problem.is_none() && !shards.is_empty() && !database.identity.has_rival() {
+            continue;
+        }
+        // A failure says nothing of the group, and the calls that serve it report an outage.
+        if let Ok(found) = bounded(database.store().find(&address.name)).await {
+            problem = match found {
+                Some((stored, _)) if stored == database.group() => None,
+                Some(_) => Some(REPLACED),
+                None => Some(GONE),
+            };
+            database.identity.set_replaced(problem == Some(REPLACED));
+        }
+        match problem {
+            Some(problem) => monitor.report(Problem::GroupReplaced, problem),
+            None => sleep(REST).await,
+        }
+    }
+}
