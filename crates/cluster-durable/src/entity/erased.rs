@@ -35,6 +35,9 @@ pub(crate) trait ErasedEntity: Send + Sync {
     /// `UnknownFields` holds. Only such a request is accepted from a caller with a later `Entity::VERSION`.
     fn reads_all_of(&self, request: &[u8]) -> bool;
 
+    /// Encodes a state that an operator has written as JSON, as this program would store it.
+    fn operator_state(&self, json: &str) -> Result<Bytes, String>;
+
     /// Encodes a request that an operator has written as JSON. It is `None` if the entity does not allow it.
     fn operator_request(&self, json: &str) -> Result<Option<OperatorRequest>, String>;
 }

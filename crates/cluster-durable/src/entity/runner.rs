@@ -52,6 +52,14 @@ impl<E: Entity> ErasedEntity for E {
         matches!(without_carried(|| catch_unwind(rewrite)), Ok(Ok(rewritten)) if rewritten == request)
     }
 
+    fn operator_state(&self, json: &str) -> Result<Bytes, String> {
+        let encode = || {
+            let state: E::State = serde_json::from_str(json).map_err(|error| truncated(&error.to_string()))?;
+            format::encode("it", &state, VALUE_LEN_MAX)
+        };
+        catch_unwind(encode).map_err(|_panic| "the program has panicked while it read the state")?
+    }
+
     fn operator_request(&self, json: &str) -> Result<Option<OperatorRequest>, String> {
         let encode = || {
             let request = strict_json::parse(json)?;

@@ -41,6 +41,7 @@ mod slow_connections;
 mod stale;
 mod standbys;
 mod starting;
+mod state_search;
 mod stores;
 mod strangers;
 mod strings;

@@ -10,6 +10,7 @@
 mod ask;
 mod messages;
 mod parameters;
+mod search;
 mod status;
 
 use std::io;
@@ -35,9 +36,6 @@ use crate::wire::extension::{KeyRange, Remedy};
 use parameters::Parameters;
 
 const KEYS_BY_DEFAULT: u32 = 100;
-
-/// A search by state reads this many in one call. Each may have 1 MiB.
-const STATES_AT_ONCE: usize = 50;
 
 /// A change gets this long for the key's lock and the store, beside the handler's time. The admin interface waits a
 /// little longer than the sum.
@@ -127,23 +125,12 @@ impl Inspector {
         keys.truncate(range.limit as usize);
         let next = keys.last().filter(|_| has_more).cloned();
         if let Some(wanted) = wanted {
-            keys = self.with_state(&keys, &wanted).await?;
+            keys = search::with_state(&self.group, &keys, &wanted).await?;
+            if keys.is_empty() {
+                search::check(&self.group, &wanted).await?;
+            }
         }
         Ok(json!({ "keys": keys, "next": next }))
-    }
-
-    /// Those of the keys whose state is shown as this JSON.
-    async fn with_state(&self, keys: &[String], wanted: &Value) -> Result<Vec<String>, LayerError> {
-        let database = &self.group.database;
-        let is_wanted = |record: &[u8]| json::of_record(record).is_ok_and(|(_, state)| state == *wanted);
-        let mut found = Vec::new();
-        for keys in keys.chunks(STATES_AT_ONCE) {
-            let lookups = Vec::from_iter(keys.iter().cloned().map(Lookup::State));
-            let records = from_store(database.store().read(database.group(), &lookups)).await?;
-            let matching = keys.iter().zip(records).filter(|(_, record)| record.as_deref().is_some_and(is_wanted));
-            found.extend(matching.map(|(key, _)| key.clone()));
-        }
-        Ok(found)
     }
 
     async fn state(&self, mut parameters: Parameters) -> Result<Value, LayerError> {
