@@ -63,6 +63,9 @@ pub static PROMETHEUS: Tool = Tool::new("prometheus", "prometheus --version");
 pub static SQLITE: Tool = Tool::new("sqlite3", "sqlite3 --version");
 /// Gives a command a terminal.
 pub static SCRIPT: Tool = Tool::new("`script` of util-linux", "script --version");
+/// Gives a script a small or a read-only disk that no other process sees.
+pub static UNSHARE: Tool =
+    Tool::new("`unshare` with user namespaces", "unshare --map-root-user --mount mount -t tmpfs none /tmp");
 /// Bounds the wait for a script. macOS lacks it.
 pub static TIMEOUT: Tool = Tool::new("`timeout` of coreutils", "timeout 10 true");
 

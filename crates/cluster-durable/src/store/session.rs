@@ -9,24 +9,32 @@ use super::calls::bounded;
 use super::sql::{Dialect, Row, Statement, Survey, Transaction};
 use super::{StoreErrorKind, is_postgres, postgres, sqlite, unquoted, why_unknown};
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Nothing is written, not even the tables that an older store lacks.
+    Read,
+    /// The store must exist, so that a misspelt path or schema does not become an empty one.
+    Change,
+    /// A missing file of SQLite is created empty, and only its owner can read it.
+    Create,
+}
+
 pub(crate) enum Session {
     Postgres(Box<postgres::session::Session>),
     Sqlite(Box<sqlite::session::Session>),
 }
 
 impl Session {
-    /// With `may_create`, a missing file of SQLite is created empty, and only its owner can read it.
-    pub(crate) async fn open(url: &str, may_create: bool) -> io::Result<(Self, Survey)> {
+    pub(crate) async fn open(url: &str, purpose: Purpose) -> io::Result<(Self, Survey)> {
         let url = unquoted(url);
         if let Some(path) = url.strip_prefix("sqlite:") {
-            let (session, survey) =
-                sqlite::session::Session::open(path.strip_prefix("//").unwrap_or(path), may_create)?;
+            let (session, survey) = sqlite::session::Session::open(path.strip_prefix("//").unwrap_or(path), purpose)?;
             return Ok((Self::Sqlite(Box::new(session)), survey));
         }
         if !is_postgres(url) {
             return Err(StoreErrorKind::Invalid.with(why_unknown(url)).into());
         }
-        let (session, survey) = postgres::session::Session::open(url).await?;
+        let (session, survey) = postgres::session::Session::open(url, purpose).await?;
         Ok((Self::Postgres(Box::new(session)), survey))
     }
 

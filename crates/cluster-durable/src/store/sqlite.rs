@@ -13,6 +13,8 @@ mod commits;
 mod file;
 mod messages;
 #[cfg(feature = "tool")]
+mod reading;
+#[cfg(feature = "tool")]
 pub(super) mod session;
 mod statements;
 

@@ -7,20 +7,12 @@ use super::roles::{Groups, Role};
 use super::rows::Table;
 use super::snapshot::Snapshot;
 use super::{failed, say};
+pub(super) use crate::store::session::Purpose;
 use crate::store::session::Session;
 use crate::store::sql::{Dialect, Row, Statement, Survey, Transaction};
 
 /// The most rows that one statement deletes, which keeps each hold of SQLite's write lock short.
 const DELETED_MAX: u32 = 5_000;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
-    /// Nothing is written, not even the tables that an older store lacks.
-    Read,
-    /// The store must exist, so that a misspelt path or schema does not become an empty one.
-    Change,
-    Create,
-}
 
 pub(super) struct Archive {
     session: Session,
@@ -30,7 +22,7 @@ pub(super) struct Archive {
 impl Archive {
     /// Connects, and tells the user under this `title` where the URL has led.
     pub(super) async fn open(title: &str, url: &str, purpose: Purpose) -> io::Result<Self> {
-        let (mut session, mut survey) = Session::open(url, purpose == Purpose::Create).await?;
+        let (mut session, mut survey) = Session::open(url, purpose).await?;
         let name = &survey.name;
         say(&format!("{title}: {name}"));
         if purpose != Purpose::Create && !survey.objects.contains("durable_format") {

@@ -6,6 +6,7 @@ mod lost_targets;
 mod moves;
 mod outputs;
 mod paused_nodes;
+mod read_only;
 mod rig;
 mod sequences;
 

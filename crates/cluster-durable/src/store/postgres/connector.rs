@@ -52,6 +52,8 @@ pub(super) struct Connector {
     target: Target,
     system_roots: Arc<RootCertStore>,
     refused: Mutex<Option<Refused>>,
+    /// Whether a primary will do whose transactions are read-only by default. A standby never does.
+    pub(super) accepts_read_only: bool,
 }
 
 /// The last login, if it has failed. Servers lock out users who try too often.
@@ -103,7 +105,7 @@ impl Connector {
     pub(super) async fn new(target: Target) -> Result<Self, StoreError> {
         let tls = target.tls.clone();
         let system_roots = blocking(move || tls.system_roots()).await?;
-        let connector = Self { target, system_roots, refused: Mutex::default() };
+        let connector = Self { target, system_roots, refused: Mutex::default(), accepts_read_only: false };
         connector.tls().await.map(|_| connector)
     }
 
@@ -184,7 +186,9 @@ impl Connector {
     async fn first_writable(&self, server: &Server, login: Login<'_>) -> Result<Connection, StoreError> {
         let mut errors = Vec::new();
         for server in login.progress.time(Step::LookUp, resolve(server)).await? {
-            let check = |connection| login.progress.time(Step::FirstStatement, check_server(connection));
+            let check = |connection| {
+                login.progress.time(Step::FirstStatement, check_server(connection, self.accepts_read_only))
+            };
             match login.progress.time(Step::Login, self.log_in(&server, login)).and_then(check).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) if is_wrong_password(&error) => return Err(error),
@@ -270,7 +274,7 @@ async fn resolve(server: &Server) -> Result<Vec<Server>, StoreError> {
 }
 
 /// Refuses a server that is too old, or that accepts no writes.
-async fn check_server(connection: Connection) -> Result<Connection, StoreError> {
+async fn check_server(connection: Connection, accepts_read_only: bool) -> Result<Connection, StoreError> {
     let query = "SELECT current_setting('server_version_num') || ' ' || current_setting('transaction_read_only')";
     let answer = texts(&connection.client, None, query).await?.concat();
     let (version, is_read_only) = answer.split_once(' ').unwrap_or_default();
@@ -280,7 +284,9 @@ async fn check_server(connection: Connection) -> Result<Connection, StoreError> 
             StoreErrorKind::Invalid.with(format!("it has version {major}: use PostgreSQL {VERSION_MIN} or later"))
         );
     }
-    if is_read_only == "on" {
+    let is_primary =
+        async || Ok::<_, StoreError>(texts(&connection.client, None, "SELECT pg_is_in_recovery()").await? == ["f"]);
+    if is_read_only == "on" && !(accepts_read_only && is_primary().await?) {
         return Err(
             StoreErrorKind::ReadOnly.with("the database does not allow writes: name the primary, or all its servers")
         );

@@ -17,6 +17,7 @@ use super::pool::ATTEMPT_TIMEOUT;
 use super::progress::Progress;
 use super::schema::{self, Schema};
 use super::statements;
+use crate::store::session::Purpose;
 use crate::store::sql::{Row, Statement, Survey, Transaction, Value};
 use crate::store::{StoreError, StoreErrorKind};
 
@@ -44,7 +45,7 @@ async fn within<T>(limit: Duration, name: &str, call: impl Future<Output = Resul
 }
 
 impl Session {
-    pub(crate) async fn open(url: &str) -> io::Result<(Self, Survey)> {
+    pub(crate) async fn open(url: &str, purpose: Purpose) -> io::Result<(Self, Survey)> {
         let (mut target, server) = super::target_of(url)?;
         let chosen = target.schema.take();
         // Two servers can have their sockets in one directory.
@@ -53,8 +54,17 @@ impl Session {
             _ => server,
         };
         let is_url_ambiguous = target.is_ambiguous;
+        // Of several hosts, a read-only one may be the database that the service has left.
+        let accepts_read_only = purpose == Purpose::Read && target.servers.len() == 1;
         let open = async {
-            let connection = Connector::new(target).await?.connect(&Progress::default()).await?;
+            let mut connector = Connector::new(target).await?;
+            let connection = match connector.connect(&Progress::default()).await {
+                Err(error) if accepts_read_only && error.kind() == StoreErrorKind::ReadOnly => {
+                    connector.accepts_read_only = true;
+                    connector.connect(&Progress::default()).await?
+                }
+                connected => connected?,
+            };
             let client = &connection.client;
             let (schema, is_first_in_path) = match chosen {
                 Some(schema) => (schema, true),

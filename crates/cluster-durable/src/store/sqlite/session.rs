@@ -6,10 +6,12 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use rusqlite::{Connection, OpenFlags, params_from_iter};
+use rusqlite::{Connection, params_from_iter};
 
 use super::file::{self, Files, Url};
-use super::{MIGRATIONS, catalog, describe, migrate, open_file, path_of, statements, wait_for_lock};
+use super::reading::{self, Stamp};
+use super::{MIGRATIONS, catalog, describe, migrate, open_file, path_of, statements};
+use crate::store::session::Purpose;
 use crate::store::sql::{Row, Statement, Survey, Transaction};
 use crate::store::{StoreError, StoreErrorKind};
 
@@ -18,6 +20,8 @@ pub(crate) struct Session {
     /// Has the absolute path.
     url: Url,
     files: Files,
+    /// Is there while the file is read without locks.
+    stamp: Option<Stamp>,
 }
 
 /// SQLite gives its log the mode of this file.
@@ -33,25 +37,15 @@ fn create_private(path: &str) -> Result<(), StoreError> {
     }
 }
 
-/// A connection that may write would apply a log that it finds. A read-only one would leave behind a log that it has
-/// had to create. So the mode depends on whether there is a log.
-fn open_for_reading(url: &Url) -> rusqlite::Result<Connection> {
-    let open = |mode| Connection::open_with_flags(&url.path, mode | OpenFlags::SQLITE_OPEN_URI);
-    let mut connection = open(OpenFlags::SQLITE_OPEN_READ_ONLY)?;
-    let path = connection.path().unwrap_or_default();
-    let has_log = ["wal", "journal"].iter().any(|suffix| Path::new(&format!("{path}-{suffix}")).exists());
-    if !has_log {
-        connection = open(OpenFlags::SQLITE_OPEN_READ_WRITE)?;
-    }
-    connection.busy_handler(Some(wait_for_lock))?;
-    connection.execute_batch("PRAGMA query_only = ON")?;
-    Ok(connection)
-}
-
 impl Session {
-    pub(crate) fn open(text: &str, may_create: bool) -> Result<(Self, Survey), StoreError> {
+    pub(crate) fn open(text: &str, purpose: Purpose) -> Result<(Self, Survey), StoreError> {
         let mut url = Url::parse(text)?;
-        url.may_create &= may_create;
+        url.may_create &= purpose == Purpose::Create;
+        // SQLite would open it for reading in silence, and leave behind a log that the service cannot write.
+        if purpose != Purpose::Read && reading::is_read_only(Path::new(path_of(&url.path))) {
+            let problem = "the file is read-only for this user: run this as the service's user, on a writable disk";
+            return Err(StoreErrorKind::Denied.with(problem).at(&url.name()));
+        }
         Self::survey(&url).map_err(|error| url.explain(error).at(&url.name()))
     }
 
@@ -59,27 +53,32 @@ impl Session {
         if matches!(path_of(&url.path), "" | ":memory:") {
             return Err(file::is_no_file());
         }
-        let connection = if url.may_create {
+        let (connection, stamp) = if url.may_create {
             create_private(path_of(&url.path))?;
-            open_file(url)
+            (open_file(url).map_err(describe)?, None)
         } else {
-            open_for_reading(url)
+            reading::open(url)?
         };
-        let connection = connection.map_err(describe)?;
         let path = connection.path().filter(|path| !path.is_empty()).ok_or_else(file::is_no_file)?.to_owned();
         let catalog = catalog(&connection).map_err(describe)?;
         catalog.pending(&MIGRATIONS)?;
         let files = Files::as_they_are(&path);
         let url = Url::of_existing(path);
         let survey = Survey { name: url.name(), is_ambiguous: false, objects: catalog.0 };
-        Ok((Self { connection, url, files }, survey))
+        Ok((Self { connection, url, files, stamp }, survey))
     }
 
     fn named<T>(&self, outcome: rusqlite::Result<T>) -> io::Result<T> {
-        outcome.map_err(|error| describe(error).at(&self.url.name()).into())
+        // A file that has changed during a read without locks can look damaged.
+        outcome.map_err(|error| self.check_stamp().err().unwrap_or_else(|| describe(error).at(&self.url.name()).into()))
+    }
+
+    fn check_stamp(&self) -> io::Result<()> {
+        self.stamp.as_ref().map_or(Ok(()), Stamp::check).map_err(|error| error.at(&self.url.name()).into())
     }
 
     pub(crate) fn migrate(&mut self) -> io::Result<()> {
+        self.stamp = None;
         self.connection = self.named(open_file(&self.url))?;
         migrate(&mut self.connection, &self.url.path).map_err(|error| error.at(&self.url.name()))?;
         self.files = Files::as_they_are(&self.url.path);
@@ -93,6 +92,7 @@ impl Session {
 
     pub(crate) fn execute(&self, statements: &str) -> io::Result<()> {
         self.named(self.connection.execute_batch(statements))?;
+        self.check_stamp()?;
         Ok(self.files.check()?)
     }
 

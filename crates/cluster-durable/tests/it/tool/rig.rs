@@ -62,6 +62,17 @@ pub(super) async fn fail(url: &str, args: &[&str], words: &str) {
     assert!(said.contains(words), "{args:?}: no {words:?} in {said}");
 }
 
+/// Runs a script in which `disk` is a file system of this size with a copy of the file `store`, which is its store.
+/// Returns whether all its lines have succeeded, and its standard error.
+pub(super) fn on_own_disk(dir: &TempDir, bytes: u64, script: &str) -> (bool, String) {
+    let script = format!("mkdir -p disk; mount -t tmpfs -o size={bytes} none disk; cp store disk; {script}");
+    let mut shell = std::process::Command::new("unshare");
+    shell.args(["--map-root-user", "--mount", "sh", "-ec", &script]).current_dir(dir);
+    shell.env("DATABASE_URL", "sqlite:disk/store").env("TOOL", env!("CARGO_BIN_EXE_cluster-durable"));
+    let output = shell.output().unwrap();
+    (output.status.success(), String::from_utf8(output.stderr).unwrap())
+}
+
 /// Whether a node could serve the store, which must be so for both groups or for neither.
 pub(super) async fn is_open(url: &str) -> bool {
     let store = store::connect(url).await.unwrap();
