@@ -15,6 +15,8 @@ mod messages;
 #[cfg(feature = "tool")]
 mod reading;
 #[cfg(feature = "tool")]
+mod room;
+#[cfg(feature = "tool")]
 pub(super) mod session;
 mod statements;
 

@@ -4,7 +4,7 @@ use std::io;
 
 use super::change::Change;
 use super::roles::{Groups, Role};
-use super::rows::Table;
+use super::rows::{Item, Table};
 use super::snapshot::Snapshot;
 use super::{failed, say};
 pub(super) use crate::store::session::Purpose;
@@ -52,6 +52,32 @@ impl Archive {
 
     pub(super) async fn groups(&self) -> io::Result<Groups> {
         self.read(async |snapshot| snapshot.groups().await).await
+    }
+
+    /// Streams the rows of a fenced group, which cannot change. SQLite cannot reuse its log while a snapshot is open, so
+    /// there none is open while `each` runs, which may write to the same file.
+    pub(super) async fn fenced_items(
+        &self,
+        group: u32,
+        mut each: impl AsyncFnMut(Item) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let heads = self.read(async |snapshot| snapshot.heads(group).await).await?;
+        if self.session.dialect() == Dialect::Postgres {
+            return self.read(async |snapshot| snapshot.items(group, &heads, each).await).await;
+        }
+        for table in Table::ALL {
+            let mut after = None;
+            loop {
+                let page = self.read(async |snapshot| snapshot.page(table, group, &mut after).await).await?;
+                if page.is_empty() {
+                    break;
+                }
+                for row in page {
+                    each(table.item(row, &heads)).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Runs one atomic step of a command, during which no other command takes one and no node creates a group.

@@ -199,7 +199,7 @@ impl Move<'_> {
         let staged = self.target.change(stage).await?;
         self.target.sweep().await?;
         for ((group, id), header) in groups.iter().zip(&staged).zip(&headers) {
-            let sent = self.source.read(async |snapshot| self.copy(snapshot, group.id, *id, header).await).await?;
+            let sent = self.copy(group.id, *id, header).await?;
             self.target.read(async |snapshot| verify(snapshot, *id, header, sent).await).await?;
         }
         if self.source.groups().await?.with(fenced) != groups {
@@ -212,16 +212,21 @@ impl Move<'_> {
         Ok(())
     }
 
-    async fn copy(&self, source: &Snapshot<'_>, from: u32, to: u32, header: &Header) -> io::Result<Digest> {
+    async fn copy(&self, from: u32, to: u32, header: &Header) -> io::Result<Digest> {
         let mut progress = Progress::new("copied", std::slice::from_ref(header));
         let mut loader = Loader::new(&self.target, to, header);
         let mut digest = Digest::default();
+        let mut rows = 0;
         let copy = async |item: Item| {
+            rows += 1;
             progress.add_row();
             digest.add(&item);
             loader.add(item).await
         };
-        source.items(from, &source.heads(from).await?, copy).await?;
+        self.source.fenced_items(from, copy).await?;
+        if rows != header.counts.total() {
+            return Err(overtaken());
+        }
         loader.flush().await.map(|()| digest)
     }
 

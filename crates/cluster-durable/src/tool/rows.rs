@@ -53,14 +53,19 @@ impl Table {
         }
     }
 
-    /// Selects a group's rows in the order of the primary key, in which a database also inserts them fastest.
-    pub(super) fn select(self, group: u32) -> String {
+    /// Selects from a group's rows in the order of the primary key, in which a database also inserts them fastest.
+    /// `after` is SQLite's `rowid` of the last row to skip.
+    pub(super) fn select(self, columns: &str, group: u32, after: Option<u64>) -> String {
+        let table = self.name();
         let order = match self {
             Self::States => "key",
             Self::Receipts => "id",
             Self::Messages => "shard, due, id",
         };
-        format!("SELECT {} FROM {} WHERE group_id = {group} ORDER BY {order}", self.columns(), self.name())
+        // Without the signs, SQLite would seek only by the first column.
+        let last = format!("SELECT +{} FROM {table}", order.replace(' ', " +"));
+        let rest = after.map(|rowid| format!("AND ({order}) > ({last} WHERE rowid = {rowid})")).unwrap_or_default();
+        format!("SELECT {columns} FROM {table} WHERE group_id = {group} {rest} ORDER BY {order}")
     }
 
     /// Converts a row with all its [columns](Self::columns). `heads` has those of its group's shards.

@@ -19,6 +19,9 @@ use crate::store::{Group, Head, pointers};
 pub(super) const IS_ERASURE: &str =
     "erasure.id > decode('fe', 'hex') AND erasure.id < decode('ff', 'hex') AND erasure.expires = 1::bigint << 62";
 
+const PAGE_ROWS_MAX: usize = 2_000;
+const PAGE_BYTES_MAX: u64 = 2 * 1024 * 1024;
+
 pub(super) struct Snapshot<'a> {
     session: &'a Session,
     survey: &'a Survey,
@@ -145,9 +148,22 @@ impl<'a> Snapshot<'a> {
                 }
                 each(item).await
             };
-            self.session.stream(&table.select(group), pass_on).await?;
+            self.session.stream(&table.select(table.columns(), group, None), pass_on).await?;
         }
         Ok(())
+    }
+
+    /// Reads the rows of SQLite that follow the one with the `rowid` in `after`, and advances that. The last page is empty.
+    pub(super) async fn page(&self, table: Table, group: u32, after: &mut Option<u64>) -> io::Result<Vec<Row>> {
+        let sizes = table.select("rowid, length(body)", group, *after);
+        let select = table.select(table.columns(), group, *after);
+        let (mut rows, mut bytes) = (0, 0);
+        for size in self.query(&format!("{sizes} LIMIT {PAGE_ROWS_MAX}")).await? {
+            if bytes < PAGE_BYTES_MAX {
+                (rows, bytes, *after) = (rows + 1, bytes + size.number(1), Some(size.number(0)));
+            }
+        }
+        self.query(&format!("{select} LIMIT {rows}")).await
     }
 
     /// Finds what `durable_blank` would change. SQLite finishes each erasure within its commit.

@@ -2,6 +2,7 @@
 
 mod backups;
 mod conventions;
+mod full_disks;
 mod lost_targets;
 mod moves;
 mod outputs;

@@ -10,7 +10,7 @@ use rusqlite::{Connection, params_from_iter};
 
 use super::file::{self, Files, Url};
 use super::reading::{self, Stamp};
-use super::{MIGRATIONS, catalog, describe, migrate, open_file, path_of, statements};
+use super::{MIGRATIONS, catalog, describe, migrate, open_file, path_of, room, statements};
 use crate::store::session::Purpose;
 use crate::store::sql::{Row, Statement, Survey, Transaction};
 use crate::store::{StoreError, StoreErrorKind};
@@ -115,6 +115,6 @@ impl Session {
         for Row(values) in rows {
             self.named(insert.execute(params_from_iter(values.iter().map(statements::parameter))))?;
         }
-        Ok(())
+        Ok(room::check(&self.connection, &self.url.path).map_err(|error| error.at(&self.url.name()))?)
     }
 }
