@@ -3,6 +3,7 @@
 mod backups;
 mod conventions;
 mod full_disks;
+mod idle_sessions;
 mod lost_targets;
 mod moves;
 mod outputs;

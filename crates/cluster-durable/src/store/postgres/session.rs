@@ -1,9 +1,11 @@
 //! The session of the program `cluster-durable` on PostgreSQL. `store/session.rs` has each method's contract.
 //!
 //! All settings and prepared statements end with their transaction, so a session passes a pooler in transaction mode.
+//! For the same reason it can reconnect between transactions, when the server or a pooler has ended an idle connection.
 
 use std::io;
 use std::pin::pin;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::{TryFutureExt as _, TryStreamExt as _};
@@ -20,6 +22,7 @@ use super::statements;
 use crate::store::session::Purpose;
 use crate::store::sql::{Row, Statement, Survey, Transaction, Value};
 use crate::store::{StoreError, StoreErrorKind};
+use crate::sync::lock;
 
 /// The timeout is long, because one statement counts, sorts or deletes all rows of a table.
 const TIMEOUT: Duration = Duration::from_secs(1_800);
@@ -27,6 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(1_800);
 /// A role's timeouts are meant for the service. With row security, a backup would silently lack rows. The connection
 /// needs the warning that a standby may lack a commit.
 const SETTINGS: &str = "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0;
+    SET LOCAL lock_timeout = 0;
+    SELECT set_config('transaction_timeout', '0', true) WHERE current_setting('transaction_timeout', true) IS NOT NULL;
     SET LOCAL row_security = off; SET LOCAL jit = off; SET LOCAL client_min_messages = warning;
     SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') IN ('off', 'local')";
 
@@ -34,7 +39,11 @@ const SETTINGS: &str = "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_trans
 const LOCK_LIMITS: &str = "SET LOCAL lock_timeout = '4s'; SET LOCAL idle_in_transaction_session_timeout = '30s'";
 
 pub(crate) struct Session {
-    connection: Connection,
+    connector: Connector,
+    /// The lock is held only to take or to replace it.
+    connection: Mutex<Arc<Connection>>,
+    /// When the server has started. Another one, as after a failover, may lack this session's commits.
+    server_start: String,
     schema: Schema,
     name: String,
 }
@@ -42,6 +51,10 @@ pub(crate) struct Session {
 async fn within<T>(limit: Duration, name: &str, call: impl Future<Output = Result<T, StoreError>>) -> io::Result<T> {
     let silence = |_elapsed| Err(StoreErrorKind::Unreachable.with(format!("no answer within {limit:?}")));
     timeout(limit, call).await.unwrap_or_else(silence).map_err(|error| error.at(name).into())
+}
+
+async fn start_of_server(connection: &Connection) -> Result<String, StoreError> {
+    Ok(schema::texts(&connection.client, None, "SELECT extract(epoch FROM pg_postmaster_start_time())").await?.concat())
 }
 
 impl Session {
@@ -76,9 +89,23 @@ impl Session {
             catalog.pending(&schema::MIGRATIONS)?;
             let is_ambiguous = is_url_ambiguous || !is_first_in_path;
             let survey = Survey { name: name.clone(), is_ambiguous, objects: catalog.0 };
-            Ok((Self { connection, schema, name }, survey))
+            let server_start = start_of_server(&connection).await?;
+            Ok((Self { connector, connection: Mutex::new(Arc::new(connection)), server_start, schema, name }, survey))
         };
         within(ATTEMPT_TIMEOUT, &server, open).await
+    }
+
+    fn connection(&self) -> Arc<Connection> {
+        Arc::clone(&lock(&self.connection))
+    }
+
+    async fn reconnect(&self) -> Result<(), StoreError> {
+        let connection = self.connector.connect(&Progress::default()).await?;
+        if start_of_server(&connection).await? != self.server_start {
+            return Err(StoreErrorKind::Unavailable.with("it has restarted or failed over meanwhile: run this again"));
+        }
+        *lock(&self.connection) = Arc::new(connection);
+        Ok(())
     }
 
     async fn call<T>(&self, call: impl Future<Output = Result<T, tokio_postgres::Error>>) -> io::Result<T> {
@@ -86,14 +113,18 @@ impl Session {
     }
 
     pub(crate) async fn migrate(&self) -> io::Result<()> {
-        within(TIMEOUT, &self.name, schema::migrate(&self.connection.client, Some(&self.schema), &self.name)).await
+        within(TIMEOUT, &self.name, schema::migrate(&self.connection().client, Some(&self.schema), &self.name)).await
     }
 
     pub(crate) async fn begin(&self, kind: Transaction) -> io::Result<()> {
         let isolation = if kind == Transaction::Snapshot { "REPEATABLE READ, READ ONLY" } else { "READ COMMITTED" };
         // After a `DO`, a pooler that balances reads sends the rest to the primary.
         let begin = format!("BEGIN ISOLATION LEVEL {isolation}; DO $$ BEGIN END $$");
-        self.execute(&format!("{begin}; SET LOCAL search_path = {}; {SETTINGS}", self.schema)).await?;
+        let begin = format!("{begin}; SET LOCAL search_path = {}; {SETTINGS}", self.schema);
+        if self.execute(&begin).await.is_err() {
+            within(ATTEMPT_TIMEOUT, &self.name, self.reconnect()).await?;
+            self.execute(&begin).await?;
+        }
         let locks = match kind {
             Transaction::Snapshot | Transaction::Write => return Ok(()),
             Transaction::LockNames => "LOCK durable_groups IN SHARE ROW EXCLUSIVE MODE",
@@ -102,20 +133,22 @@ impl Session {
         };
         let locks = format!("{LOCK_LIMITS}; {locks}");
         let advice = "run this as the owner of the tables, and while no backup or other long transaction uses them";
-        let locked = self.connection.client.batch_execute(&locks).map_err(|error| describe(error).advising(advice));
+        let connection = self.connection();
+        let locked = connection.client.batch_execute(&locks).map_err(|error| describe(error).advising(advice));
         within(TIMEOUT, &self.name, locked).await
     }
 
     pub(crate) async fn execute(&self, statements: &str) -> io::Result<()> {
-        self.call(self.connection.client.batch_execute(statements)).await
+        self.call(self.connection().client.batch_execute(statements)).await
     }
 
     pub(crate) async fn query(&self, statement: Statement) -> io::Result<Vec<Row>> {
-        within(TIMEOUT, &self.name, statements::run(&self.connection.client, statement)).await
+        within(TIMEOUT, &self.name, statements::run(&self.connection().client, statement)).await
     }
 
     pub(crate) async fn stream(&self, query: &str, mut each: impl AsyncFnMut(Row) -> io::Result<()>) -> io::Result<()> {
-        let rows = self.connection.client.query_typed_raw(query, std::iter::empty::<(i32, Type)>());
+        let connection = self.connection();
+        let rows = connection.client.query_typed_raw(query, std::iter::empty::<(i32, Type)>());
         let mut rows = pin!(self.call(rows).await?);
         while let Some(row) = self.call(rows.try_next()).await? {
             each(statements::convert(&row).map_err(describe)?).await?;
@@ -124,7 +157,8 @@ impl Session {
     }
 
     pub(crate) async fn load(&self, table: &str, columns: &str, rows: impl Iterator<Item = Row>) -> io::Result<()> {
-        let client = &self.connection.client;
+        let connection = self.connection();
+        let client = &connection.client;
         let copy = async {
             let described = client.prepare(&format!("SELECT {columns} FROM {table}")).await?;
             let types = Vec::from_iter(described.columns().iter().map(|column| column.type_().clone()));
