@@ -85,6 +85,13 @@ impl Catalog {
         Ok(all.iter().filter(|migration| !is_whole(migration)).collect())
     }
 
+    /// The highest recorded migration, if it is later than all of these.
+    #[cfg(feature = "tool")]
+    pub(super) fn later_than(&self, all: &[Migration]) -> Option<u32> {
+        let recorded = self.0.iter().filter_map(|fact| fact.strip_prefix("migration ")?.parse::<u32>().ok());
+        recorded.max().filter(|number| all.iter().all(|known| known.number() < *number))
+    }
+
     /// Whether the migration is recorded as done. 0.5.0 ran the first one, and recorded only the format.
     pub(super) fn records(&self, migration: &Migration) -> bool {
         match migration.number() {

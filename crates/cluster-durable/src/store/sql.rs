@@ -32,6 +32,8 @@ pub(crate) struct Survey {
     pub(crate) name: String,
     /// Whether a warning has said that the URL may have been meant for other tables.
     pub(crate) is_ambiguous: bool,
+    /// The last migration of the store, if this program does not know it.
+    pub(crate) later_migration: Option<u32>,
     /// Includes the names of the store's tables.
     pub(crate) objects: BTreeSet<String>,
 }

@@ -6,7 +6,7 @@ use super::change::Change;
 use super::roles::{Groups, Role};
 use super::rows::{Item, Table};
 use super::snapshot::Snapshot;
-use super::{failed, say};
+use super::{failed, say, warn};
 pub(super) use crate::store::session::Purpose;
 use crate::store::session::Session;
 use crate::store::sql::{Dialect, Row, Statement, Survey, Transaction};
@@ -27,6 +27,12 @@ impl Archive {
         say(&format!("{title}: {name}"));
         if purpose != Purpose::Create && !survey.objects.contains("durable_format") {
             return Err(failed(format!("{name}: no node has used this database or schema")));
+        }
+        if let Some(number) = survey.later_migration {
+            warn(&format!(
+                "warning: {name} is newer than this program, so a copy may lack the data of migration {number}: use the \
+                 `cluster-durable` of your service's release"
+            ))?;
         }
         if purpose != Purpose::Read {
             if survey.is_ambiguous {

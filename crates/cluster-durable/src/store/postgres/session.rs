@@ -88,7 +88,8 @@ impl Session {
             let catalog = schema::catalog(client, &schema).await?;
             catalog.pending(&schema::MIGRATIONS)?;
             let is_ambiguous = is_url_ambiguous || !is_first_in_path;
-            let survey = Survey { name: name.clone(), is_ambiguous, objects: catalog.0 };
+            let later_migration = catalog.later_than(&schema::MIGRATIONS);
+            let survey = Survey { name: name.clone(), is_ambiguous, later_migration, objects: catalog.0 };
             let server_start = start_of_server(&connection).await?;
             Ok((Self { connector, connection: Mutex::new(Arc::new(connection)), server_start, schema, name }, survey))
         };

@@ -64,7 +64,8 @@ impl Session {
         catalog.pending(&MIGRATIONS)?;
         let files = Files::as_they_are(&path);
         let url = Url::of_existing(path);
-        let survey = Survey { name: url.name(), is_ambiguous: false, objects: catalog.0 };
+        let later_migration = catalog.later_than(&MIGRATIONS);
+        let survey = Survey { name: url.name(), is_ambiguous: false, later_migration, objects: catalog.0 };
         Ok((Self { connection, url, files, stamp }, survey))
     }
 

@@ -161,3 +161,28 @@ async fn a_closed_name_is_left_out_with_a_warning_unless_its_move_is_under_way()
     warns(&backup);
     fail(&live, &reshard, "being restored or imported").await;
 }
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_program_that_is_older_than_its_store_says_so_before_it_copies() {
+    skip_without!(POSTGRES);
+    let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::new().await.unwrap());
+    let urls = [sqlite(&dir, "store"), server.url()];
+    for url in &urls {
+        cluster_durable::store::connect(url).await.unwrap().open("g", 1, 1).await.unwrap();
+        assert!(!outcome(&mut command(url, &["backup", "-"])).1.contains("newer"));
+    }
+    let later = "INSERT INTO durable_migrations VALUES (99)";
+    rusqlite::Connection::open(dir.path().join("store")).unwrap().execute_batch(later).unwrap();
+    server.sql(later).await.unwrap();
+    for url in &urls {
+        for args in [&["backup", "-"][..], &["export", "g", "-"], &["move", "--shards=g=2"]] {
+            let (has_succeeded, said) = outcome(&mut command(url, args));
+            let warning = said.lines().nth(1).unwrap();
+            assert!(
+                has_succeeded && warning.contains("is newer than this program") && warning.contains("99"),
+                "{said}"
+            );
+        }
+    }
+}
