@@ -11,6 +11,7 @@ mod group;
 mod listing;
 mod loader;
 mod moving;
+mod passwords;
 mod progress;
 mod quiescence;
 mod removal;
@@ -167,7 +168,11 @@ fn warn(line: &str) -> io::Result<()> {
 /// Runs the program, which exits with 1 if it has failed, and with 2 if it was not understood.
 #[must_use]
 pub fn main() -> ExitCode {
-    let Cli { store, command } = Cli::parse();
+    let Cli { store, command } = match Cli::try_parse() {
+        Ok(cli) => cli,
+        Err(error) if passwords::hidden(&error.to_string()) == error.to_string() => error.exit(),
+        Err(error) => return exit(2, error.to_string().trim_end()),
+    };
     if let Command::OnStore(StoreCommand::Backup { file } | StoreCommand::Export { file, .. }) = &command
         && streams::is_stderr(file)
     {
@@ -195,7 +200,7 @@ pub fn main() -> ExitCode {
 
 /// This also writes into an output, which is of no use after a failure.
 fn exit(code: u8, problem: &str) -> ExitCode {
-    let _ = writeln!(io::stderr(), "{problem}");
+    let _ = writeln!(io::stderr(), "{}", passwords::hidden(problem));
     ExitCode::from(code)
 }
 

@@ -6,7 +6,7 @@
 
 use std::io;
 
-use super::failed;
+use super::{failed, passwords};
 use crate::store::Group;
 use crate::store::closure::Closure;
 
@@ -143,7 +143,7 @@ impl Groups {
     pub(super) fn find(&self, name: &str) -> io::Result<&GroupRow> {
         let Some(group) = self.visible(name) else {
             let known = Vec::from_iter(self.with(Role::Open).into_iter().map(|group| group.name));
-            let name = String::from_iter(name.chars().take(80));
+            let name = String::from_iter(passwords::hidden(name).chars().take(80));
             return Err(failed(format!("the store has no group {name:?}, only {known:?}")));
         };
         check_not_closed(group).map(|()| group)

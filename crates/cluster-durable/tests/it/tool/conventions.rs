@@ -186,3 +186,26 @@ async fn a_program_that_is_older_than_its_store_says_so_before_it_copies() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_url_in_the_wrong_place_is_shown_without_its_password() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = sqlite(&dir, "store");
+    cluster_durable::store::connect(&store).await.unwrap().open("g", 1, 1).await.unwrap();
+    let long = format!("postgres://app:secret{}@localhost/shop", "0".repeat(200));
+    for url in [
+        "postgres://app:secret@localhost/shop",
+        "postgresql://app:a@\"secret@localhost/shop?connect_timeout=5",
+        "postgres://app@localhost/shop?password=secret&connect_timeout=5",
+        "host=/none password = 'a secret' port=5",
+        &long,
+    ] {
+        for before in
+            [&[][..], &["move"], &["undo-move"], &["move", "--shards"], &["backup"], &["restore"], &["remove"]]
+        {
+            let (has_succeeded, said) = outcome(command(&store, before).arg(url).current_dir(&dir));
+            assert!(!has_succeeded && said.contains("***") && !said.contains("secret"), "{said}");
+        }
+    }
+    assert_eq!(command(&store, &["move", &long]).output().unwrap().status.code(), Some(2));
+}
