@@ -130,7 +130,7 @@ fn a_message_that_fails_backs_off_is_shown_and_is_applied_once_it_can_be() {
     assert_eq!(fleet.stats(1).messages_failed, 11);
     let problem = fleet.problem(1, "durable_message_fails").unwrap();
     assert!(problem.contains("\"b\"") && problem.contains("no key"), "{problem}");
-    assert!(problem.contains("`cluster durable messages GROUP --failing`"), "{problem}");
+    assert!(problem.contains("`cluster durable messages texts --failing`"), "{problem}");
     fleet.ask("b", &[append("key")]).unwrap();
     fleet.world.run_for(91 * S);
     assert_eq!((fleet.text("b"), fleet.health(1).problems()), ("1key!".into(), vec![]));

@@ -37,7 +37,8 @@ pub(super) fn report(group: &GroupContext, Run { message, ticket, .. }: &Run, ou
             let attempt = u64::from(*failures) + 1;
             let problem = format!(
                 "a message for the key {key:?} failed in attempt {attempt}, and is tried again: {reason}; \
-                 `cluster durable messages GROUP --failing` lists all that fail now"
+                 `cluster durable messages {} --failing` lists all that fail now",
+                for_shell(&group.address.name)
             );
             group.monitor.report(Problem::MessageFails, &problem);
             Some(failure(group, message, retries::PAUSE_MAX, reason))
@@ -50,6 +51,11 @@ pub(super) fn report(group: &GroupContext, Run { message, ticket, .. }: &Run, ou
     if failure.is_some() || *failures > 0 {
         group.scheduler.lock().update_failures(ticket.term, message, failure);
     }
+}
+
+fn for_shell(word: &str) -> String {
+    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 pub(super) fn report_crash(group: &GroupContext, key: &str, pause_s: u64) {
