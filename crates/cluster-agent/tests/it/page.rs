@@ -235,3 +235,56 @@ fn the_page_listens_to_every_kind_of_event() {
         assert!(listed.contains(&format!("{word:?}")), "{word}");
     }
 }
+
+/// Stands in for a replica that is not ready for this reason, and whose busiest window had 40 requests a second.
+fn unready_replica(kind: &str, text: &str) -> Router {
+    let diagnosis = json!([{ "kind": kind, "text": text }]);
+    let health = json!({
+        "node": "n1", "live": true, "ready": false, "problems": [text], "diagnosis": diagnosis, "lost": 0, "shards": [{}],
+    });
+    let mut group = json!({ "group": "g", "shards": 1, "shards_owned": 0, "busiest_keys": [] });
+    for name in ["messages", "request_errors", "message_errors", "store_errors"] {
+        group["history"][format!("{name}_per_second")] = json!([]);
+    }
+    for (name, values) in [("requests_per_second", [10, 40]), ("handler_ms", [0, 0]), ("commit_ms", [3, 2])] {
+        group["history"][name] = json!(values);
+    }
+    let member = json!({ "node": "n1", "addr": "10.0.0.1:7000", "state": "alive", "for_ms": 60_000, "meta": {} });
+    Router::new()
+        .route("/", get(Html(PAGE)))
+        .route("/healthz", get(Json(health)))
+        .route("/members", get(Json(json!([member]))))
+        .route("/shards", get(Json(json!([]))))
+        .route("/layers/durable", get(Json(json!([{ "node": "n1", "problems": [], "groups": [group] }]))))
+}
+
+#[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+fn the_page_names_a_silent_database_scales_its_plots_and_shows_a_key_as_it_is() {
+    skip_without!(CHROMEDRIVER);
+    let browser = Browser::start();
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let (silent, unready) = ("The database does not answer", "n1 is not ready");
+    for (kind, cause, first_words) in [
+        ("durable_store_lost", "error connecting to server: Connection refused", silent),
+        ("durable_store_awaited", "no answer within 5s", silent),
+        ("durable_store_lost", "password authentication failed", unready),
+        ("durable_store_lost", "the process was paused", unready),
+        ("check", r#"no answer within 5s for the keys "a`b`c" and "\"`": run `cluster "x"`"#, unready),
+    ] {
+        let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).expect("a port");
+        let addr = listener.local_addr().expect("an address");
+        runtime.spawn(axum::serve(listener, unready_replica(kind, &format!("it waits: {cause}"))).into_future());
+        browser.open(&format!("http://{addr}/"));
+        browser.until_headline("it waits");
+        let headline = browser.read("document.querySelector('h1').textContent");
+        assert!(headline.starts_with(first_words), "{cause}: {headline}");
+    }
+    browser.until("#headline .note", r#"the keys "a`b`c" and "\"`": run cluster "x""#);
+    assert_eq!(browser.read("document.querySelector('#headline .note code').textContent"), r#"cluster "x""#);
+    browser.until("#durable", "Requests a second");
+    let scales =
+        "[...document.querySelectorAll('.plot:has(i)')].map(it => getComputedStyle(it, '::after').content).join()";
+    assert_eq!(browser.read(scales), r#""0 to 40","0 to 3 ms""#);
+    browser.check_fit("scales");
+}
