@@ -1,7 +1,8 @@
 //! The time and the memory of a backup and a restore, beside those of `pg_dump` and `pg_restore`.
 //!
 //! The rows are made by SQL, in no order of their keys. The server syncs its commits, and each restore gets an empty
-//! database. Memory is that of the client, as sampled while it runs.
+//! database. Memory is that of the client, as sampled while it runs. Both sides run without compression, and then with
+//! that of gzip, which `pg_dump` has built in and a backup gets through a pipe.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -33,6 +34,30 @@ pub(crate) struct Options {
     keys: u32,
 }
 
+/// The lines are for bash, with the file in `$FILE`. The program takes the shell's place, so its memory is measured.
+struct Compression {
+    name: &'static str,
+    of_dump: &'static str,
+    backup: &'static str,
+    restore: &'static str,
+}
+
+const COMPRESSIONS: [Compression; 2] = [
+    Compression {
+        name: "uncompressed",
+        of_dump: "--compress=0",
+        backup: r#"backup "$FILE""#,
+        restore: r#"restore "$FILE""#,
+    },
+    Compression {
+        name: "with gzip",
+        of_dump: "--compress=6",
+        // `pg_dump` syncs its file too. The run lasts until the pipe's reader has closed standard error.
+        backup: r#"backup - > >(gzip -6 > "$FILE" && sync "$FILE")"#,
+        restore: r#"restore - < <(gunzip < "$FILE")"#,
+    },
+];
+
 struct Cost {
     seconds: f64,
     mib: f64,
@@ -40,38 +65,45 @@ struct Cost {
 
 pub(crate) async fn run(Options { tool, keys }: Options) -> Result<(), Failure> {
     for keys in [keys / 10, keys] {
-        println!("{keys} keys, of which a tenth have a remembered id and a timer:");
-        compare(&tool, keys).await?;
+        let mut server = Postgres::new().await?;
+        server.options.push("--fsync=on".into());
+        server.restart().await?;
+        fill(&server, keys).await?;
+        for compression in &COMPRESSIONS {
+            println!("{keys} keys, of which a tenth have a remembered id and a timer, {}:", compression.name);
+            compare(&server, &tool, compression).await?;
+        }
     }
     Ok(())
 }
 
-async fn compare(tool: &Path, keys: u32) -> Result<(), Failure> {
-    let mut server = Postgres::new().await?;
-    server.options.push("--fsync=on".into());
-    server.restart().await?;
-    fill(&server, keys).await?;
-    let ours = |verb: &str, database: &str| {
+async fn compare(server: &Postgres, tool: &Path, compression: &Compression) -> Result<(), Failure> {
+    let ours = |line: &str, database: &str| {
         let url = server.url().replace("/postgres?", &format!("/{database}?"));
-        let mut command = Command::new(tool);
-        command.env_clear().args(["--store", &url, verb]).arg(server.host().join("backup"));
+        let mut command = Command::new("bash");
+        command.env_clear().env("DATABASE_URL", url).env("FILE", server.host().join("backup"));
+        command.args(["-c", &format!(r#"exec "$0" {line}"#)]).arg(tool).stdin(Stdio::null());
         command
     };
-    let dump = measure(&server, server.program("pg_dump").args(["--format=custom", "--file=dump"])).await?;
-    report("backup", &measure(&server, &mut ours("backup", "postgres")).await?, "pg_dump", &dump);
+    let arguments = ["--format=custom", compression.of_dump, "--file=dump"];
+    let dump = measure(server, server.program("pg_dump").args(arguments)).await?;
+    report("backup", &measure(server, &mut ours(compression.backup, "postgres")).await?, "pg_dump", &dump);
 
     server.sql("CREATE DATABASE theirs").await?;
     server.sql("CREATE DATABASE ours").await?;
     let arguments = ["--single-transaction", "--dbname=theirs", "dump"];
-    let restore = measure(&server, server.program("pg_restore").args(arguments)).await?;
-    report("restore", &measure(&server, &mut ours("restore", "ours")).await?, "pg_restore", &restore);
+    let restore = measure(server, server.program("pg_restore").args(arguments)).await?;
+    report("restore", &measure(server, &mut ours(compression.restore, "ours")).await?, "pg_restore", &restore);
 
     let restored = server.program("psql").args(["-XAt", "--dbname=ours", "-c", SUMMARY]).output().await?;
     if str::from_utf8(&restored.stdout)?.trim() != server.sql(SUMMARY).await? {
         return Err("the restored store differs from the original".into());
     }
     let mib = |name| server.host().join(name).metadata().map(|file| file.len() as f64 / f64::from(1 << 20));
-    println!("  the backup has {:.1} MiB, and the dump, which is compressed, {:.1} MiB", mib("backup")?, mib("dump")?);
+    println!("  the backup has {:.1} MiB, and the dump {:.1} MiB", mib("backup")?, mib("dump")?);
+    std::fs::remove_file(server.host().join("backup"))?;
+    server.sql("DROP DATABASE theirs").await?;
+    server.sql("DROP DATABASE ours").await?;
     Ok(())
 }
 
