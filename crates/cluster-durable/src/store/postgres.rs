@@ -282,7 +282,7 @@ impl Store for Postgres {
         if let Some((has_index, oldest)) = answer.findings {
             inspection.handle_findings(Instant::now(), has_index, oldest);
         }
-        let hindrance = inspection.hindrance().or_else(|| self.pool.hindrance());
+        let hindrance = self.pool.hindrance().into_iter().chain(inspection.hindrance()).reduce(|a, b| a + "; " + &b);
         Ok(Polled {
             first: answer.first,
             clock: Some(answer.clock),

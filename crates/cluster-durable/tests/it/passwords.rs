@@ -2,11 +2,15 @@
 
 use std::sync::{Arc, Mutex};
 
-use cluster_durable::store::{self, Options, Store, StoreError, StoreErrorKind};
+use cluster_durable::Settings;
+use cluster_durable::store::{self, Now, Options, Store, StoreError, StoreErrorKind};
 use cluster_manager::pool::in_words;
+use futures_util::future::try_join_all;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 
+use crate::fleet::{S, append};
+use crate::node::Node;
 use crate::postgres::until;
 
 async fn server() -> Postgres {
@@ -67,6 +71,53 @@ async fn a_new_password_is_read_from_a_file_or_a_callback_and_an_old_one_is_seld
     publish("sec:ond");
     for store in &stores {
         store.open("g", 1, 0).await.unwrap();
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_node_serves_on_its_open_connection_after_the_password_has_changed_and_health_names_the_login() {
+    skip_without!(POSTGRES);
+    let server = server().await;
+    let store = store::connect(&format!("{}&user=app&password=first", server.url())).await.unwrap();
+    server.sql("ALTER USER app PASSWORD 'second'").await.unwrap();
+    let node = Node::start(store, Settings::default()).await;
+    until(async || {
+        let write = async |key: u32| node.texts.ask(&key.to_string(), vec![append("x")], 30 * S).await;
+        try_join_all((0..40).map(write)).await.unwrap();
+        assert_eq!(node.problem("durable_store_fails").await, None);
+        node.problem("durable_store_hindered").await.is_some_and(|it| it.contains("password authentication failed"))
+    })
+    .await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn calls_share_the_open_connection_whatever_fails_a_new_one_until_that_is_mended() {
+    skip_without!(POSTGRES);
+    let server = server().await;
+    let url = format!("{}&user=app&password_file={}/plain", server.url(), server.host().display());
+    for (change, file, words) in [
+        ("ALTER USER app PASSWORD 'second'", &b"first"[..], "password authentication failed"),
+        ("ALTER USER app NOLOGIN", b"first", "is not permitted to log in"),
+        ("", b"", "is empty"),
+    ] {
+        server.write("plain", "first").unwrap();
+        let store = store::connect(&url).await.unwrap();
+        let hindrance_after_calls = async || {
+            try_join_all((0..20).map(|_| store.find("g"))).await.unwrap();
+            store.poll(&[], Now::at(0)).await.unwrap().hindrance
+        };
+        server.sql(change).await.unwrap();
+        server.write("plain", file).unwrap();
+        until(async || hindrance_after_calls().await.is_some_and(|it| it.contains(words))).await;
+
+        server.sql("ALTER USER app LOGIN PASSWORD 'third'").await.unwrap();
+        server.write("plain", "third").unwrap();
+        until(async || hindrance_after_calls().await.is_none()).await;
+
+        change_password(&server, "first").await;
+        until(async || is_refused(&*store).await).await;
     }
 }
 

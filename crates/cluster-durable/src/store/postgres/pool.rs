@@ -4,7 +4,7 @@
 //! waiting calls take whichever connection is free first. An attempt may also hang. So once a call has waited for it in
 //! vain, it is *overdue*, and a new one runs beside it.
 //!
-//! If the server refuses another connection, the pool makes do with those that it has for a while.
+//! If an attempt fails beside other connections, as after a change of the password, the pool makes do with those for a while.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -32,8 +32,11 @@ pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The oldest overdue attempts go on, up to this number.
 const OVERDUE_MAX: usize = CONNECTIONS;
 
-/// After this time, a connection that was refused is tried again.
+/// After this time, a server that had no room is asked again, and health forgets a failed attempt.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
+
+/// The pause after any other failure, which may have been chance. The connector spaces out refused logins further.
+const FAILURE_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) struct Pool {
     /// The store's name, with which each error begins.
@@ -57,11 +60,18 @@ struct State {
     first_timely: u64,
     /// Connections of an earlier generation are not used again.
     generation: u64,
-    /// When the server last refused a connection, and how many it granted then.
-    granted: Option<(Instant, usize)>,
+    shortage: Option<Shortage>,
     /// When an overdue attempt last succeeded, and its slowest step.
     slow_success: Option<(Instant, &'static str)>,
     tasks: JoinSet<()>,
+}
+
+/// The last attempt that has failed beside other connections.
+struct Shortage {
+    at: Instant,
+    /// How many connections the pool had then.
+    granted: usize,
+    error: StoreError,
 }
 
 struct Attempt {
@@ -123,19 +133,27 @@ impl Pool {
     /// What slows the store down, in words for the node's health report.
     pub(super) fn hindrance(&self) -> Option<String> {
         let state = lock(&self.state);
-        let granted = state.limit();
-        if granted < CONNECTIONS {
+        let is_current = |it: &&Shortage| it.at.elapsed() < REFUSAL_PAUSE && it.granted < CONNECTIONS;
+        if let Some(Shortage { granted, error, .. }) = state.shortage.as_ref().filter(is_current) {
+            let advice = match errors::is_one_too_many(error) {
+                true => "raise its limit".to_owned(),
+                false => format!("mend the login before those close, because a new one fails with: {error}"),
+            };
             return Some(format!(
-                "it grants only {granted} of {CONNECTIONS} connections, so calls wait for each other: raise its limit"
+                "it grants only {granted} of {CONNECTIONS} connections, so calls wait for each other: {advice}"
             ));
         }
         let (_, step) = state.slow_success.as_ref().filter(|(at, _)| at.elapsed() < calls::TIMEOUT)?;
         Some(format!("a new connection took longer than a call waits, and its slowest step was {step}"))
     }
 
+    fn open_connections(&self) -> usize {
+        CONNECTIONS - self.slots.available_permits()
+    }
+
     /// Counts the open connections, and the attempts that are expected to become one.
     fn committed(&self, state: &State) -> usize {
-        CONNECTIONS - self.slots.available_permits() + state.timely_attempts()
+        self.open_connections() + state.timely_attempts()
     }
 
     /// Starts an attempt for each waiting call that lacks one, as far as the limit allows.
@@ -159,6 +177,8 @@ impl Pool {
         if number < state.first_timely {
             state.slow_success = Some((Instant::now(), attempt.progress.slowest_step()));
         }
+        // A server that is short of room still grants some connections.
+        state.shortage.take_if(|shortage| !errors::is_one_too_many(&shortage.error));
         // An overdue attempt that a later one has overtaken may lead to a former primary.
         state.abort_attempts(0..number.min(state.first_timely));
         if let Ok(_slot) = Arc::clone(&self.slots).try_acquire_owned() {
@@ -172,9 +192,10 @@ impl Pool {
         if state.attempts.remove(&number).is_none() {
             return;
         }
-        let others = self.committed(state);
-        if errors::is_one_too_many(&error) && others > 0 {
-            state.granted = Some((Instant::now(), others.min(CONNECTIONS)));
+        // The other attempts may have taken the server's last room. Any other cause is likely to fail them too.
+        let others = if errors::is_one_too_many(&error) { self.committed(state) } else { self.open_connections() };
+        if others > 0 {
+            state.shortage = Some(Shortage { at: Instant::now(), granted: others.min(CONNECTIONS), error });
         } else {
             // If no call waits any more, the next one makes an attempt of its own.
             drop(state.answer(Err(error)));
@@ -234,7 +255,9 @@ async fn reclaim(pool: Weak<Pool>, pooled: Pooled, grace: Duration) {
 
 impl State {
     fn limit(&self) -> usize {
-        self.granted.filter(|(at, _)| at.elapsed() < REFUSAL_PAUSE).map_or(CONNECTIONS, |(_, granted)| granted)
+        let Some(Shortage { at, granted, error }) = &self.shortage else { return CONNECTIONS };
+        let pause = if errors::is_one_too_many(error) { REFUSAL_PAUSE } else { FAILURE_PAUSE };
+        if at.elapsed() < pause { *granted } else { CONNECTIONS }
     }
 
     fn timely_attempts(&self) -> usize {
