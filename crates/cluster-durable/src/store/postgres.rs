@@ -21,6 +21,7 @@ mod pool;
 mod progress;
 mod rights;
 mod schema;
+mod search_path;
 mod server;
 #[cfg(feature = "tool")]
 pub(super) mod session;
@@ -55,6 +56,7 @@ use errors::describe;
 use inspection::Inspection;
 use pool::{InUse, Pool};
 use schema::Schema;
+use search_path::SearchPath;
 use target::Target;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -62,7 +64,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time for inspecting the tables and running their migrations. Those that have ended by then are not repeated.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(30);
 
-type Migrating = Shared<BoxFuture<'static, Result<(), StoreError>>>;
+type Migrating = Shared<BoxFuture<'static, Result<SearchPath, StoreError>>>;
 
 struct Postgres {
     pool: Arc<Pool>,
@@ -73,11 +75,13 @@ struct Postgres {
     inspection: Mutex<Inspection>,
     /// The store's name, with which each error begins.
     name: String,
-    /// The schema that the URL selects. Otherwise the user's `search_path` decides.
+    /// The schema that the URL selects. Otherwise the user's `search_path` decides, once.
     schema: Option<Schema>,
+    /// Whether calls name their procedure's schema. They do once the session's own path has failed to find one.
+    qualifies_calls: AtomicBool,
     /// Where `psql` would read the URL in another way, which may explain a failed start.
     warnings: Vec<String>,
-    migrated: OnceCell<()>,
+    migrated: OnceCell<SearchPath>,
     /// Migrating takes many round trips, so the next call resumes it if its own is dropped.
     migrating: Mutex<Option<Migrating>>,
     /// The checks of `open` that have passed, so that a retry on a slow connection gets further.
@@ -107,6 +111,7 @@ pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Sql>,
         scans: Semaphore::new(1),
         inspection: Mutex::default(),
         name,
+        qualifies_calls: AtomicBool::new(schema.is_some()),
         schema,
         warnings,
         migrated: OnceCell::new(),
@@ -137,7 +142,8 @@ pub(super) fn remote_hosts(url: &str) -> Vec<String> {
 }
 
 impl Postgres {
-    async fn migrate(&self) -> Result<(), StoreError> {
+    /// Returns the path to the tables. Only the first call that succeeds does any work.
+    async fn migrate(&self) -> Result<&SearchPath, StoreError> {
         let migrate = || async {
             let unfinished = lock(&self.migrating).clone();
             let migrating = match unfinished {
@@ -148,7 +154,7 @@ impl Postgres {
             *lock(&self.migrating) = None;
             outcome
         };
-        let migrated = self.pool.explaining(self.migrated.get_or_try_init(migrate)).await.copied();
+        let migrated = self.pool.explaining(self.migrated.get_or_try_init(migrate)).await;
         migrated.map_err(|error| self.warnings.iter().fold(error, |error, warning| error.advising(warning)))
     }
 
@@ -156,7 +162,11 @@ impl Postgres {
         let schema = self.schema.clone();
         let name = self.name.clone();
         let migrate = async move {
-            let ended = timeout(MIGRATION_TIMEOUT, schema::migrate(in_use.client(), schema.as_ref(), &name)).await;
+            let work = async {
+                let path = SearchPath::find(in_use.client(), schema, &name).await?;
+                schema::migrate(in_use.client(), path.schema.clone(), &name).await.map(|()| path)
+            };
+            let ended = timeout(MIGRATION_TIMEOUT, work).await;
             let silence =
                 format!("its tables were not migrated within {MIGRATION_TIMEOUT:?}: see its load and its locks");
             in_use.end(ended.unwrap_or_else(|_elapsed| Err(StoreErrorKind::Unreachable.with(silence))))
@@ -164,10 +174,10 @@ impl Postgres {
         lock(&self.migrating).insert(migrate.boxed().shared()).clone()
     }
 
-    async fn check_rights(&self) -> Result<(), StoreError> {
+    async fn check_rights(&self, schema: &Schema) -> Result<(), StoreError> {
         let _admitted = self.bulkhead.admit_ordinary_call().await;
         let in_use = self.pool.acquire().await?.for_one_statement();
-        let outcome = rights::check(in_use.client(), self.schema.as_ref()).await;
+        let outcome = rights::check(in_use.client(), schema).await;
         in_use.end(outcome)
     }
 
@@ -179,20 +189,25 @@ impl Postgres {
 
     /// Calls a procedure without queueing behind ordinary calls, and passes NULL for the procedure's last `outputs`
     /// parameters.
-    async fn call_now(&self, procedure: &str, mut arguments: Arguments<'_>, outputs: usize) -> Result<Row, StoreError> {
-        let mut slots = Vec::from_iter((1..=arguments.0.len()).map(|number| format!("${number}")));
-        let mut qualifier = String::new();
-        if let Some(schema) = &self.schema {
-            // The procedures find their tables by the path, and a pooler would pass a session's path to other clients.
-            slots[0] = format!("CASE WHEN set_config('search_path', ${}, true) <> '' THEN $1 END", slots.len() + 1);
-            arguments = arguments.with(schema.to_string(), Type::TEXT);
-            qualifier = format!("{schema}.");
-        }
-        let statement = format!("CALL {qualifier}{procedure}({}{})", slots.join(", "), ", NULL".repeat(outputs));
+    async fn call_now(&self, procedure: &str, arguments: Arguments<'_>, outputs: usize) -> Result<Row, StoreError> {
+        let SearchPath { schema, setting } = self.migrate().await?;
+        // The procedures find their tables by the path, which is set while their first argument is evaluated.
+        let rest = String::from_iter((2..=arguments.0.len()).map(|number| format!(", ${number}")));
+        let call = format!("{procedure}(CASE WHEN {setting} <> '' THEN $1 END{rest}{})", ", NULL".repeat(outputs));
         let typed = Vec::from_iter(arguments.0.iter().map(|(value, kind)| (&**value as _, kind.clone())));
-        let in_use = self.pool.acquire().await?.for_one_statement();
-        let rows = in_use.client().query_typed(&statement, &typed).await.map_err(describe);
-        in_use.end(rows)?.pop().ok_or_else(|| StoreErrorKind::Other.with(format!("`{procedure}` returned no row")))
+        let rows = loop {
+            let is_qualified = self.qualifies_calls.load(Ordering::Relaxed);
+            let statement = if is_qualified { format!("CALL {schema}.{call}") } else { format!("CALL {call}") };
+            let in_use = self.pool.acquire().await?.for_one_statement();
+            let rows = in_use.client().query_typed(&statement, &typed).await.map_err(describe);
+            match in_use.end(rows) {
+                Err(error) if !is_qualified && errors::is_unknown_routine(&error) => {
+                    self.qualifies_calls.store(true, Ordering::Relaxed);
+                }
+                rows => break rows,
+            }
+        };
+        rows?.pop().ok_or_else(|| StoreErrorKind::Other.with(format!("`{procedure}` returned no row")))
     }
 }
 
@@ -203,10 +218,11 @@ impl Sql for Postgres {
     }
 
     async fn transact(&self, all: Vec<Statement>) -> io::Result<Vec<Vec<sql::Row>>> {
+        let path = self.migrate().await?;
         let _only_scan = self.scans.acquire().await;
         let _admitted = self.bulkhead.admit_ordinary_call().await;
         let in_use = self.pool.acquire().await?;
-        let rows = statements::transact(in_use.client(), self.schema.as_ref(), all).await;
+        let rows = statements::transact(in_use.client(), path, all).await;
         Ok(in_use.end(rows)?)
     }
 }
@@ -214,9 +230,9 @@ impl Sql for Postgres {
 #[async_trait]
 impl Store for Postgres {
     async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group> {
-        self.migrate().await?;
+        let path = self.migrate().await?;
         if !self.has_rights.load(Ordering::Relaxed) {
-            self.check_rights().await?;
+            self.check_rights(&path.schema).await?;
             self.has_rights.store(true, Ordering::Relaxed);
         }
         // Even an empty commit for no group runs its inserts, and so finds tables that refuse them for another reason.
@@ -296,7 +312,6 @@ impl Store for Postgres {
     }
 
     async fn find(&self, name: &str) -> io::Result<Option<(Group, u32)>> {
-        self.migrate().await?;
         let row = self.call("durable_find_proven", Arguments::default().with(name, Type::TEXT), 4).await?;
         if column::<Option<i32>>(&row, "_shards")?.is_none_or(|shards| shards == 0) {
             return Ok(None);

@@ -37,6 +37,7 @@ mod released;
 mod releases;
 mod replicas;
 mod rights;
+mod search_paths;
 mod slow_connections;
 mod stale;
 mod standbys;

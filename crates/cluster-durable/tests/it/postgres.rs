@@ -132,10 +132,14 @@ async fn erasures_do_not_deadlock_with_the_sweep_that_finishes_earlier_ones() {
 
 /// It pools transactions, at the port 6432 in the server's directory.
 pub(crate) async fn start_pgbouncer(server: &Postgres) -> tokio::process::Child {
+    start_pgbouncer_with(server, "default_pool_size = 2\nserver_reset_query_always = 1").await
+}
+
+pub(crate) async fn start_pgbouncer_with(server: &Postgres, more_settings: &str) -> tokio::process::Child {
     let dir = server.host().display();
     let settings = format!(
         "[databases]\npostgres = host={dir} user=postgres\n[pgbouncer]\nunix_socket_dir = {dir}\nlisten_port = 6432\n\
-         auth_type = any\npool_mode = transaction\ndefault_pool_size = 2\nserver_reset_query_always = 1\n"
+         auth_type = any\npool_mode = transaction\n{more_settings}\n"
     );
     fs::write(server.host().join("pooler.ini"), settings).unwrap();
     let pooler = server.other_program("pgbouncer").args(["-q", "pooler.ini"]).kill_on_drop(true).spawn().unwrap();

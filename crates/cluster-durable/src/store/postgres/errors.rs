@@ -34,6 +34,10 @@ pub(super) fn is_one_too_many(error: &StoreError) -> bool {
     error.code() == Some("53300") || (error.code() == Some("08P01") && error.text.contains("no more connections"))
 }
 
+pub(super) fn is_unknown_routine(error: &StoreError) -> bool {
+    error.code() == Some("42883")
+}
+
 /// Whether the server has refused only the statement.
 pub(super) fn leaves_session_usable(error: &StoreError) -> bool {
     error.code().is_some() && !matches!(error.kind(), StoreErrorKind::Unreachable | StoreErrorKind::Unavailable)

@@ -33,8 +33,8 @@ const NEVER_CALLED: [&str; 9] = [
     "durable_text",
 ];
 
-pub(super) async fn check(client: &Client, schema: Option<&Schema>) -> Result<(), StoreError> {
-    let missing = texts(client, schema, &query()).await?;
+pub(super) async fn check(client: &Client, schema: &Schema) -> Result<(), StoreError> {
+    let missing = texts(client, Some(schema), &query()).await?;
     if missing.is_empty() {
         return Ok(());
     }

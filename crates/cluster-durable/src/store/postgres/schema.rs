@@ -37,6 +37,10 @@ const NAME_LEN_MAX: usize = 63;
 /// How long a migration waits for a lock, while other statements queue behind it.
 const LOCK_TIMEOUT: &str = "2s";
 
+/// `pg_dump` leaves an empty path in a pooler's session. This gives the transaction the one with which the session began.
+pub(super) const RESET_EMPTY_PATH: &str =
+    "DO $$ BEGIN IF current_setting('search_path') = '' THEN SET LOCAL search_path TO DEFAULT; END IF; END $$;";
+
 /// The tables and routines in the first schema of the path.
 const OBJECTS: &str =
     "SELECT relname AS name FROM pg_class, pg_namespace n WHERE relnamespace = n.oid AND nspname = current_schema()
@@ -103,11 +107,7 @@ pub(super) async fn catalog(client: &Client, schema: &Schema) -> Result<Catalog,
     Ok(catalog)
 }
 
-pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &str) -> Result<(), StoreError> {
-    let schema = match chosen {
-        Some(schema) => schema.clone(),
-        None => find_in_path(client, store).await?.0,
-    };
+pub(super) async fn migrate(client: &Client, schema: Schema, store: &str) -> Result<(), StoreError> {
     let path = Some(&schema);
     let catalog = catalog(client, &schema).await?;
     let database = texts(client, None, "SELECT current_database()").await?.concat();
@@ -159,11 +159,12 @@ pub(super) async fn migrate(client: &Client, chosen: Option<&Schema>, store: &st
 pub(super) async fn find_in_path(client: &Client, store: &str) -> Result<(Schema, bool), StoreError> {
     let tables = Vec::from_iter(MIGRATIONS[0].objects()).join(",");
     let query = format!(
-        "SELECT nspname FROM unnest('{{{tables}}}'::text[]) WITH ORDINALITY AS t (name, rank), pg_class c, pg_namespace n
+        "{RESET_EMPTY_PATH} SELECT nspname FROM unnest('{{{tables}}}'::text[]) WITH ORDINALITY AS t (name, rank), pg_class c, pg_namespace n
          WHERE c.oid = to_regclass(name) AND relnamespace = n.oid ORDER BY rank LIMIT 1"
     );
     let Some(used) = texts(client, None, &query).await?.pop() else { return Ok((first_in_path(client).await?, true)) };
-    let earlier = current_schema(client).await?.filter(|first| *first != used);
+    let first = texts(client, None, &format!("{RESET_EMPTY_PATH} SELECT current_schema()")).await?.pop();
+    let earlier = first.filter(|first| *first != used);
     if let Some(first) = &earlier {
         let problem = format!(
             "the search_path begins with {first:?}, but the tables in {used:?} are used: add `schema={first}` to the URL for tables \

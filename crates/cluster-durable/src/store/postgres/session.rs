@@ -114,7 +114,7 @@ impl Session {
     }
 
     pub(crate) async fn migrate(&self) -> io::Result<()> {
-        within(TIMEOUT, &self.name, schema::migrate(&self.connection().client, Some(&self.schema), &self.name)).await
+        within(TIMEOUT, &self.name, schema::migrate(&self.connection().client, self.schema.clone(), &self.name)).await
     }
 
     pub(crate) async fn begin(&self, kind: Transaction) -> io::Result<()> {

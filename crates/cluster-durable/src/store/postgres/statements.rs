@@ -8,7 +8,7 @@ use tokio_postgres::types::Type;
 
 use super::arguments::Arguments;
 use super::errors::describe;
-use super::schema::Schema;
+use super::search_path::SearchPath;
 use crate::store::sql::{Row, Statement, Value};
 use crate::store::{Bytes, StoreError};
 
@@ -17,12 +17,11 @@ const STATEMENTS_MAX: usize = 30;
 
 pub(super) async fn transact(
     client: &Client,
-    schema: Option<&Schema>,
+    path: &SearchPath,
     statements: Vec<Statement>,
 ) -> Result<Vec<Vec<Row>>, StoreError> {
-    let path = schema.map(|schema| format!("SET LOCAL search_path = {schema};")).unwrap_or_default();
     // After a `DO`, a pooler that balances reads sends the rest to the primary.
-    let begin = format!("BEGIN; DO $$ BEGIN END $$; {path} SET LOCAL jit = off");
+    let begin = format!("BEGIN; DO $$ BEGIN END $$; SELECT {}; SET LOCAL jit = off", path.setting);
     // The driver sends each statement when it is first polled, and `join_all` polls a few futures in their order.
     assert!(statements.len() <= STATEMENTS_MAX);
     let all = join_all(Vec::from_iter(statements.into_iter().map(|statement| run(client, statement))));

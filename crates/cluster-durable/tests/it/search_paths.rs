@@ -1,0 +1,69 @@
+//! A `search_path` that changes under a running store on a real PostgreSQL.
+
+use std::sync::Arc;
+
+use cluster_durable::store::{self, Commit, Store, check_arbitration, check_conformance, check_proofs, check_services};
+use outside_tools::postgres::Postgres;
+use outside_tools::skip_without;
+
+use crate::node::Log;
+use crate::postgres::start_pgbouncer_with;
+
+/// A trigger of the user's on the states, which finds its table only by the user's path.
+const AUDIT: &str = r#"CREATE SCHEMA "it's \ ours"; CREATE TABLE "it's \ ours".audit (key bytea);
+    CREATE FUNCTION public.note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO audit VALUES (NEW.key); RETURN NEW; END';
+    CREATE TRIGGER note AFTER INSERT ON public.durable_states FOR EACH ROW EXECUTE FUNCTION public.note();
+    ALTER USER postgres SET search_path = "$user", public, "it's \ ours""#;
+
+/// Writes a state in a new group of this name.
+async fn write(store: &dyn Store, name: &str) {
+    let mut commit = Commit::default();
+    commit.head.sequence = 1;
+    commit.states.insert(name.into(), Some("state".into()));
+    store.commit(store.open(name, 1, 0).await.unwrap(), &[Arc::new(commit)]).await.unwrap();
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn calls_triggers_and_new_nodes_work_after_pg_dump_has_used_the_poolers_session() {
+    skip_without!(POSTGRES, PGBOUNCER);
+    let server = Postgres::new().await.unwrap();
+    store::connect(&server.url()).await.unwrap();
+    server.sql(AUDIT).await.unwrap();
+    let _pooler = start_pgbouncer_with(&server, "default_pool_size = 1").await;
+    let url = format!("{}&port=6432", server.url());
+    let running = store::connect(&url).await.unwrap();
+    write(&*running, "before").await;
+
+    // `pg_dump` begins with this. The pooler closes only the session that its later transaction happens to get.
+    let statement = "SELECT pg_catalog.set_config('search_path', '', false)";
+    let dump = server.program("psql").args(["-Xqo/dev/null", "--port=6432", "-c", statement]).status().await;
+    assert!(dump.unwrap().success());
+    write(&*running, "after").await;
+    write(&*store::connect(&url).await.unwrap(), "new").await;
+    let audited = server.sql("SELECT string_agg(encode(key, 'escape'), ' ' ORDER BY key) FROM audit").await;
+    assert_eq!(audited.unwrap(), "after before new");
+    check_conformance(&*running).await.unwrap();
+    check_proofs(&*running).await.unwrap();
+    check_arbitration(&*running).await.unwrap();
+    check_services(&*running).await.unwrap();
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_store_keeps_its_tables_when_others_come_ahead_of_them_and_the_next_start_warns() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let running = store::connect(&server.url()).await.unwrap();
+    // The default path begins with the user's name.
+    store::connect(&format!("{}&schema=postgres", server.url())).await.unwrap();
+    write(&*running, "k").await;
+    let counts = "SELECT (SELECT count(*) FROM public.durable_states), (SELECT count(*) FROM postgres.durable_states)";
+    assert_eq!(server.sql(counts).await.unwrap(), "1|0");
+
+    let (log, _guard) = Log::capture_at(tracing::Level::WARN);
+    store::connect(&format!("{}&schema=public", server.url())).await.unwrap();
+    assert_eq!(log.text(), "");
+    store::connect(&server.url()).await.unwrap();
+    assert!(log.text().contains("several sets of tables") && log.text().contains("public"), "{}", log.text());
+}
