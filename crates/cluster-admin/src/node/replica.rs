@@ -99,7 +99,7 @@ impl Replica {
             // A machine outside the network should write nothing to the database.
             own_address::matching(filter, bind.ip()).ok()?;
         }
-        let source = settings.keys.source(None).ok()?;
+        let source = settings.keys.source(settings.name.as_ref()).ok()?;
         let credentials = source.credentials(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()).await.ok()?;
         Some(DefaultName {
             name: credentials.name().clone(),
@@ -110,32 +110,30 @@ impl Replica {
         })
     }
 
-    /// Starts a node, under `other_name` if there is one. If another node on this machine has the default port, it takes
-    /// a free one, and a name of its own.
+    /// Starts a node, under `other_name` if there is one. Returns `None`, at most once, if another process on this machine
+    /// has the default port. The next call then takes a free port, and the [default name](Self::default_name) has changed.
     pub async fn start(
-        mut self,
+        &mut self,
         database_hosts: Vec<JoinSeed>,
         other_name: impl Future<Output = Option<NodeId>>,
-        change: impl Fn(ClusterBuilder) -> ClusterBuilder,
-    ) -> Result<Node, Error> {
-        let load = |args| {
-            let settings = Settings::load(args).map_err(environment::error)?;
-            Ok::<_, Error>(Settings { database_hosts: Some(database_hosts.clone()), ..settings })
-        };
-        match Node::start_renamed(load(self.args.clone())?, other_name, &change).await {
+        change: impl FnOnce(ClusterBuilder) -> ClusterBuilder,
+    ) -> Result<Option<Node>, Error> {
+        let settings = Settings::load(self.args.clone()).map_err(environment::error)?;
+        let settings = Settings { database_hosts: Some(database_hosts), ..settings };
+        match Node::start_renamed(settings, other_name, change).await {
             Err(failure) if failure.is_port_taken && !self.given.bind && !self.given.advertise => {
                 tracing::warn!(target: "cluster::node", "another process has the default port, so this one takes a free one");
                 self.take_free_place(address::everywhere().ip(), &host_name());
-                Node::start(load(self.args)?, &change).await
+                Ok(None)
             }
-            started => started,
+            started => started.map(Some).map_err(environment::error),
         }
-        .map_err(environment::error)
     }
 
     fn take_free_place(&mut self, ip: IpAddr, stem: &str) {
         if !self.given.bind {
             self.args.bind = Some(SocketAddr::new(ip, 0).into());
+            self.given.bind = true;
         }
         if !self.given.name {
             self.args.name = NodeId::new(&format!("{stem}-{}", std::process::id())).ok();

@@ -99,23 +99,27 @@ pub async fn start_with(
 
 /// Starts the node under a name that no running replica has, unless the user has chosen the name.
 async fn start_named(
-    replica: Replica,
+    mut replica: Replica,
     store: &Arc<dyn Store>,
     database_hosts: Vec<JoinSeed>,
     change: impl Fn(ClusterBuilder) -> ClusterBuilder,
 ) -> Result<Node, Error> {
-    let mut startup = Startup::on_this_machine();
-    let mut reservation = replica.default_name().await.map(|name| Reservation::new(Arc::clone(store), name));
-    let other_name = async { reservation.as_mut()?.other_name(&mut startup).await };
-    let started = replica.start(database_hosts, other_name, change).await;
-    match (reservation, started.as_ref().map(Node::cluster).ok()) {
-        (Some(reservation), Some(cluster)) => reservation.keep(cluster),
-        (Some(reservation), None) => reservation.release().await,
-        (None, _) => {}
+    // A second round follows if the default port is taken. Its name has the process id, which containers share.
+    loop {
+        let mut startup = Startup::on_this_machine();
+        let mut reservation = replica.default_name().await.map(|name| Reservation::new(Arc::clone(store), name));
+        let other_name = async { reservation.as_mut()?.other_name(&mut startup).await };
+        let started = replica.start(database_hosts.clone(), other_name, &change).await;
+        match (reservation, &started) {
+            (Some(reservation), Ok(Some(node))) => reservation.keep(node.cluster()),
+            (Some(reservation), _) => reservation.release().await,
+            (None, _) => {}
+        }
+        if let Some(node) = started? {
+            NodeState::of(node.cluster()).startup.get_or_init(|| startup);
+            return Ok(node);
+        }
     }
-    let node = started?;
-    NodeState::of(node.cluster()).startup.get_or_init(|| startup);
-    Ok(node)
 }
 
 fn url_in_environment() -> Result<Option<String>, Error> {

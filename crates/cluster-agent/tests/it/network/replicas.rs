@@ -2,7 +2,7 @@
 //! database tells them their addresses.
 
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use cluster_testkit::lan::Lan as Wires;
 use outside_tools::processes::{Processes, Signal};
@@ -31,12 +31,25 @@ impl Machines {
     fn start(&mut self, i: usize, host: &str, advertise: Option<&str>) {
         let mut command = Wires::on(i);
         command.args(["unshare", "--uts", "sh", "-c", &format!("hostname {host} && exec \"$0\" serve")]);
+        self.spawn(&i.to_string(), command, ADMIN, advertise);
+    }
+
+    /// Starts a wallet as process 1 on the first machine's network.
+    fn start_container(&mut self, label: &str, admin: &str) {
+        let mut command = Wires::on(1);
+        command.args(["unshare", "--uts", "--pid", "--fork", "--kill-child", "sh", "-c"]);
+        command.arg("hostname app && exec \"$0\" serve --http=127.0.0.1:0");
+        self.spawn(label, command, admin, None);
+    }
+
+    /// `command` lacks only the wallet's path.
+    fn spawn(&mut self, label: &str, mut command: Command, admin: &str, advertise: Option<&str>) {
         command.arg(Path::new(env!("CARGO_BIN_EXE_cluster")).with_file_name("wallet"));
         command.env_clear().env("PATH", std::env::var_os("PATH").unwrap());
-        command.envs([("CLUSTER_TOKEN", &*self.token), ("DATABASE_URL", "sqlite:a.db"), ("CLUSTER_ADMIN", ADMIN)]);
+        command.envs([("CLUSTER_TOKEN", &*self.token), ("DATABASE_URL", "sqlite:a.db"), ("CLUSTER_ADMIN", admin)]);
         command.envs(advertise.map(|value| ("CLUSTER_ADVERTISE", value)));
         command.current_dir(self.processes.dir()).stdout(Stdio::null());
-        self.processes.spawn(&i.to_string(), &mut command.into()).unwrap();
+        self.processes.spawn(label, &mut command.into()).unwrap();
     }
 
     fn until_health(&mut self, i: usize, words: &str) {
@@ -120,6 +133,30 @@ async fn an_instance_with_the_same_host_name_and_address_takes_over_only_from_on
     machines.until_health(2, READY);
     assert_eq!(machines.members(2, "node"), ["app"]);
     checked(2, "one name and address on two networks: the running instance stays, and its successor keeps the name");
+}
+
+#[tokio::test]
+#[ignore = "needs networks of its own: cargo xtask integration network"]
+async fn containers_on_the_network_of_their_host_get_different_names() {
+    let Some(mut machines) = Machines::new(1, "true") else { return };
+    let names_of = |machines: &mut Machines, count: usize| {
+        within(TIMEOUT, || {
+            machines.processes.check_alive().unwrap();
+            let alive = machines.members(1, "state").iter().filter(|state| *state == "alive").count();
+            has(format!("{alive} alive"), &format!("{count} alive"))
+        });
+        machines.members(1, "node")
+    };
+    machines.start_container("first", ADMIN);
+    machines.until_health(1, READY);
+    // Two start together, and the last finds them running.
+    ["second", "third"].iter().for_each(|label| machines.start_container(label, "127.0.0.1:0"));
+    names_of(&mut machines, 3);
+    machines.start_container("fourth", "127.0.0.1:0");
+    let names = names_of(&mut machines, 4);
+    assert_eq!(names[..2], ["app", "app-1"]);
+    assert!(names[2..].iter().all(|name| name.starts_with("app-1-")), "{names:?}");
+    checked(4, "replicas that are each process 1 on one network: the process id stays unless it clashes");
 }
 
 #[tokio::test]
