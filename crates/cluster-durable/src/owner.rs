@@ -158,4 +158,8 @@ impl Service for Owner {
     async fn wind_down(&self, shard: &Shard) {
         term::wind_down(&self.group, shard).await;
     }
+
+    async fn flush(&self, shard: &Shard) {
+        term::flush(&self.group, shard).await;
+    }
 }

@@ -111,6 +111,13 @@ pub trait Service: Send + Sync + 'static {
         Self::TIMEOUT / 2
     }
 
+    /// Runs just before [`save`](Self::save) and within its time, while the shard's tasks still run.
+    #[doc(hidden)]
+    fn flush(&self, shard: &Shard) -> impl Future<Output = ()> + Send {
+        let _ = shard;
+        async {}
+    }
+
     /// Runs after the last request, when the shard moves, the node shuts down or the roster changes. It does not run
     /// when the lease is lost. It may return up to 256 MiB for the next owner's [`load`](Self::load).
     /// [`Term::stopping`] has completed by then, and the shard's [tasks](Shard::spawn) have ended.

@@ -215,6 +215,10 @@ impl Scheduler {
         self.is_draining = true;
     }
 
+    pub(crate) const fn is_draining(&self) -> bool {
+        self.is_draining
+    }
+
     /// The mailboxes of a term that is still open, with the resources that their methods need.
     fn shard(&mut self, term: Term) -> Option<(&mut ShardMailboxes, &mut Resources)> {
         Some((self.shards.get_mut(&term.shard).filter(|mailboxes| mailboxes.term == term)?, &mut self.resources))

@@ -6,6 +6,7 @@
 //! 1. It begins with a fence in the store, after which no commit of an earlier owner applies.
 //! 2. Before a planned move it winds down: running messages end, no others start, and requests go on.
 //! 3. When it stops, all turns that have not been staged are cancelled. Those that have are still committed.
+//!    A node that shuts down cannot vouch for itself later, so it also clears the marks of the runs that it has cut short.
 //! 4. When it ends, whoever still waits for a commit is told that the outcome is unknown. The node announces that it
 //!    has survived the term, so that no later owner takes the runs that were cut short for crashes.
 //!
@@ -16,10 +17,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cluster_shards::Shard;
+use tokio::time::timeout;
 
 use super::context::GroupContext;
 use super::scheduler::Predecessor;
 use super::shard::loaded::{LoadedShard, Term};
+use crate::store::calls::TIMEOUT;
 use crate::wire::Refusal;
 
 pub(super) async fn begin(group: &Arc<GroupContext>, lease: &Shard) -> Result<Arc<LoadedShard>, String> {
@@ -50,6 +53,15 @@ pub(super) async fn wind_down(group: &GroupContext, lease: &Shard) {
     if let Some(shard) = group.shards.get(term) {
         shard.messages.close();
         shard.messages.wait().await;
+    }
+}
+
+/// In a shutdown, keeps a term that has stopped open until its runs have cleared their marks, or for the time of one call.
+pub(super) async fn flush(group: &GroupContext, lease: &Shard) {
+    let Some(shard) = group.shards.get(Term { shard: lease.index(), token: lease.token() }) else { return };
+    if shard.has_marked.load(Ordering::Relaxed) && group.scheduler.lock().is_draining() {
+        shard.messages.close();
+        let _ = timeout(TIMEOUT, shard.messages.wait()).await;
     }
 }
 

@@ -28,6 +28,7 @@ impl Entity for Billed {
         for step in steps {
             match step {
                 Step::Tell(key, steps) => turn.send(key, steps),
+                Step::Send(key, steps, delay) => turn.send_at(key, steps, turn.now() + delay),
                 Step::Copy(key, steps, _) => turn.send_to::<Copies>(key, steps),
                 Step::Append(more) => text.push_str(&more),
                 Step::Wait(span) => {
@@ -67,6 +68,19 @@ impl Trial {
     fn send_letters(&mut self, call: Duration, then: impl Fn(&str) -> Option<Step>) {
         let steps = |letter: &str| Vec::from_iter([Step::Wait(call), append(letter)].into_iter().chain(then(letter)));
         self.fleet.send_all(LETTERS.chars().map(|letter| tell("k", &steps(&letter.to_string()))), 100);
+    }
+
+    /// Waits until `count` calls have begun.
+    fn until_calls(&mut self, count: usize) {
+        let calls = &self.entity.0;
+        self.fleet.world.run_until(60 * S, |_| calls.lock().unwrap().len() >= count).unwrap();
+    }
+
+    /// Stops these servers in order, and starts the next only when they have ended.
+    fn replace(&mut self, nodes: &[usize], next: usize) {
+        nodes.iter().for_each(|node| self.fleet.world.leave(*node));
+        self.fleet.world.run_for(10 * S);
+        self.start(next);
     }
 
     fn set_unreadable(&mut self, is_unreadable: bool) {
@@ -202,6 +216,61 @@ fn a_call_that_one_orderly_stop_after_another_cuts_short_is_not_taken_for_a_cras
     }
     trial.fleet.drain_to(0, 40 * S);
     assert_eq!(trial.calls(5), 5);
+}
+
+#[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+fn orderly_stops_of_the_only_server_are_not_taken_for_crashes_and_keep_the_order() {
+    let steps = [vec![Step::Wait(60 * S), append("a")], vec![append("b")]];
+    let messages = steps.clone().map(|steps| tell("k", &steps));
+    let timers = steps.map(|steps| Step::Send("k".into(), steps, S));
+    // The shutdown's timeout cuts the call short, or else the time to drain does.
+    for (sent, drain_time) in [(&messages, 15 * S), (&messages, S), (&timers, 15 * S)] {
+        let mut trial = Trial::new(1, |settings| settings.message_drain_time = drain_time);
+        trial.fleet.ask("sender", sent).unwrap();
+        trial.until_calls(1);
+        for node in 1..=4 {
+            trial.replace(&[node], node + 1);
+            trial.until_calls(node + 1);
+            assert_eq!(trial.calls(node + 1), node + 1);
+        }
+        trial.fleet.drain_to(0, 65 * S);
+        assert_eq!((&*trial.fleet.text("k"), trial.calls(5)), ("ab", 5), "{sent:?}");
+    }
+}
+
+#[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+fn orderly_stops_of_all_servers_at_once_are_not_taken_for_crashes() {
+    let mut trial = Trial::new(4, |_| {});
+    trial.start(2);
+    trial.fleet.send_all((0..8).map(|key| tell(key, &[Step::Wait(60 * S)])), 8);
+    for round in 1..=3 {
+        trial.until_calls(8 * round);
+        trial.replace(&[2 * round - 1, 2 * round], 2 * round + 1);
+        trial.start(2 * round + 2);
+    }
+    trial.until_calls(8 * 4);
+    assert_eq!([trial.calls(7), trial.calls(8)], [8 * 4; 2]);
+}
+
+#[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+fn an_orderly_stop_between_crashes_neither_counts_nor_clears_them() {
+    let mut trial = Trial::new(1, |_| {});
+    trial.fleet.ask("sender", &[tell("k", &[Step::Wait(200 * S)])]).unwrap();
+    trial.until_calls(1);
+    for node in 1..=4 {
+        if node == 3 {
+            trial.replace(&[node], node + 1);
+        } else {
+            trial.fleet.world.crash(node);
+            trial.start(node + 1);
+        }
+        trial.until_calls(node + 1);
+    }
+    // Only the third crash counts as a failure.
+    assert_eq!(*trial.entity.0.lock().unwrap(), [1, 1, 1, 1, 2]);
 }
 
 #[test]

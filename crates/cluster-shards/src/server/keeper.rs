@@ -8,6 +8,7 @@ use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::shards::ShardHost;
 use cluster_manager::types::Seed;
 use cluster_manager::{HandlerError, LeadError, NodeId, StopReason, Term};
+use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::custody::{Custody, Saved};
@@ -430,6 +431,7 @@ impl<S: Service> Keeper<'_, S> {
         ShardHost::begin_move(&shard.term);
         let state = tasks.beside(instance.take_state()).await.map_err(HandlerError::failed)?;
         self.close();
+        tasks.beside(self.service.flush(shard).map(Ok)).await.map_err(HandlerError::failed)?;
         drop(tasks);
         let Some(bytes) = self.service.save(shard, state).await? else {
             custody.release();

@@ -92,6 +92,9 @@ async fn deliver(group: &GroupContext, shard: &Arc<LoadedShard>, mut run: Run, r
         group.scheduler.handle_staged(&run.ticket);
     }
     let ended = shard.stopping.run_until_cancelled(Box::pin(consume(group, shard, &mut run))).await;
+    if ended.is_none() && group.scheduler.lock().is_draining() {
+        Box::pin(clear_mark(group, shard, &run)).await;
+    }
     match &ended {
         _ if is_released_early => {}
         Some(Err(Halt::Parked(wait))) => {
@@ -114,6 +117,18 @@ async fn deliver(group: &GroupContext, shard: &Arc<LoadedShard>, mut run: Run, r
         report(group, &run, outcome);
     }
     group.scheduler.handle_settled(run.ticket);
+}
+
+/// Takes back the mark of a run that a shutdown has cut short. If the shard closes first, the mark stays.
+async fn clear_mark(group: &GroupContext, shard: &Arc<LoadedShard>, run: &Run) {
+    // While a check remains, the mark is an earlier owner's, or the row is about to be replaced.
+    let (CrashCheck::None, Some(Mark::Running(runs))) = (&run.crash_check, Mark::of(&run.message)) else { return };
+    let Message { key, position, .. } = &run.message;
+    let lock = shard.keys.get_for_message(key.as_bytes());
+    let mut access = KeyAccess::new(group, shard, key, &lock, Priority::Message { due: position.due });
+    if let Ok(staged) = replace_row(&mut access, run, retries::unmarked(&run.message, runs)).await {
+        let _ = staged.committed().await;
+    }
 }
 
 async fn wait_parked(group: &GroupContext, shard: &Arc<LoadedShard>, run: &Run, wait: &Wait) {

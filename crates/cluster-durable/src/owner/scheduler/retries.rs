@@ -109,6 +109,15 @@ pub(crate) fn marked(message: &Message) -> Message {
     in_place(with_state(message, RUNNING, runs, waits(message)))
 }
 
+/// The message after a shutdown has cut the last of its marked `runs` short. The crashes before that run still count.
+pub(crate) fn unmarked(message: &Message, runs: u32) -> Message {
+    let crashes = runs.saturating_sub(1);
+    let mut message = with_state(message, if crashes == 0 { UNMARKED } else { PAUSED }, crashes, waits(message));
+    // A timer goes back to where it was before its mark, and a plain message stays ahead of its successors.
+    message.position.due = message.position.due.saturating_sub(1);
+    message
+}
+
 /// The message after its first marked run has never ended. It has not failed, and keeps its place.
 pub(crate) fn suspected(message: &Message, now: Now) -> Message {
     let since = FIRST_DUE_MAX.min(now.plain.div_ceil(1_000));
