@@ -40,6 +40,10 @@ use file::{Files, Url};
 /// How many milliseconds a call waits for another process's lock.
 const BUSY_WAITS_MAX: i32 = 4_000;
 
+/// A log that has grown behind a long reader is cut back to this. It is twice the size at which SQLite makes a
+/// checkpoint, so that the usual log is not cut and extended again and again.
+const LOG_BYTES_KEPT: i64 = 8 * 1024 * 1024;
+
 static MIGRATIONS: [Migration; 5] = [
     Migration { file: "0001_format_1.sql", sql: include_str!("../../migrations/sqlite/0001_format_1.sql") },
     Migration { file: "0002_migrations.sql", sql: include_str!("../../migrations/sqlite/0002_migrations.sql") },
@@ -134,6 +138,7 @@ fn open_file(url: &Url) -> Result<Connection> {
         waits += 1;
     }
     connection.busy_handler(Some(wait_for_lock))?;
+    connection.pragma_update(None, "journal_size_limit", LOG_BYTES_KEPT)?;
     connection.set_prepared_statement_cache_capacity(64);
     Ok(connection)
 }

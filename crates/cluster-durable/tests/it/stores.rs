@@ -76,6 +76,37 @@ async fn a_sqlite_file_that_has_vanished_acknowledges_nothing() {
 }
 
 #[tokio::test]
+async fn the_log_of_sqlite_shrinks_after_a_long_reader_or_a_large_commit() {
+    const MIB: usize = 1024 * 1024;
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("a.db");
+    let store = store::connect(&format!("sqlite:{}", path.display())).await.unwrap();
+    let group = store.open("g", 1, 0).await.unwrap();
+    let mut sequence = 0;
+    // Returns the length of the log after commits with these numbers of large states.
+    let mut write = async |counts: &[usize]| {
+        for count in counts {
+            let mut commit = Commit::default();
+            commit.expected = sequence;
+            sequence += 1;
+            commit.head.sequence = sequence;
+            commit.states.extend((0..*count).map(|key| (format!("{sequence} {key}"), Some(vec![1; MIB].into()))));
+            store.commit(group, &[Arc::new(commit)]).await.unwrap();
+        }
+        fs::metadata(dir.path().join("a.db-wal")).unwrap().len() as usize
+    };
+    let reader = rusqlite::Connection::open(&path).unwrap();
+    reader.execute_batch("BEGIN").unwrap();
+    reader.query_row("SELECT count(*) FROM durable_states", [], |_| Ok(())).unwrap();
+    assert!(write(&[3; 4]).await > 12 * MIB);
+    drop(reader);
+    // The first commit makes the checkpoint, and the second begins the log anew.
+    assert!(write(&[0, 0]).await <= 8 * MIB);
+    assert!(write(&[12]).await > 12 * MIB);
+    assert!(write(&[0, 0]).await <= 8 * MIB);
+}
+
+#[tokio::test]
 async fn sqlite_is_created_once_conforms_and_refuses_a_newer_format() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("my störe.db");
