@@ -36,7 +36,10 @@ use crate::sync::lock;
 use crate::wire::Refusal;
 use clock_sync::ClockSync;
 use identity::StoreIdentity;
-use responsiveness::Responsiveness;
+use responsiveness::{LARGE_CALLS_FAIL, Responsiveness};
+
+/// A large probe looks up this many keys of 1 KiB, which is more than even a jumbo frame holds.
+const LARGE_PROBE_KEYS: usize = 16;
 
 pub(crate) struct Database {
     store: Arc<dyn Store>,
@@ -312,6 +315,19 @@ impl Database {
     /// Makes a call only for its outcome to be recorded. Of the calls that write, this one needs no shard of one's own.
     pub(crate) async fn probe(&self) {
         let _recorded = self.call("write", self.store.expire(self.group, &[0], 1)).await;
+    }
+
+    /// If large calls are in doubt, makes one. It is not recorded as other calls are, since those stay prompt beside it.
+    pub(crate) async fn probe_large_calls(&self) {
+        if !self.responsiveness().poll_large_probe(Instant::now()) {
+            return;
+        }
+        let lookups = Vec::from_iter((0..LARGE_PROBE_KEYS).map(|number| Lookup::State(format!("{number:01024}"))));
+        if bounded(self.store.read_proven(self.group, &[], &lookups, 0)).await.is_ok() {
+            self.responsiveness().handle_large_success();
+        } else if self.responsiveness().loses_only_large_calls(Instant::now()) {
+            self.monitor.report(Problem::StoreHindered, LARGE_CALLS_FAIL);
+        }
     }
 
     /// Deletes up to `limit` expired receipts, which remember the outcomes of requests, and returns their count.

@@ -5,6 +5,7 @@
 //! So it announces that its answers are poor, and each server whose answers are prompt then announces that.
 //!
 //! A server with shards polls the store anyway. One without probes it, but only while some server's answers are poor.
+//! Each server also tries a large call when another's answers turn poor, so that none takes shards that it would fail too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,13 +53,18 @@ async fn decide(group: &GroupContext, pause_budget: Duration) {
     let GroupContext { address, database, monitor, .. } = group;
     let mut phase = Phase::Serving;
     let mut has_left_share = false;
+    let mut was_other_poor = false;
     loop {
         sleep(INTERVAL).await;
         let now = Instant::now();
         let mut others = database.identity.announced_answers();
         others.retain(|(member, _)| *member != monitor.node);
         let is_other_poor = others.iter().any(|(_, answers)| *answers == Answers::Poor);
-        let trouble = database.responsiveness().trouble().filter(|trouble| now - trouble.since >= INTERVAL);
+        if is_other_poor && !was_other_poor {
+            database.responsiveness().doubt_large_calls();
+        }
+        was_other_poor = is_other_poor;
+        let trouble = database.responsiveness().problem(now, INTERVAL);
         let own = match trouble {
             Some(_) => Answers::Poor,
             None if is_other_poor && database.responsiveness().is_prompt(now, INTERVAL) => Answers::Prompt,
@@ -76,8 +82,7 @@ async fn decide(group: &GroupContext, pause_budget: Duration) {
         }
         if let Some(trouble) = trouble.filter(|_| is_yielding) {
             let problem = format!(
-                "this node leaves its shards to servers that the store answers in time, so check its own way to the store: {}",
-                trouble.problem
+                "this node leaves its shards to servers that the store answers in time, so check its own way to the store: {trouble}"
             );
             monitor.report(Problem::ShardsYielded, &problem);
         }
@@ -91,5 +96,6 @@ async fn probe(GroupContext { database, shards, .. }: &GroupContext) {
         if shards.is_empty() && is_any_poor() {
             database.probe().await;
         }
+        database.probe_large_calls().await;
     }
 }

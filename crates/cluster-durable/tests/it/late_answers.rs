@@ -150,7 +150,7 @@ async fn relay(listener: UnixListener, server: &Path, is_late: &AtomicBool) {
     }
 }
 
-async fn replica_on(url: &str, number: usize, profile: Profile) -> (Cluster, Durable<Marks>) {
+pub(crate) async fn replica_on(url: &str, number: usize, profile: Profile) -> (Cluster, Durable<Marks>) {
     let source = TokenSource::new(Token::from_bytes([1; 32])).holder(&NodeId::new(&format!("n{number}")).unwrap());
     let builder = Cluster::from_token(source, profile).await.unwrap();
     let cluster = builder.bind("127.0.0.1:0".parse().unwrap()).start().await.unwrap();

@@ -14,6 +14,7 @@ mod fleet;
 mod groups;
 mod handlers;
 mod interruptions;
+mod large_calls;
 mod late_answers;
 mod later;
 mod lists;

@@ -173,6 +173,7 @@ impl CommitWriter {
         if batch.failures == 1 && took < TIMEOUT {
             return self.failed.push_back(batch);
         }
+        self.group.database.responsiveness().doubt_large_calls();
         batch.shards.iter().for_each(|pending| pending.loaded.note_failing_commit(problem));
         if batch.shards.len() > 1 {
             let half = batch.shards.split_off(batch.shards.len() / 2);

@@ -2,6 +2,9 @@
 //!
 //! A call is *prompt* if it succeeds within a quarter of the pause budget. Any prompt call ends the *trouble* that
 //! others have begun, so one damaged row or one long commit does not count against the way to the store.
+//!
+//! But a way with a wrong MTU loses only *large* calls, while polls stay prompt. So a commit that keeps failing puts large
+//! calls in doubt, and a probe settles that. It tells the way from the rows, because it writes none.
 
 use std::time::Duration;
 
@@ -10,23 +13,39 @@ use tokio::time::Instant;
 /// A request waits only this long for the call before its own, whatever the pause budget.
 const PROMPT_MAX: Duration = Duration::from_secs(2);
 
+pub(super) const LARGE_CALLS_FAIL: &str = "the store cannot be reached by large calls, although small ones pass: look for a \
+    wrong MTU between this node and the store, or for a locked table";
+
 pub(crate) struct Responsiveness {
     limit: Duration,
     last_prompt: Option<Instant>,
     trouble: Option<Trouble>,
+    large_calls: LargeCalls,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LargeCalls {
+    Trusted,
+    Doubted,
+    /// No probe has succeeded since the first began at this time.
+    Probed(Instant),
 }
 
 /// The calls that have ended since the last prompt one.
-#[derive(Clone)]
-pub(crate) struct Trouble {
-    pub(crate) since: Instant,
+struct Trouble {
+    since: Instant,
     /// What was wrong with the last of them.
-    pub(crate) problem: String,
+    problem: String,
 }
 
 impl Responsiveness {
     pub(super) fn new(pause_budget: Duration) -> Self {
-        Self { limit: PROMPT_MAX.min(pause_budget / 4), last_prompt: None, trouble: None }
+        Self {
+            limit: PROMPT_MAX.min(pause_budget / 4),
+            last_prompt: None,
+            trouble: None,
+            large_calls: LargeCalls::Trusted,
+        }
     }
 
     pub(super) fn handle_call(&mut self, now: Instant, took: Duration, failure: Option<&str>) {
@@ -40,8 +59,39 @@ impl Responsiveness {
         self.trouble = Some(Trouble { since, problem });
     }
 
-    pub(crate) fn trouble(&self) -> Option<Trouble> {
-        self.trouble.clone()
+    pub(crate) fn doubt_large_calls(&mut self) {
+        if self.large_calls == LargeCalls::Trusted {
+            self.large_calls = LargeCalls::Doubted;
+        }
+    }
+
+    /// Whether a large probe is to begin now. It would tell nothing while small calls fail too.
+    pub(super) fn poll_large_probe(&mut self, now: Instant) -> bool {
+        let is_due = self.large_calls != LargeCalls::Trusted && self.trouble.is_none();
+        if is_due && self.large_calls == LargeCalls::Doubted {
+            self.large_calls = LargeCalls::Probed(now);
+        }
+        is_due
+    }
+
+    pub(super) const fn handle_large_success(&mut self) {
+        self.large_calls = LargeCalls::Trusted;
+    }
+
+    /// Whether small calls pass, while a large one has been missing for longer than a prompt one takes.
+    pub(super) fn loses_only_large_calls(&self, now: Instant) -> bool {
+        self.trouble.is_none() && self.misses_large_call(now)
+    }
+
+    fn misses_large_call(&self, now: Instant) -> bool {
+        matches!(self.large_calls, LargeCalls::Probed(since) if now - since > self.limit)
+    }
+
+    /// What is wrong with the calls, if that has lasted for at least `span`, or with large ones.
+    pub(crate) fn problem(&self, now: Instant, span: Duration) -> Option<String> {
+        let lasting = self.trouble.as_ref().filter(|trouble| now - trouble.since >= span);
+        let problem = lasting.map(|trouble| trouble.problem.clone());
+        problem.or_else(|| self.misses_large_call(now).then(|| LARGE_CALLS_FAIL.into()))
     }
 
     /// Whether prompt answers keep coming, if a call begins at most `pause` after the end of the last.

@@ -34,7 +34,7 @@ pub(crate) enum Problem {
     StoreSlow,
     /// A server that lacks acknowledged commits has answered a read.
     StoreStale,
-    /// The store itself names something that slows it down.
+    /// The store itself names something that slows it down, or only large calls fail.
     StoreHindered,
     /// The store has lost acknowledged commits.
     StoreWentBack,
