@@ -81,6 +81,23 @@ fn a_slow_replica_keeps_its_shards_unless_a_quicker_one_would_take_them() {
     }
 }
 
+#[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+fn a_replica_that_is_slow_but_keeps_its_shards_is_named_with_a_remedy_that_works() {
+    let mut replicas = started_in_order(3, None);
+    replicas.pools[&0].set_pool_fault(Some(StoreFault::Slow(1_200 * MS)));
+    replicas.until(5 * P, "health has it", |replicas| replicas.problem(0, "durable_store_slow").is_some());
+    let problem = replicas.problem(0, "durable_store_slow").unwrap();
+    let only = format!("only {} reports this", replicas.world.name(0));
+    assert!(problem.contains(&only) && problem.contains("`cluster drain`"), "{problem}");
+    assert_eq!([1, 2].map(|node| replicas.problem(node, "durable_store_slow")), [None, None]);
+
+    replicas.world.cluster(0).set_drained(true);
+    replicas.until(5 * P, "the others serve", |replicas| replicas.serve_all(&[1, 2]));
+    assert_eq!(replicas.failures_during(P).0, 0);
+    replicas.audit();
+}
+
 /// Returns the fleet, and the number and the pool of a server that has shards.
 fn three_servers_with_voters(shards: u32) -> (Fleet, usize, SimStore<Tables>) {
     let mut fleet = Fleet::without_servers(shards, LATENCY, Methods::All);

@@ -222,9 +222,10 @@ impl Monitor {
         let slow_commit_time = rates.commit_time.filter(|_| activity.is_store_slow());
         drop(activity);
         if let Some(time) = slow_commit_time {
+            let node = &self.node;
             let problem = format!(
                 "the store takes {time:.1?} for a commit, and every request waits for one: see its load, its locks, its disk and \
-                 any standby"
+                 any standby; if only {node} reports this, check its way to the store, and `cluster drain` it meanwhile"
             );
             self.report(Problem::StoreSlow, &problem);
         }
