@@ -159,7 +159,7 @@ impl Service for Owner {
         term::wind_down(&self.group, shard).await;
     }
 
-    async fn flush(&self, shard: &Shard) {
-        term::flush(&self.group, shard).await;
+    async fn finish_shard_tasks(&self, shard: &Shard) {
+        term::await_cleared_marks(&self.group, shard).await;
     }
 }

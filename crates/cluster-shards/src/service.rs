@@ -113,7 +113,7 @@ pub trait Service: Send + Sync + 'static {
 
     /// Runs just before [`save`](Self::save) and within its time, while the shard's tasks still run.
     #[doc(hidden)]
-    fn flush(&self, shard: &Shard) -> impl Future<Output = ()> + Send {
+    fn finish_shard_tasks(&self, shard: &Shard) -> impl Future<Output = ()> + Send {
         let _ = shard;
         async {}
     }

@@ -57,7 +57,7 @@ pub(super) async fn wind_down(group: &GroupContext, lease: &Shard) {
 }
 
 /// In a shutdown, keeps a term that has stopped open until its runs have cleared their marks, or for the time of one call.
-pub(super) async fn flush(group: &GroupContext, lease: &Shard) {
+pub(super) async fn await_cleared_marks(group: &GroupContext, lease: &Shard) {
     let Some(shard) = group.shards.get(Term { shard: lease.index(), token: lease.token() }) else { return };
     if shard.has_marked.load(Ordering::Relaxed) && group.scheduler.lock().is_draining() {
         shard.messages.close();

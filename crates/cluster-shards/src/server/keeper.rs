@@ -431,7 +431,7 @@ impl<S: Service> Keeper<'_, S> {
         ShardHost::begin_move(&shard.term);
         let state = tasks.beside(instance.take_state()).await.map_err(HandlerError::failed)?;
         self.close();
-        tasks.beside(self.service.flush(shard).map(Ok)).await.map_err(HandlerError::failed)?;
+        tasks.beside(self.service.finish_shard_tasks(shard).map(Ok)).await.map_err(HandlerError::failed)?;
         drop(tasks);
         let Some(bytes) = self.service.save(shard, state).await? else {
             custody.release();
