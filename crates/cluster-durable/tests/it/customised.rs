@@ -191,6 +191,19 @@ async fn an_upgrade_beside_a_dump_starts_and_a_later_start_replaces_the_view_onc
 }
 
 #[tokio::test]
+async fn a_postponed_view_that_cannot_be_replaced_stops_no_start() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    store::connect(&server.url()).await.unwrap();
+    let other_columns = "DROP VIEW durable_json_states; CREATE VIEW durable_json_states AS SELECT 1 AS own";
+    server.sql(&format!("{other_columns}; INSERT INTO durable_migrations VALUES (-6)")).await.unwrap();
+    let (log, _guard) = Log::capture_at(tracing::Level::WARN);
+    store::connect(&server.url()).await.unwrap();
+    assert!(log.text().contains("could not be replaced"), "{}", log.text());
+    assert_eq!(server.sql("SELECT own FROM durable_json_states").await.unwrap(), "1");
+}
+
+#[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_migration_that_must_wait_says_for_whom_and_passes_afterwards() {
     skip_without!(POSTGRES);

@@ -131,13 +131,12 @@ pub(super) async fn migrate(client: &Client, schema: Schema, store: &str) -> Res
             outcome => outcome.map_err(|error| explain(error, &schema, is_missing, &pending[done..]))?,
         }
     }
+    let mut is_view_postponed = view::is_postponed(&catalog);
     if let Some(last) = pending.last() {
         // A closed schema looks empty. If it has been opened meanwhile, its tables have not been checked yet.
         let migrated = self::catalog(client, &schema).await?;
         check(&migrated)?;
-        if view::is_postponed(&migrated) {
-            view::warn_of_old_rows(client, &schema, store).await;
-        }
+        is_view_postponed = view::is_postponed(&migrated);
         tracing::warn!(
             store,
             database,
@@ -146,8 +145,9 @@ pub(super) async fn migrate(client: &Client, schema: Schema, store: &str) -> Res
             migration = last.file,
             "created tables and procedures in the store"
         );
-    } else if view::is_postponed(&catalog) {
-        view::replace(client, &schema, store).await?;
+    }
+    if is_view_postponed {
+        view::replace_or_warn(client, &schema, store, &pending).await;
     }
     view::warn_if_row_security_is_bypassed(client, &schema, store).await?;
     tracing::info!(store, database, schema = schema.0, "the store is PostgreSQL");

@@ -4,7 +4,7 @@ use tokio_postgres::Client;
 
 use super::{MIGRATIONS, Schema, in_transaction, lock_holders, texts};
 use crate::store::StoreError;
-use crate::store::migrations::Catalog;
+use crate::store::migrations::{Catalog, Migration};
 use crate::store::postgres::errors::describe;
 
 /// The fact that migration 6 records if it has found the view locked, and has left it as it was.
@@ -25,22 +25,24 @@ pub(super) fn is_postponed(catalog: &Catalog) -> bool {
     catalog.0.contains(POSTPONED)
 }
 
-/// Runs the last statement of migration 6 again, and warns if it still cannot replace the view.
-pub(super) async fn replace(client: &Client, schema: &Schema, store: &str) -> Result<(), StoreError> {
-    let file = MIGRATIONS[5].sql;
-    let statement = &file[file.rfind("\nDO ").expect("the file ends with a block")..];
-    client.batch_execute(&in_transaction(schema, "", statement)).await.map_err(describe)?;
-    if is_postponed(&super::catalog(client, schema).await?) {
-        warn_of_old_rows(client, schema, store).await;
-    }
-    Ok(())
-}
-
-pub(super) async fn warn_of_old_rows(client: &Client, schema: &Schema, store: &str) {
+/// Runs the last statement of migration 6 again, unless that migration is among those that have `just_run`.
+pub(super) async fn replace_or_warn(client: &Client, schema: &Schema, store: &str, just_run: &[&Migration]) {
+    let Migration { file, sql } = &MIGRATIONS[5];
+    let stays_postponed = async {
+        if just_run.iter().any(|migration| migration.file == *file) {
+            return Ok(true);
+        }
+        let statement = &sql[sql.rfind("\nDO ").expect("the file ends with a block")..];
+        client.batch_execute(&in_transaction(schema, "", statement)).await.map_err(describe)?;
+        super::catalog(client, schema).await.map(|catalog| is_postponed(&catalog))
+    };
+    let cause = match stays_postponed.await {
+        Ok(false) => return,
+        Ok(true) => lock_holders(client, schema).await,
+        Err(error) => format!(" ({error})"),
+    };
     let problem = format!(
-        "it could not be replaced{}: the next start tries again, or its owner can run the last statement of {}",
-        lock_holders(client, schema).await,
-        MIGRATIONS[5].file
+        "it could not be replaced{cause}: the next start tries again, or its owner can run the last statement of {file}"
     );
     tracing::warn!(store, problem, "the view durable_json_states still shows the old rows of moves");
 }
