@@ -17,9 +17,6 @@ const QLOG: &str = "--features=cluster-manager/qlog";
 /// Selects the build of the gate and the suites, in which the stack is optimised and the long tests run. Assertions stay on.
 pub(crate) const OPTIMISED: &str = "--config=.cargo/optimised.toml";
 
-/// The variable that turns the long tests on in a build that is not [the optimised one](OPTIMISED).
-pub(crate) const LONG_TESTS: (&str, &str) = ("RUSTFLAGS", "--cfg=long_tests");
-
 /// The variable with which tests of two sizes take their full form.
 pub(crate) const FULL_SIZE: (&str, &str) = ("CLUSTER_FULL_SIZE", "1");
 

@@ -228,7 +228,7 @@ pub(crate) struct IntegrationArgs {
     /// Run only the tests that `cargo xtask test` skips, except those that take minutes
     #[arg(long)]
     pub(crate) quick: bool,
-    /// Build without optimisation, as `cargo xtask test` does
+    /// Use the build of `cargo xtask test`, which keeps its assertions, instead of release builds
     #[arg(long)]
     pub(crate) debug: bool,
     /// Only list what would be run

@@ -6,6 +6,9 @@ use crate::Outcome;
 use crate::build::{self, CAMPAIGNS, FULL_SIZE, OPTIMISED};
 use crate::shell::{has_cargo_command, run, run_with};
 
+/// cargo-llvm-cov may replace the wrapper that turns the long tests on.
+const LONG_TESTS: (&str, &str) = ("RUSTFLAGS", "--cfg=long_tests");
+
 /// Files of tests, and all packages but those of [`LINKS`].
 const NOT_LINKS: &str = "tests\\.rs$|crates/cluster-([^ipt]|types|testkit)|dev/|examples/|xtask/";
 
@@ -29,10 +32,10 @@ pub(crate) fn run_all(root: &Path, only_links: bool) -> Outcome {
     // Removes the data of earlier runs.
     run(root, "cargo", &["llvm-cov", "clean", "--profraw-only"])?;
     let selection = if only_links { OF_LINKS.to_vec() } else { build::selection() };
-    let tests = [&["llvm-cov", "nextest", "--no-report"], &selection[..]].concat();
-    run_with(root, &[FULL_SIZE, build::LONG_TESTS], "cargo", &tests)?;
+    let tests = [&["llvm-cov", "nextest", "--no-report", OPTIMISED], &selection[..]].concat();
+    run_with(root, &[FULL_SIZE, LONG_TESTS], "cargo", &tests)?;
     if !only_links {
-        run(root, "cargo", &[&tests[..], &[OPTIMISED, CAMPAIGNS]].concat())?;
+        run_with(root, &[LONG_TESTS], "cargo", &[&tests[..], &[CAMPAIGNS]].concat())?;
     }
     let report = |args: &[&str]| run(root, "cargo", &[&["llvm-cov", "report", "--summary-only"], args].concat());
     report(&[&LINKS[..], &["--ignore-filename-regex", NOT_LINKS, "--fail-under-lines", "90"]].concat())?;

@@ -14,6 +14,8 @@ pub(crate) fn command(program: &str) -> Command {
             command.env_remove(name);
         }
     }
+    // It would replace the wrapper of .cargo/optimised.toml, and so turn the long tests off.
+    command.env_remove("RUSTC_WRAPPER");
     if Path::new("/sys/kernel/mm/transparent_hugepage").exists() && std::env::var_os("MALLOC_CONF").is_none() {
         // The compiler's allocator then takes huge pages, which saves it a twentieth of its time.
         command.envs(["MALLOC_CONF", "_RJEM_MALLOC_CONF"].map(|name| (name, "thp:always,metadata_thp:always")));

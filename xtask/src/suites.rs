@@ -6,15 +6,15 @@ use clap::ValueEnum;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Suite {
-    /// The simulator's scenarios and planted bugs, the testkit's campaigns, the crates' examples, and the long tests of leases and the manager
+    /// The simulator's scenarios and planted bugs, the testkit's campaigns, the crates' examples, and the full-size tests of leases and the manager
     Membership,
-    /// The testkit's campaigns, the crates' examples, and the long tests of the pool, the manager and gRPC
+    /// The testkit's campaigns, the crates' examples, and the full-size tests of the pool, the manager and gRPC
     Links,
-    /// The campaigns and long tests of shards and durable state, and the wallet's trials
+    /// The campaigns and full-size tests of shards and durable state, and the wallet's trials
     Durable,
     /// Agents and voters under real faults, in network namespaces
     Processes,
-    /// Raft's campaigns, long tests and processes, and the build on stable openraft
+    /// Raft's campaigns, full-size tests and processes, and the build on stable openraft
     Raft,
     /// Clippy on the benchmarks and the fuzzers
     Rivals,
@@ -25,7 +25,7 @@ pub(crate) enum Suite {
 }
 
 impl Suite {
-    /// The packages whose campaigns and long tests it runs.
+    /// The packages whose campaigns and full-size tests it runs.
     const fn packages(self) -> &'static [&'static str] {
         match self {
             Self::Membership => &["cluster-failure", "cluster-manager", "cluster-sim", "cluster-testkit"],
@@ -37,7 +37,7 @@ impl Suite {
     }
 }
 
-/// The packages whose campaigns and long tests these suites run.
+/// The packages whose campaigns and full-size tests these suites run.
 pub(crate) fn packages(suites: &[Suite]) -> BTreeSet<&'static str> {
     suites.iter().flat_map(|suite| suite.packages()).copied().collect()
 }

@@ -105,11 +105,11 @@ const ON_CRYPTO: [&str; 5] =
 pub(crate) fn crypto(root: &Path, library: &str) -> Outcome {
     let features = ON_CRYPTO.map(|package| format!("{package}/{library}")).join(",") + ",cluster-agent/process-tests";
     let target = crate::target(root).join("crypto").display().to_string();
-    let mut args = vec!["--no-default-features", "--features", &features, "--target-dir", &target];
+    let mut args = vec![build::OPTIMISED, "--no-default-features", "--features", &features, "--target-dir", &target];
     args.extend(ON_CRYPTO.iter().flat_map(|package| ["-p", package]));
     let runner: &[&str] =
         if has_cargo_command("nextest") { &["nextest", "run"] } else { &["test", "--tests", "--quiet"] };
-    run_with(root, &[build::FULL_SIZE, build::LONG_TESTS], "cargo", &[runner, &args[..]].concat())
+    run_with(root, &[build::FULL_SIZE], "cargo", &[runner, &args[..]].concat())
 }
 
 /// Runs every example of every crate to its end. Those of the testkit are long simulations.
