@@ -197,7 +197,7 @@ fn threads_of_lifelines_leave_signals_to_the_others() {
 async fn the_sockets_of_lifelines_have_no_low_numbers() {
     let watched = Watched::start(1);
     let _lifeline = Lifeline::hold(watched.addr, &KEYS).await.unwrap();
-    let threads = std::fs::read_dir(format!("/proc/{}/task", watched.child.id())).unwrap().flatten();
+    let threads = std::fs::read_dir(format!("/proc/{}/task", watched.child.0.id())).unwrap().flatten();
     let is_it = |thread: &std::fs::DirEntry| std::fs::read(thread.path().join("comm")).unwrap() == b"lifelines\n";
     let files = std::fs::read_dir(threads.into_iter().find(is_it).unwrap().path().join("fd")).unwrap().flatten();
     let sockets =

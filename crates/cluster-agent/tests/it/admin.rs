@@ -150,7 +150,7 @@ fn an_isolated_agent_is_not_ready_and_says_why() {
 fn invalid_admin_requests_get_errors_that_say_what_is_accepted() {
     let site = Site::new("prod");
     let agent = site.agent("n1", &["--admin", "127.0.0.1:0"]);
-    let admin = agent.admin.clone().expect("an admin address");
+    let admin = agent.admin.expect("an admin address");
     let mut told = Vec::new();
     for (method, path, body) in [
         ("GET", "/member", ""),
@@ -188,7 +188,7 @@ fn invalid_admin_requests_get_errors_that_say_what_is_accepted() {
 fn cross_site_requests_are_rejected_and_stalled_connections_time_out() {
     let site = Site::new("prod");
     let agent = site.agent("n1", &["--admin", "127.0.0.1:0"]);
-    let admin = agent.admin.clone().expect("an admin address");
+    let admin = agent.admin.expect("an admin address");
     for head in ["Host: evil.example", "Host: 127.0.0.1\r\nOrigin: https://evil.example"] {
         let mut stream = TcpStream::connect(&admin).expect("the agent answers");
         write!(stream, "POST /leave HTTP/1.1\r\n{head}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")

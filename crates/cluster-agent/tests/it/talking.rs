@@ -82,7 +82,7 @@ fn keys_are_read_again_and_who_is_revoked_is_let_in_no_more() {
     let third = agents.remove(2);
     third.signal(Signal::KILL);
     // It returns with keys that used to be valid, and every member rejects it.
-    let mut third = site.spawn("n3", &third.bind.clone(), &["--join", &seed]).ready();
+    let mut third = site.spawn("n3", &third.bind, &["--join", &seed]).ready();
     let refused = third.until("a refusal", |line| line["event"] == "join_failed");
     assert!(refused["reason"].as_str().is_some_and(|reason| reason.contains("revoked")), "{refused}");
     let health = cluster(&["health", "--admin", &admin]);

@@ -39,7 +39,7 @@ impl Full {
 }
 
 /// How long one block takes.
-#[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "a benchmark measures the time that is")]
+#[expect(clippy::disallowed_methods, reason = "a benchmark measures the time that is")]
 fn time(detector: &mut Full, call: fn(&mut Full)) -> Duration {
     let began = std::time::Instant::now();
     (0..CALLS).for_each(|_| call(detector));
