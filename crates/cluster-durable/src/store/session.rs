@@ -6,18 +6,8 @@
 use std::io;
 
 use super::calls::bounded;
-use super::sql::{Dialect, Row, Statement, Survey, Transaction};
+use super::sql::{Dialect, Purpose, Row, Statement, Survey, Transaction};
 use super::{StoreErrorKind, is_postgres, postgres, sqlite, unquoted, why_unknown};
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    /// Nothing is written, not even the tables that an older store lacks.
-    Read,
-    /// The store must exist, so that a misspelt path or schema does not become an empty one.
-    Change,
-    /// A missing file of SQLite is created empty, and only its owner can read it.
-    Create,
-}
 
 pub(crate) enum Session {
     Postgres(Box<postgres::session::Session>),

@@ -14,6 +14,17 @@ pub(crate) enum Dialect {
     Sqlite,
 }
 
+/// What a session of the program `cluster-durable` is opened for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Nothing is written, not even the tables that an older store lacks.
+    Read,
+    /// The store must exist, so that a misspelt path or schema does not become an empty one.
+    Change,
+    /// A missing file of SQLite is created empty, and only its owner can read it.
+    Create,
+}
+
 /// The kinds of transaction in a session of the program `cluster-durable`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Transaction {

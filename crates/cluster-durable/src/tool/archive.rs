@@ -7,8 +7,8 @@ use super::roles::{Groups, Role};
 use super::rows::{Item, Table};
 use super::snapshot::Snapshot;
 use super::{failed, say, warn};
-pub(super) use crate::store::session::Purpose;
 use crate::store::session::Session;
+pub(super) use crate::store::sql::Purpose;
 use crate::store::sql::{Dialect, Row, Statement, Survey, Transaction};
 
 /// The most rows that one statement deletes, which keeps each hold of SQLite's write lock short.

@@ -19,8 +19,7 @@ use super::pool::ATTEMPT_TIMEOUT;
 use super::progress::Progress;
 use super::schema::{self, Schema};
 use super::statements;
-use crate::store::session::Purpose;
-use crate::store::sql::{Row, Statement, Survey, Transaction, Value};
+use crate::store::sql::{Purpose, Row, Statement, Survey, Transaction, Value};
 use crate::store::{StoreError, StoreErrorKind};
 use crate::sync::lock;
 

@@ -11,8 +11,7 @@ use rusqlite::{Connection, params_from_iter};
 use super::file::{self, Files, Url};
 use super::reading::{self, Stamp};
 use super::{MIGRATIONS, catalog, describe, migrate, open_file, path_of, room, statements};
-use crate::store::session::Purpose;
-use crate::store::sql::{Row, Statement, Survey, Transaction};
+use crate::store::sql::{Purpose, Row, Statement, Survey, Transaction};
 use crate::store::{StoreError, StoreErrorKind};
 
 pub(crate) struct Session {
