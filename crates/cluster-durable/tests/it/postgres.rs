@@ -331,6 +331,16 @@ async fn a_host_that_hangs_does_not_hide_the_other() {
     assert!(error.contains("role \"nobody\" does not exist"), "{error}");
 }
 
+#[tokio::test]
+async fn one_connection_does_not_wait_for_a_host_that_hangs() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let _hung = UnixListener::bind(dir.path().join(SOCKET)).unwrap();
+    let url = format!("postgres://postgres@/postgres?host={}&host={}", dir.path().display(), server.host().display());
+    store::connect(&url).await.unwrap();
+}
+
 /// Accepts one login with these parameters, and hangs up at the first statement.
 async fn greet(listener: UnixListener, parameters: &[(&str, &str)]) {
     let message = |kind: u8, body: &[u8]| [&[kind][..], &(body.len() as u32 + 4).to_be_bytes(), body].concat();

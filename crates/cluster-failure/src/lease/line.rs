@@ -226,3 +226,21 @@ impl Line {
 fn withdrawals<'a>(releases: &'a Releases, name: &Name) -> impl Iterator<Item = &'a Claim> + use<'a> {
     releases.get(name).into_iter().flat_map(|(claims, _)| claims).filter(|claim| !claim.is_held && claim.token != 0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_that_refuses_to_endorse_is_asked_again_after_a_pause_that_doubles() {
+        let config = LeaseConfig::new(Duration::from_secs(8));
+        let mut line = Line::default();
+        let mut now = Instant::ORIGIN + config.term;
+        for pause in [config.retry, 2 * config.retry, 4 * config.retry] {
+            line.next_page(now, &BTreeMap::new(), &config);
+            line.note_endorsement(now, None, &config);
+            assert_eq!(line.next_deadline(now), now + pause);
+            now = line.next_deadline(now);
+        }
+    }
+}

@@ -231,6 +231,21 @@ async fn an_address_that_cannot_be_dialled_is_reported_on_both_sides() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_advertised_address_at_which_another_node_answers_is_reported() {
+    let authority = authority();
+    let (a, other) = (start("a", &authority, None).await, start("other", &authority, None).await);
+    let b = start("b", &authority, Some(other.local_addr())).await;
+    b.join([JoinSeed::Addr(a.advertised_addr())]).await.expect("let in");
+    let expected = [(b.node().clone(), other.local_addr())];
+    let is_reported = async || {
+        let health = a.health().await;
+        ensure(health.not_reached == expected, health)
+    };
+    wait::until(TIMEOUT, Duration::from_millis(20), is_reported).await;
+    join_all([a, b, other].iter().map(|node| node.shutdown(TIMEOUT))).await;
+}
+
 /// The reasons for a failed join that can be told apart from outside. Each has its own kind and says what to do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(long_tests), ignore = "long")]
