@@ -23,6 +23,9 @@ pub(crate) const FULL_SIZE: (&str, &str) = ("CLUSTER_FULL_SIZE", "1");
 /// Selects the long campaigns.
 pub(crate) const CAMPAIGNS: &str = "--test=campaigns";
 
+/// The package that has the testkit's tests a second time, for plain `cargo test`.
+pub(crate) const TESTKIT_TESTS: &str = "testkit-tests";
+
 /// The `protoc` that raft-rs brings does not run on Apple silicon.
 pub(crate) fn is_buildable(package: &str) -> bool {
     let lacks_protoc = cfg!(all(target_os = "macos", target_arch = "aarch64")) && std::env::var_os("PROTOC").is_none();
@@ -33,7 +36,7 @@ pub(crate) fn is_buildable(package: &str) -> bool {
 pub(crate) fn selection() -> Vec<&'static str> {
     let packages: &[&str] =
         if is_buildable("raft_rs") { &["--workspace"] } else { &["--workspace", "--exclude", "raft_rs"] };
-    [packages, &FEATURES, &[QLOG]].concat()
+    [packages, &["--exclude", TESTKIT_TESTS], &FEATURES, &[QLOG]].concat()
 }
 
 /// Some packages, with the features that they have in the [whole workspace](selection), so that the build of

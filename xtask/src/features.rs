@@ -48,7 +48,9 @@ fn the_tests_of_any_package_share_the_build_of_the_gate() {
         let all = crates(edges, &build::selection());
         for package in tidy::packages(&crate::root()).unwrap() {
             let name = package["name"].as_str().unwrap();
-            assert_shared(&crates(edges, &build::selection_of(&[name].into())), &all, name);
+            if name != build::TESTKIT_TESTS {
+                assert_shared(&crates(edges, &build::selection_of(&[name].into())), &all, name);
+            }
         }
     }
 }
@@ -57,7 +59,7 @@ fn the_tests_of_any_package_share_the_build_of_the_gate() {
 fn the_tests_of_one_library_share_the_build_of_plain_cargo_test() {
     for edges in EDGES {
         let plain = crates(edges, &[""; 0]);
-        for name in tidy::default_members(&crate::root()).unwrap() {
+        for name in tidy::default_members(&crate::root()).unwrap().into_iter().chain(["cluster-testkit".into()]) {
             assert_shared(&crates(edges, &["--package=same-features", "--package", &name]), &plain, &name);
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Which crates of the workspace each crate may use.
-const EDGES: [(&str, &[&str]); 32] = [
+const EDGES: [(&str, &[&str]); 33] = [
     ("cluster-sites", &[]),
     ("cluster-types", &[]),
     ("cluster-failure", &["cluster-types"]),
@@ -64,6 +64,7 @@ const EDGES: [(&str, &[&str]); 32] = [
     ("durable-campaigns", &[]),
     ("outside-tools", &[]),
     ("same-features", &[]),
+    ("testkit-tests", &[]),
     ("xtask", &[]),
 ];
 
