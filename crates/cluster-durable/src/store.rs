@@ -223,6 +223,12 @@ pub trait Store: Send + Sync + 'static {
         Err(io::Error::new(io::ErrorKind::Unsupported, "implement `Store::messages` or pass it on"))
     }
 
+    /// Whether the program `cluster-durable` has taken this very group out of service here. It keeps the group's row.
+    #[doc(hidden)]
+    async fn has_withdrawn_group(&self, _group: Group) -> io::Result<bool> {
+        Ok(false)
+    }
+
     /// Whether the store keeps to [`Scan::bytes_max`] and [`Selection::bytes_max`]. If not, a group that allows
     /// [long messages](crate::Entity::MESSAGE_LEN_MAX) asks for fewer rows in each call, however short they are.
     fn limits_bytes(&self) -> bool {

@@ -1,12 +1,13 @@
 //! Notices that the store no longer has the group that this node has opened, as after a restore during its pause.
 //!
-//! Only this node's own store decides that. If the name leads to another group there, this node gives way to the nodes
-//! that have opened that one. If it leads to none, the node only becomes unready: its URL may have come to lead to an
-//! empty database, whose nodes must stay out. Both end if the group comes back, as after `undo-move`.
+//! Only this node's own store decides that. If it has withdrawn this very group, and has another under its name, this node
+//! gives way to the nodes that have opened that one. Otherwise the node only becomes unready: its URL may have come to
+//! lead to another database, whose nodes must stay out. Both end if the group comes back, as after `undo-move`.
 //!
 //! An owner's calls fail once its group is gone, and it then loses its shards. So a node that has shards asks nothing,
 //! unless a member announces another origin.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,11 +24,11 @@ const REST: Duration = Duration::from_secs(4);
 
 const REPLACED: &str = "this node serves nothing, because its store has replaced the group since the node opened it, as a \
                         restore or a change of shards does: restart the node";
-const GONE: &str = "this node serves nothing, because the group has been moved or removed since the node opened it: see \
-                    `cluster-durable groups`, and restart the node with the right store";
+const GONE: &str = "this node serves nothing, because the group has been moved or removed since the node opened it, or its \
+                    URL leads to another database: see `cluster-durable groups`, and restart the node with the right store";
 
 pub(super) async fn run(group: Arc<GroupContext>) {
-    let GroupContext { address, database, monitor, shards, .. } = &*group;
+    let GroupContext { database, monitor, shards, .. } = &*group;
     if database.require_services("look-up of groups").is_err() {
         return;
     }
@@ -38,12 +39,8 @@ pub(super) async fn run(group: Arc<GroupContext>) {
             continue;
         }
         // A failure says nothing of the group, and the calls that serve it report an outage.
-        if let Ok(found) = bounded(database.store().find(&address.name)).await {
-            problem = match found {
-                Some((stored, _)) if stored == database.group() => None,
-                Some(_) => Some(REPLACED),
-                None => Some(GONE),
-            };
+        if let Ok(found) = find_problem(&group).await {
+            problem = found;
             database.identity.set_replaced(problem == Some(REPLACED));
         }
         match problem {
@@ -51,4 +48,13 @@ pub(super) async fn run(group: Arc<GroupContext>) {
             None => sleep(REST).await,
         }
     }
+}
+
+async fn find_problem(GroupContext { address, database, .. }: &GroupContext) -> io::Result<Option<&'static str>> {
+    let (store, own) = (database.store(), database.group());
+    Ok(match bounded(store.find(&address.name)).await? {
+        Some((stored, _)) if stored == own => None,
+        Some(_) if bounded(store.has_withdrawn_group(own)).await? => Some(REPLACED),
+        _ => Some(GONE),
+    })
 }

@@ -329,6 +329,10 @@ impl Store for Postgres {
         sql::select_messages(self, group, selection).await
     }
 
+    async fn has_withdrawn_group(&self, group: Group) -> io::Result<bool> {
+        sql::has_withdrawn_group(self, group).await
+    }
+
     fn reconnect(&self) {
         self.pool.retire_connections();
     }

@@ -139,6 +139,13 @@ impl Row {
     }
 }
 
+/// Implements [`Store::has_withdrawn_group`].
+pub(super) async fn has_withdrawn_group(store: &impl Sql, group: Group) -> io::Result<bool> {
+    let text = "SELECT id FROM durable_groups WHERE id = ? AND origin = ? AND shards = 0";
+    let rows = store.transact(vec![Statement::new(text, [group.id.into(), group.origin.into()])]).await?;
+    Ok(rows.iter().any(|rows| !rows.is_empty()))
+}
+
 /// Implements [`Store::messages`]. A first page that reaches no limit has all messages, which saves the query that
 /// counts.
 pub(super) async fn select_messages(store: &impl Sql, group: Group, selection: &Selection) -> io::Result<Selected> {

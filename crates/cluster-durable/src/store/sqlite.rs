@@ -367,6 +367,10 @@ impl Store for Sqlite {
         sql::select_messages(self, group, selection).await
     }
 
+    async fn has_withdrawn_group(&self, group: Group) -> io::Result<bool> {
+        sql::has_withdrawn_group(self, group).await
+    }
+
     fn limits_bytes(&self) -> bool {
         true
     }

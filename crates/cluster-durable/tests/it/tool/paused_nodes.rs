@@ -110,6 +110,20 @@ async fn a_node_does_not_give_way_to_one_that_has_restored_a_copy() {
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_node_does_not_give_way_to_a_group_that_was_created_in_an_emptied_database() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let nodes = Nodes::new(Arbiter::Voters, &server.url()).await;
+    server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public").await.unwrap();
+    store::connect(&server.url()).await.unwrap().open("texts", SHARDS, 1 << 62).await.unwrap();
+    let new = nodes.add(&server.url()).await;
+    nodes.until_old_is_unready("leads to another database").await;
+    until(async || new.cluster.health().await.to_string().contains("old serves this group from another database"))
+        .await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_replica_whose_group_has_moved_is_unready_until_the_move_is_undone() {
     let dir = tempfile::tempdir().unwrap();
     let (url, target) = (sqlite(&dir, "store"), sqlite(&dir, "target"));
