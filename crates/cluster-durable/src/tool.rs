@@ -149,16 +149,20 @@ fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
 /// Set while standard error leads into the backup or the export, which any message would damage.
 static IS_SILENT: AtomicBool = AtomicBool::new(false);
 
+fn is_silent() -> bool {
+    IS_SILENT.load(Ordering::Relaxed)
+}
+
 /// Writes to standard error, since standard output may be a backup. A closed terminal does not stop the work.
 fn say(line: &str) {
-    if !IS_SILENT.load(Ordering::Relaxed) {
+    if !is_silent() {
         let _ = writeln!(io::stderr(), "{line}");
     }
 }
 
 /// Says that a copy will lack something, and fails if that cannot be said.
 fn warn(line: &str) -> io::Result<()> {
-    if IS_SILENT.load(Ordering::Relaxed) {
+    if is_silent() {
         return Err(failed(format!("{line}; to go on all the same, keep standard error out of the output")));
     }
     say(line);

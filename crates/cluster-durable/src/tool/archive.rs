@@ -6,7 +6,7 @@ use super::change::Change;
 use super::roles::{Groups, Role};
 use super::rows::{Item, Table};
 use super::snapshot::Snapshot;
-use super::{failed, say, warn};
+use super::{failed, is_silent, say, warn};
 use crate::store::session::Session;
 pub(super) use crate::store::sql::Purpose;
 use crate::store::sql::{Dialect, Row, Statement, Survey, Transaction};
@@ -33,6 +33,9 @@ impl Archive {
                 "warning: {name} is newer than this program, so a copy may lack the data of migration {number}: use the \
                  `cluster-durable` of your service's release"
             ))?;
+        }
+        if survey.is_ambiguous && is_silent() {
+            warn(&format!("warning: the URL may not be meant for {name}"))?;
         }
         if purpose != Purpose::Read {
             if survey.is_ambiguous {

@@ -17,26 +17,33 @@ use super::{Source, failed, quiescence, say, warn};
 pub(super) async fn backup(url: &str, path: &Path) -> io::Result<()> {
     let archive = Archive::open("store", url, Purpose::Read).await?;
     let mut output = Output::create(path)?;
-    let write = async |snapshot: &Snapshot<'_>| {
+    let (sink, store) = (output.writer(), archive.name().to_owned());
+    let write = async move |snapshot: &Snapshot<'_>| {
         let all = snapshot.groups().await?;
         let groups = all.to_back_up()?;
         for warning in all.omissions() {
             warn(&warning)?;
         }
         let contents = Contents::Backup(Manifest {
-            store: archive.name().to_owned(),
+            store,
             time: snapshot.time().await?,
             groups: snapshot.headers(&groups).await?,
         });
-        let mut writer = Writer::create(output.writer(), &contents)?;
+        let mut writer = Writer::create(sink, &contents)?;
         let mut progress = Progress::new("backed up", contents.headers());
-        for group in &groups {
+        for (index, group) in groups.iter().enumerate() {
+            if index > 0 {
+                writer.end_group()?;
+            }
             write_rows(snapshot, group.id, &mut writer, &mut progress).await?;
-            writer.end_group()?;
         }
-        Ok(contents)
+        Ok((contents, writer))
     };
-    let contents = archive.read(write).await?;
+    let (contents, mut writer) = archive.read(write).await?;
+    // A stream cannot be taken back, so it becomes whole only once the snapshot has proved to be of one moment.
+    if !contents.headers().is_empty() {
+        writer.end_group()?;
+    }
     output.finish()?;
     for header in contents.headers() {
         say(&format!("backed up {}: {}", header.name, header.counts));

@@ -48,14 +48,14 @@ fn duplicate(stream: impl std::os::windows::io::AsHandle) -> io::Result<File> {
     stream.as_handle().try_clone_to_owned().map(File::from)
 }
 
-/// Whether messages would end up within this output, as after `2>&1`.
+/// Whether messages would end up within this output, as after `2>&1`. A device such as `/dev/null` keeps nothing.
 #[cfg(unix)]
 pub(super) fn is_stderr(path: &Path) -> bool {
-    use std::os::unix::fs::MetadataExt as _;
+    use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
     let output =
         if is_stdout(path) { duplicate(io::stdout()).and_then(|it| it.metadata()) } else { fs::metadata(path) };
     let stderr = duplicate(io::stderr()).and_then(|it| it.metadata());
-    matches!((output, stderr), (Ok(a), Ok(b)) if (a.dev(), a.ino()) == (b.dev(), b.ino()))
+    matches!((output, stderr), (Ok(a), Ok(b)) if (a.dev(), a.ino()) == (b.dev(), b.ino()) && !a.file_type().is_char_device())
 }
 
 #[cfg(not(unix))]

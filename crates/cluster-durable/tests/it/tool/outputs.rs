@@ -40,6 +40,7 @@ async fn a_warning_that_nobody_would_see_fails_the_backup() {
     shell(&dir, r#""$TOOL" export h - --store sqlite:other | head -c 1000 | "$TOOL" import -"#);
     let (has_succeeded, said) = shell(&dir, r#""$TOOL" backup - > file 2>&1 || ! cat file >&2"#);
     assert!(!has_succeeded && said.contains("left out") && said.contains("standard error"), "{said}");
+    assert!(shell(&dir, r#""$TOOL" backup - > /dev/null 2>&1"#).0, "no file is damaged by the warning");
 }
 
 #[tokio::test]
