@@ -81,6 +81,8 @@ pub(super) async fn prune(url: &str, to: Option<&str>, is_confirmed: bool) -> io
         check_target(&Archive::open("target", to, Purpose::Read).await?, id).await?;
     } else if groups.incoming(id).is_none() {
         say("the move's target has not been checked, so these rows may be the only copy: --to checks it");
+    } else if let Err(loss) = groups.check_published(id) {
+        say(&format!("warning: {loss}"));
     }
     let retired = Role::Source(id, SourcePhase::Retired);
     for group in groups.with(retired) {

@@ -197,13 +197,22 @@ impl Groups {
         let Some(GroupRow { name, .. }) = records.iter().find(|record| !self.has_data_of(record.origin)) else {
             return Ok(());
         };
+        let successor = self.visible(name).map(|group| group.role);
+        if successor == Some(Role::Closed(Closure::MovedOut)) {
+            return Err(failed(format!(
+                "the group {name:?} has moved on from the target, so its data is in a third store, and the source's rows are \
+                 out of date: look for it there with `groups`"
+            )));
+        }
+        let doubt =
+            if successor == Some(Role::Open) { ", unless the target's group of that name stems from it" } else { "" };
         let advice = match self.outgoing() {
             Some((own, _)) if own == id => "to go back, restore a backup",
             _ => "to go back to it, make sure that no node can serve the target, and run `undo-move --target-is-lost`",
         };
         Err(failed(format!(
             "the target no longer has the group {name:?} that the move has published, as after a `remove` or a `restore` \
-             there, so the source may hold the only copy: {advice}"
+             there, so the source may hold the only copy{doubt}: {advice}"
         )))
     }
 

@@ -93,3 +93,16 @@ async fn a_target_that_has_changed_its_shards_still_has_the_groups() {
     fail(&source, &["prune", "--yes", "--to", &stores.filled(Kind::Sqlite).await], "another target").await;
     succeed(&source, &["prune", "--yes", "--to", &target]).await;
 }
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_group_that_has_moved_on_is_not_taken_for_lost() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let (first, second) = (stores.filled(Kind::Sqlite).await, stores.unused(Kind::Sqlite));
+    succeed(&first, &["move", "--to", &second]).await;
+    succeed(&second, &["move", "--to", &stores.unused(Kind::Sqlite)]).await;
+    succeed(&second, &["prune", "--yes"]).await;
+    let said = run(&first, &["undo-move", "--to", &second], &[]).await.unwrap_err();
+    assert!(said.contains("has moved on") && !said.contains("--target-is-lost"), "{said}");
+}
