@@ -26,6 +26,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 struct Keys {
     keys: Vec<String>,
     next: Option<String>,
+    /// Why the server's program would not store the state that is sought.
+    misfit: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -101,6 +103,12 @@ async fn keys(agent: &Agent, args: KeysArgs) -> Result<(), Failure> {
         let page: Keys = parsed(&read(agent, "keys", &[&query[..], &[("after", next)]].concat()).await?)?;
         keys.extend(page.keys);
         next = page.next;
+        if let Some(misfit) = page.misfit.filter(|_| next.is_none() && keys.is_empty()) {
+            return Err(Failure::new(format!(
+                "the state does not fit its type, and no key was found with it: {}; write it as `cluster durable state` shows one",
+                plain(&misfit)
+            )));
+        }
         if next.is_none() || keys.len() >= limit {
             break;
         }

@@ -1,7 +1,6 @@
 //! A search by state, for values that no key of the type could have.
 
 use cluster_durable::{Durable, Entity, Turn};
-use cluster_manager::layers::LayerError;
 use cluster_manager::{Channel, HandlerError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -38,7 +37,7 @@ impl Entity for Payouts {
 }
 
 #[test]
-fn a_value_that_is_no_state_is_refused_unless_a_key_has_it() {
+fn a_value_that_is_no_state_is_named_as_a_misfit_and_still_found() {
     let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
     fleet.world.start(1, &[0]);
     let (cluster, store) = (fleet.world.cluster(1).clone(), Methods::All.of(fleet.store.pool(4)));
@@ -54,17 +53,20 @@ fn a_value_that_is_no_state_is_refused_unless_a_key_has_it() {
     let mut search = |state: Value, limit| fleet.call(1, "keys", &[("state", &state.to_string()), ("limit", limit)]);
     for (state, cause) in [
         (json!("in_doubt"), "InDoubt"),
-        (json!(5), "does not fit"),
+        (json!(5), "expected"),
         (json!({ "Paid": { "amount": "5", "fee": 0 } }), "expected u32"),
         (json!({ "Paid": { "amount": 5 } }), r#""fee":0"#),
         (json!({ "Paid": { "amount": 5, "fees": 0 } }), r#""fee":0"#),
     ] {
-        let answer = search(state, "100");
-        assert!(matches!(&answer, Err(LayerError::Invalid(why)) if why.contains(cause)), "{cause}: {answer:?}");
+        let answer = search(state, "100").unwrap();
+        assert!(answer["misfit"].as_str().is_some_and(|why| why.contains(cause)), "{cause}: {answer}");
     }
     assert_eq!(search(json!("InDoubt"), "100").unwrap()["keys"], json!(["a"]));
-    assert_eq!(search(json!({ "Paid": { "fee": 0, "amount": 6 } }), "100").unwrap()["keys"], json!([]));
+    assert_eq!(
+        search(json!({ "Paid": { "fee": 0, "amount": 6 } }), "100").unwrap(),
+        json!({ "keys": [], "next": null })
+    );
     let signed = json!({ "Signed": format!("{:032x}", 1) });
     assert_eq!(search(signed.clone(), "100").unwrap()["keys"], json!(["c"]));
-    assert_eq!(search(signed, "1").unwrap(), json!({ "keys": [], "next": "a" }));
+    assert_eq!(search(signed, "1").unwrap()["next"], "a");
 }

@@ -84,6 +84,7 @@ async fn a_payout_in_doubt_stays_in_health_until_the_runbook_settles_it() {
     }
     has(wallets.set("IS_PAID", "true").follow(RUNBOOK, 1).await.unwrap_err(), "other contents").unwrap();
     assert_eq!(wallets.shell(&format!("{SEARCH} --limit 1")).unwrap(), "bob/rent\n", "it goes on past an empty page");
+    has(wallets.shell(&SEARCH.replace("InDoubt", "in_doubt")).unwrap_err(), "does not fit its type").unwrap();
     has(wallets.set("KEY", "bob/rant").follow(RUNBOOK, 1).await.unwrap_err(), "no payout in doubt").unwrap();
     assert_eq!(wallets.set("KEY", "bob/rent").follow(RUNBOOK, 1).await.unwrap(), "\"Paid\"\n");
     until_settled(&wallets, "ann", 100);

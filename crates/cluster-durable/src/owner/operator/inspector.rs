@@ -126,8 +126,8 @@ impl Inspector {
         let next = keys.last().filter(|_| has_more).cloned();
         if let Some(wanted) = wanted {
             keys = search::with_state(&self.group, &keys, &wanted).await?;
-            if keys.is_empty() {
-                search::check(&self.group, &wanted).await?;
+            if let Err(misfit) = search::check_type(&self.group, &wanted.to_string()) {
+                return Ok(json!({ "keys": keys, "next": next, "misfit": misfit }));
             }
         }
         Ok(json!({ "keys": keys, "next": next }))

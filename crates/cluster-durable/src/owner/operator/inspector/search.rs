@@ -1,13 +1,11 @@
 //! The search for the keys that have a given state.
 //!
 //! An empty answer must not stem from a misspelt state. But the type alone cannot refuse a value: another release may
-//! have stored it, and bytes are shown in a form that the type need not read. So a value that a key has always counts.
-
-use std::time::Duration;
+//! have stored it, and bytes are shown in a form that the type need not read. So an answer only names the misfit, and
+//! the command fails once its whole search has found no key.
 
 use cluster_manager::layers::LayerError;
 use serde_json::Value;
-use tokio::time::timeout;
 
 use super::from_store;
 use crate::encoding::format::is_permutation;
@@ -16,13 +14,9 @@ use crate::encoding::record::Record;
 use crate::entity::erased::truncated;
 use crate::owner::context::GroupContext;
 use crate::store::Lookup;
-use crate::wire::extension::KeyRange;
 
 /// This many are read in one call. Each may have 1 MiB.
 const STATES_AT_ONCE: usize = 50;
-
-/// For how long a key is sought that has a value which does not fit the type.
-const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Those of the keys whose state is shown as this JSON.
 pub(super) async fn with_state(
@@ -42,18 +36,8 @@ pub(super) async fn with_state(
     Ok(found)
 }
 
-/// Fails if this program would store no such state, and no key is found to have it.
-pub(super) async fn check(group: &GroupContext, wanted: &Value) -> Result<(), LayerError> {
-    let Err(cause) = check_type(group, &wanted.to_string()) else { return Ok(()) };
-    if timeout(SCAN_TIMEOUT, is_stored(group, wanted)).await.unwrap_or(Ok(false))? {
-        return Ok(());
-    }
-    Err(LayerError::Invalid(format!(
-        "the state does not fit its type, and no key was found with it: {cause}; write it as `cluster durable state` shows one"
-    )))
-}
-
-fn check_type(group: &GroupContext, wanted: &str) -> Result<(), String> {
+/// Fails if this program would store no such state.
+pub(super) fn check_type(group: &GroupContext, wanted: &str) -> Result<(), String> {
     let value = group.entity.operator_state(wanted)?;
     let shown = json::of_record(&Record { version: 1, revision: 0, value: &value }.to_bytes())?.1.to_string();
     // A `HashSet` comes back in any order.
@@ -61,17 +45,4 @@ fn check_type(group: &GroupContext, wanted: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!("the whole state must match, and this one would be stored as {}", truncated(&shown)))
-}
-
-async fn is_stored(group: &GroupContext, wanted: &Value) -> Result<bool, LayerError> {
-    let database = &group.database;
-    let mut range = KeyRange { prefix: String::new(), after: None, limit: KeyRange::LIMIT_MAX };
-    loop {
-        let mut keys = from_store(database.store().list(database.group(), 0, &range.first(), range.limit)).await?.rows;
-        if !with_state(group, &keys, wanted).await?.is_empty() {
-            return Ok(true);
-        }
-        let Some(last) = keys.pop() else { return Ok(false) };
-        range.after = Some(last);
-    }
 }
