@@ -30,7 +30,7 @@ use super::shard::freshness::{Freshness, KnownHead};
 use crate::encoding::format::millis;
 use crate::planted::Bug;
 use crate::settings::Settings;
-use crate::store::calls::{bounded, check_count, is_timeout};
+use crate::store::calls::{TIMEOUT, bounded, check_count, is_timeout};
 use crate::store::{Arbiter, Commit, Found, Group, Head, Lookup, Now, Page, Position, Proven, Scans, Store};
 use crate::sync::lock;
 use crate::wire::Refusal;
@@ -176,6 +176,11 @@ impl Database {
         };
         self.monitor.report(Problem::StoreFails, &problem);
         Some(problem)
+    }
+
+    /// Whether the last call that has ended got no answer in time.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.latency_ms.load(Ordering::Relaxed) >= millis(TIMEOUT)
     }
 
     /// Reports and refuses a request that has waited too long for a store that works.

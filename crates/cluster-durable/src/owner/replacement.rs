@@ -38,8 +38,11 @@ pub(super) async fn run(group: Arc<GroupContext>) {
         if problem.is_none() && !shards.is_empty() && !database.identity.has_rival() {
             continue;
         }
-        // A failure says nothing of the group, and the calls that serve it report an outage.
-        if let Ok(found) = find_problem(&group).await {
+        // A failure says nothing of the group, and the calls that serve it report an outage. Calls that hang take up the
+        // store's workers, which the other servers need.
+        if !database.is_silent()
+            && let Ok(found) = find_problem(&group).await
+        {
             problem = found;
             database.identity.set_replaced(problem == Some(REPLACED));
         }
