@@ -3,11 +3,16 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster_identity::{Fingerprint, Identity};
+use cluster_transport::transport::LinkClass;
 use cluster_types::Life;
 
-use crate::link::LinkId;
+use crate::handler::context::Context;
+use crate::handler::traits::HandlerError;
+use crate::link::{Link, LinkId};
+use crate::peer::{OwnedPeer, Peer};
 use crate::planted::Bug;
-use crate::{Context, Fingerprint, HandlerError, Hello, Identity, Link, LinkClass, OwnedPeer, Peer};
+use crate::wire::hello::Hello;
 
 /// The name in version 0.1.
 #[deprecated(since = "0.2.0", note = "use `HandlerError`")]

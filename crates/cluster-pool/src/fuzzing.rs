@@ -6,14 +6,15 @@ pub use cluster_identity::fuzzing::files;
 use cluster_types::Facts;
 use cluster_types::envelope::HEADER_LEN;
 
-use crate::frame::FrameBuffer;
-use crate::messaging::{packing, wire};
-use crate::read_budget::MESSAGE_LEN_MAX;
+use crate::flow::read_budget::MESSAGE_LEN_MAX;
+use crate::message::compression;
+use crate::wire;
+use crate::wire::frame::FrameBuffer;
 
 /// Reads the bytes as a hello, as a refusal and as facts. Each is decoded or rejected, and decoded facts must survive a
 /// round trip.
 pub fn hello(bytes: &[u8]) {
-    crate::hello::try_read(bytes);
+    wire::hello::try_read(bytes);
     if let Ok(facts) = Facts::decode(bytes) {
         assert_eq!(Facts::decode(&facts.encode()), Ok(facts));
     }
@@ -64,9 +65,9 @@ fn frame(kind: u16, body: Bytes) {
         }
         // Like the real readers, checks the unpacked length first.
         wire::KIND_PACKED_MESSAGE | wire::KIND_PACKED_REQUEST | wire::KIND_PACKED_REPLY
-            if packing::len_of(&body).is_ok_and(|len| len <= MESSAGE_LEN_MAX) =>
+            if compression::len_of(&body).is_ok_and(|len| len <= MESSAGE_LEN_MAX) =>
         {
-            drop(packing::unpack(&body));
+            drop(compression::unpack(&body));
         }
         _ => {}
     }

@@ -10,27 +10,34 @@
 //!
 #![doc = include_str!("../README.md")]
 
+pub mod calls;
+pub mod client;
 mod compat;
+mod flow;
 #[doc(hidden)]
 pub mod fuzzing;
-mod gauge;
-mod latest;
-mod limited_log;
-mod links;
+mod handler;
+pub mod link;
+mod message;
+pub mod peer;
 #[doc(hidden)]
 pub mod planted;
-mod renewal;
-mod rpc;
+pub mod pool;
+pub mod resolver;
+pub mod router;
+pub mod service;
 #[doc(hidden)]
 pub mod sites;
+mod sync;
+pub mod typed;
+mod wire;
 
-// A module within a group is named by its short path, inside this crate and outside.
-pub use links::{frame, hello, link, pool, resolver};
-use links::{messaging, read_budget, spares};
+// These paths are for users. Inside the crate, an import names the folder that an item lies in.
+pub use handler::context;
+pub use message::encoding;
+pub use wire::{frame, hello};
 #[doc(hidden)]
-pub use rpc::{anywhere, limiter};
-pub use rpc::{calls, client, context, encoding, peer, router, service, typed};
-use rpc::{deadline, own, spans};
+pub use {flow::limiter, sync::any_executor as anywhere};
 
 pub use bytes::Bytes;
 pub use cluster_failure as failure;
@@ -52,20 +59,21 @@ pub mod identity {
     #[doc(hidden)]
     pub use cluster_identity::{authority, cluster_of_authority, credentials, pki, revocation, sha256};
 
-    pub use crate::renewal::{CredentialsUser, Renewal, RenewalError, RenewalStatus};
+    pub use crate::pool::renewal::{CredentialsUser, Renewal, RenewalError, RenewalStatus};
 }
 
 pub use calls::{CallError, ItemReceiver, ItemSender, StreamingCall, streaming_fn};
 pub use client::{ClientError, ConnectionConfig, ConnectionManager, ManagedConnection, Policy, Retry, RetryBudget};
 pub use context::Context;
 pub use encoding::Encoding;
+pub use flow::read_budget::{MESSAGE_LEN_MAX, ReadLimits};
 pub use hello::{Admission, AdmitAll, Hello, HelloError, Refusal};
 pub use identity::{
     Authority, Credentials, Fingerprint, Identity, IdentityError, NodeSecret, Pki, PkiError, ReloadError, Revocations,
     Role, Token, TokenError, TokenSource, Tokens,
 };
 pub use link::{Link, LinkStream, RequestError};
-pub use own::Own;
+pub use peer::to_self::Own;
 pub use peer::{
     Channel, Compression, Fate, HeaderError, Headers, Message, OrderKey, Outcome, Overflow, OwnedPeer, Peer,
     PeerConfig, PeerDriver, PeerError, PeerEvent, PeerEvents, PeerMetrics, PeerReport, PeerState, Priority, Receipt,
@@ -76,7 +84,6 @@ pub use pool::{
     PoolEvent, PoolStats, Serving, StreamServer, WeakPool,
 };
 pub use quic::{BindError, Congestion, OverTcp, QuicConfig, QuicTransport};
-pub use read_budget::{MESSAGE_LEN_MAX, ReadLimits};
 pub use resolver::{Resolver, SystemResolver};
 pub use router::{
     ChannelTaken, Handled, HandlerError, MessageHandler, RequestHandler, Router, Stall, StallKind, StreamHandler,

@@ -4,14 +4,14 @@
 cluster_sites::sites! {
     /// The sites of links, pool, peers and clients that simulated clusters reach.
     pub static ALL;
-    // link/opening.rs
+    // link/open.rs
     REQUEST_TIMED_OUT: Sometimes "a control request times out";
-    // messaging/settling.rs
+    // handler/delivery_log.rs
     RECOGNISED: Reachable "a message resent on another link is recognised as a duplicate";
-    // peer/asking.rs
+    // peer/requests.rs
     REQUESTS_BUSY: Reachable "a request waits because too many are in flight";
     BULK_SHARES: Reachable "a large transfer shares the link because it cannot get a dedicated one";
-    // peer/lane.rs
+    // peer/driver/lane.rs
     WINDOW_OF_ONE: Buggify "a lane is full with one message in flight";
     // peer/lifecycle.rs
     PEER_BACKS_OFF_LONG: Sometimes "a peer waits a long time before it dials again";
@@ -22,19 +22,19 @@ cluster_sites::sites! {
     LOWER_GIVES_WAY: Sometimes "a message is displaced by one of higher priority";
     PUT_BACK_IN_ORDER: Always "a requeued message is never newer than the one behind it";
     EXPIRED_WAITING: Sometimes "a message expires in its queue";
-    // peer/sending.rs
+    // peer/send.rs
     QUEUE_FULL: Reachable "a message finds its queue full";
-    // peer/session.rs
+    // peer/driver/session.rs
     LANE_REJECTED: Reachable "a lane moves to another link because the peer is draining";
     PUT_BACK: Reachable "a message is requeued because its link ended during the write";
-    // pool/dial.rs
+    // pool/tasks/dial.rs
     DIAL_TIMED_OUT: Reachable "a dial times out";
     DIAL_FAILS_AT_ONCE: Buggify "the dial of a data link fails immediately";
-    // pool/drain.rs
+    // pool/tasks/drain.rs
     ENDED_WITHOUT_A_WORD: Reachable "a draining link is closed because the peer stays silent";
-    // pool/heartbeat.rs
+    // pool/tasks/heartbeat.rs
     SILENT_LINK: Reachable "an unresponsive link is closed";
-    // pool/serve.rs
+    // pool/tasks/accept.rs
     PROOF_ASKED_FOR: Reachable "a dialling peer must validate its address because many handshakes are in flight";
     END_TOLD_LATE: Buggify "the end of a link is reported late";
     IDLE_EVICTED_EARLY: Buggify "an idle link is closed long before its idle timeout";
@@ -44,17 +44,17 @@ cluster_sites::sites! {
     // pool/shared.rs
     POOL_FULL: Reachable "a pool is full and has no idle link to evict";
     ROOM_MADE: Reachable "an idle link is evicted to make room for a new one";
-    // pool/slots.rs
+    // pool/table/slots.rs
     DIAL_SHARED: Reachable "a caller waits for a dial that another caller started";
     DIALS_CROSSED: Reachable "a new link is redundant and loses to the current one";
     NEWER_LIFE_WINS: Sometimes "a link to a peer's newer life replaces a usable link";
     BEATEN_BY_NONE: Always "a link never replaces one that takes precedence over it";
     INBOUND_ANSWERS_DIALLERS: Sometimes "a caller waiting for a dial gets an inbound link instead";
-    // pool/standing.rs
+    // pool/tasks/certificates.rs
     CERTIFICATE_OVER: Reachable "a link is renewed because its certificates are no longer valid";
-    // router/lanes.rs
+    // router/message_lane.rs
     LANE_MEETS_DRAIN: Buggify "a new lane is refused as if its receiver were draining";
-    // router/ordering.rs
+    // router/lane_order.rs
     LANE_WAITS_ITS_TURN: Sometimes "messages on a new link wait for those on the previous link";
 }
 
@@ -67,6 +67,6 @@ cluster_sites::sites! {
     BREAKER_CLOSES: Sometimes "a circuit breaker closes";
     // pool/shared.rs: needs two threads, and a simulated world has one
     EVICTION_LOST_THE_RACE: Sometimes "an idle link is leased again before it can be evicted";
-    // read_budget.rs: needs thirty megabytes
+    // flow/read_budget.rs: needs thirty megabytes
     LONG_WAITS_FOR_ROOM: Reachable "a large message waits for room in the read budget";
 }

@@ -15,8 +15,8 @@ const FILE: &str = "crates/cluster-manager/src/config/file.rs";
 const SECTIONS: [(&str, &str, &str); 6] = [
     ("membership", "crates/cluster-gossip/src/config.rs", "SwimConfig"),
     ("links", "crates/cluster-transport/src/quic/config.rs", "QuicConfig"),
-    ("pool", "crates/cluster-pool/src/links/pool/config.rs", "PoolConfig"),
-    ("peers", "crates/cluster-pool/src/rpc/peer/config.rs", "PeerConfig"),
+    ("pool", "crates/cluster-pool/src/pool/config.rs", "PoolConfig"),
+    ("peers", "crates/cluster-pool/src/peer/config.rs", "PeerConfig"),
     ("peers.backoff", FILE, "BackoffSettings"),
     ("peers.breaker", FILE, "BreakerSettings"),
 ];

@@ -1,0 +1,395 @@
+//! Streaming calls: each side sends any number of typed items, for a subscription, an upload or a conversation.
+//!
+//! Each call has a stream of its own, so a slow reader delays only its own call. The handler (`asked` below) reports
+//! the outcome after its last item.
+//!
+//! ```text
+//! caller:  stream (channel, headers, deadline) | item | item | ... | end of the stream
+//! asked:                                         item | item | ... | outcome: code, words
+//! ```
+
+mod error;
+mod unary;
+
+use std::future::{Future, poll_fn};
+use std::io;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::{BufMut, BytesMut};
+use cluster_transport::transport::{CloseCode, RecvHalf, SendHalf};
+use cluster_types::envelope::{self, HEADER_LEN};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::client::{ConnectionManager, ManagedConnection, Retry, RetryError};
+use crate::handler::context::Context;
+use crate::handler::traits::{HandlerError, StreamHandler, stream_fn};
+use crate::link::LinkStream;
+use crate::message::encoding::Encoding;
+use crate::message::{Channel, Headers};
+use crate::peer::Peer;
+use crate::router::{ChannelTaken, Router};
+use crate::sync::deadline::after;
+use crate::typed::{TypedRequest, bare_name_of, decode_named, encode_named, request_body};
+use crate::wire;
+use crate::wire::frame::{FrameBuffer, FrameError};
+pub use error::CallError;
+use error::cut_short;
+
+/// The longest item, in bytes (4 MiB). Send anything longer as several items.
+#[doc(hidden)]
+pub const ITEM_LEN_MAX: usize = 4 * 1024 * 1024;
+
+/// A call in which both sides send items of these types, none or many.
+pub trait StreamingCall: Send + 'static {
+    /// The call's channel. No other call may use it.
+    const CHANNEL: Channel;
+    /// How the items of both sides are encoded. Choose [`Encoding::MessagePack`] if their types may ever change.
+    const ENCODING: Encoding = Encoding::Postcard;
+    /// An item that the caller sends.
+    type Request: Serialize + DeserializeOwned + Send + 'static;
+    /// An item that the handler sends.
+    type Reply: Serialize + DeserializeOwned + Send + 'static;
+
+    /// The name that both sides use for the call; see [`TypedMessage::name`](crate::TypedMessage::name). Each item is
+    /// prefixed with two bytes derived from it.
+    #[must_use]
+    fn name() -> &'static str {
+        bare_name_of::<Self>()
+    }
+}
+
+/// A sending half, shared by the code that sends items and the code that watches for the reader's end.
+#[derive(Clone)]
+struct Half(
+    /// Locked only during a poll.
+    Arc<Mutex<HalfState>>,
+);
+
+struct HalfState {
+    half: Box<dyn SendHalf>,
+    /// A frame has been written in part.
+    is_torn: bool,
+}
+
+impl Half {
+    fn new(half: Box<dyn SendHalf>) -> Self {
+        Self(Arc::new(Mutex::new(HalfState { half, is_torn: false })))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HalfState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn write(&self, frame: &[u8]) -> io::Result<()> {
+        let mut rest = frame;
+        while !rest.is_empty() {
+            let written = poll_fn(|cx| {
+                let mut state = self.lock();
+                state.is_torn = true;
+                Pin::new(&mut *state.half).poll_write(cx, rest)
+            });
+            rest = &rest[written.await?..];
+        }
+        self.lock().is_torn = false;
+        Ok(())
+    }
+
+    /// Waits until the other side stops reading.
+    async fn stopped(&self) {
+        poll_fn(|cx| self.lock().half.poll_stopped(cx)).await;
+    }
+}
+
+/// Sends this side's items. If the caller drops it without calling [`finish`](Self::finish), the call is cancelled.
+pub struct ItemSender<T> {
+    half: Half,
+    /// The call's name.
+    name: &'static str,
+    encoding: Encoding,
+    /// Whether the end of the stream ends the items. If not, the outcome follows them.
+    ends_stream: bool,
+    of: PhantomData<fn(T)>,
+}
+
+impl<T> std::fmt::Debug for ItemSender<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("ItemSender")
+    }
+}
+
+impl<T: Serialize> ItemSender<T> {
+    fn new<C: StreamingCall>(half: Half, ends_stream: bool) -> Self {
+        Self { half, name: C::name(), encoding: C::ENCODING, ends_stream, of: PhantomData }
+    }
+
+    /// Sends one item. Waits while the other side's receive window is full.
+    ///
+    /// # Errors
+    /// The other side no longer reads, or the item cannot be sent.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe: the item may have been sent in part, and the call cannot be used after that.
+    pub async fn send(&mut self, item: &T) -> Result<(), CallError> {
+        let body = encode_named(self.name, self.encoding, item)?;
+        if body.len() > ITEM_LEN_MAX {
+            return Err(CallError::TooLong { len: body.len() });
+        }
+        let mut frame = BytesMut::with_capacity(HEADER_LEN + body.len());
+        frame.extend_from_slice(&envelope::header(wire::KIND_ITEM, body.len()));
+        frame.put(body);
+        self.half.write(&frame).await.map_err(|e| cut_short(self.name, e))
+    }
+
+    /// Ends the caller's items. In a handler this does nothing: the handler's return ends its items.
+    pub fn finish(self) {
+        if self.ends_stream {
+            self.half.lock().half.finish();
+        }
+    }
+}
+
+/// Receives the other side's items. If the caller drops it before the end, the call is cancelled.
+pub struct ItemReceiver<T> {
+    half: Box<dyn RecvHalf>,
+    /// The call's name.
+    name: &'static str,
+    encoding: Encoding,
+    reader: FrameBuffer,
+    ends: Option<Instant>,
+    /// Whether an outcome follows the items. If not, the end of the stream ends them.
+    outcome_due: bool,
+    over: bool,
+    of: PhantomData<fn() -> T>,
+}
+
+impl<T> std::fmt::Debug for ItemReceiver<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ItemReceiver").field("over", &self.over).finish_non_exhaustive()
+    }
+}
+
+impl<T: DeserializeOwned> ItemReceiver<T> {
+    fn new<C: StreamingCall>(half: Box<dyn RecvHalf>, ends: Option<Instant>, outcome_due: bool) -> Self {
+        let (name, encoding) = (C::name(), C::ENCODING);
+        Self { half, name, encoding, reader: FrameBuffer::default(), ends, outcome_due, over: false, of: PhantomData }
+    }
+
+    /// The next item, or `None` when the call has ended successfully.
+    ///
+    /// # Errors
+    /// The call ended in any other way. Later calls return `None`.
+    ///
+    /// # Cancel safety
+    /// Safe: no item is lost.
+    pub async fn next(&mut self) -> Result<Option<T>, CallError> {
+        if self.over {
+            return Ok(None);
+        }
+        let next = match self.ends {
+            Some(ends) => {
+                let in_time = std::pin::pin!(async { tokio::time::timeout_at(ends, self.read()).await });
+                match crate::sync::any_executor::anywhere(in_time).await.unwrap_or(Err(CallError::Late)) {
+                    // The other side cancels the call at its own deadline, which is rounded down to milliseconds.
+                    Err(CallError::CutShort(_)) if Instant::now() + Duration::from_millis(1) >= ends => {
+                        Err(CallError::Late)
+                    }
+                    next => next,
+                }
+            }
+            None => self.read().await,
+        };
+        self.over = !matches!(next, Ok(Some(_)));
+        next
+    }
+
+    async fn read(&mut self) -> Result<Option<T>, CallError> {
+        loop {
+            let frame = self.reader.next(&mut *self.half, ITEM_LEN_MAX, None).await.map_err(|error| match error {
+                FrameError::Io(error) => cut_short(self.name, error),
+                other => CallError::CutShort(other.to_string()),
+            })?;
+            match frame {
+                Some((wire::KIND_ITEM, body)) => return Ok(Some(decode_named(self.name, self.encoding, &body)?)),
+                Some((wire::KIND_REFUSAL, body)) if self.outcome_due => {
+                    let outcome = wire::read_refusal(body).map_err(|e| CallError::CutShort(e.to_string()))?;
+                    return match outcome {
+                        (CloseCode::DONE, _) => Ok(None),
+                        (CloseCode::FAILED, words) => Err(CallError::Failed(words)),
+                        (_, words) => Err(CallError::Refused(words)),
+                    };
+                }
+                Some((found, _)) if wire::is_known(found) => {
+                    return Err(CallError::CutShort(format!("a frame of kind {found} came in a call")));
+                }
+                // A frame kind of a later version.
+                Some(_) => {}
+                None if self.outcome_due => {
+                    return Err(CallError::CutShort("the call ended without a status".into()));
+                }
+                None => return Ok(None),
+            }
+        }
+    }
+}
+
+/// Starts a call, as its caller, on a stream that was opened to the handler of the call's channel with `ends` as its
+/// deadline.
+#[must_use]
+pub fn begin<C: StreamingCall>(
+    LinkStream { send, recv }: LinkStream,
+    ends: Option<Instant>,
+) -> (ItemSender<C::Request>, ItemReceiver<C::Reply>) {
+    (ItemSender::new::<C>(Half::new(send), true), ItemReceiver::new::<C>(recv, ends, true))
+}
+
+impl Peer {
+    /// Starts a call that may take as long as `lasts`. Inside a handler, the call also ends when the deadline of the
+    /// request being handled passes. Waits for a link for at most `timeout`.
+    ///
+    /// # Errors
+    /// There was no link, or the link ended.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn open_call<C: StreamingCall>(
+        &self,
+        headers: Headers,
+        lasts: Option<Duration>,
+        timeout: Duration,
+    ) -> Result<(ItemSender<C::Request>, ItemReceiver<C::Reply>), CallError> {
+        let ends = lasts.map(|span| after(Instant::now(), span));
+        let stream = self.open_stream_with(C::CHANNEL, headers, ends, timeout).await?;
+        Ok(begin::<C>(stream, ends))
+    }
+}
+
+impl ManagedConnection {
+    /// Sends a typed request and waits for the reply; see [`request`](Self::request).
+    ///
+    /// # Errors
+    /// The request failed or cannot be encoded, or the reply cannot be decoded.
+    ///
+    /// # Cancel safety
+    /// Safe: dropping the future cancels the request, and the node is told.
+    pub async fn ask<R: TypedRequest + Sync>(&self, request: &R, timeout: Duration) -> Result<R::Reply, CallError> {
+        let reply = self.request(R::CHANNEL, request_body(request)?, timeout).await?;
+        Ok(reply.read::<R>()?)
+    }
+
+    /// Starts a call as a client; see [`Peer::open_call`].
+    ///
+    /// # Errors
+    /// As for [`Peer::open_call`].
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn open_call<C: StreamingCall>(
+        &self,
+        headers: Headers,
+        lasts: Option<Duration>,
+        timeout: Duration,
+    ) -> Result<(ItemSender<C::Request>, ItemReceiver<C::Reply>), CallError> {
+        let ends = lasts.map(|span| after(Instant::now(), span));
+        let stream = self.open_stream(C::CHANNEL, headers, ends, timeout).await?;
+        Ok(begin::<C>(stream, ends))
+    }
+}
+
+impl ConnectionManager {
+    /// Sends a typed request to any of the nodes, and to another one if that fails; see
+    /// [`execute_with_retry`](Self::execute_with_retry). `timeout` applies to each attempt, once it has a connection.
+    /// The [deadline](crate::ConnectionConfig::deadline) limits the whole call.
+    ///
+    /// ```
+    /// use cluster_pool::{CallError, Channel, ConnectionManager, Retry, TypedRequest};
+    /// use serde::{Deserialize, Serialize};
+    /// use std::time::Duration;
+    ///
+    /// /// How many of these are there?
+    /// #[derive(Serialize, Deserialize)]
+    /// struct Stock(String);
+    ///
+    /// impl TypedRequest for Stock {
+    ///     const CHANNEL: Channel = Channel(5);
+    ///     type Reply = u64;
+    /// }
+    ///
+    /// async fn is_sold_out(shop: &ConnectionManager, item: String) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
+    ///     Ok(shop.ask(&Stock(item), Retry::Always, Duration::from_secs(1)).await? == 0)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// The last failure, and the number of attempts.
+    ///
+    /// # Cancel safety
+    /// Safe: dropping the future cancels the request, and the node is told.
+    pub async fn ask<R: TypedRequest + Sync>(
+        &self,
+        request: &R,
+        retry: Retry,
+        timeout: Duration,
+    ) -> Result<R::Reply, RetryError<CallError>> {
+        let body = request_body(request).map_err(|e| RetryError::Operation { attempts: 1, source: e.into() })?;
+        let asked = self.execute_with_retry(retry, |node| {
+            let body = body.clone();
+            async move { Ok(node.request(R::CHANNEL, body, timeout).await?.read::<R>()?) }
+        });
+        asked.await
+    }
+}
+
+/// Makes a function the handler of a call, for [`Router::on_stream`].
+pub fn streaming_fn<C, F, D>(handle: F) -> Arc<dyn StreamHandler>
+where
+    C: StreamingCall,
+    F: Fn(Context, ItemReceiver<C::Request>, ItemSender<C::Reply>) -> D + Send + Sync + 'static,
+    D: Future<Output = Result<(), HandlerError>> + Send + 'static,
+{
+    stream_fn(move |context: Context, LinkStream { send, recv }| {
+        let half = Half::new(send);
+        let requests = ItemReceiver::new::<C>(recv, None, false);
+        let handled = handle(context, requests, ItemSender::new::<C>(half.clone(), false));
+        async move {
+            let outcome = tokio::select! {
+                biased;
+                outcome = handled => outcome,
+                // The caller has gone.
+                () = half.stopped() => return,
+            };
+            let outcome = match outcome {
+                Ok(()) => wire::refusal(CloseCode::DONE, ""),
+                Err(turned) => wire::refusal(turned.code(), turned.words()),
+            };
+            if half.lock().is_torn {
+                // The outcome would follow a torn frame and could not be read.
+                return half.lock().half.reset(CloseCode::FAILED);
+            }
+            if half.write(&outcome).await.is_ok() {
+                half.lock().half.finish();
+                // Keeps the link in use until the caller has read everything.
+                half.stopped().await;
+            }
+        }
+    })
+}
+
+impl Router {
+    /// Serves a call from now on.
+    ///
+    /// # Errors
+    /// The channel already has a handler.
+    pub fn on_call<C, F, D>(&self, handle: F) -> Result<(), ChannelTaken>
+    where
+        C: StreamingCall,
+        F: Fn(Context, ItemReceiver<C::Request>, ItemSender<C::Reply>) -> D + Send + Sync + 'static,
+        D: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        self.on_stream(C::CHANNEL, streaming_fn::<C, F, D>(handle))
+    }
+}

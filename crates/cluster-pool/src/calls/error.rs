@@ -1,0 +1,99 @@
+//! Why a typed or streaming call failed.
+
+use std::io;
+
+use cluster_transport::transport::{CloseCode, stream_code};
+use cluster_types::{Blame, Blamed};
+
+use super::ITEM_LEN_MAX;
+use crate::client::MaybeUnsent;
+use crate::handler::traits::HandlerError;
+use crate::peer::{Fate, PeerError, Rejected};
+use crate::typed::TypedError;
+
+/// Why a call failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CallError {
+    /// A request failed, or no stream could be opened.
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    /// The other side rejected the call before doing anything.
+    ///
+    /// [`Peer::ask`](crate::Peer::ask) reports a rejection as [`PeerError::Refused`] inside [`Self::Peer`] instead.
+    #[error("the call was rejected: {0}")]
+    Refused(String),
+    /// The handler failed part-way through.
+    #[error("the remote handler failed: {0}")]
+    Failed(String),
+    /// The link or the stream ended before the outcome was known.
+    #[error("the call was interrupted: {0}")]
+    CutShort(String),
+    /// The call's deadline has passed.
+    #[error("its deadline has passed")]
+    Late,
+    /// An item could not be encoded, or what was received could not be decoded.
+    #[error(transparent)]
+    Typed(#[from] TypedError),
+    /// The item is too long: send it as several.
+    #[error("the item is {len} bytes long: at most {ITEM_LEN_MAX} are allowed")]
+    TooLong {
+        /// Its length in bytes.
+        len: usize,
+    },
+    /// A message was not queued, and is handed back.
+    #[error(transparent)]
+    NotQueued(Box<Rejected>),
+}
+
+impl CallError {
+    /// What is known about the call: whether the other side may have acted on it.
+    #[must_use]
+    pub const fn fate(&self) -> Fate {
+        match self {
+            Self::Peer(error) => error.fate(),
+            Self::Refused(_) | Self::NotQueued(_) => Fate::NotSent,
+            _ => Fate::MaybeDelivered,
+        }
+    }
+}
+
+impl Blamed for CallError {
+    fn blame(&self) -> Blame {
+        match self {
+            Self::Peer(error) => error.blame(),
+            Self::Typed(error) => error.blame(),
+            Self::NotQueued(rejected) => rejected.blame(),
+            Self::TooLong { .. } => Blame::CallerMisused,
+            Self::Failed(_) => Blame::PeerMisbehaved,
+            Self::Refused(_) | Self::CutShort(_) | Self::Late => Blame::EnvironmentFailed,
+        }
+    }
+}
+
+impl MaybeUnsent for CallError {
+    fn is_unsent(&self) -> bool {
+        self.fate() == Fate::NotSent
+    }
+
+    fn is_callers_fault(&self) -> bool {
+        self.blame() == Blame::CallerMisused
+    }
+}
+
+/// For a handler that makes calls of its own and has one fail. The handler may already have done part of its work.
+impl From<CallError> for HandlerError {
+    fn from(error: CallError) -> Self {
+        Self::failed(error.to_string())
+    }
+}
+
+pub(super) fn cut_short(name: &str, error: io::Error) -> CallError {
+    match stream_code(&error) {
+        Some(CloseCode::DEADLINE) => CallError::Late,
+        Some(CloseCode::UNSUPPORTED) => CallError::Refused(format!("the peer has no handler for {name}")),
+        Some(CloseCode::DRAINING) => CallError::Refused("the peer is shutting down".into()),
+        Some(code) => CallError::CutShort(code.to_string()),
+        None => CallError::CutShort(error.to_string()),
+    }
+}

@@ -1,0 +1,44 @@
+//! A peer's typed requests and messages.
+
+use std::time::Duration;
+
+use super::CallError;
+use crate::message::{Message, Priority, Request, Ticket};
+use crate::peer::Peer;
+use crate::typed::{TypedMessage, TypedRequest, request_body};
+
+impl Peer {
+    /// Sends a typed request, which [`Router::answer`](crate::Router::answer) serves, and waits for the reply; see
+    /// [`request`](Self::request).
+    ///
+    /// # Errors
+    /// [`CallError::Peer`] if the request failed, also if its handler rejected it. [`CallError::Typed`] if the request
+    /// cannot be encoded, or the reply cannot be decoded.
+    ///
+    /// # Cancel safety
+    /// As for [`request`](Self::request).
+    pub async fn ask<R: TypedRequest + Sync>(&self, request: &R, timeout: Duration) -> Result<R::Reply, CallError> {
+        let reply = match request.order_key() {
+            None => self.request_lazily(R::CHANNEL, || request_body(request).map_err(CallError::from), timeout).await?,
+            Some(_) => self.call(Request::of(request, timeout)?).await?,
+        };
+        Ok(reply.read::<R>()?)
+    }
+
+    /// Queues a typed message, which [`Router::on`](crate::Router::on) serves; see [`send`](Self::send).
+    ///
+    /// A later request can overtake it, unless you await the ticket or both have the same [key](crate::OrderKey).
+    ///
+    /// # Errors
+    /// [`CallError::NotQueued`] where `send` fails, and [`CallError::Typed`] if the message cannot be encoded.
+    ///
+    /// # Cancel safety
+    /// As for [`send`](Self::send).
+    pub async fn tell<M: TypedMessage + Sync>(&self, message: &M) -> Result<Ticket, CallError> {
+        let queued = match message.order_key() {
+            None => self.send_lazily(Priority::Normal, || Message::of(message)).await?,
+            Some(_) => self.send(Message::of(message)?).await,
+        };
+        queued.map_err(|rejected| CallError::NotQueued(Box::new(rejected)))
+    }
+}

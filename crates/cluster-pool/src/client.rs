@@ -1,0 +1,342 @@
+//! A client's connections to the nodes of a cluster: a list of hosts, with one shared connection to each, chosen by
+//! load and health.
+//!
+//! A client is not a member. It knows hosts by name or address, and learns from their certificates which nodes answer
+//! there. A host that fails is avoided for a while. It is tried again after that, or when no other host is left.
+//!
+//! The pure `table` decides, with the `health` of each host. The `driver` runs its dials and look-ups, and `attempts` retries a call.
+
+mod attempts;
+mod config;
+mod connection;
+mod driver;
+mod error;
+mod health;
+mod report;
+mod retry;
+mod retry_budget;
+mod table;
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use cluster_identity::{Credentials, CredentialsSource, Role};
+use cluster_transport::quic::{QuicConfig, QuicTransport};
+use cluster_transport::spawn::{RuntimeSpawner, Spawner};
+use cluster_transport::transport::Transport;
+use cluster_types::{Incarnation, Life, NodeId, Seed};
+use futures_util::stream::{Stream, StreamExt};
+use tokio::time::Instant as Moment;
+use tokio_util::sync::DropGuard;
+
+pub use config::{ConnectionConfig, Policy};
+pub use connection::{ManagedConnection, TrackedCall};
+pub use error::{ClientError, HostFailure, RetryError};
+pub use health::CallOutcome;
+pub use report::{AvoidReason, ClientMetrics, HostHealth};
+pub use retry::{MaybeUnsent, Retry};
+pub use retry_budget::RetryBudget;
+pub use table::MemberHost;
+
+use crate::pool::renewal::Renewal;
+use crate::pool::{ConnectionPool, NoStreams, PoolStats, Serving};
+use crate::resolver::{Resolver, SystemResolver};
+use crate::sync::deadline::after;
+use crate::wire::hello::Hello;
+use attempts::Attempts;
+use driver::{Driver, passing};
+use retry_budget::RetryAccount;
+use table::HostId;
+
+/// The environment that a client runs in.
+#[derive(Debug, Clone)]
+pub struct ClientHost {
+    /// Connects to nodes.
+    pub transport: Arc<dyn Transport>,
+    /// Runs the client's tasks.
+    pub spawner: Arc<dyn Spawner>,
+    /// Looks up host names.
+    pub resolver: Arc<dyn Resolver>,
+    /// Seeds the client's random choices and delays.
+    pub seed: u64,
+}
+
+#[derive(Debug)]
+struct Inner {
+    pool: ConnectionPool,
+    config: ConnectionConfig,
+    driver: Arc<Driver>,
+    seed: Seed,
+    /// Locked to count.
+    account: Mutex<RetryAccount>,
+    is_following: AtomicBool,
+    /// Set if the credentials come from a source.
+    renewal: OnceLock<Renewal>,
+}
+
+/// A client's connections. Cheap to clone; clones share everything.
+///
+/// ```no_run
+/// # async fn example(credentials: cluster_pool::Credentials) -> Result<(), Box<dyn std::error::Error>> {
+/// use cluster_pool::{Channel, ConnectionConfig, ConnectionManager, Retry, RetryBudget};
+/// use std::time::Duration;
+///
+/// let config = ConnectionConfig::new(["db-1.example:7946", "db-2.example:7946"])
+///     .with_deadline(Duration::from_secs(5))
+///     .with_retry_budget(RetryBudget::default());
+/// let manager = ConnectionManager::start(&credentials, config).await?;
+/// let reply = manager
+///     .execute_with_retry(Retry::WhenUnsent, |connection| async move {
+///         connection.request(Channel(1), "get answer", Duration::from_secs(2)).await
+///     })
+///     .await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+pub struct ConnectionManager(Handle);
+
+#[derive(Debug, Clone)]
+struct Handle {
+    inner: Arc<Inner>,
+    /// Ends the tasks when the last handle is dropped. The handle that such a task holds has none.
+    _owner: Option<Arc<DropGuard>>,
+}
+
+impl ConnectionManager {
+    /// Starts a manager on a free local port and the current tokio runtime. Looks up the hosts but connects to none of
+    /// them yet.
+    ///
+    /// # Errors
+    /// The credentials are not a client's, the list of hosts is empty, no host can be found, or no port can be bound.
+    pub async fn start(credentials: &Credentials, config: ConnectionConfig) -> Result<Self, ClientError> {
+        // IPv6 and IPv4, if the machine has both.
+        let bind = |any: IpAddr| QuicTransport::bind(SocketAddr::from((any, 0)), QuicConfig::default(), credentials);
+        let transport = bind(Ipv6Addr::UNSPECIFIED.into()).or_else(|_none| bind(Ipv4Addr::UNSPECIFIED.into()))?;
+        let mut bytes = [0; 8];
+        getrandom::fill(&mut bytes).map_err(|e| ClientError::Randomness { reason: e.to_string() })?;
+        let host = ClientHost {
+            transport: Arc::new(transport),
+            spawner: Arc::new(RuntimeSpawner::current()),
+            resolver: Arc::new(SystemResolver),
+            seed: u64::from_le_bytes(bytes),
+        };
+        Self::start_on(host, credentials, config).await
+    }
+
+    /// Like [`start`](Self::start), with credentials from a source. The source is read again for as long as the manager
+    /// lives: renewed credentials are in use within a minute, and no connection ends because of it.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start), or the source has no credentials, or a revocation list that cannot be verified.
+    pub async fn from_source(
+        source: Arc<dyn CredentialsSource>,
+        config: ConnectionConfig,
+    ) -> Result<Self, ClientError> {
+        let unix_s = || std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let none = |source| ClientError::Credentials { source };
+        let (credentials, revoked) =
+            (source.credentials(unix_s()).await.map_err(none)?, source.revocations().await.map_err(none)?);
+        revoked.check(&credentials).map_err(none)?;
+        let manager = Self::start(&credentials, config).await?;
+        manager.0.inner.pool.revoke(revoked.clone());
+        let user = Arc::new(manager.0.inner.pool.downgrade());
+        let renewal = Renewal::start(source, (credentials, revoked), &RuntimeSpawner::current(), unix_s, user);
+        // This is the only place that sets it.
+        let _ = manager.0.inner.renewal.set(renewal);
+        Ok(manager)
+    }
+
+    /// Like [`start`](Self::start), in the given environment.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start).
+    pub async fn start_on(
+        host: ClientHost,
+        credentials: &Credentials,
+        config: ConnectionConfig,
+    ) -> Result<Self, ClientError> {
+        let Role::Client(_) = &credentials.identity().role else {
+            return Err(ClientError::NotAClient { identity: credentials.identity().uri() });
+        };
+        config.check()?;
+        let seed = Seed::new(host.seed);
+        let hello = Hello::of(
+            credentials.identity(),
+            Life::from_raw(seed.derive("client", 0).get()),
+            Incarnation::from_raw(0),
+            host.transport.local_addr(),
+        );
+        let serving = Serving { streams: Arc::new(NoStreams), ..Serving::default() };
+        // Events come from control links, which a client does not have.
+        let (pool, _events) =
+            ConnectionPool::start_on(Arc::clone(&host.spawner), host.transport, hello, config.pool.clone(), serving);
+        let driver = Driver::start(&pool, &config, host.resolver, host.spawner, seed.derive("choices", 0)).await?;
+        let owner = Arc::new(driver.closed.clone().drop_guard());
+        let inner = Inner {
+            pool,
+            driver,
+            seed,
+            account: Mutex::new(RetryAccount::new(config.retry_budget)),
+            is_following: AtomicBool::new(false),
+            renewal: OnceLock::new(),
+            config,
+        };
+        Ok(Self(Handle { inner: Arc::new(inner), _owner: Some(owner) }))
+    }
+
+    /// A connection to one of the nodes, chosen by the policy, which avoids unhealthy hosts. The call waits at most
+    /// 250 ms for a dial if another host has a link. If none has, each host is tried once, the unhealthy ones too.
+    /// Dropping the connection returns it.
+    ///
+    /// # Errors
+    /// No host could be reached. The error lists each host and its failure.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn get_connection(&self) -> Result<ManagedConnection, ClientError> {
+        self.0.inner.connect(None, &[], self.0.inner.deadline()).await
+    }
+
+    /// Like [`get_connection`](Self::get_connection), but prefers this node if it answers: for requests that every
+    /// other node would have to forward, such as those to the leader of a group. Hosts whose node is not known yet are
+    /// tried before those of other nodes. The call waits up to a second for such a dial.
+    ///
+    /// # Errors
+    /// As for [`get_connection`](Self::get_connection).
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn get_connection_preferring(&self, node: &NodeId) -> Result<ManagedConnection, ClientError> {
+        self.0.inner.connect(Some(node), &[], self.0.inner.deadline()).await
+    }
+
+    /// Takes the hosts from a stream, each item of which lists all servers that calls should go to. `cluster-manager`
+    /// builds on this to follow a cluster's members. `source` gets a handle that does not keep the client open, and the
+    /// stream is read until the client is closed or dropped.
+    ///
+    /// The configured hosts, and the last 16 that have left the list, remain the last resort. When a process leaves the
+    /// list, its calls with [`Retry::Always`] are repeated elsewhere at once, if they have a retry left. All others go on.
+    ///
+    /// # Errors
+    /// The client already follows a stream.
+    pub fn follow_hosts<S>(&self, source: impl FnOnce(Self) -> S) -> Result<(), ClientError>
+    where
+        S: Stream<Item = Vec<MemberHost>> + Send + 'static,
+    {
+        if self.0.inner.is_following.swap(true, Ordering::Relaxed) {
+            let reason = "the client already follows a list of hosts: start another client for another list".to_owned();
+            return Err(ClientError::Config { reason });
+        }
+        let lists = source(Self(Handle { inner: Arc::clone(&self.0.inner), _owner: None }));
+        let driver = Arc::clone(&self.0.inner.driver);
+        self.0.inner.driver.spawn(lists.map(move |members| driver.set_members(&members)).collect());
+        Ok(())
+    }
+
+    /// Returns a connection, as dropping it does.
+    pub fn return_connection(&self, connection: ManagedConnection) {
+        drop(connection);
+    }
+
+    /// Avoids a node for a while, for callers that know more about its health than the connection does. Returns whether
+    /// the node is known here.
+    pub fn mark_node_unhealthy(&self, node: &NodeId) -> bool {
+        self.0.inner.driver.update(|table, now| table.handle_marked(now, node))
+    }
+
+    /// Runs an operation with a connection. If it fails, runs it again with another one, after 100, 200, 400 ms and so
+    /// on, each multiplied by a random factor of 1 to 1.5. An operation that may already have taken effect is repeated
+    /// only with [`Retry::Always`]. The [deadline](ConnectionConfig::deadline) and the
+    /// [budget](ConnectionConfig::retry_budget) end the retries earlier, if they are set.
+    ///
+    /// # Errors
+    /// The last failure, and the number of attempts.
+    ///
+    /// # Cancel safety
+    /// As cancel safe as the operation.
+    pub async fn execute_with_retry<T, E: MaybeUnsent, D>(
+        &self,
+        retry: Retry,
+        operation: impl FnMut(Arc<ManagedConnection>) -> D,
+    ) -> Result<T, RetryError<E>>
+    where
+        D: Future<Output = Result<T, E>>,
+    {
+        Attempts::new(&self.0.inner, retry)
+            .run(operation)
+            .await
+            .inspect_err(|_| self.0.inner.account().metrics.failed += 1)
+    }
+
+    /// Every host, with the node that answers there and its health.
+    #[must_use]
+    pub fn hosts(&self) -> Vec<HostHealth> {
+        self.0.inner.driver.update(|table, now| table.report(now))
+    }
+
+    /// Counts of the calls and their retries.
+    #[must_use]
+    pub fn metrics(&self) -> ClientMetrics {
+        self.0.inner.account().metrics
+    }
+
+    /// Runs the client's tasks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spawner(&self) -> &dyn Spawner {
+        &*self.0.inner.driver.spawner
+    }
+
+    /// Statistics of the connections.
+    #[must_use]
+    pub fn stats(&self) -> PoolStats {
+        self.0.inner.pool.stats()
+    }
+
+    /// Uses other credentials from now on; see [`Transport::reload`].
+    ///
+    /// # Errors
+    /// The credentials are for another identity or cannot be used. The old ones stay in use.
+    pub fn reload(&self, credentials: &Credentials) -> Result<(), cluster_identity::ReloadError> {
+        self.0.inner.pool.reload(credentials)
+    }
+
+    /// Waits up to `timeout` for work in progress, then closes every connection. Returns whether everything ended by
+    /// itself in time.
+    ///
+    /// # Cancel safety
+    /// Safe, but connections that are still open stay open until the next call.
+    pub async fn close(&self, timeout: Duration) -> bool {
+        self.0.inner.pool.drain();
+        self.0.inner.driver.closed.cancel();
+        self.0.inner.pool.close(timeout).await
+    }
+}
+
+impl Inner {
+    fn account(&self) -> MutexGuard<'_, RetryAccount> {
+        self.account.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// That of a call which begins now.
+    fn deadline(&self) -> Option<Moment> {
+        self.config.deadline.map(|deadline| after(Moment::now(), deadline))
+    }
+
+    async fn connect(
+        &self,
+        preferred: Option<&NodeId>,
+        tried: &[HostId],
+        deadline: Option<Moment>,
+    ) -> Result<ManagedConnection, ClientError> {
+        tokio::select! {
+            biased;
+            connected = self.driver.connect(&self.pool, preferred, tried) => {
+                connected.map(|(lease, chosen)| ManagedConnection::new(lease, &chosen, Arc::clone(&self.driver)))
+            }
+            () = passing(deadline) => Err(ClientError::Deadline { failures: self.driver.update(|table, _| table.failures()) }),
+        }
+    }
+}

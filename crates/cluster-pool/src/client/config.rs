@@ -1,0 +1,156 @@
+//! A client's settings.
+
+use std::time::Duration;
+
+use cluster_failure::{Backoff, BackoffConfig, Jitter};
+use cluster_types::Seed;
+
+use super::error::ClientError;
+use super::retry_budget::RetryBudget;
+use crate::planted::Loss;
+use crate::pool::PoolConfig;
+
+/// How the next host is chosen.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Policy {
+    /// Each host in turn.
+    RoundRobin,
+    /// Of two different hosts drawn at random, the one with less load; failures count as load. Balances slow and fast hosts
+    /// (Mitzenmacher, "The power of two choices in randomized load balancing", 2001).
+    #[default]
+    PowerOfTwoChoices,
+}
+
+/// Settings of a [`ConnectionManager`](super::ConnectionManager).
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ConnectionConfig {
+    /// The hosts, as `NAME:PORT` or `ADDRESS:PORT`. A name may resolve to several addresses.
+    pub hosts: Vec<String>,
+    /// How the next host is chosen. Default: power of two choices.
+    pub policy: Policy,
+    /// Retries after the first attempt. Default 3.
+    pub max_retries: u32,
+    /// Delay before the first retry. It doubles with each further one, up to 10 s, and is multiplied by a random factor
+    /// of 1 to 1.5. Default 100 ms.
+    pub retry_delay: Duration,
+    /// How long a host is avoided after its first failure. Doubles with each further failure in a row, up to a minute.
+    /// Default 1 s.
+    pub avoid: Duration,
+    /// How long a name lookup is valid. Default 30 s.
+    pub resolve_interval: Duration,
+    /// Settings of the underlying pool: how many connections, and how long they may be idle.
+    /// With more hosts than `max_total`, each client keeps to a subset of its own.
+    pub pool: PoolConfig,
+    /// The longest time for a whole call of `ask`, `execute_with_retry` or `get_connection`, with its dials and retries.
+    /// Default: none.
+    pub deadline: Option<Duration>,
+    /// Limits the retries of all calls together. Default: none.
+    pub retry_budget: Option<RetryBudget>,
+}
+
+/// The settings that the table of hosts needs.
+#[derive(Debug)]
+pub(super) struct Rules {
+    pub(super) policy: Policy,
+    pub(super) avoid: Duration,
+    pub(super) resolve_interval: Duration,
+    pub(super) idle_timeout: Duration,
+    pub(super) places: usize,
+    pub(super) max_retries: u32,
+    planted: Option<Loss>,
+}
+
+impl Rules {
+    pub(super) fn has(&self, loss: Loss) -> bool {
+        loss.is(self.planted)
+    }
+}
+
+/// The longest delay between two attempts.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// The longest time that a host is avoided.
+pub(super) const AVOID_MAX: Duration = Duration::from_secs(60);
+
+impl ConnectionConfig {
+    /// The given hosts with default settings.
+    pub fn new(hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self {
+            hosts: hosts.into_iter().map(Into::into).collect(),
+            policy: Policy::default(),
+            max_retries: 3,
+            retry_delay: Duration::from_millis(100),
+            avoid: Duration::from_secs(1),
+            resolve_interval: Duration::from_secs(30),
+            pool: PoolConfig::default(),
+            deadline: None,
+            retry_budget: None,
+        }
+    }
+
+    /// Sets how the next host is chosen.
+    #[must_use]
+    pub const fn with_policy(mut self, policy: Policy) -> Self {
+        self.policy = policy;
+        self
+    }
+
+    /// Sets how many retries follow the first attempt.
+    #[must_use]
+    pub const fn with_max_retries(mut self, retries: u32) -> Self {
+        self.max_retries = retries;
+        self
+    }
+
+    /// Sets the longest time for a whole call, with its dials and retries.
+    #[must_use]
+    pub const fn with_deadline(mut self, deadline: Duration) -> Self {
+        self.deadline = Some(deadline);
+        self
+    }
+
+    /// Limits the retries of all calls together.
+    #[must_use]
+    pub const fn with_retry_budget(mut self, budget: RetryBudget) -> Self {
+        self.retry_budget = Some(budget);
+        self
+    }
+
+    pub(super) fn rules(&self) -> Rules {
+        Rules {
+            policy: self.policy,
+            avoid: self.avoid.min(AVOID_MAX),
+            resolve_interval: self.resolve_interval,
+            idle_timeout: self.pool.idle_timeout,
+            // Without a place, a dial must still be begun, so that it fails.
+            places: self.pool.max_total.max(1),
+            max_retries: self.max_retries,
+            planted: Loss::OF_CLIENTS.iter().copied().find(|loss| self.pool.has_loss(*loss)),
+        }
+    }
+
+    pub(super) fn check(&self) -> Result<(), ClientError> {
+        if self.hosts.is_empty() {
+            return Err(ClientError::NoHosts);
+        }
+        if self.deadline == Some(Duration::ZERO) {
+            return Err(ClientError::Config {
+                reason: "deadline: it must be above zero, or every call fails".to_owned(),
+            });
+        }
+        self.pool.check().map_err(|e| ClientError::Config { reason: format!("pool: {e}") })?;
+        self.retry_config().map(drop)
+    }
+
+    fn retry_config(&self) -> Result<BackoffConfig, ClientError> {
+        BackoffConfig::new(self.retry_delay, RETRY_DELAY_MAX, Jitter::Additive)
+            .map_err(|e| ClientError::Config { reason: format!("retry_delay: {e}") })
+    }
+
+    pub(super) fn delays(&self, seed: Seed) -> Backoff {
+        // Checked when the manager was created.
+        Backoff::new(self.retry_config().unwrap_or(BackoffConfig::reconnect()), seed)
+    }
+}

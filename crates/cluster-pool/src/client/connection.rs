@@ -1,0 +1,232 @@
+//! A client's connection to one host.
+
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_transport::transport::CloseCode;
+use cluster_types::NodeId;
+use tokio::time::Instant as Moment;
+
+use super::driver::Driver;
+use super::health::{CallOutcome, CallStart};
+use super::table::{Chosen, HostId};
+use crate::flow::read_budget::MESSAGE_LEN_MAX;
+use crate::link::LinkStream;
+use crate::message::{Channel, Headers, Request};
+use crate::peer::requests::exchange;
+use crate::peer::requests::streams::Wanted;
+use crate::peer::{PeerConfigError, PeerError, Reply};
+use crate::pool::Lease;
+use crate::sync::deadline::after;
+
+/// A connection to one node, in use until it is dropped.
+#[derive(Debug)]
+#[must_use = "dropping it gives the connection back"]
+pub struct ManagedConnection {
+    lease: Lease,
+    addr: SocketAddr,
+    driver: Arc<Driver>,
+    pub(super) host: HostId,
+    pub(super) had_departed: bool,
+    /// Set while an operation is judged as one call, and then has the outcome of its last request. Locked to read or set it.
+    operation: Mutex<Option<CallOutcome>>,
+}
+
+impl ManagedConnection {
+    pub(super) fn new(lease: Lease, chosen: &Chosen, driver: Arc<Driver>) -> Self {
+        if chosen.is_reused {
+            lease.note_reused();
+        }
+        Self {
+            lease,
+            addr: chosen.addr,
+            driver,
+            host: chosen.host,
+            had_departed: chosen.had_departed,
+            operation: Mutex::new(None),
+        }
+    }
+
+    /// The node on the other side.
+    #[must_use]
+    pub fn node(&self) -> &NodeId {
+        self.lease.node()
+    }
+
+    /// The address that was dialled.
+    #[must_use]
+    pub fn addr(&self) -> SocketAddr {
+        self.addr
+    }
+
+    /// Sends a request and waits for the reply; see [`Peer::request`](crate::Peer::request).
+    ///
+    /// # Errors
+    /// See [`PeerError`].
+    ///
+    /// # Cancel safety
+    /// Safe: dropping the future cancels the request, and the node is told.
+    pub async fn request(
+        &self,
+        channel: Channel,
+        body: impl Into<Bytes>,
+        timeout: Duration,
+    ) -> Result<Reply, PeerError> {
+        self.call(Request::new(channel, body, timeout)).await
+    }
+
+    /// Like [`request`](Self::request), with headers or compression.
+    ///
+    /// # Errors
+    /// See [`PeerError`]. A request with an order key is refused, because a client's requests have no order.
+    ///
+    /// # Cancel safety
+    /// As for [`request`](Self::request).
+    pub async fn call(&self, request: Request) -> Result<Reply, PeerError> {
+        if request.order_key.is_some() {
+            let reason = "a client's requests have no order: leave the key out, and await each reply";
+            return Err(PeerConfigError { field: "order_key", value: "set".to_owned(), reason }.into());
+        }
+        let deadline = after(Moment::now(), request.timeout);
+        let is_alone = self.operation().is_none();
+        let tracked = is_alone.then(|| self.track());
+        let reply = exchange::exchange(&self.lease, &request, deadline, MESSAGE_LEN_MAX).await;
+        let outcome = reply.as_ref().map_or_else(CallOutcome::of_error, |_| CallOutcome::Succeeded);
+        match tracked {
+            Some(tracked) => tracked.finish(outcome),
+            None => self.note_outcome(outcome),
+        }
+        reply
+    }
+
+    /// Lets a call over a [stream](Self::open_stream) count towards the host's load and health. Requests do so by
+    /// themselves, and so does an operation of [`execute_with_retry`](super::ConnectionManager::execute_with_retry).
+    pub fn track(&self) -> TrackedCall {
+        TrackedCall::begin(Arc::clone(&self.driver), self.host)
+    }
+
+    /// Until the result is dropped, all that happens on this connection counts as one call.
+    pub(super) fn judge_as_one(&self) -> Operation<'_> {
+        *self.operation() = Some(CallOutcome::Succeeded);
+        Operation { connection: self, tracked: self.track() }
+    }
+
+    fn operation(&self) -> MutexGuard<'_, Option<CallOutcome>> {
+        self.operation.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Says how a call over a [stream](Self::open_stream) has ended, inside an operation of
+    /// [`execute_with_retry`](super::ConnectionManager::execute_with_retry). If the operation fails, its host is judged by this.
+    pub fn note_outcome(&self, outcome: CallOutcome) {
+        if let Some(last) = &mut *self.operation() {
+            *last = outcome;
+        }
+    }
+
+    /// Opens a stream to the handler of a channel; see [`Peer::open_stream_with`](crate::Peer::open_stream_with).
+    ///
+    /// # Errors
+    /// See [`PeerError`].
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn open_stream(
+        &self,
+        channel: Channel,
+        headers: Headers,
+        ends: Option<Moment>,
+        timeout: Duration,
+    ) -> Result<LinkStream, PeerError> {
+        Wanted::new(channel, headers, ends, timeout).open(&self.lease).await
+    }
+}
+
+impl Deref for ManagedConnection {
+    type Target = Lease;
+
+    fn deref(&self) -> &Lease {
+        &self.lease
+    }
+}
+
+impl Drop for ManagedConnection {
+    fn drop(&mut self) {
+        self.driver.update(|table, now| table.handle_returned(now, self.host));
+    }
+}
+
+/// A call that counts towards the load of its host. Dropped before it is finished, it was [abandoned](CallOutcome::Abandoned).
+#[derive(Debug)]
+#[must_use = "dropping it reports that the call was abandoned"]
+pub struct TrackedCall {
+    driver: Arc<Driver>,
+    host: HostId,
+    start: Option<CallStart>,
+    outcome: CallOutcome,
+}
+
+impl TrackedCall {
+    /// Reports how the call has ended.
+    pub fn finish(mut self, outcome: CallOutcome) {
+        self.outcome = outcome;
+    }
+
+    /// Stops counting a call whose host owes no answer yet, such as a long upload. Call the result if it succeeds in
+    /// the end, which restores a host that was avoided.
+    pub fn set_aside(self) -> impl FnOnce() + Send + 'static {
+        let (driver, host) = (Arc::clone(&self.driver), self.host);
+        self.finish(CallOutcome::Inconclusive);
+        move || Self::begin(driver, host).finish(CallOutcome::Succeeded)
+    }
+
+    fn begin(driver: Arc<Driver>, host: HostId) -> Self {
+        let start = driver.update(|table, now| table.begin_call(now, host));
+        Self { driver, host, start, outcome: CallOutcome::Abandoned }
+    }
+}
+
+impl Drop for TrackedCall {
+    fn drop(&mut self) {
+        if let Some(start) = self.start {
+            self.driver.update(|table, now| table.handle_outcome(now, self.host, start, self.outcome));
+        }
+    }
+}
+
+/// An operation of the application, which may find a reply wrong although its request has succeeded.
+pub(super) struct Operation<'a> {
+    connection: &'a ManagedConnection,
+    tracked: TrackedCall,
+}
+
+impl Operation<'_> {
+    /// If the last request has failed too, its outcome says more.
+    pub(super) fn finish(mut self, outcome: CallOutcome) {
+        let has_failed = |last: &CallOutcome| outcome != CallOutcome::Succeeded && *last != CallOutcome::Succeeded;
+        self.tracked.outcome = self.connection.operation().filter(has_failed).unwrap_or(outcome);
+    }
+}
+
+impl Drop for Operation<'_> {
+    fn drop(&mut self) {
+        *self.connection.operation() = None;
+    }
+}
+
+impl CallOutcome {
+    /// What the failure of a request, or of opening a stream, shows about the host.
+    #[must_use]
+    pub const fn of_error(error: &PeerError) -> Self {
+        match error {
+            PeerError::Timeout { timeout, .. } => Self::TimedOut(*timeout),
+            PeerError::LinkLost { .. } | PeerError::Unwritten { .. } => Self::LinkLost,
+            // The end of its link steers the calls away.
+            PeerError::Refused { code: CloseCode::DRAINING, .. } => Self::Inconclusive,
+            PeerError::Refused { .. } | PeerError::HandlerFailed { .. } | PeerError::Malformed { .. } => Self::Failed,
+            _ => Self::Inconclusive,
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! Connects the table of hosts to the clock, the pool and the resolver, and runs its dials and look-ups as tasks.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use cluster_transport::spawn::Spawner;
+use cluster_transport::transport::LinkClass;
+use cluster_types::{Instant, NodeId, Seed};
+use futures_util::future::join_all;
+use tokio::sync::Notify;
+use tokio::time::Instant as Moment;
+use tokio_util::sync::CancellationToken;
+
+use super::config::ConnectionConfig;
+use super::error::ClientError;
+use super::report::{AvoidReason, HostHealth};
+use super::table::{Choice, Chosen, Found, HostId, HostTable, MemberHost, Output};
+use crate::link::Link;
+use crate::pool::{ConnectionPool, Lease, WeakPool};
+use crate::resolver::Resolver;
+
+/// Longer than the system's resolver takes to give up. Without it, one that hangs would prevent all later look-ups.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(super) struct Driver {
+    /// Locked for one event or decision.
+    table: Mutex<HostTable>,
+    origin: Moment,
+    names: Vec<String>,
+    pool: WeakPool,
+    resolver: Arc<dyn Resolver>,
+    pub(super) spawner: Arc<dyn Spawner>,
+    /// Notified when a dial or a look-up has ended, or the members have changed.
+    changed: Notify,
+    /// Ends all tasks and waits.
+    pub(super) closed: CancellationToken,
+}
+
+/// Counts a caller towards the load of a host until it is dropped.
+struct HostUse<'a> {
+    driver: &'a Arc<Driver>,
+    id: HostId,
+}
+
+impl Drop for HostUse<'_> {
+    fn drop(&mut self) {
+        self.driver.update(|table, now| table.handle_returned(now, self.id));
+    }
+}
+
+impl Driver {
+    pub(super) async fn start(
+        pool: &ConnectionPool,
+        config: &ConnectionConfig,
+        resolver: Arc<dyn Resolver>,
+        spawner: Arc<dyn Spawner>,
+        seed: Seed,
+    ) -> Result<Arc<Self>, ClientError> {
+        let found = look_up(&*resolver, &config.hosts).await?;
+        Ok(Arc::new(Self {
+            table: Mutex::new(HostTable::new(Instant::ORIGIN, config.rules(), seed, found)),
+            origin: Moment::now(),
+            names: config.hosts.clone(),
+            pool: pool.downgrade(),
+            resolver,
+            spawner,
+            changed: Notify::new(),
+            closed: CancellationToken::new(),
+        }))
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        Instant::ORIGIN + self.origin.elapsed()
+    }
+
+    /// Gives the table an event or a question, and does what it then asks for.
+    pub(super) fn update<T>(self: &Arc<Self>, change: impl FnOnce(&mut HostTable, Instant) -> T) -> T {
+        let now = self.now();
+        let (result, outputs) = {
+            let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+            (change(&mut table, now), table.take_outputs())
+        };
+        for output in outputs {
+            match output {
+                Output::Dial((id, addr)) => self.spawn(Arc::clone(self).dial(id, addr)),
+                Output::LookUp => self.spawn(Arc::clone(self).look_up()),
+                Output::Changed(host) => log_change(&host),
+            }
+        }
+        result
+    }
+
+    /// Runs a task until the client is closed or dropped. If its runtime ends first, that closes the client, whose calls
+    /// would otherwise wait for the task for ever.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let closed = self.closed.clone();
+        let unfinished = closed.clone().drop_guard();
+        self.spawner.spawn(Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = closed.cancelled() => {}
+                () = task => drop(unfinished.disarm()),
+            }
+        }));
+    }
+
+    /// The caller must return the chosen host to the table.
+    pub(super) async fn connect(
+        self: &Arc<Self>,
+        pool: &ConnectionPool,
+        preferred: Option<&NodeId>,
+        tried: &[HostId],
+    ) -> Result<(Lease, Chosen), ClientError> {
+        // A caller that asks in a loop must let the dials run.
+        tokio::task::coop::consume_budget().await;
+        let used = |id| HostUse { driver: self, id };
+        let mut search = None;
+        while !pool.is_draining() {
+            let changed = self.changed.notified();
+            let choice = self.update(|table, now| {
+                let search = search.get_or_insert_with(|| table.begin_search(now, preferred, tried));
+                table.choose(now, search)
+            });
+            match choice {
+                Choice::Use(chosen) => {
+                    if let Some(lease) = pool.lease(&chosen.node) {
+                        return Ok((lease, chosen));
+                    }
+                    let host = used(chosen.host);
+                    self.update(|table, now| table.handle_link_end(now, host.id));
+                }
+                Choice::Wait { host, until } => {
+                    let _waiting = host.map(used);
+                    tokio::select! {
+                        biased;
+                        () = self.closed.cancelled() => break,
+                        () = changed => {}
+                        () = passing(until.map(|until| self.origin + until.since(Instant::ORIGIN))) => {}
+                    }
+                }
+                Choice::AllFailed => {
+                    return Err(ClientError::AllFailed { failures: self.update(|table, _| table.failures()) });
+                }
+            }
+        }
+        Err(ClientError::Closed)
+    }
+
+    pub(super) fn set_members(self: &Arc<Self>, members: &[MemberHost]) {
+        self.update(|table, now| table.handle_members(now, members));
+        self.changed.notify_waiters();
+    }
+
+    /// Returns when the process at a host is said to have gone, and another host can take its calls.
+    pub(super) async fn departure(self: &Arc<Self>, id: HostId) {
+        loop {
+            let changed = self.changed.notified();
+            if self.update(|table, now| table.should_leave(now, id)) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Dials a host, and then waits for the end of its link, or until it leaves the table.
+    async fn dial(self: Arc<Self>, id: HostId, addr: SocketAddr) {
+        let Some(pool) = self.pool.upgrade() else { return };
+        let result = pool.get_or_create_at(addr).await.map(|lease| (lease.node().clone(), lease.life()));
+        let limit = pool.limit_reached_at(addr);
+        drop(pool);
+        self.update(|table, now| {
+            table.note_limit(id, limit);
+            table.handle_dialled(now, id, result.clone());
+        });
+        self.changed.notify_waiters();
+        let Ok((node, life)) = result else { return };
+        // A dial of the node's other address may replace the link.
+        while let Some(link) = self.link_to(&node).filter(|link| link.life() == life) {
+            let changed = self.changed.notified();
+            if !self.update(|table, _| table.contains(id)) {
+                return;
+            }
+            tokio::select! {
+                biased;
+                _error = link.closed() => {}
+                () = link.winding_down() => {}
+                () = changed => {}
+            }
+        }
+        self.update(|table, now| table.handle_link_end(now, id));
+    }
+
+    fn link_to(&self, node: &NodeId) -> Option<Link> {
+        self.pool.upgrade()?.current(LinkClass::Data, node).filter(Link::is_usable)
+    }
+
+    async fn look_up(self: Arc<Self>) {
+        let found = look_up(&*self.resolver, &self.names).await.unwrap_or_else(|error| {
+            tracing::debug!(target: "cluster_pool::client", %error, "the addresses of the last look-up stay in use");
+            Found::default()
+        });
+        self.update(|table, now| table.handle_looked_up(now, found));
+        self.changed.notify_waiters();
+    }
+}
+
+/// Returns at that time, if there is one.
+pub(super) async fn passing(time: Option<Moment>) {
+    match time {
+        Some(time) => tokio::time::sleep_until(time).await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn look_up(resolver: &dyn Resolver, names: &[String]) -> Result<Found, ClientError> {
+    let answers = join_all(names.iter().map(|name| resolve(resolver, name))).await;
+    let mut found = Found::default();
+    let mut failures = Vec::new();
+    for (name, answer) in names.iter().zip(answers) {
+        match answer {
+            Ok(addrs) if addrs.is_empty() => failures.push(format!("{name}: it has no address")),
+            Ok(addrs) => found.addrs.extend(addrs.into_iter().map(|addr| (name.clone(), addr))),
+            Err(reason) => {
+                failures.push(format!("{name}: {reason}"));
+                found.unanswered.push(name.clone());
+            }
+        }
+    }
+    if found.addrs.is_empty() {
+        return Err(ClientError::NothingFound { failures });
+    }
+    for failure in &failures {
+        tracing::warn!(target: "cluster_pool::client", %failure, "a host cannot be looked up");
+    }
+    Ok(found)
+}
+
+async fn resolve(resolver: &dyn Resolver, name: &str) -> Result<Vec<SocketAddr>, String> {
+    if let Ok(addr) = name.parse() {
+        return Ok(vec![addr]);
+    }
+    let answer = tokio::time::timeout(LOOK_UP_TIMEOUT, resolver.resolve(name)).await;
+    answer.unwrap_or_else(|_elapsed| Err(format!("no answer within {LOOK_UP_TIMEOUT:?}")))
+}
+
+fn log_change(HostHealth { host, addr, avoided_because, dial_error, .. }: &HostHealth) {
+    match avoided_because {
+        None => tracing::info!(target: "cluster_pool::client", %host, %addr, "a host is in use again"),
+        Some(reason @ (AvoidReason::Departed | AvoidReason::Unlisted | AvoidReason::Marked)) => {
+            tracing::info!(target: "cluster_pool::client", %host, %addr, %reason, "a host is avoided");
+        }
+        Some(reason) => {
+            tracing::warn!(target: "cluster_pool::client", %host, %addr, %reason, error = dial_error.as_deref(), "a host is avoided");
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Why a client has no connection, or why its operation failed.
+
+use std::net::SocketAddr;
+
+use cluster_identity::PkiError;
+use cluster_transport::quic::BindError;
+use cluster_types::{Blame, Blamed};
+
+use super::retry::MaybeUnsent;
+use crate::peer::Fate;
+use crate::pool::{DialError, PoolError};
+use crate::wire::hello::{ConnectionLimit, HelloError};
+
+/// Why a host could not be reached.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct HostFailure {
+    /// The host as given in the configuration.
+    pub host: String,
+    /// Its address.
+    pub addr: SocketAddr,
+    /// The cause.
+    pub source: PoolError,
+    /// The limit that a full server has named.
+    pub(super) limit: Option<ConnectionLimit>,
+}
+
+impl HostFailure {
+    pub(super) fn words(&self) -> String {
+        let (PoolError::Dial { source, .. } | PoolError::DialAt { source, .. }) = &self.source else {
+            return self.source.to_string();
+        };
+        if !matches!(**source, DialError::Hello(HelloError::Full)) {
+            return source.chain();
+        }
+        match self.limit {
+            Some(limit @ ConnectionLimit::PerClient) => {
+                format!("{source} `{}`, which counts all processes with this certificate", limit.setting())
+            }
+            Some(limit) => format!("{source} `{}`", limit.setting()),
+            // The server runs 0.6 or earlier, or its application has refused.
+            None => format!("{source}: check its `[pool] max_per_client` and `max_total`"),
+        }
+    }
+
+    /// Includes the host if the reason does not name it.
+    fn in_full(&self) -> String {
+        let (at, words) = (self.addr.to_string(), self.words());
+        match self.host == at {
+            true if words.contains(&at) => words,
+            true => format!("{at}: {words}"),
+            false => format!("{} ({at}): {words}", self.host),
+        }
+    }
+}
+
+/// Why there is no connection.
+///
+/// ```
+/// use cluster_pool::identity::Validity;
+/// use cluster_pool::{Authority, ClientError, ConnectionConfig, ConnectionManager, Identity, Role};
+/// use std::time::Duration;
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let now = std::time::UNIX_EPOCH.elapsed()?.as_secs();
+/// let authority = Authority::generate("demo".parse()?, now)?;
+/// let app = Identity { cluster: authority.cluster().clone(), role: Role::Client("app".parse()?) };
+/// let credentials = authority.issue_identity(app, Validity::days(now, 1))?;
+///
+/// let mut config = ConnectionConfig::new(["127.0.0.1:1"]); // nobody is there
+/// config.pool.dial_timeout = Duration::from_millis(200);
+/// let manager = ConnectionManager::start(&credentials, config).await?;
+/// match manager.get_connection().await {
+///     Err(ClientError::AllFailed { failures }) => assert_eq!(failures[0].host, "127.0.0.1:1"),
+///     other => panic!("{other:?}"),
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ClientError {
+    /// The list of hosts is empty.
+    #[error("the list of hosts is empty: give at least one, as NAME:PORT or ADDRESS:PORT")]
+    NoHosts,
+    /// None of the hosts has an address.
+    #[error("none of the hosts can be found: {}", failures.join("; "))]
+    NothingFound {
+        /// Each host and its failure.
+        failures: Vec<String>,
+    },
+    /// The source has no credentials.
+    #[error("the initial credentials cannot be loaded")]
+    Credentials {
+        /// The cause.
+        source: PkiError,
+    },
+    /// The credentials are not a client's.
+    #[error("{identity} is not a client's identity: issue a certificate for cluster://CLUSTER/client/NAME")]
+    NotAClient {
+        /// The identity in them.
+        identity: String,
+    },
+    /// A setting is invalid.
+    #[error("invalid settings: {reason}")]
+    Config {
+        /// Which one, and why.
+        reason: String,
+    },
+    /// No port can be bound.
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    /// The operating system provides no randomness.
+    #[error("the system has no randomness: {reason}")]
+    Randomness {
+        /// Its error message.
+        reason: String,
+    },
+    /// No host could be reached. Safe to retry.
+    #[error("no host can be reached: {}", all_of(failures))]
+    AllFailed {
+        /// Each host and its failure.
+        failures: Vec<HostFailure>,
+    },
+    /// The manager was closed.
+    #[error("the manager was closed")]
+    Closed,
+    /// The [deadline](super::ConnectionConfig::deadline) passed before any host was reached. Safe to retry.
+    #[error("no host was reached before the deadline: {}", all_of(failures))]
+    Deadline {
+        /// Each host and its last failure.
+        failures: Vec<HostFailure>,
+    },
+}
+
+fn all_of(failures: &[HostFailure]) -> String {
+    failures.iter().map(HostFailure::in_full).collect::<Vec<_>>().join("; ")
+}
+
+impl Blamed for ClientError {
+    fn blame(&self) -> Blame {
+        match self {
+            Self::Credentials { source } => source.blame(),
+            Self::NoHosts | Self::NotAClient { .. } | Self::Config { .. } | Self::Closed => Blame::CallerMisused,
+            Self::NothingFound { .. }
+            | Self::Bind(_)
+            | Self::Randomness { .. }
+            | Self::AllFailed { .. }
+            | Self::Deadline { .. } => Blame::EnvironmentFailed,
+        }
+    }
+}
+
+/// Why an operation failed despite all attempts.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RetryError<E> {
+    /// There was no connection for the last attempt.
+    #[error("no connection after {attempts} attempts")]
+    NoConnection {
+        /// Attempts made.
+        attempts: u32,
+        /// The cause.
+        source: ClientError,
+    },
+    /// The last attempt failed.
+    #[error("failed after {attempts} attempts")]
+    Operation {
+        /// Attempts made.
+        attempts: u32,
+        /// The error of the last attempt.
+        source: E,
+    },
+    /// The [deadline](super::ConnectionConfig::deadline) passed during an attempt, which was cancelled and may have had an effect.
+    #[error("the deadline passed during attempt {attempts}")]
+    Deadline {
+        /// Attempts made.
+        attempts: u32,
+    },
+}
+
+impl<E: MaybeUnsent> RetryError<E> {
+    /// Whether the last attempt may have had an effect. With [`Retry::WhenUnsent`](super::Retry::WhenUnsent), no earlier one had any.
+    pub fn fate(&self) -> Fate {
+        match self {
+            Self::NoConnection { .. } => Fate::NotSent,
+            Self::Operation { source, .. } if source.is_unsent() => Fate::NotSent,
+            Self::Operation { .. } | Self::Deadline { .. } => Fate::MaybeDelivered,
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Chooses the host for a call: the usable hosts are ranked, and the policy chooses among the best.
+//!
+//! No rank excludes a host. So when all are avoided, all share the load.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cluster_types::{Instant, NodeId};
+
+use super::host::{Host, HostId, LinkState, Listing};
+use super::sources::LookUp;
+use super::{HostTable, Output};
+use crate::client::config::Policy;
+use crate::planted::Loss;
+
+/// How long a call waits for a dial or a look-up if it could use another host's link.
+const WAIT_MAX: Duration = Duration::from_millis(250);
+
+/// The same for a call that prefers a node, which may be far away.
+const PREFERRED_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// One call's search for a host.
+#[derive(Debug)]
+pub(crate) struct Search<'a> {
+    preferred: Option<&'a NodeId>,
+    /// The hosts of the call's earlier attempts.
+    tried: &'a [HostId],
+    /// From its second retry on, or in its last, a call tries an avoided host rather than one that has failed it.
+    needs_untried_host: bool,
+    began: Instant,
+    wait_max: Duration,
+    /// Dials that end after this one count as this call's tries.
+    dials_before: u64,
+    has_begun_look_up: bool,
+    /// A name server that has just failed is not worth a wait.
+    awaits_look_up: bool,
+    /// The host whose dial the call has waited for.
+    awaited: Option<HostId>,
+}
+
+/// What a call does next. A host that is named here must be [returned](HostTable::handle_returned).
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Choice {
+    Use(Chosen),
+    /// Choose again when a dial or a look-up ends, or at that time.
+    Wait {
+        host: Option<HostId>,
+        until: Option<Instant>,
+    },
+    AllFailed,
+}
+
+/// A host that has a link.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Chosen {
+    pub(crate) host: HostId,
+    pub(crate) addr: SocketAddr,
+    pub(crate) node: NodeId,
+    /// Whether the link was there before the call.
+    pub(crate) is_reused: bool,
+    pub(crate) had_departed: bool,
+}
+
+/// What speaks against a host, the weightiest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_avoided: bool,
+    listing: Listing,
+    tries: usize,
+    is_stalled: bool,
+    preference: Preference,
+    is_outside_subset: bool,
+    is_reconnecting: bool,
+    /// Only for a retry. If most hosts reject a request, as followers do, this finds the one that does not.
+    has_errors: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Preference {
+    Preferred,
+    UnknownNode,
+    OtherNode,
+}
+
+impl Search<'_> {
+    /// `None` if the call cannot use the host now.
+    fn rank(&self, now: Instant, host: &Host) -> Option<Rank> {
+        let may_wait = now < self.began + self.wait_max && !host.has_failed_after(self.dials_before);
+        let is_usable = host.link == LinkState::Connected || may_wait && host.is_usable(now, self.wait_max);
+        let tries = self.tried.iter().filter(|id| **id == host.id).count();
+        let is_spent = tries > 0 && self.needs_untried_host;
+        is_usable.then(|| Rank {
+            is_avoided: is_spent || !host.health.admits_call(now),
+            listing: if is_spent { Listing::Departed } else { host.listing() },
+            tries,
+            is_stalled: host.health.is_stalled(now, host.calls),
+            preference: match (self.preferred, host.node()) {
+                (Some(_), None) => Preference::UnknownNode,
+                (Some(preferred), Some(node)) if preferred != node => Preference::OtherNode,
+                _ => Preference::Preferred,
+            },
+            is_outside_subset: !host.is_in_subset,
+            is_reconnecting: host.is_reconnecting(),
+            has_errors: !self.tried.is_empty() && host.health.errors_in_a_row() > 0,
+        })
+    }
+}
+
+impl HostTable {
+    pub(crate) fn begin_search<'a>(
+        &mut self,
+        now: Instant,
+        preferred: Option<&'a NodeId>,
+        tried: &'a [HostId],
+    ) -> Search<'a> {
+        let has_look_up_failed = matches!(self.look_up, LookUp::Failed { .. });
+        let has_begun_look_up = self.look_up_if_due(now, self.hosts.iter().any(|host| host.is_usable(now, WAIT_MAX)));
+        for host in &mut self.hosts {
+            let may_be_preferred = preferred.is_some_and(|preferred| host.node().is_none_or(|node| node == preferred));
+            if may_be_preferred || !tried.is_empty() && !host.is_in_subset {
+                host.forget_old_dial_error(now);
+            }
+        }
+        let is_patient = preferred.is_some() || self.rules.has(Loss::ClientAwaitsDeadHost);
+        Search {
+            preferred,
+            tried,
+            needs_untried_host: tried.len() >= self.rules.max_retries.min(2) as usize,
+            began: now,
+            wait_max: if is_patient { PREFERRED_WAIT_MAX } else { WAIT_MAX },
+            dials_before: self.dials_ended,
+            has_begun_look_up,
+            awaits_look_up: has_begun_look_up && !has_look_up_failed && self.members.is_none(),
+            awaited: None,
+        }
+    }
+
+    pub(crate) fn choose(&mut self, now: Instant, search: &mut Search<'_>) -> Choice {
+        if search.awaits_look_up && self.look_up == LookUp::Running && now < search.began + WAIT_MAX {
+            return Choice::Wait { host: None, until: Some(search.began + WAIT_MAX) };
+        }
+        // A call stays with the host that it has chosen. Otherwise a first burst would all go to the quickest handshake.
+        let is_awaited = |host: &Host| Some(host.id) == search.awaited && search.rank(now, host).is_some();
+        let Some(index) = self.hosts.iter().position(is_awaited).or_else(|| self.best(now, search)) else {
+            return self.dial_all(now, search);
+        };
+        let host = &mut self.hosts[index];
+        host.users += 1;
+        host.last_used = now;
+        if matches!(host.link, LinkState::Idle | LinkState::Down) {
+            self.outputs.push(Output::Dial(host.begin_dial(now)));
+        }
+        let choice = if let LinkState::Dialling { since, .. } = host.link {
+            search.awaited = Some(host.id);
+            Choice::Wait { host: Some(host.id), until: Some(since.min(search.began) + search.wait_max) }
+        } else {
+            search.awaited = None;
+            let node = host.node().expect("a connected host has a node").clone();
+            let is_reused = !host.was_dialled_after(search.dials_before);
+            Choice::Use(Chosen { host: host.id, addr: host.addr, node, is_reused, had_departed: host.is_process_gone })
+        };
+        let is_last_resort = host.reason().is_some();
+        self.reconnect(now, is_last_resort);
+        choice
+    }
+
+    fn best(&mut self, now: Instant, search: &Search<'_>) -> Option<usize> {
+        let hosts = &self.hosts;
+        let rank = hosts.iter().filter_map(|host| search.rank(now, host)).min()?;
+        let best = Vec::from_iter((0..hosts.len()).filter(|index| search.rank(now, &hosts[*index]) == Some(rank)));
+        let count = best.len() as u64;
+        let turn = self.choices;
+        self.choices += 1;
+        let nth = |number: u64| best[(number % count) as usize];
+        if rank.is_avoided && self.rules.has(Loss::ClientLoadsOneHost) {
+            return best.iter().copied().min_by_key(|index| hosts[*index].health.avoided_for(now));
+        }
+        if count == 1 || self.rules.policy == Policy::RoundRobin {
+            return Some(nth(turn));
+        }
+        let first = self.seed.below(2 * turn, count);
+        let another = first + 1 + self.seed.below(2 * turn + 1, count - 1);
+        [nth(first), nth(another)].into_iter().min_by_key(|index| hosts[*index].load())
+    }
+
+    /// Begins the dials that are due, for which no call waits.
+    fn reconnect(&mut self, now: Instant, needs_last_resort: bool) {
+        for host in &mut self.hosts {
+            let is_wanted = host.is_in_subset && (needs_last_resort || host.listing == Listing::Listed);
+            if host.link == LinkState::Down && is_wanted && now >= host.backoff.ready_at() {
+                self.outputs.push(Output::Dial(host.begin_dial(now)));
+            }
+        }
+    }
+
+    /// With no usable host, a call waits for one dial of each, which it shares with the other calls.
+    fn dial_all(&mut self, now: Instant, search: &mut Search<'_>) -> Choice {
+        search.awaited = None;
+        let free = self.rules.places.saturating_sub(self.hosts.iter().filter(|host| host.is_dialling()).count());
+        let mut untried =
+            Vec::from_iter(self.hosts.iter_mut().filter(|host| !host.has_failed_after(search.dials_before)));
+        let expects_addresses = search.has_begun_look_up && self.look_up == LookUp::Running;
+        if untried.is_empty() && !expects_addresses {
+            if let LookUp::Succeeded { .. } = self.look_up {
+                self.look_up = LookUp::Outdated;
+            }
+            return Choice::AllFailed;
+        }
+        untried.retain(|host| !host.is_dialling());
+        untried.sort_by_key(|host| (host.urgent_dial_at(), !host.is_in_subset));
+        for host in untried.into_iter().take(free) {
+            if now < host.urgent_dial_at() {
+                return Choice::Wait { host: None, until: Some(host.urgent_dial_at()) };
+            }
+            self.outputs.push(Output::Dial(host.begin_dial(now)));
+        }
+        Choice::Wait { host: None, until: None }
+    }
+}

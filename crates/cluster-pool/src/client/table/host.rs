@@ -1,0 +1,244 @@
+//! One row of the table: where a host's address came from, the state of its link, its load and its health.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_failure::{Backoff, BackoffConfig};
+use cluster_transport::transport::ConnectError;
+use cluster_types::{Instant, Life, NodeId, Seed};
+
+use crate::client::config::Rules;
+use crate::client::error::HostFailure;
+use crate::client::health::Health;
+use crate::client::report::{AvoidReason, HostHealth};
+use crate::planted::Loss;
+use crate::pool::{DialError, PoolError};
+use crate::wire::hello::ConnectionLimit;
+
+/// The longest pause between two dials of a host for calls that have no other.
+const URGENT_DIAL_PAUSE: Duration = Duration::from_millis(250);
+
+/// How long the failure of a dial counts after the next one was due.
+const DIAL_OVERDUE: Duration = Duration::from_secs(1);
+
+/// Names a row. An address that leaves the table and returns gets another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct HostId(pub(super) u64);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LinkState {
+    /// There is no link because none was needed, or the pool was full. The call that chooses the host dials it.
+    Idle,
+    /// There is no link although there should be one. Any call begins a dial, and goes elsewhere.
+    Down,
+    Dialling {
+        since: Instant,
+        was_idle: bool,
+    },
+    Connected,
+}
+
+/// The better one first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Listing {
+    /// A followed member, or any configured host of a client that follows none.
+    Listed,
+    Unlisted,
+    Departed,
+}
+
+#[derive(Debug)]
+pub(super) struct Host {
+    pub(super) id: HostId,
+    pub(super) name: String,
+    pub(super) addr: SocketAddr,
+    /// Whether the last look-up has found it.
+    pub(super) is_configured: bool,
+    pub(super) listing: Listing,
+    /// Decides which hosts a client keeps if its pool cannot hold all (rendezvous hashing).
+    pub(super) subset_rank: u64,
+    pub(super) is_in_subset: bool,
+    /// The process that last answered there.
+    pub(super) process: Option<(NodeId, Life)>,
+    /// Whether that process is said to have gone.
+    pub(super) is_process_gone: bool,
+    pub(super) link: LinkState,
+    pub(super) dial_error: Option<PoolError>,
+    /// The limit at which the last dial was refused.
+    pub(super) limit: Option<ConnectionLimit>,
+    pub(super) backoff: Backoff,
+    dial_ended_at: Instant,
+    /// The numbers of the last two dials that have ended, the later one first.
+    ended_dials: [u64; 2],
+    pub(super) last_used: Instant,
+    /// Callers that hold its connection, or wait for it.
+    pub(super) users: usize,
+    pub(super) calls: usize,
+    pub(super) health: Health,
+    pub(super) logged: Option<AvoidReason>,
+}
+
+impl Host {
+    pub(super) fn new(id: HostId, name: String, addr: SocketAddr, seed: Seed) -> Self {
+        let seed = seed.derive(&addr.to_string(), 0);
+        Self {
+            id,
+            name,
+            addr,
+            is_configured: false,
+            listing: Listing::Listed,
+            subset_rank: seed.derive("subset", 0).draw(0),
+            is_in_subset: true,
+            process: None,
+            is_process_gone: false,
+            link: LinkState::Idle,
+            dial_error: None,
+            limit: None,
+            backoff: Backoff::new(BackoffConfig::heal(), seed),
+            dial_ended_at: Instant::ORIGIN,
+            ended_dials: [0; 2],
+            last_used: Instant::ORIGIN,
+            users: 0,
+            calls: 0,
+            health: Health::default(),
+            logged: None,
+        }
+    }
+
+    pub(super) fn node(&self) -> Option<&NodeId> {
+        self.process.as_ref().map(|(node, _)| node)
+    }
+
+    /// A link to a killed process looks sound for some seconds, even if a successor has its address.
+    pub(super) fn listing(&self) -> Listing {
+        if self.is_process_gone && self.link == LinkState::Connected { Listing::Departed } else { self.listing }
+    }
+
+    /// Errors multiply the work in progress, so an idle host still gets the call that clears them.
+    pub(super) fn load(&self) -> usize {
+        self.users.max(self.calls) * (1 + self.health.errors_in_a_row() as usize)
+    }
+
+    /// Whether it has a link, or may have one before a dial has taken `wait_max`.
+    pub(super) fn is_usable(&self, now: Instant, wait_max: Duration) -> bool {
+        match self.link {
+            LinkState::Connected | LinkState::Idle => true,
+            LinkState::Down => !self.is_unreachable() && now >= self.backoff.ready_at(),
+            LinkState::Dialling { since, .. } => !self.is_unreachable() && now < since + wait_max,
+        }
+    }
+
+    pub(super) const fn is_reconnecting(&self) -> bool {
+        matches!(self.link, LinkState::Down | LinkState::Dialling { was_idle: false, .. })
+    }
+
+    pub(super) const fn is_dialling(&self) -> bool {
+        matches!(self.link, LinkState::Dialling { .. })
+    }
+
+    pub(super) fn urgent_dial_at(&self) -> Instant {
+        self.backoff.ready_at().min(self.dial_ended_at + URGENT_DIAL_PAUSE)
+    }
+
+    pub(super) const fn was_dialled_after(&self, dial: u64) -> bool {
+        self.ended_dials[0] > dial
+    }
+
+    /// Whether a dial has failed after that one, or two have given links that ended before they could be used.
+    pub(super) const fn has_failed_after(&self, dial: u64) -> bool {
+        let [last, previous] = self.ended_dials;
+        self.dial_error.is_some() && last > dial || previous > dial
+    }
+
+    /// A failed dial that no call has repeated in time says little about the present.
+    pub(super) fn forget_old_dial_error(&mut self, now: Instant) {
+        if self.link == LinkState::Down && now >= self.backoff.ready_at() + DIAL_OVERDUE {
+            self.dial_error = None;
+        }
+    }
+
+    pub(super) fn begin_dial(&mut self, now: Instant) -> (HostId, SocketAddr) {
+        self.link = LinkState::Dialling { since: now, was_idle: self.link == LinkState::Idle };
+        (self.id, self.addr)
+    }
+
+    pub(super) fn handle_dialled(
+        &mut self,
+        now: Instant,
+        dial: u64,
+        result: Result<(NodeId, Life), PoolError>,
+        rules: &Rules,
+    ) {
+        self.ended_dials = [dial, self.ended_dials[0]];
+        self.dial_ended_at = now;
+        // Only a call that succeeds resets the back-off, or a host that closes each link would be dialled in a loop.
+        self.backoff.note_failure(now);
+        match result {
+            Ok(process) => {
+                let is_new_process = self.process.as_ref() != Some(&process);
+                self.health.handle_connected(is_new_process, rules);
+                self.is_process_gone &= !is_new_process;
+                self.process = Some(process);
+                self.link = LinkState::Connected;
+                self.dial_error = None;
+                self.last_used = now;
+            }
+            Err(_) if rules.has(Loss::ClientAwaitsDeadHost) => self.link = LinkState::Idle,
+            Err(error) => {
+                self.dial_error = Some(error);
+                self.link = if self.is_unreachable() { LinkState::Down } else { LinkState::Idle };
+                if self.is_unreachable() {
+                    self.health.handle_failed_dial(now, rules);
+                }
+            }
+        }
+    }
+
+    pub(super) fn handle_link_end(&mut self, now: Instant, rules: &Rules) {
+        if self.link == LinkState::Connected {
+            let was_idle = now.since(self.last_used) >= rules.idle_timeout || rules.has(Loss::ClientAwaitsDeadHost);
+            self.link = if was_idle { LinkState::Idle } else { LinkState::Down };
+        }
+    }
+
+    /// A full pool is this side's limit, and not the host's fault.
+    pub(super) const fn is_unreachable(&self) -> bool {
+        matches!(self.dial_error, Some(PoolError::DialAt { .. }))
+    }
+
+    pub(super) fn reason(&self) -> Option<AvoidReason> {
+        match self.listing() {
+            Listing::Departed => Some(AvoidReason::Departed),
+            _ if self.is_unreachable() => Some(AvoidReason::Unreachable),
+            Listing::Unlisted => self.health.reason().or(Some(AvoidReason::Unlisted)),
+            Listing::Listed => self.health.reason(),
+        }
+    }
+
+    pub(super) fn failure(&self) -> HostFailure {
+        let addr = self.addr;
+        let silent =
+            || PoolError::DialAt { addr, source: Arc::new(DialError::Connect(ConnectError::NoAnswer { addr })) };
+        HostFailure {
+            limit: self.limit,
+            host: self.name.clone(),
+            addr,
+            source: self.dial_error.clone().unwrap_or_else(silent),
+        }
+    }
+
+    pub(super) fn report(&self, now: Instant) -> HostHealth {
+        HostHealth {
+            host: self.name.clone(),
+            addr: self.addr,
+            node: self.node().cloned(),
+            in_use: self.users,
+            failures: self.health.failures(),
+            avoided_for: self.health.avoided_for(now),
+            avoided_because: self.reason(),
+            dial_error: self.dial_error.is_some().then(|| self.failure().words()),
+            is_connected: self.link == LinkState::Connected,
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! The table's rules, with time moved by hand.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::*;
+use crate::client::config::{ConnectionConfig, Policy};
+use crate::pool::DialError;
+
+const MS: Duration = Duration::from_millis(1);
+const S: Duration = Duration::from_secs(1);
+
+/// A table whose host number N has port N and the node `nN`.
+struct Rig {
+    table: HostTable,
+    now: Instant,
+}
+
+fn member(number: u16) -> MemberHost {
+    MemberHost::new(format!("n{number}").parse().unwrap(), Life::new(1, 1), ([127, 0, 0, 1], number).into())
+}
+
+fn found(numbers: impl IntoIterator<Item = u16>) -> Found {
+    Found { addrs: numbers.into_iter().map(|n| (format!("db-{n}"), member(n).addr)).collect(), unanswered: Vec::new() }
+}
+
+impl Rig {
+    fn connected(hosts: u16) -> Self {
+        let mut config = ConnectionConfig::new([""]).with_policy(Policy::RoundRobin);
+        config.resolve_interval = Duration::MAX;
+        let table = HostTable::new(Instant::ORIGIN, config.rules(), Seed::new(7), found(1..=hosts));
+        let mut rig = Self { table, now: Instant::ORIGIN };
+        (1..=hosts).for_each(|number| rig.connect(number, 1));
+        rig.pass(S);
+        rig
+    }
+
+    fn pass(&mut self, time: Duration) {
+        self.now += time;
+    }
+
+    fn connect(&mut self, number: u16, life: u64) {
+        self.table.handle_dialled(self.now, HostId(number.into()), Ok((member(number).node, Life::new(life, 1))));
+    }
+
+    fn fail_dial(&mut self, number: u16) {
+        let addr = member(number).addr;
+        let source = Arc::new(DialError::Timeout { addr, timeout: S, silence: None });
+        self.table.handle_dialled(self.now, HostId(number.into()), Err(PoolError::DialAt { addr, source }));
+    }
+
+    /// Returns what ends the call.
+    fn begin(&mut self, number: u64) -> impl FnOnce(&mut Self, CallOutcome) + use<> {
+        let start = self.table.begin_call(self.now, HostId(number)).unwrap();
+        move |rig, outcome| rig.table.handle_outcome(rig.now, HostId(number), start, outcome)
+    }
+
+    fn call(&mut self, number: u64, outcome: CallOutcome) {
+        self.begin(number)(self, outcome);
+    }
+
+    /// The hosts that calls get without a wait, after attempts on those.
+    fn in_use_after(&mut self, tried: &[HostId]) -> Vec<u16> {
+        let choose = |_| {
+            let mut search = self.table.begin_search(self.now, None, tried);
+            let choice = self.table.choose(self.now, &mut search);
+            let Choice::Use(Chosen { host, addr, .. }) = choice else { panic!("{choice:?}") };
+            self.table.handle_returned(self.now, host);
+            addr.port()
+        };
+        BTreeSet::from_iter((0..100).map(choose)).into_iter().collect()
+    }
+
+    fn in_use(&mut self) -> Vec<u16> {
+        self.in_use_after(&[])
+    }
+
+    fn first(&self) -> HostHealth {
+        self.table.report(self.now).remove(0)
+    }
+}
+
+#[test]
+fn a_host_is_avoided_at_its_fifth_error_in_a_row_and_each_change_is_logged_once() {
+    let mut rig = Rig::connected(3);
+    for (fifth, in_use) in [(CallOutcome::Succeeded, &[1, 2, 3][..]), (CallOutcome::Failed, &[2, 3])] {
+        (0..4).for_each(|_| rig.call(1, CallOutcome::Failed));
+        assert_eq!(rig.in_use(), [1, 2, 3]);
+        rig.call(1, fifth);
+        assert_eq!(rig.in_use(), in_use);
+    }
+    rig.pass(S);
+    rig.call(1, CallOutcome::Failed);
+    rig.call(1, CallOutcome::Succeeded);
+    let logged = rig.table.take_outputs().into_iter().map(|output| match output {
+        Output::Changed(host) => host.avoided_because,
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(Vec::from_iter(logged), [Some(AvoidReason::Errors), None]);
+}
+
+#[test]
+fn each_failure_doubles_the_time_once_however_many_calls_it_ends() {
+    let mut rig = Rig::connected(2);
+    for seconds in [1, 2, 4, 8, 16, 32, 60, 60] {
+        for end in [rig.begin(1), rig.begin(1), rig.begin(1)] {
+            end(&mut rig, CallOutcome::LinkLost);
+        }
+        assert_eq!(rig.first().avoided_for, Some(seconds * S));
+        rig.pass(seconds * S);
+    }
+}
+
+#[test]
+fn a_host_on_trial_gets_one_call_but_a_long_one_does_not_hide_it() {
+    let mut rig = Rig::connected(2);
+    rig.call(1, CallOutcome::LinkLost);
+    rig.pass(S);
+    let _long = rig.begin(1);
+    assert_eq!(rig.in_use(), [2]);
+    rig.pass(S);
+    assert_eq!(rig.in_use(), [1, 2]);
+}
+
+#[test]
+fn calls_without_an_answer_count_only_if_the_host_has_served_no_other() {
+    for outcome in [CallOutcome::Abandoned, CallOutcome::TimedOut(300 * MS), CallOutcome::TimedOut(S)] {
+        for (has_served, reason) in [(true, None), (false, Some(AvoidReason::NoAnswer))] {
+            let mut rig = Rig::connected(2);
+            let polls = [1; 5].map(|host| rig.begin(host));
+            rig.call(if has_served { 1 } else { 2 }, CallOutcome::Succeeded);
+            let _later = rig.begin(1);
+            rig.pass(S);
+            polls.into_iter().for_each(|end| end(&mut rig, outcome));
+            assert_eq!(rig.first().avoided_because, reason, "{outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn calls_that_are_cancelled_at_once_do_not_count() {
+    let mut rig = Rig::connected(2);
+    (0..100).for_each(|_| rig.call(1, CallOutcome::Abandoned));
+    assert_eq!(rig.in_use(), [1, 2]);
+}
+
+#[test]
+fn hosts_that_have_all_failed_share_the_load_and_return_together_unless_marked() {
+    let mut rig = Rig::connected(3);
+    (1..=2).for_each(|host| rig.call(host, CallOutcome::TimedOut(S)));
+    rig.table.handle_marked(rig.now, &member(3).node);
+    assert_eq!(rig.in_use(), [1, 2, 3]);
+    rig.call(1, CallOutcome::Succeeded);
+    assert_eq!(rig.in_use(), [1, 2]);
+}
+
+#[test]
+fn a_handshake_restores_a_new_process_but_not_a_stuck_one() {
+    for (life, in_use) in [(1, &[2][..]), (2, &[1, 2])] {
+        let mut rig = Rig::connected(2);
+        rig.call(1, CallOutcome::TimedOut(S));
+        rig.connect(1, life);
+        assert_eq!(rig.in_use(), in_use);
+    }
+}
+
+#[test]
+fn a_host_without_its_link_is_dialled_while_calls_go_elsewhere_and_is_back_after_a_long_outage() {
+    let mut rig = Rig::connected(2);
+    rig.table.handle_link_end(rig.now, HostId(1));
+    for _ in 0..50 {
+        assert_eq!(rig.in_use(), [2]);
+        rig.fail_dial(1);
+        assert_eq!(rig.in_use(), [2]);
+        assert_eq!(rig.table.take_outputs().iter().filter(|output| matches!(output, Output::Dial(_))).count(), 1);
+        rig.pass(3 * S);
+    }
+    rig.connect(1, 1);
+    assert_eq!(rig.in_use(), [1, 2]);
+}
+
+#[test]
+fn retries_go_to_untried_hosts_without_errors_and_at_last_to_avoided_ones() {
+    let mut rig = Rig::connected(4);
+    rig.call(2, CallOutcome::Failed);
+    rig.call(4, CallOutcome::LinkLost);
+    assert_eq!(rig.in_use_after(&[1].map(HostId)), [3]);
+    assert_eq!(rig.in_use_after(&[1, 3].map(HostId)), [2]);
+    assert_eq!(rig.in_use_after(&[1, 3, 2].map(HostId)), [4]);
+}
+
+#[test]
+fn an_unreachable_host_gives_its_place_in_the_subset_to_another_and_gets_it_back() {
+    let mut rig = Rig::connected(80);
+    rig.table.rules.places = 50;
+    rig.table.choose_subset();
+    let before = rig.in_use();
+    rig.fail_dial(before[0]);
+    let after = rig.in_use();
+    assert_eq!((before.len(), after.len()), (50, 50));
+    assert_eq!(Vec::from_iter(before.iter().filter(|host| !after.contains(host))), [&before[0]]);
+    rig.pass(30 * S);
+    rig.table.handle_looked_up(rig.now, found(1..=80));
+    assert_eq!(rig.in_use(), before[1..]);
+    assert!(rig.table.host(HostId(before[0].into())).unwrap().is_dialling());
+}
+
+#[test]
+fn members_come_before_configured_addresses_and_those_before_departed_ones() {
+    let mut rig = Rig::connected(3);
+    rig.table.handle_members(rig.now, &[member(1), member(2)]);
+    assert_eq!(rig.in_use(), [1, 2]);
+    rig.table.handle_members(rig.now, &[member(1)]);
+    assert!(rig.table.should_leave(rig.now, HostId(2)) && !rig.table.should_leave(rig.now, HostId(3)));
+    for host in [1, 3, 2] {
+        assert_eq!(rig.in_use(), [host]);
+        rig.call(host.into(), CallOutcome::LinkLost);
+    }
+    assert!(!rig.table.should_leave(rig.now, HostId(2)), "no host is better");
+}
+
+#[test]
+fn only_the_last_departed_hosts_are_kept() {
+    let mut rig = Rig::connected(1);
+    (2..100).for_each(|number| rig.table.handle_members(rig.now, &[member(number)]));
+    let kept = Vec::from_iter(rig.table.report(rig.now).iter().map(|host| host.addr.port()));
+    assert_eq!(kept, Vec::from_iter([1].into_iter().chain(83..100)));
+}
+
+#[test]
+fn a_name_that_cannot_be_looked_up_keeps_its_address() {
+    let mut rig = Rig::connected(3);
+    rig.table.handle_looked_up(rig.now, Found { unanswered: vec!["db-2".to_owned()], ..found([9]) });
+    rig.table.handle_looked_up(rig.now, Found::default());
+    assert_eq!(Vec::from_iter(rig.table.report(rig.now).iter().map(|host| host.addr.port())), [2, 9]);
+}

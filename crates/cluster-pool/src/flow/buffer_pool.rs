@@ -1,0 +1,111 @@
+//! The buffers of long requests and replies, used again while a link has more of them under way.
+//!
+//! An allocator gives such buffers back to the kernel, and fresh pages cost as much as receiving into them.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use bytes::{Bytes, BytesMut};
+
+/// A sender's default share of the receiver's memory.
+const KEPT_MAX: usize = 32 << 20;
+
+/// A link's way to its [`Spares`]. It does not keep them: they go with the last request.
+#[derive(Debug, Default)]
+pub(crate) struct SparesSlot(Mutex<Weak<Spares>>);
+
+impl SparesSlot {
+    pub(crate) fn get(&self) -> Arc<Spares> {
+        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        slot.upgrade().unwrap_or_else(|| {
+            let spares = Arc::default();
+            *slot = Arc::downgrade(&spares);
+            spares
+        })
+    }
+}
+
+/// Empty buffers, the latest last.
+#[derive(Debug, Default)]
+pub(crate) struct Spares(Mutex<VecDeque<BytesMut>>);
+
+impl Spares {
+    /// A buffer for `len` bytes, and at most a quarter more: limits count a body by its length.
+    pub(crate) fn take(&self, len: usize) -> Option<BytesMut> {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let fitting = kept.iter().rposition(|buffer| (len..=len + len / 4).contains(&buffer.capacity()))?;
+        kept.remove(fitting)
+    }
+
+    /// The bytes of a buffer that comes back here, unless no other request could use it.
+    pub(crate) fn lend(self: &Arc<Self>, buffer: BytesMut) -> Bytes {
+        if Arc::strong_count(self) == 1 {
+            return buffer.freeze();
+        }
+        Bytes::from_owner(Lent { buffer, spares: Arc::downgrade(self) })
+    }
+}
+
+struct Lent {
+    buffer: BytesMut,
+    spares: Weak<Spares>,
+}
+
+impl AsRef<[u8]> for Lent {
+    fn as_ref(&self) -> &[u8] {
+        &self.buffer
+    }
+}
+
+impl Drop for Lent {
+    fn drop(&mut self) {
+        let Some(spares) = self.spares.upgrade() else { return };
+        self.buffer.clear();
+        let mut kept = spares.0.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.push_back(std::mem::take(&mut self.buffer));
+        while kept.iter().map(BytesMut::capacity).sum::<usize>() > KEPT_MAX {
+            kept.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::frame::{FrameBuffer, frame_of};
+
+    const MIB: usize = 1 << 20;
+
+    async fn read(slot: &SparesSlot, body: &[u8]) -> Bytes {
+        let wire = frame_of(1, &[body]);
+        FrameBuffer::reusing(slot.get()).next(&mut &wire[..], MIB, None).await.unwrap().unwrap().1
+    }
+
+    #[tokio::test]
+    async fn a_long_frame_is_read_into_the_buffer_of_a_dropped_one_and_shows_nothing_of_it() {
+        let slot = SparesSlot::default();
+        let other_request = slot.get();
+        let kept = || other_request.0.lock().unwrap().len();
+        drop(read(&slot, &vec![1; MIB]).await);
+        assert_eq!(kept(), 1);
+        let _too_short = read(&slot, &vec![2; MIB / 2]).await;
+        assert_eq!(kept(), 1);
+        let body = vec![3; MIB - 1_000];
+        let second = read(&slot, &body).await;
+        assert!(second == body);
+        assert_eq!(kept(), 0);
+    }
+
+    #[test]
+    fn spares_are_bounded_and_go_with_the_last_request() {
+        let slot = SparesSlot::default();
+        let requests = [slot.get(), slot.get()];
+        let lend = || requests[0].lend(BytesMut::with_capacity(MIB));
+        (0..40).for_each(|_| drop(lend()));
+        assert_eq!(std::iter::from_fn(|| requests[0].take(MIB)).count(), 32);
+        drop(lend());
+        let _held_by_the_application = lend();
+        drop(requests);
+        assert_eq!(slot.get().take(MIB), None);
+    }
+}

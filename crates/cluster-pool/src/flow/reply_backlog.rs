@@ -1,0 +1,99 @@
+//! The replies that wait to be sent on one link. While a channel has many, none of its handlers begins: it would only
+//! make more. This wait cannot be circular, because a reply needs nothing but the path and its reader.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::Notify;
+
+use crate::message::Channel;
+
+/// The weight at which a channel's handlers wait.
+const WEIGHT_MAX: usize = 64 << 20;
+
+/// A reply above a mebibyte counts less than its length, so that a few unread ones do not stop their channel.
+fn weight_of(len: usize) -> usize {
+    len.min(1 << 20).max(len / 4)
+}
+
+/// The unsent replies of a link.
+#[derive(Debug, Default)]
+pub(crate) struct ReplyBacklog {
+    bytes: AtomicUsize,
+    channels: Mutex<BTreeMap<Channel, Backlog>>,
+}
+
+#[derive(Debug, Default)]
+struct Backlog {
+    weight: usize,
+    shrunk: Arc<Notify>,
+}
+
+impl ReplyBacklog {
+    fn channels(&self) -> MutexGuard<'_, BTreeMap<Channel, Backlog>> {
+        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether any channel can have so many that its handlers wait.
+    pub(crate) fn is_large(&self) -> bool {
+        self.bytes.load(Ordering::Acquire) >= WEIGHT_MAX
+    }
+
+    pub(crate) fn is_full(&self, channel: Channel) -> bool {
+        self.is_large() && self.full(channel).is_some()
+    }
+
+    fn full(&self, channel: Channel) -> Option<Arc<Notify>> {
+        let channels = self.channels();
+        channels.get(&channel).filter(|backlog| backlog.weight >= WEIGHT_MAX).map(|backlog| Arc::clone(&backlog.shrunk))
+    }
+
+    /// Waits until a handler of the channel may begin.
+    pub(crate) async fn room(&self, channel: Channel) {
+        while let Some(shrunk) = self.full(channel) {
+            let mut notified = pin!(shrunk.notified());
+            notified.as_mut().enable();
+            if self.full(channel).is_some_and(|still| Arc::ptr_eq(&still, &shrunk)) {
+                notified.await;
+            }
+        }
+    }
+
+    /// Counts a reply until the result is dropped.
+    pub(crate) fn add(&self, channel: Channel, len: usize) -> Unsent<'_> {
+        self.bytes.fetch_add(len, Ordering::AcqRel);
+        self.channels().entry(channel).or_default().weight += weight_of(len);
+        Unsent { all: self, channel, len }
+    }
+}
+
+/// A reply that its requester does not have yet.
+#[derive(Debug)]
+pub(crate) struct Unsent<'a> {
+    all: &'a ReplyBacklog,
+    channel: Channel,
+    len: usize,
+}
+
+impl Drop for Unsent<'_> {
+    fn drop(&mut self) {
+        self.all.bytes.fetch_sub(self.len, Ordering::AcqRel);
+        let mut channels = self.all.channels();
+        let Some(backlog) = channels.get_mut(&self.channel) else { return };
+        backlog.weight -= weight_of(self.len);
+        let weight = backlog.weight;
+        let shrunk = Arc::clone(&backlog.shrunk);
+        if weight == 0 {
+            channels.remove(&self.channel);
+        }
+        drop(channels);
+        // One for one, while that keeps the path busy: handlers that await something would otherwise all begin at once.
+        if weight < WEIGHT_MAX / 2 {
+            shrunk.notify_waiters();
+        } else if weight < WEIGHT_MAX {
+            shrunk.notify_one();
+        }
+    }
+}

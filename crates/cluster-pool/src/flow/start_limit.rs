@@ -1,0 +1,28 @@
+//! Limits the handlers that have a task and have not begun. A burst would otherwise fill the runtime's queue, where
+//! packets and other channels would wait behind it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::message::Channel;
+
+/// Enough to keep a thread busy until the next ones are spawned.
+const PER_THREAD: usize = 8;
+
+/// The permits of one sender, for each channel that has a handler.
+#[derive(Debug, Default)]
+pub(crate) struct Starts(Mutex<BTreeMap<Channel, Arc<Semaphore>>>);
+
+impl Starts {
+    pub(crate) async fn acquire(&self, channel: Channel) -> OwnedSemaphorePermit {
+        let new = || Arc::new(Semaphore::new(PER_THREAD * Handle::current().metrics().num_workers()));
+        let permit =
+            Arc::clone(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(channel).or_insert_with(new))
+                .acquire_owned();
+        // Out of its task's budget, a caller would not join the line, and later ones would overtake it.
+        tokio::task::unconstrained(permit).await.expect("nobody closes it")
+    }
+}

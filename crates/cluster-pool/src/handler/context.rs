@@ -1,0 +1,292 @@
+//! What a handler knows besides the message itself: the sender, the deadline and the headers.
+//!
+//! Calls that the handler makes pick the context up by themselves: a request made while another one is handled has no
+//! later deadline than that one, and belongs to the same trace.
+
+mod for_tests;
+
+use std::any::Any;
+use std::fmt;
+use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::time::Duration;
+
+use cluster_types::NodeId;
+use tokio::time::Instant as Moment;
+use tokio_util::sync::CancellationToken;
+
+use crate::flow::handler_lock::Turn;
+use crate::link::Link;
+use crate::message::{Channel, Headers, TRACE, TraceParent, spans};
+
+tokio::task_local! {
+    static CURRENT: Context;
+}
+
+/// The owner of the router, for its handlers.
+pub(crate) type Owner = Option<Arc<dyn Any + Send + Sync>>;
+
+/// What a handler knows about the message, request or stream it was given. Cheap to clone; clones share everything.
+#[derive(Clone)]
+pub struct Context(Arc<Inner>);
+
+/// Where it came from.
+#[derive(Clone)]
+pub(crate) enum Origin {
+    Link(Link),
+    /// From this node itself. The token is cancelled when open streams are to end soon.
+    Own(CancellationToken),
+}
+
+/// What a handler was given.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Work {
+    Message,
+    Request,
+    Stream,
+}
+
+struct Inner {
+    work: OnceLock<Work>,
+    node: NodeId,
+    from: Origin,
+    channel: Channel,
+    headers: Headers,
+    deadline: Option<Moment>,
+    /// Whether the calls that the handler makes may go on after the deadline.
+    is_detached: AtomicBool,
+    /// Whether it holds room in the node's queue to itself.
+    is_queued_here: AtomicBool,
+    /// Set if it keeps the other messages without a key in that queue waiting.
+    turn: OnceLock<Weak<Turn>>,
+    owner: Owner,
+    /// Locked for a single look.
+    end: Mutex<End>,
+}
+
+/// Whether the handler is still wanted, and the token to cancel once it is not.
+enum End {
+    NotYet(Option<CancellationToken>),
+    Over,
+}
+
+impl Context {
+    pub(crate) fn new(
+        (node, from): (&NodeId, Origin),
+        channel: Channel,
+        headers: Headers,
+        deadline: Option<Moment>,
+        owner: &Owner,
+    ) -> Self {
+        let (node, owner, end) = (node.clone(), owner.clone(), Mutex::new(End::NotYet(None)));
+        let is_detached = AtomicBool::new(false);
+        Self(Arc::new(Inner {
+            work: OnceLock::new(),
+            node,
+            from,
+            channel,
+            headers,
+            deadline,
+            is_detached,
+            is_queued_here: AtomicBool::new(false),
+            turn: OnceLock::new(),
+            owner,
+            end,
+        }))
+    }
+
+    /// The sender, by its certificate.
+    #[must_use]
+    pub fn node(&self) -> &NodeId {
+        &self.0.node
+    }
+
+    /// The link it came on, or `None` if the node sent it to itself.
+    #[must_use]
+    pub fn link(&self) -> Option<&Link> {
+        match &self.0.from {
+            Origin::Link(link) => Some(link),
+            Origin::Own(_) => None,
+        }
+    }
+
+    /// The channel it was sent to.
+    #[must_use]
+    pub fn channel(&self) -> Channel {
+        self.0.channel
+    }
+
+    /// The headers it came with.
+    #[must_use]
+    pub fn headers(&self) -> &Headers {
+        &self.0.headers
+    }
+
+    /// When the caller stops waiting. `None` for a message, which has no waiting caller, and for a stream without a
+    /// deadline.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Moment> {
+        self.0.deadline
+    }
+
+    /// How much longer the caller waits.
+    #[must_use]
+    pub fn time_left(&self) -> Option<Duration> {
+        self.0.deadline.map(|deadline| deadline.saturating_duration_since(Moment::now()))
+    }
+
+    /// The trace it belongs to, from its `traceparent` header. `None` if there is no such header or it is invalid.
+    #[must_use]
+    pub fn trace(&self) -> Option<TraceParent> {
+        self.0.headers.trace().ok().flatten()
+    }
+
+    /// Cancelled as soon as the handler is no longer wanted: the caller has given up, the deadline has passed, the link
+    /// has ended, or the handler has returned. The handler itself is dropped then; the token is for tasks that it has
+    /// spawned.
+    ///
+    /// To name its type, depend on `tokio-util`.
+    #[must_use]
+    pub fn cancellation(&self) -> CancellationToken {
+        match &mut *self.0.end.lock().unwrap_or_else(PoisonError::into_inner) {
+            End::NotYet(token) => token.get_or_insert_default().clone(),
+            End::Over => {
+                let over = CancellationToken::new();
+                over.cancel();
+                over
+            }
+        }
+    }
+
+    /// Waits until the link is about to end, as in a shutdown. A handler with an endless stream should send its last
+    /// item then. Streams that are still open when the shutdown's time is up are aborted.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn winding_down(&self) {
+        match &self.0.from {
+            Origin::Link(link) => link.winding_down().await,
+            Origin::Own(winding_down) => winding_down.cancelled().await,
+        }
+    }
+
+    /// The value that the [router was given](crate::Router::owned_by) for its handlers, if it is a `T`.
+    #[must_use]
+    pub fn owner<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
+        self.0.owner.clone()?.downcast().ok()
+    }
+
+    /// The context of the handler that is running here. `None` outside a handler, and in tasks that a handler has
+    /// spawned without [`run`](Self::run).
+    #[must_use]
+    pub fn current() -> Option<Self> {
+        CURRENT.try_with(Self::clone).ok()
+    }
+
+    /// Runs a future as part of the handler: for spawned tasks that belong to the same request.
+    pub async fn run<F: Future>(self, future: F) -> F::Output {
+        CURRENT.scope(self, future).await
+    }
+
+    /// Stops passing the deadline on to the handler's own calls, for a handler that outlives its caller.
+    #[doc(hidden)]
+    pub fn detach_deadline(&self) {
+        self.0.is_detached.store(true, Ordering::Relaxed);
+    }
+
+    fn inherited_deadline(&self) -> Option<Moment> {
+        if self.0.is_detached.load(Ordering::Relaxed) { None } else { self.0.deadline }
+    }
+
+    pub(crate) fn note_queued_here(&self) {
+        self.0.is_queued_here.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_queued_here(&self) -> bool {
+        self.0.is_queued_here.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_turn(&self, turn: &Arc<Turn>) {
+        self.0.turn.get_or_init(|| Arc::downgrade(turn));
+    }
+
+    /// Marks the handler as begun, and as over when the result is dropped.
+    pub(crate) fn begin(&self, work: Work) -> Ending {
+        self.0.work.get_or_init(|| work);
+        Ending(self.clone())
+    }
+}
+
+impl fmt::Debug for Context {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Inner { node, channel, headers, .. } = &*self.0;
+        f.debug_struct("Context")
+            .field("node", node)
+            .field("channel", channel)
+            .field("headers", headers)
+            .field("time_left", &self.time_left())
+            .finish_non_exhaustive()
+    }
+}
+
+/// When this is dropped, the handler is no longer wanted.
+pub(crate) struct Ending(Context);
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        let end = std::mem::replace(&mut *self.0.0.end.lock().unwrap_or_else(PoisonError::into_inner), End::Over);
+        if let End::NotYet(Some(token)) = end {
+            token.cancel();
+        }
+    }
+}
+
+/// What the handler that runs here was given. A task that a handler has spawned cannot be told from any other.
+pub(crate) fn work_here() -> Option<Work> {
+    CURRENT.try_with(|context| context.0.work.get().copied()).ok().flatten()
+}
+
+/// The turn of the handler that runs here, if it has a message without a key from its own node.
+pub(crate) fn turn_here() -> Option<Weak<Turn>> {
+    CURRENT.try_with(|context| context.0.turn.get().cloned()).ok().flatten()
+}
+
+/// The deadline of a request made here: no later than that of the request being handled.
+pub(crate) fn deadline_here(deadline: Moment) -> Moment {
+    end_here(Some(deadline)).unwrap_or(deadline)
+}
+
+/// The deadline that a request gets if it is made here and now.
+#[doc(hidden)]
+#[must_use]
+pub fn deadline_after(now: Moment, timeout: Duration) -> Moment {
+    deadline_here(crate::sync::deadline::after(now, timeout))
+}
+
+/// The same as [`deadline_here`] for a call that needs no deadline.
+pub(crate) fn end_here(deadline: Option<Moment>) -> Option<Moment> {
+    let of_handler = CURRENT.try_with(Context::inherited_deadline).ok().flatten();
+    deadline.into_iter().chain(of_handler).min()
+}
+
+/// Adds the current trace to the headers, unless they name one already: from the entered span, or else from the request
+/// being handled. If the headers have no room for it, the trace ends here.
+pub(crate) fn trace_here(headers: &mut Headers) {
+    if headers.get(TRACE[0]).is_some() {
+        return;
+    }
+    let of_handler = |context: &Context| Some((context.trace()?, spans::trace_state(context.headers())));
+    let (parent, state) = match (spans::place(), CURRENT.try_with(of_handler).ok().flatten()) {
+        // OpenTelemetry drops a state that it cannot parse; other vendors may still want it.
+        (Some((span, own)), Some((request, state))) if own.is_empty() && span.trace_id == request.trace_id => {
+            (span, state)
+        }
+        (Some(trace), _) | (None, Some(trace)) => trace,
+        (None, None) => return,
+    };
+    if headers.append(TRACE[0], parent.to_string()).is_ok() && !state.is_empty() {
+        // The W3C recommendation allows `tracestate` to be dropped if there is no room for it.
+        let _ = headers.append(TRACE[1], state);
+    }
+}

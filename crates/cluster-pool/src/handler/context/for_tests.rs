@@ -1,0 +1,39 @@
+//! Constructors of what a handler is given and what a caller gets back, so that a unit test needs no link.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_types::{Life, NodeId};
+use tokio::time::Instant as Moment;
+use tokio_util::sync::CancellationToken;
+
+use super::{Context, Origin};
+use crate::message::{Channel, Headers, Outcome, Priority, Receipt, Received};
+use crate::sync::deadline::after;
+
+impl Context {
+    /// A context for a test that calls a handler directly, as if `from` had called and waited for `timeout`.
+    ///
+    /// It has no link and no owner, never winds down, and its [`cancellation`](Self::cancellation) is left to the test.
+    /// To run handlers through their router, use [`Own`](crate::Own).
+    #[must_use]
+    pub fn for_test(from: &NodeId, channel: Channel, headers: Headers, timeout: Option<Duration>) -> Self {
+        let deadline = timeout.map(|timeout| after(Moment::now(), timeout));
+        Self::new((from, Origin::Own(CancellationToken::new())), channel, headers, deadline, &None)
+    }
+}
+
+impl Received {
+    /// A message from this life of a peer, without headers and of the default priority, for a test of a handler.
+    pub fn new(life: Life, channel: Channel, body: impl Into<Bytes>) -> Self {
+        Self { channel, headers: Headers::new(), body: body.into(), priority: Priority::default(), life }
+    }
+}
+
+impl Receipt {
+    /// A receipt without a reason, for a mock to return.
+    #[must_use]
+    pub const fn new(outcome: Outcome) -> Self {
+        Self { outcome, reason: None }
+    }
+}

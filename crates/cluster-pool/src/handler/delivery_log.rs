@@ -1,0 +1,327 @@
+//! A receiver's record of one sender's messages of one priority: which have arrived, and their outcomes. It outlives
+//! the link that they arrived on. If the sender repeats a message on the next link, it is recognised, and the sender
+//! learns the outcome that it missed.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::{Bytes, BytesMut};
+use cluster_transport::transport::CloseCode;
+use tokio::sync::Notify;
+
+use crate::message::Detail;
+use crate::wire;
+
+/// How many outcomes other than a normal delivery are remembered. A sender repeats only what was in flight on one link,
+/// which is less.
+const ODD_MAX: usize = 1_024;
+
+/// Bytes of unreported reasons and replies, beyond which only the outcomes are kept.
+const DETAILS_MAX: usize = 32 << 20;
+
+/// Bytes of short replies that fill a report. It takes one long one besides.
+const REPORT_LEN: usize = 64 << 10;
+
+pub(crate) const fn is_long_detail(detail: &[u8]) -> bool {
+    detail.len() > REPORT_LEN
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The highest number accepted so far.
+    taken: u64,
+    /// The accepted messages that still wait for the application.
+    waiting: BTreeSet<u64>,
+    /// The outcomes of messages that were not delivered.
+    odd: BTreeMap<u64, CloseCode>,
+    /// Some outcomes up to this number have been forgotten.
+    forgotten: u64,
+    /// The outcomes to report.
+    settled: VecDeque<(u64, CloseCode)>,
+    /// The frames with their reasons and replies.
+    details: BytesMut,
+    /// The bytes of short and of long replies among them.
+    staged: [usize; 2],
+    /// The number of lanes so far. The latest one reports the outcomes.
+    lanes: u64,
+    /// The sender seems gone, so no replies are kept for its next lane.
+    is_abandoned: bool,
+}
+
+impl State {
+    fn take_details(&mut self) -> BytesMut {
+        self.staged = [0; 2];
+        std::mem::take(&mut self.details)
+    }
+
+    fn settle(&mut self, number: u64, code: CloseCode) {
+        self.taken = self.taken.max(number);
+        self.waiting.remove(&number);
+        if code != CloseCode::DONE {
+            self.odd.insert(number, code);
+            if self.odd.len() > ODD_MAX
+                && let Some((number, _)) = self.odd.pop_first()
+            {
+                self.forgotten = self.forgotten.max(number);
+            }
+        }
+        self.settled.push_back((number, code));
+    }
+}
+
+/// The messages accepted, and the outcomes to report.
+#[derive(Debug, Default)]
+pub(crate) struct Settling {
+    /// Locked for a few lines at a time.
+    state: Mutex<State>,
+    some: Notify,
+    /// Notified when a lane has taken outcomes to report.
+    reported: Notify,
+}
+
+impl Settling {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether a message that has arrived is new. If it is not, its sender is told the outcome again, as soon
+    /// as it is known.
+    pub(crate) fn is_new(&self, number: u64) -> bool {
+        let mut state = self.state();
+        if number > state.taken {
+            return true;
+        }
+        cluster_sites::reachable!(crate::sites::RECOGNISED);
+        if !state.waiting.contains(&number) {
+            // For the oldest messages, it is no longer known whether they were delivered.
+            let otherwise = if number <= state.forgotten { CloseCode::FAILED } else { CloseCode::DONE };
+            let code = state.odd.get(&number).copied().unwrap_or(otherwise);
+            state.settled.push_back((number, code));
+            drop(state);
+            self.some.notify_waiters();
+        }
+        false
+    }
+
+    /// Begins a lane for these messages: from now on only this lane reports outcomes.
+    pub(crate) fn begin_lane(&self) -> u64 {
+        let mut state = self.state();
+        state.lanes += 1;
+        state.is_abandoned = false;
+        let lane = state.lanes;
+        drop(state);
+        self.some.notify_waiters();
+        lane
+    }
+
+    /// Keeps only outcomes for the next lane.
+    pub(crate) fn abandon(&self) {
+        self.state().is_abandoned = true;
+    }
+
+    /// Notes that no lane reports any more.
+    pub(crate) fn end_lanes(&self) {
+        let mut state = self.state();
+        if state.is_abandoned {
+            drop(state.take_details());
+        }
+    }
+
+    /// Accepts a message, which is now on its way to the application. If the guard is dropped before the message has
+    /// [arrived](Entering::arrived), the application has not seen it, and the sender may repeat it.
+    pub(crate) fn enter(&self, number: u64) -> Entering<'_> {
+        let mut state = self.state();
+        state.taken = number;
+        state.waiting.insert(number);
+        Entering { settling: self, number, is_there: false }
+    }
+
+    /// Marks the start of a handler. If the guard is dropped before the handler has [ended](Handling::ended), it is
+    /// unknown what the handler did.
+    pub(crate) const fn handle(&self, number: u64) -> Handling<'_> {
+        Handling { settling: self, number, code: CloseCode::FAILED }
+    }
+
+    /// Records the outcome of a message, which is then reported to its sender.
+    pub(crate) fn settle(&self, number: u64, code: CloseCode) {
+        self.state().settle(number, code);
+        self.some.notify_waiters();
+    }
+
+    /// Waits until this lane has outcomes to report; `false` if another lane reports them now.
+    pub(crate) async fn some(&self, lane: u64) -> bool {
+        loop {
+            let mut some = std::pin::pin!(self.some.notified());
+            some.as_mut().enable();
+            {
+                let state = self.state();
+                if state.lanes != lane {
+                    return false;
+                }
+                if !state.settled.is_empty() {
+                    return true;
+                }
+            }
+            some.await;
+        }
+    }
+
+    /// Records the reason or the reply for a message that is about to be settled.
+    pub(crate) fn explain(&self, number: u64, code: CloseCode, detail: &[u8]) {
+        let State { details, is_abandoned, .. } = &mut *self.state();
+        // They pile up only while there is no lane to report them.
+        if details.len() < DETAILS_MAX && !*is_abandoned {
+            wire::keyed::detail(details, number, code, detail);
+        }
+    }
+
+    /// Like [`explain`](Self::explain), but drops nothing: it waits until the next report has room for it.
+    pub(crate) async fn explain_when_next(&self, number: u64, code: CloseCode, detail: &[u8]) {
+        let class = usize::from(is_long_detail(detail));
+        let stage = |state: &mut State| {
+            state.staged[class] += detail.len();
+            wire::keyed::detail(&mut state.details, number, code, detail);
+        };
+        self.when(|state| state.staged[class] < REPORT_LEN, stage).await;
+    }
+
+    /// Waits until fewer than `max` outcomes are unreported.
+    pub(crate) async fn unreported_below(&self, max: usize) {
+        self.when(|state| state.settled.len() < max, |_| {}).await;
+    }
+
+    async fn when(&self, has_room: impl Fn(&State) -> bool, change: impl FnOnce(&mut State)) {
+        loop {
+            let reported = self.reported.notified();
+            {
+                let mut state = self.state();
+                if has_room(&state) {
+                    return change(&mut state);
+                }
+            }
+            reported.await;
+        }
+    }
+
+    /// Takes up to `max` outcomes to report. Returns their number, and the frames to write.
+    pub(crate) fn report(&self, max: usize) -> (usize, Bytes) {
+        // The outcomes first, so that none is taken without its detail.
+        let settled = self.take(max);
+        let mut frames = self.state().take_details();
+        frames.extend_from_slice(&wire::settled(&settled));
+        self.reported.notify_waiters();
+        (settled.len(), frames.freeze())
+    }
+
+    fn take(&self, max: usize) -> Vec<(u64, CloseCode)> {
+        let settled = &mut self.state().settled;
+        let taken = settled.len().min(max);
+        settled.drain(..taken).collect()
+    }
+}
+
+/// A message on its way to the application.
+#[derive(Debug)]
+pub(crate) struct Entering<'a> {
+    settling: &'a Settling,
+    number: u64,
+    is_there: bool,
+}
+
+impl Entering<'_> {
+    pub(crate) fn arrived(mut self) {
+        self.is_there = true;
+    }
+}
+
+impl Drop for Entering<'_> {
+    fn drop(&mut self) {
+        if !self.is_there {
+            let mut state = self.settling.state();
+            state.waiting.remove(&self.number);
+            if state.taken == self.number {
+                state.taken -= 1;
+            }
+        }
+    }
+}
+
+/// A message that is being handled.
+#[derive(Debug)]
+pub(crate) struct Handling<'a> {
+    settling: &'a Settling,
+    number: u64,
+    code: CloseCode,
+}
+
+impl Handling<'_> {
+    pub(crate) const fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// Leaves the outcome to whoever has the message now.
+    pub(crate) const fn pass_on(self) {
+        std::mem::forget(self);
+    }
+
+    /// For a message whose detail has been recorded.
+    pub(crate) fn explained(mut self, code: CloseCode) {
+        self.code = code;
+    }
+
+    /// Without a detail, the message was taken.
+    pub(crate) fn ended(mut self, detail: Detail) {
+        self.code = CloseCode::DONE;
+        if let Some((code, detail)) = detail.as_deref() {
+            self.settling.explain(self.number, *code, detail);
+            self.code = *code;
+        }
+    }
+}
+
+impl Drop for Handling<'_> {
+    fn drop(&mut self) {
+        self.settling.settle(self.number, self.code);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duplicate_message_is_recognised_and_its_outcome_is_resent_once_known() {
+        let settling = Settling::default();
+        assert!(settling.is_new(5), "numbers begin anywhere");
+        settling.settle(5, CloseCode::DONE);
+        settling.settle(6, CloseCode::FAILED);
+        settling.enter(7).arrived();
+        assert_eq!(settling.take(10), [(5, CloseCode::DONE), (6, CloseCode::FAILED)]);
+        // The link ends, and the messages are repeated.
+        assert_eq!([5, 6, 7, 8].map(|number| settling.is_new(number)), [false, false, false, true]);
+        assert_eq!(
+            settling.take(10),
+            [(5, CloseCode::DONE), (6, CloseCode::FAILED)],
+            "the application has not taken it yet"
+        );
+        settling.settle(7, CloseCode::DONE);
+        assert_eq!(settling.take(10), [(7, CloseCode::DONE)]);
+        // There was no room for it, so its sender may try again.
+        drop(settling.enter(8));
+        assert!(settling.is_new(8));
+        // Its handler ended with the runtime that it ran on.
+        drop(settling.handle(8));
+        assert!(!settling.is_new(8));
+        assert_eq!(settling.take(1), [(8, CloseCode::FAILED)]);
+    }
+
+    #[tokio::test]
+    async fn the_last_lane_tells() {
+        let settling = Settling::default();
+        let first = settling.begin_lane();
+        let (told, second) = tokio::join!(settling.some(first), async { settling.begin_lane() });
+        assert!(!told, "another one has begun");
+        let (told, ()) = tokio::join!(settling.some(second), async { settling.settle(1, CloseCode::DONE) });
+        assert!(told && !settling.some(first).await);
+    }
+}

@@ -1,0 +1,162 @@
+//! Where a handler runs: in the task of its lane, or in a task of its own.
+//!
+//! A task costs more than a handler that answers from memory. But the handlers within a lane's task share one thread.
+//! So a channel begins with tasks, and does without them only while its handlers yield promptly.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::unconstrained;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument;
+
+use super::threads::{LONG_POLL, Threads};
+
+/// A poll that takes this long is worth another thread.
+const SLOW_POLL: Duration = Duration::from_micros(100);
+
+/// About what a task costs. A slow poll pays for as many as take the same time.
+const TASK_COST: Duration = Duration::from_micros(4);
+
+/// How many handlers of a new channel get tasks.
+const TASKS_AT_FIRST: u32 = 256;
+
+/// The reason given if a handler's task ends without a result.
+pub(crate) const RUNTIME_ENDED: &str = "the runtime of the handler has ended";
+
+/// Where the handlers of one channel run.
+#[derive(Debug)]
+pub(crate) struct Placement {
+    /// How many of the next ones get tasks.
+    tasks: AtomicU32,
+    threads: Arc<Threads>,
+}
+
+impl Placement {
+    pub(crate) fn new() -> Self {
+        Self { tasks: AtomicU32::new(TASKS_AT_FIRST), threads: Arc::default() }
+    }
+
+    pub(crate) fn threads(&self) -> Arc<Threads> {
+        Arc::clone(&self.threads)
+    }
+
+    pub(crate) fn note_poll(&self, took: Duration) {
+        if took >= LONG_POLL {
+            self.threads.note_long_poll();
+        }
+        if took >= SLOW_POLL {
+            self.tasks.fetch_max(took.div_duration_f32(TASK_COST) as u32, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn note_return(&self, longest_poll: Duration) {
+        if longest_poll < LONG_POLL {
+            self.threads.note_quick_handler();
+        }
+    }
+
+    /// Decides for the next handler.
+    pub(crate) fn takes_task(&self) -> bool {
+        let has_task =
+            self.tasks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
+        // A burst can use up the tasks before its first handler has shown how long it takes.
+        (has_task || self.threads.expects_long_poll()) && has_threads()
+    }
+}
+
+/// Whether another task could run at the same time as this one. With one worker, it does during `block_in_place`.
+pub(crate) fn has_threads() -> bool {
+    Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread
+}
+
+/// Runs a future in a task, which is aborted if the result is dropped. Returns `None` if the runtime ends first.
+///
+/// `start` is held until the future first waits, or else until the caller has its result.
+pub(crate) async fn in_task<T: Send + 'static>(
+    start: Option<OwnedSemaphorePermit>,
+    threads: Option<Arc<Threads>>,
+    work: impl Future<Output = T> + Send + 'static,
+) -> Option<T> {
+    let task = async move {
+        let mut work = pin!(work);
+        if let Poll::Ready(result) = begin(work.as_mut(), threads.as_deref()).await {
+            return (result, start);
+        }
+        drop(start);
+        loop {
+            until_woken().await;
+            if let Poll::Ready(result) = resume(work.as_mut(), threads.as_deref()).await {
+                return (result, None);
+            }
+        }
+    };
+    let task = AbortOnDropHandle::new(Handle::current().spawn(task.in_current_span()));
+    unconstrained(task).await.ok().map(|(result, _start)| result)
+}
+
+/// Makes a handler's first poll, the only one that may wait for a permit.
+async fn begin<F: Future>(work: Pin<&mut F>, threads: Option<&Threads>) -> Poll<F::Output> {
+    wake_another_worker().await;
+    let Some(threads) = threads.filter(|threads| threads.must_leave_worker()) else {
+        return with_context(|cx| work.poll(cx)).await;
+    };
+    let _permit = threads.permit().await;
+    with_context(|cx| threads.run(|| work.poll(cx))).await
+}
+
+/// Makes a later poll.
+async fn resume<F: Future>(work: Pin<&mut F>, threads: Option<&Threads>) -> Poll<F::Output> {
+    let Some(threads) = threads.filter(|threads| threads.must_leave_worker()) else {
+        return with_context(|cx| work.poll(cx)).await;
+    };
+    wake_another_worker().await;
+    with_context(|cx| threads.run(|| work.poll(cx))).await
+}
+
+/// For a single task that is ready, tokio wakes no other worker, so none might read the sockets while it blocks. For one
+/// that wakes itself, it does.
+async fn wake_another_worker() {
+    with_context(|cx| cx.waker().wake_by_ref()).await;
+    until_woken().await;
+}
+
+async fn with_context<T>(act: impl FnOnce(&mut Context<'_>) -> T) -> T {
+    let mut act = Some(act);
+    std::future::poll_fn(|cx| Poll::Ready(act.take().expect("it is ready at once")(cx))).await
+}
+
+/// Waits for a waker of this task that is already set.
+async fn until_woken() {
+    let mut is_woken = false;
+    std::future::poll_fn(|_| if std::mem::replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending })
+        .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_channel_gets_tasks_at_first_and_after_a_slow_poll() {
+        let placement = Placement::new();
+        let tasks = || (0..10_000).take_while(|_| placement.takes_task()).count();
+        let return_promptly = || (0..64).for_each(|_| placement.note_return(Duration::from_micros(1)));
+        return_promptly();
+        assert_eq!(tasks(), 256);
+        placement.note_poll(Duration::from_micros(99));
+        assert_eq!(tasks(), 0);
+        placement.note_poll(Duration::from_millis(2));
+        return_promptly();
+        assert_eq!(tasks(), 500);
+        placement.note_poll(Duration::from_millis(2));
+        (0..64).for_each(|_| placement.note_poll(Duration::from_micros(1)));
+        (0..64).for_each(|_| placement.note_return(Duration::from_millis(2)));
+        assert_eq!(tasks(), 10_000, "until whole handlers are quick again");
+    }
+}

@@ -1,0 +1,90 @@
+//! Handlers that run apart from the links, so that application code, even if it blocks, delays no packets.
+
+use std::fmt;
+use std::future::Future;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use cluster_transport::spawn::Spawner;
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use super::context::Context;
+use super::panics::guarded;
+use super::traits::{Handled, HandlerError, MessageHandler, RequestHandler, StreamHandler};
+use crate::link::LinkStream;
+use crate::message::Received;
+
+/// A handler that runs on another spawner. Cancelling it here cancels it there.
+pub(crate) struct Elsewhere<H: ?Sized> {
+    handler: Arc<H>,
+    spawner: Arc<dyn Spawner>,
+}
+
+impl<H: ?Sized> Elsewhere<H> {
+    pub(crate) const fn new(handler: Arc<H>, spawner: Arc<dyn Spawner>) -> Self {
+        Self { handler, spawner }
+    }
+
+    /// Returns `None` if the spawner's runtime is gone. A panic there is raised again here with the same message.
+    async fn run<T: Send + 'static>(
+        &self,
+        context: &Context,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let work = context.clone().run(work);
+        let (done, outcome) = oneshot::channel();
+        let given_up = CancellationToken::new();
+        let _guard = given_up.clone().drop_guard();
+        self.spawner.spawn(Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = given_up.cancelled() => {}
+                // Sending fails only if the caller has just gone. Blocking is allowed there, so it is not reported.
+                result = guarded(work, |_held| {}) => drop(done.send(result)),
+            }
+        }));
+        match outcome.await.ok()? {
+            Ok(result) => Some(result),
+            Err(words) => std::panic::resume_unwind(Box::new(words)),
+        }
+    }
+}
+
+impl<H: fmt::Debug + ?Sized> fmt::Debug for Elsewhere<H> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Elsewhere").field(&&*self.handler).finish()
+    }
+}
+
+fn gone() -> HandlerError {
+    HandlerError::failed("the application has ended")
+}
+
+#[async_trait]
+impl MessageHandler for Elsewhere<dyn MessageHandler> {
+    async fn handle_message(&self, context: &Context, message: Received) -> Result<(), HandlerError> {
+        let (handler, with) = (Arc::clone(&self.handler), context.clone());
+        let work = async move { handler.handle_message(&with, message).await };
+        self.run(context, work).await.unwrap_or(Err(gone()))
+    }
+}
+
+#[async_trait]
+impl RequestHandler for Elsewhere<dyn RequestHandler> {
+    async fn handle_request(&self, context: &Context, body: Bytes) -> Handled {
+        let (handler, with) = (Arc::clone(&self.handler), context.clone());
+        let work = async move { handler.handle_request(&with, body).await };
+        self.run(context, work).await.unwrap_or(Err(gone()))
+    }
+}
+
+#[async_trait]
+impl StreamHandler for Elsewhere<dyn StreamHandler> {
+    async fn handle_stream(&self, context: &Context, stream: LinkStream) {
+        let (handler, with) = (Arc::clone(&self.handler), context.clone());
+        // If the runtime is gone, the stream is dropped with the task, which resets it.
+        let _ended = self.run(context, async move { handler.handle_stream(&with, stream).await }).await;
+    }
+}

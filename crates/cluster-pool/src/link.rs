@@ -1,0 +1,412 @@
+//! A link: a connection on which both sides have exchanged hellos. Cheap to clone; never held in a map across an await.
+
+mod clock;
+pub(crate) mod credit;
+pub(crate) mod drain;
+mod ended_streams;
+mod error;
+mod open;
+pub(crate) mod request_lane;
+mod stream;
+pub(crate) mod stripe_assembler;
+pub(crate) mod stripes;
+mod unacknowledged;
+mod unread;
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_identity::{Fingerprint, Identity};
+use cluster_transport::transport::{CloseCode, Connection, ConnectionError, LinkClass, PathStats, Way};
+use cluster_types::{Life, NodeId};
+use tokio::sync::Notify;
+use tokio::time::Instant as Moment;
+use tokio_util::sync::CancellationToken;
+
+use crate::flow::read_budget::Sender;
+use crate::planted::Bug;
+use crate::wire::COUNTS_BYTES;
+use crate::wire::hello::Hello;
+use clock::LinkClock;
+use credit::Credit;
+use drain::Drain;
+use ended_streams::Writers;
+pub use error::RequestError;
+use request_lane::Requests;
+pub(crate) use stream::{InUse, Kept, OneWay};
+pub use stream::{LinkRecv, LinkSend, LinkStream};
+use stripe_assembler::Gathering;
+use unacknowledged::Finished;
+pub(crate) use unread::Holder;
+use unread::Unread;
+
+/// Tells apart the links to one peer, so that the late end of one cannot affect its successor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LinkId(pub(crate) u64);
+
+#[derive(Debug)]
+struct Inner {
+    id: LinkId,
+    connection: Arc<dyn Connection>,
+    remote: Hello,
+    class: LinkClass,
+    outbound: bool,
+    /// When the link came up.
+    since: Moment,
+    dead: AtomicBool,
+    /// Streams open in either direction.
+    active: AtomicUsize,
+    idle: Notify,
+    /// Number of leases.
+    leases: AtomicUsize,
+    /// When the link was last in use, unless it is in use now. Locked only for a copy.
+    last_used: Mutex<Moment>,
+    /// How often callers got this link because it was already there, since the counter was last taken.
+    reuses: AtomicU64,
+    /// The pool place of a link that has its own, released as soon as the link ends. For the other links, the peer's
+    /// slot holds the place.
+    place: Mutex<Option<Kept>>,
+    /// Cancelled when the link accepts nothing new any more.
+    winding_down: CancellationToken,
+    parting: Drain,
+    /// The streams of a large transfer that the peer has begun.
+    stripes: Gathering,
+    /// Small requests, which share a stream.
+    requests: Requests,
+    credit: Credit,
+    clock: LinkClock,
+    unread: Unread,
+    writers: Writers,
+    finished: Finished,
+    /// Planted bugs.
+    bug: Option<Bug>,
+    writes_stop_handlers: bool,
+}
+
+/// What a pool gives a new link.
+pub(crate) struct Terms {
+    pub(crate) winding_down: CancellationToken,
+    pub(crate) credit: Credit,
+    pub(crate) bug: Option<Bug>,
+    pub(crate) writes_stop_handlers: bool,
+}
+
+/// An authenticated connection to one life of a peer, after both hellos.
+#[derive(Clone)]
+pub struct Link(Arc<Inner>);
+
+impl fmt::Debug for Link {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let direction = if self.0.outbound { "to" } else { "from" };
+        write!(f, "{} link {} {direction} {}", self.0.class.as_str(), self.0.id.0, self.0.remote.node)
+    }
+}
+
+impl Link {
+    pub(crate) fn new(
+        id: LinkId,
+        connection: Arc<dyn Connection>,
+        remote: Hello,
+        class: LinkClass,
+        outbound: bool,
+        Terms { winding_down, credit, bug, writes_stop_handlers }: Terms,
+    ) -> Self {
+        let (dead, active, idle) = (AtomicBool::new(false), AtomicUsize::new(0), Notify::new());
+        let since = Moment::now();
+        let (leases, last_used, place) = (AtomicUsize::new(0), Mutex::new(since), Mutex::default());
+        Self(Arc::new(Inner {
+            id,
+            connection,
+            remote,
+            class,
+            outbound,
+            since,
+            dead,
+            active,
+            idle,
+            leases,
+            last_used,
+            reuses: AtomicU64::new(0),
+            place,
+            winding_down,
+            parting: Drain::default(),
+            stripes: Gathering::new(),
+            requests: Requests::default(),
+            credit,
+            clock: LinkClock::new(since),
+            unread: Unread::default(),
+            writers: Writers::default(),
+            finished: Finished::default(),
+            bug,
+            writes_stop_handlers,
+        }))
+    }
+
+    /// The link's id.
+    #[must_use]
+    pub fn id(&self) -> LinkId {
+        self.0.id
+    }
+
+    /// The peer's hello.
+    #[must_use]
+    pub fn remote(&self) -> &Hello {
+        &self.0.remote
+    }
+
+    /// The peer's name.
+    #[must_use]
+    pub fn node(&self) -> &NodeId {
+        &self.0.remote.node
+    }
+
+    /// The peer's life.
+    #[must_use]
+    pub fn life(&self) -> Life {
+        self.0.remote.life
+    }
+
+    /// What the link is for.
+    #[must_use]
+    pub fn class(&self) -> LinkClass {
+        self.0.class
+    }
+
+    /// Whether this side dialled.
+    #[must_use]
+    pub fn is_outbound(&self) -> bool {
+        self.0.outbound
+    }
+
+    /// The peer's identity in its certificate: a member or a client.
+    #[must_use]
+    pub fn remote_identity(&self) -> &Identity {
+        self.0.connection.remote_identity()
+    }
+
+    /// The fingerprint of the peer's certificate.
+    #[must_use]
+    pub fn remote_fingerprint(&self) -> Fingerprint {
+        self.0.connection.remote_fingerprint()
+    }
+
+    /// The peer's certificate, with the chain between it and its authority.
+    #[must_use]
+    pub fn remote_certificate(&self) -> Vec<u8> {
+        self.0.connection.remote_certificate()
+    }
+
+    /// Whether nothing new should begin on the link, because its pool is draining or another link took its place. Work
+    /// in progress goes on.
+    #[must_use]
+    pub fn is_winding_down(&self) -> bool {
+        self.0.winding_down.is_cancelled()
+    }
+
+    /// Whether both ends are members that limit requests by bytes, as they do from version 0.4 on.
+    pub(crate) fn counts_bytes(&self) -> bool {
+        self.0.remote.unpacks & COUNTS_BYTES != 0 && !self.0.remote.client && !self.0.credit.is_client
+    }
+
+    /// Whether that bug is planted.
+    pub(crate) fn writes_stop_handlers(&self) -> bool {
+        self.0.writes_stop_handlers
+    }
+
+    pub(crate) fn clock(&self) -> &LinkClock {
+        &self.0.clock
+    }
+
+    /// Whether new work may begin on the link.
+    pub(crate) fn is_usable(&self) -> bool {
+        !self.is_dead() && !self.is_winding_down()
+    }
+
+    /// The number that the dialling side gave the link. Later dials have higher numbers.
+    pub(crate) fn dial(&self) -> u64 {
+        if self.0.outbound { self.0.id.0 } else { self.0.remote.dial }
+    }
+
+    /// Whether this link came up at least `span` before another one.
+    pub(crate) fn is_long_before(&self, other: &Self, span: Duration) -> bool {
+        other.0.since.saturating_duration_since(self.0.since) >= span
+    }
+
+    /// Whether closing the link frees a place in the pool. A client's link may hold a place of its own; a member's is
+    /// held by the peer's slot.
+    pub(crate) fn holds_place(&self) -> bool {
+        !self.0.remote.client || self.0.place.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    /// Waits until nothing new should begin on the link.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn winding_down(&self) {
+        self.0.winding_down.cancelled().await;
+    }
+
+    /// Waits for the link to end.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn closed(&self) -> ConnectionError {
+        let error = self.0.connection.closed().await;
+        self.note_dead(error)
+    }
+
+    /// A secret that only the two ends of this link can derive, for the use named by `label` (RFC 5705). `None` if the
+    /// transport has no secrets.
+    #[must_use]
+    pub fn secret(&self, label: &str) -> Option<[u8; 32]> {
+        self.0.connection.secret(label)
+    }
+
+    /// The address that packets come from. It may differ from the one that the peer advertises.
+    #[must_use]
+    pub fn remote_addr(&self) -> SocketAddr {
+        self.0.connection.remote_addr()
+    }
+
+    /// The way that packets take now.
+    #[must_use]
+    pub fn way(&self) -> Way {
+        self.0.connection.way()
+    }
+
+    /// The transport's estimate of the round-trip time.
+    #[must_use]
+    pub fn rtt(&self) -> Duration {
+        self.0.connection.rtt()
+    }
+
+    /// Whether the link is known to have ended.
+    #[must_use]
+    pub fn is_dead(&self) -> bool {
+        self.0.dead.load(Ordering::Acquire)
+    }
+
+    /// Streams open now, in both directions.
+    #[must_use]
+    pub fn active_streams(&self) -> usize {
+        self.0.active.load(Ordering::Acquire)
+    }
+
+    /// Bytes sent and received so far, including the transport's headers.
+    #[must_use]
+    pub fn bytes(&self) -> (u64, u64) {
+        self.0.connection.bytes()
+    }
+
+    /// Streams opened so far, by this side and by the peer. Small requests share one.
+    #[must_use]
+    pub fn streams(&self) -> (u64, u64) {
+        self.0.parting.streams()
+    }
+
+    /// Statistics of the path, or `None` if the transport has none.
+    #[must_use]
+    pub fn path(&self) -> Option<PathStats> {
+        self.0.connection.path()
+    }
+
+    /// Whether the link has no lease and no open stream.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.0.leases.load(Ordering::Acquire) == 0 && self.active_streams() == 0
+    }
+
+    /// When the link was last in use.
+    pub(crate) fn last_used(&self) -> Moment {
+        *self.0.last_used.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn touch(&self) {
+        *self.0.last_used.lock().unwrap_or_else(PoisonError::into_inner) = Moment::now();
+    }
+
+    fn end(&self) {
+        self.0.dead.store(true, Ordering::Release);
+        self.release_place();
+        self.0.requests.end_unopened();
+        self.abandon_transfer(CloseCode::CANCELLED);
+    }
+
+    /// Releases the link's place in the pool, though the link has not ended.
+    pub(crate) fn release_place(&self) {
+        drop(self.0.place.lock().unwrap_or_else(PoisonError::into_inner).take());
+    }
+
+    /// Stores the link's own place in the pool.
+    pub(crate) fn hold_place(&self, place: Kept) {
+        *self.0.place.lock().unwrap_or_else(PoisonError::into_inner) = Some(place);
+    }
+
+    /// Counts a new lease.
+    pub(crate) fn note_leased(&self) {
+        self.0.leases.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Counts a returned lease. Returns whether it was the last one. (The time is set first: once the count has
+    /// dropped, the pool may look at it.)
+    pub(crate) fn note_returned(&self) -> bool {
+        if self.0.leases.load(Ordering::Acquire) == 1 && self.active_streams() == 0 {
+            self.touch();
+        }
+        self.0.leases.fetch_sub(1, Ordering::AcqRel) == 1
+    }
+
+    /// Counts a caller who got the link because it was already there.
+    pub(crate) fn note_reused(&self) {
+        self.0.reuses.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Takes the count of such callers, which restarts at 0.
+    pub(crate) fn take_reuses(&self) -> u64 {
+        self.0.reuses.swap(0, Ordering::Relaxed)
+    }
+
+    /// The count of such callers.
+    pub(crate) fn reuses(&self) -> u64 {
+        self.0.reuses.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn connection(&self) -> &dyn Connection {
+        &*self.0.connection
+    }
+
+    /// Marks the link as dead before the error is passed on, so that the pool does not hand it out again.
+    pub(crate) fn note_dead(&self, error: ConnectionError) -> ConnectionError {
+        self.end();
+        error
+    }
+
+    /// Sends a datagram, which may be lost. It is dropped if the buffer is full or the datagram exceeds the path's
+    /// limit.
+    ///
+    /// # Errors
+    /// The link has ended.
+    pub fn send_datagram(&self, bytes: impl Into<Bytes>) -> Result<(), ConnectionError> {
+        self.0.connection.send_datagram(bytes.into()).map_err(|e| self.note_dead(e))
+    }
+
+    /// Closes the link at once.
+    pub fn close(&self, code: CloseCode) {
+        self.end();
+        self.0.connection.close(code);
+    }
+}
+
+impl Sender for Link {
+    fn sender(&self) -> String {
+        self.remote_identity().uri()
+    }
+
+    fn is_member(&self) -> bool {
+        !self.0.remote.client
+    }
+}

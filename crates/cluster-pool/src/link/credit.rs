@@ -1,0 +1,250 @@
+//! Who may have how many streams of a link, and how much of long requests and replies is under way. `docs/dev/links.md`
+//! has the whole argument.
+//!
+//! QUIC has one limit for all streams of a connection. Each kind stays within its own part of it here, on the side that
+//! opens them, so a lane of messages always finds a stream.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use cluster_transport::transport::LinkClass;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+
+use super::Link;
+use crate::flow::buffer_pool::{Spares, SparesSlot};
+use crate::flow::read_budget::SHORT;
+use crate::flow::reply_backlog::ReplyBacklog;
+use crate::flow::start_limit::Starts;
+use crate::sync::gauge::{Gauge, Raised};
+pub(crate) use cluster_transport::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
+
+/// Requests that are opening a stream of their own. Towards a node that grants no further streams for them, also those
+/// that have one.
+const REQUEST_STREAMS: usize = 80;
+
+/// Streams that a member is granted for its requests. Its budgets in bytes end long before.
+const REQUEST_STREAMS_GRANTED: usize = 1 << 17;
+
+/// How long requests take turns: those above `free` bytes count with at most `weight_max` against `total`, until the
+/// other side has received them.
+#[derive(Debug, Clone, Copy)]
+struct Turns {
+    free: usize,
+    weight_max: usize,
+    total: usize,
+    /// Whether a request waits also while the link carries nothing.
+    is_strict: bool,
+}
+
+/// Enough to fill a path. With more, all requests would arrive at the end together, and no reply would be sent meanwhile.
+const OF_MEMBERS: Turns = Turns { free: 64 << 10, weight_max: 1 << 20, total: 16 << 20, is_strict: false };
+
+/// All streams of a client share the credit of one. Requests that wait for the server's memory must not use it up
+/// before those that have the memory are complete.
+const OF_CLIENTS: Turns = Turns { free: SHORT, weight_max: 512 << 10, total: 512 << 10, is_strict: true };
+
+/// A link that sends less in this time, or in four round trips, is not busy.
+const BUSY: (u64, Duration) = (16 << 10, Duration::from_millis(100));
+
+/// The streams of one link.
+#[derive(Debug)]
+pub(crate) struct Credit {
+    pub(super) is_client: bool,
+    streams_max: usize,
+    /// For the streams that this side opens to handlers.
+    streams: Arc<Semaphore>,
+    requests: Semaphore,
+    turns: Turns,
+    unreceived: Semaphore,
+    unreceived_replies: Semaphore,
+    /// The peer's streams that are being served, and how many of them have reached a handler.
+    served: AtomicUsize,
+    handled: AtomicUsize,
+    freed: Notify,
+    /// The limit that the transport was given last.
+    granted: AtomicUsize,
+    spares: SparesSlot,
+    /// The most streams of handlers that have been open.
+    streams_peak: AtomicUsize,
+    /// The peer's requests that have a stream of their own.
+    request_streams: Gauge,
+    /// How many of those have got a reply.
+    pub(crate) replied: AtomicUsize,
+    /// Held to open a stream for a long answer: the transport wakes all that wait for one, for each that is freed.
+    pub(super) answer_opening: Semaphore,
+    /// The memory of the peer's short requests and keyed messages, until they are handled.
+    pub(crate) short_bytes: Gauge,
+    pub(crate) replies: ReplyBacklog,
+    pub(crate) starts: Starts,
+}
+
+impl Credit {
+    pub(crate) fn new(streams_max: usize, is_client: bool) -> Self {
+        let turns = if is_client { OF_CLIENTS } else { OF_MEMBERS };
+        Self {
+            is_client,
+            streams_max,
+            streams: Arc::new(Semaphore::new(streams_max)),
+            requests: Semaphore::new(REQUEST_STREAMS),
+            turns,
+            unreceived: Semaphore::new(turns.total),
+            unreceived_replies: Semaphore::new(OF_MEMBERS.total),
+            served: AtomicUsize::new(0),
+            handled: AtomicUsize::new(0),
+            freed: Notify::new(),
+            granted: AtomicUsize::new(STREAMS_AT_FIRST as usize),
+            spares: SparesSlot::default(),
+            streams_peak: AtomicUsize::new(0),
+            request_streams: Gauge::default(),
+            replied: AtomicUsize::new(0),
+            answer_opening: Semaphore::new(1),
+            short_bytes: Gauge::default(),
+            replies: ReplyBacklog::default(),
+            starts: Starts::default(),
+        }
+    }
+
+    /// Waits until a request may open a stream.
+    pub(crate) async fn request_stream(&self) -> SemaphorePermit<'_> {
+        self.requests.acquire().await.expect("nobody closes it")
+    }
+
+    /// Waits until a stream to a handler may be opened.
+    pub(crate) async fn stream(&self) -> OwnedSemaphorePermit {
+        Arc::clone(&self.streams).acquire_owned().await.expect("nobody closes it")
+    }
+
+    /// The streams to handlers that this side has open or is opening.
+    pub(crate) fn streams_open(&self) -> usize {
+        self.streams_max - self.streams.available_permits()
+    }
+
+    /// Waits until fewer than `max` of the peer's streams are served, not counting those that handlers have.
+    pub(crate) async fn wait_to_serve(&self, max: usize) {
+        let handled = || self.handled.load(Ordering::Acquire) + self.request_streams.get();
+        while self.served.load(Ordering::Acquire).saturating_sub(handled()) >= max {
+            self.freed.notified().await;
+        }
+    }
+}
+
+/// One of the peer's streams, while it is served.
+pub(crate) struct Served(Link);
+
+impl Served {
+    pub(crate) const fn link(&self) -> &Link {
+        &self.0
+    }
+}
+
+impl Drop for Served {
+    fn drop(&mut self) {
+        self.0.credit().served.fetch_sub(1, Ordering::AcqRel);
+        self.0.credit().freed.notify_one();
+    }
+}
+
+/// One of the peer's streams, while a handler has it.
+pub(crate) struct Handled<'a>(&'a Credit);
+
+impl Drop for Handled<'_> {
+    fn drop(&mut self) {
+        self.0.handled.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+impl Link {
+    pub(crate) fn credit(&self) -> &Credit {
+        &self.0.credit
+    }
+
+    pub(crate) fn spares(&self) -> Arc<Spares> {
+        self.credit().spares.get()
+    }
+
+    /// Waits for a request's turn to be sent; a short one needs none.
+    pub(crate) async fn turn(&self, len: usize) -> Option<SemaphorePermit<'_>> {
+        self.turn_among(&self.credit().unreceived, self.credit().turns, len).await
+    }
+
+    /// The same for a reply. Otherwise all would arrive at the end together, and the requester would hold them all.
+    pub(crate) async fn reply_turn(&self, len: usize) -> Option<SemaphorePermit<'_>> {
+        self.turn_among(&self.credit().unreceived_replies, OF_MEMBERS, len).await
+    }
+
+    /// How long it takes to see that something makes no progress on this link.
+    pub(crate) fn stall_timeout(&self) -> Duration {
+        BUSY.1.max(4 * self.rtt())
+    }
+
+    async fn turn_among<'a>(&self, unreceived: &'a Semaphore, turns: Turns, len: usize) -> Option<SemaphorePermit<'a>> {
+        let weight = (len > turns.free).then(|| len.min(turns.weight_max))?;
+        let idle = async {
+            loop {
+                let before = self.bytes().0;
+                tokio::time::sleep(self.stall_timeout()).await;
+                if self.bytes().0 - before < BUSY.0 {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            turn = unreceived.acquire_many(weight as u32) => turn.ok(),
+            // Those that have the turns wait for something else, such as being polled.
+            () = idle, if !turns.is_strict => None,
+        }
+    }
+
+    /// Counts a stream of the peer.
+    pub(crate) fn begin_serving(&self) -> Served {
+        self.credit().served.fetch_add(1, Ordering::AcqRel);
+        self.grant(0);
+        Served(self.clone())
+    }
+
+    /// Counts a served stream as a handler's. `open` is how many of them the peer says it has: this side does not see
+    /// those that the peer is still waiting to open, or holds after their handlers have returned.
+    pub(crate) fn begin_handling(&self, open: usize) -> Handled<'_> {
+        let credit = self.credit();
+        let handled = credit.handled.fetch_add(1, Ordering::AcqRel) + 1;
+        credit.freed.notify_one();
+        self.grant(open.max(handled));
+        Handled(credit)
+    }
+
+    /// Counts a served stream as a request's and grants another, so that requests which wait take none from others.
+    pub(crate) fn begin_request(&self) -> Raised<'_> {
+        let counted = self.credit().request_streams.raise(1);
+        self.credit().freed.notify_one();
+        self.grant(0);
+        counted
+    }
+
+    /// Raises the transport's limits, so that these streams of handlers leave the reserve untouched.
+    pub(crate) fn grant(&self, streams: usize) {
+        let credit = self.credit();
+        let peak = credit.streams_peak.fetch_max(streams, Ordering::AcqRel).max(streams);
+        let in_use = streams + self.active_streams();
+        if in_use < STREAMS_AT_FIRST as usize * 3 / 4 || self.class() == LinkClass::Control {
+            return;
+        }
+        let requests = credit.request_streams.get().min(REQUEST_STREAMS_GRANTED);
+        // There may be many clients, and they are trusted less.
+        let streams = if self.remote().client { 0 } else { peak.min(credit.streams_max) + requests };
+        // A quarter more, for the eighth that is not announced.
+        let mut limit = STREAMS_RESERVED as usize + streams + streams / 4;
+        if credit.granted.fetch_max(limit, Ordering::AcqRel) >= limit {
+            return;
+        }
+        // Another thread may set a higher limit in between, which must be the last to be set.
+        loop {
+            self.connection().set_stream_limit(limit as u32);
+            match credit.granted.load(Ordering::Acquire) {
+                higher if higher > limit => limit = higher,
+                _ => return,
+            }
+        }
+    }
+}

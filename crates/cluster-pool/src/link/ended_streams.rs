@@ -1,0 +1,130 @@
+//! Lets a link wind down although the application still holds streams that the peer has ended.
+//!
+//! A half with nothing left to read or write is replaced by its result. Once both are, the stream no longer counts as
+//! open. The sending halves are kept here, and the receiving ones in [`super::unread`].
+
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use cluster_transport::transport::{CloseCode, SendHalf, StreamEnded, StreamPriority};
+use slab::Slab;
+use tokio::io::AsyncWrite;
+
+use super::unread::{Holder, lock};
+use super::{Link, LinkStream};
+
+/// The sending halves that the application has of one link. Locked for one change or copy.
+#[derive(Debug, Default)]
+pub(super) struct Writers(Mutex<Slab<Weak<Mutex<Writer>>>>);
+
+impl Link {
+    /// Prepares a stream for the application, which may keep it for as long as it likes.
+    pub(crate) fn hand_out(&self, LinkStream { send, recv }: LinkStream, holder: Holder) -> LinkStream {
+        let writer = Arc::new(Mutex::new(Writer { half: Ok(self.follow_finish(send)), waker: Waker::noop().clone() }));
+        let key = lock(&self.0.writers.0).insert(Arc::downgrade(&writer));
+        LinkStream {
+            send: Box::new(SharedSend { link: self.clone(), key, writer }),
+            recv: self.limit_unread(recv, holder),
+        }
+    }
+
+    /// Releases the halves that have ended.
+    pub(crate) fn release_ended(&self) {
+        let writers: Vec<_> = lock(&self.0.writers.0).iter().filter_map(|(_, writer)| writer.upgrade()).collect();
+        for writer in writers {
+            lock(&writer).release_if_ended();
+        }
+        self.release_ended_readers();
+    }
+}
+
+struct Writer {
+    /// Once it is released: the code with which the peer has stopped it, if so.
+    half: Result<Box<dyn SendHalf>, Option<CloseCode>>,
+    /// The transport wakes only whoever polled last, so a check polls with the application's waker.
+    waker: Waker,
+}
+
+impl Writer {
+    fn release_if_ended(&mut self) {
+        if let Ok(half) = &mut self.half
+            && let Poll::Ready(code) = half.poll_stopped(&mut Context::from_waker(&self.waker))
+        {
+            self.half = Err(code);
+            self.waker.wake_by_ref();
+        }
+    }
+
+    fn open(&mut self) -> io::Result<&mut dyn SendHalf> {
+        match &mut self.half {
+            Ok(half) => Ok(&mut **half),
+            Err(Some(code)) => Err(StreamEnded(*code).into()),
+            Err(None) => Err(io::ErrorKind::BrokenPipe.into()),
+        }
+    }
+}
+
+/// The application's handle to a half that it shares with its link.
+struct SharedSend {
+    link: Link,
+    key: usize,
+    /// Locked for one write or check.
+    writer: Arc<Mutex<Writer>>,
+}
+
+impl SharedSend {
+    fn polled(&self, cx: &Context<'_>) -> MutexGuard<'_, Writer> {
+        let mut writer = lock(&self.writer);
+        writer.waker.clone_from(cx.waker());
+        writer
+    }
+
+    fn if_open<T>(&self, act: impl FnOnce(&mut dyn SendHalf) -> T) -> Option<T> {
+        lock(&self.writer).open().ok().map(act)
+    }
+}
+
+impl Drop for SharedSend {
+    fn drop(&mut self) {
+        lock(&self.link.0.writers.0).remove(self.key);
+    }
+}
+
+impl AsyncWrite for SharedSend {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(self.polled(cx).open()?).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.if_open(|half| Pin::new(half).poll_flush(cx)).unwrap_or(Poll::Ready(Ok(())))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.if_open(|half| Pin::new(half).poll_shutdown(cx)).unwrap_or(Poll::Ready(Ok(())))
+    }
+}
+
+impl SendHalf for SharedSend {
+    fn finish(&mut self) {
+        self.if_open(|half| half.finish());
+    }
+
+    fn reset(&mut self, code: CloseCode) {
+        self.if_open(|half| half.reset(code));
+    }
+
+    fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>> {
+        self.polled(cx).half.as_mut().map_or_else(|code| Poll::Ready(*code), |half| half.poll_stopped(cx))
+    }
+
+    fn set_priority(&mut self, priority: StreamPriority) {
+        self.if_open(|half| half.set_priority(priority));
+    }
+
+    fn poll_write_shared(&mut self, cx: &mut Context<'_>, bytes: &mut Bytes) -> Poll<io::Result<()>> {
+        self.polled(cx).open()?.poll_write_shared(cx, bytes)
+    }
+}

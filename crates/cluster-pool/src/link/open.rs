@@ -1,0 +1,155 @@
+//! Opening and accepting streams on a link, and counting those that are open.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cluster_transport::transport::{CloseCode, ConnectionError, LinkClass};
+use tokio::io::AsyncWriteExt;
+
+use super::Link;
+use super::drain::Opening;
+use super::error::RequestError;
+use super::stream::{Kept, LinkRecv, LinkSend, LinkStream, OneWay, OpenStream};
+use super::stripe_assembler::Gathering;
+use crate::wire::frame::{Frame, FrameError, note_end, read_frame, write_frame};
+
+impl Link {
+    /// Opens a stream. The peer sees it once data arrives on it. Waits while the peer's limit on streams is reached:
+    /// add a timeout.
+    ///
+    /// # Errors
+    /// The link has ended or is about to end ([`is_winding_down`](Self::is_winding_down)). It is no longer in its pool
+    /// then.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn open_bi(&self) -> Result<LinkStream, ConnectionError> {
+        let LinkStream { send, recv } = self.open_holding(None).await?;
+        Ok(LinkStream { send: self.follow_finish(send), recv })
+    }
+
+    /// Opens a stream for the pool's own use, and keeps `kept` for as long as it is open.
+    pub(crate) async fn open_holding(&self, kept: Option<Kept>) -> Result<LinkStream, ConnectionError> {
+        let opening = self.begin_stream()?;
+        let guard = OpenStream::count(self, kept);
+        let stream = self.0.connection.open_bi().await.map_err(|e| self.note_dead(e))?;
+        opening.done();
+        Ok(LinkStream::new(stream, &guard))
+    }
+
+    /// Opens a stream on which only this side sends; otherwise like [`open_bi`](Self::open_bi).
+    ///
+    /// # Errors
+    /// As for [`open_bi`](Self::open_bi).
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn open_uni(&self) -> Result<LinkSend, ConnectionError> {
+        let opening = self.begin_stream()?;
+        let LinkSend { half } = self.open_uni_for(opening, OneWay::Users).await?;
+        Ok(LinkSend { half: self.follow_finish(half) })
+    }
+
+    /// Opens a stream for a long answer to a request from a lane, even if the link is winding down.
+    pub(crate) async fn open_answer(&self, number: u64) -> Result<LinkSend, ConnectionError> {
+        let _next = self.credit().answer_opening.acquire().await;
+        self.open_uni_for(Opening::new(&self.0.parting), OneWay::Answer(number)).await
+    }
+
+    async fn open_uni_for(&self, opening: Opening<'_>, what: OneWay) -> Result<LinkSend, ConnectionError> {
+        let counted = self.count_stream();
+        let send = self.0.connection.open_uni().await.map_err(|e| self.note_dead(e))?;
+        opening.done();
+        let mut stream = LinkSend { half: counted.watch_send(send) };
+        // An error of the connection or of the peer will show again at the next write.
+        let _ = stream.half.write_all(&what.encode()).await;
+        Ok(stream)
+    }
+
+    /// The next stream from the peer on which only the peer sends.
+    pub(crate) async fn accept_uni(&self) -> Result<LinkRecv, ConnectionError> {
+        let half = self.0.connection.accept_uni().await.map_err(|e| self.note_dead(e))?;
+        let counted = self.count_stream();
+        self.0.parting.note_seen();
+        Ok(LinkRecv { half: counted.watch_recv(half) })
+    }
+
+    /// The next stream from the peer.
+    pub(crate) async fn accept_bi(&self) -> Result<LinkStream, ConnectionError> {
+        let stream = self.0.connection.accept_bi().await.map_err(|e| self.note_dead(e))?;
+        let counted = self.count_stream();
+        self.0.parting.note_seen();
+        Ok(LinkStream::new(stream, &counted))
+    }
+
+    /// Sends one frame and waits for one in return, on a stream of its own.
+    ///
+    /// # Errors
+    /// The link has ended, the answer is malformed or longer than `answer_max`, or the timeout has passed.
+    ///
+    /// # Cancel safety
+    /// Safe: the peer sees the stream reset.
+    pub async fn request(
+        &self,
+        kind: u16,
+        body: &[u8],
+        answer_max: usize,
+        timeout: Duration,
+    ) -> Result<Frame, RequestError> {
+        let exchange = async {
+            let mut stream = self.open_holding(None).await?;
+            write_frame(&mut *stream.send, kind, body).await.map_err(FrameError::from)?;
+            stream.send.finish();
+            let answer = read_frame(&mut *stream.recv, answer_max).await?;
+            note_end(&mut *stream.recv).await;
+            Ok(answer)
+        };
+        let answered = tokio::time::timeout(timeout, exchange).await;
+        cluster_sites::sometimes!(crate::sites::REQUEST_TIMED_OUT, answered.is_err());
+        answered.unwrap_or(Err(RequestError::Timeout { timeout }))
+    }
+
+    fn count_stream(&self) -> Arc<OpenStream> {
+        OpenStream::count(self, None)
+    }
+
+    /// The streams of the large transfer that the peer begins, if this is a link for one.
+    pub(crate) fn gathering(&self) -> Option<&Gathering> {
+        (self.class() == LinkClass::Bulk).then_some(&self.0.stripes)
+    }
+
+    /// Ends the streams of a large transfer that has not reached its handler yet.
+    pub(crate) fn abandon_transfer(&self, code: CloseCode) {
+        if let Some(gathering) = self.gathering() {
+            gathering.abandon(code);
+        }
+    }
+
+    /// Counts a new stream.
+    pub(super) fn note_stream(&self) {
+        self.0.active.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Counts a closed stream.
+    pub(super) fn note_stream_over(&self) {
+        if self.active_streams() == 1 && self.0.leases.load(Ordering::Acquire) == 0 {
+            self.touch();
+        }
+        if self.0.active.fetch_sub(1, Ordering::AcqRel) == 1 {
+            self.0.idle.notify_waiters();
+        }
+    }
+
+    /// Waits until no stream is open in either direction.
+    pub(crate) async fn wait_idle(&self) {
+        loop {
+            let mut idle = std::pin::pin!(self.0.idle.notified());
+            idle.as_mut().enable();
+            if self.active_streams() == 0 {
+                return;
+            }
+            idle.await;
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Writes the requests of a lane, and hands the answers to their requesters.
+
+use std::io;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, Bytes};
+use cluster_transport::transport::{CloseCode, stream_code};
+
+use super::{ANSWER_LEN_MAX, Answer, Stage};
+use crate::link::{Link, LinkStream};
+use crate::wire;
+use crate::wire::frame::{FrameBuffer, FrameError};
+
+impl Link {
+    /// Waits until enough requests are made to be worth a lane.
+    pub(crate) async fn requests_wanted(&self) {
+        self.0.requests.wanted.notified().await;
+    }
+
+    /// Opens the lane, and runs it until it ends.
+    pub(crate) async fn run_requests(&self) {
+        let requests = &self.0.requests;
+        let Ok(stream) = self.open_holding(None).await else { return requests.end_all(0, None) };
+        let reader = FrameBuffer::default();
+        let mut lane = Lane { link: self, stream, reader, writing: Bytes::new(), written: 0, code: None };
+        // The lane stays open for later requests, so it does not count as use of the link.
+        let _aside = self.set_aside();
+        match &mut requests.state().stage {
+            Stage::Over => return,
+            stage => *stage = Stage::Open,
+        }
+        let mut going = pin!(self.winding_down());
+        let mut is_going = false;
+        let ended = std::future::poll_fn(|cx| {
+            is_going = is_going || going.as_mut().poll(cx).is_ready();
+            lane.poll(cx, is_going)
+        });
+        match ended.await {
+            Ok(()) => {}
+            Err(FrameError::Io(error)) => lane.code = stream_code(&error),
+            Err(error) => {
+                tracing::warn!(target: "cluster_pool::link::requests::drive", peer = %self.node(), %error, "cannot decode a reply on the request lane")
+            }
+        }
+    }
+}
+
+struct Lane<'a> {
+    link: &'a Link,
+    stream: LinkStream,
+    reader: FrameBuffer,
+    writing: Bytes,
+    written: u64,
+    /// The code that the other side ended it with.
+    code: Option<CloseCode>,
+}
+
+impl Drop for Lane<'_> {
+    /// However the lane ends, no requester may be left waiting.
+    fn drop(&mut self) {
+        self.link.0.requests.end_all(self.written, self.code);
+    }
+}
+
+impl Lane<'_> {
+    fn poll(&mut self, cx: &mut Context<'_>, is_going: bool) -> Poll<Result<(), FrameError>> {
+        if let Poll::Ready(Err(error)) = self.poll_write(cx, is_going) {
+            return Poll::Ready(Err(error.into()));
+        }
+        self.poll_read(cx)
+    }
+
+    /// Ready when the lane can no longer be written to.
+    fn poll_write(&mut self, cx: &mut Context<'_>, is_going: bool) -> Poll<io::Result<()>> {
+        loop {
+            while !self.writing.is_empty() {
+                let written = ready!(Pin::new(&mut *self.stream.send).poll_write(cx, &self.writing))?;
+                self.writing.advance(written);
+                self.written += written as u64;
+            }
+            let mut state = self.link.0.requests.state();
+            if state.out.is_empty() {
+                if is_going && state.asked.is_empty() {
+                    // No more requests will come. The other side ends the lane when it sees that.
+                    state.stage = Stage::Over;
+                    self.stream.send.finish();
+                    return Poll::Ready(Ok(()));
+                }
+                if !state.writer.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+                    state.writer = Some(cx.waker().clone());
+                }
+                return Poll::Pending;
+            }
+            self.writing = state.out.split().freeze();
+        }
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
+        loop {
+            while let Some((kind, body)) = self.reader.take(ANSWER_LEN_MAX + wire::HEAD_LEN_MAX)? {
+                match kind {
+                    wire::KIND_REPLY | wire::KIND_REFUSAL => {
+                        let number = wire::number_of_answer(kind, &body)?;
+                        self.link.0.requests.note_answer(number, Answer::Frame(kind, body));
+                    }
+                    found if wire::is_known(found) => {
+                        return Poll::Ready(Err(FrameError::Unexpected { found, wanted: "an answer" }));
+                    }
+                    // A frame of a later version.
+                    _ => {}
+                }
+            }
+            if !ready!(self.reader.poll_fill(cx, &mut *self.stream.recv))? {
+                return Poll::Ready(Ok(()));
+            }
+        }
+    }
+}

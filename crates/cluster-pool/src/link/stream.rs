@@ -1,0 +1,277 @@
+//! The streams of a link. A link counts as in use while either half of a stream exists. An error of the whole
+//! connection marks the link as dead before the reader or writer sees it, so that the pool does not hand it out again.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::{fmt, io};
+
+use bytes::Bytes;
+use cluster_transport::transport::{
+    Acknowledgement, BiStream, CloseCode, RecvHalf, SendHalf, StreamPriority, stream_code,
+};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+
+use super::Link;
+use crate::planted::Bug;
+
+/// Something that the pool releases with a link or a stream: a place or a lease.
+pub(crate) struct Kept(Box<dyn Send + Sync>);
+
+impl Kept {
+    pub(crate) fn new(kept: impl Send + Sync + 'static) -> Self {
+        Self(Box::new(kept))
+    }
+}
+
+impl fmt::Debug for Kept {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Kept").field(&size_of_val(&*self.0)).finish()
+    }
+}
+
+/// One open stream, counted until both halves are dropped.
+pub(super) struct OpenStream {
+    link: Link,
+    /// Dropped with the stream, after the stream was taken out of the count.
+    _kept: Option<Kept>,
+}
+
+impl OpenStream {
+    pub(super) fn count(link: &Link, kept: Option<Kept>) -> Arc<Self> {
+        link.note_stream();
+        Arc::new(Self { link: link.clone(), _kept: kept })
+    }
+
+    pub(super) fn watch_send(self: &Arc<Self>, half: Box<dyn SendHalf>) -> Box<dyn SendHalf> {
+        Box::new(WatchedSend { stream: Arc::clone(self), half })
+    }
+
+    pub(super) fn watch_recv(self: &Arc<Self>, half: Box<dyn RecvHalf>) -> Box<dyn RecvHalf> {
+        Box::new(WatchedRecv { stream: Arc::clone(self), half })
+    }
+}
+
+impl Drop for OpenStream {
+    fn drop(&mut self) {
+        self.link.note_stream_over();
+    }
+}
+
+/// Keeps a link in use while it exists, like a stream.
+pub(crate) struct InUse<'a>(&'a Link);
+
+impl Drop for InUse<'_> {
+    fn drop(&mut self) {
+        self.0.note_stream_over();
+    }
+}
+
+/// While this exists, one open stream of the link does not count as use. Drop it before the stream.
+pub(crate) struct IdleGuard<'a>(&'a Link);
+
+impl Drop for IdleGuard<'_> {
+    fn drop(&mut self) {
+        self.0.note_stream();
+    }
+}
+
+impl Link {
+    pub(crate) fn in_use(&self) -> InUse<'_> {
+        self.note_stream();
+        InUse(self)
+    }
+
+    /// Excludes a stream that only waits for possible work from the count.
+    pub(crate) fn set_aside(&self) -> IdleGuard<'_> {
+        self.note_stream_over();
+        IdleGuard(self)
+    }
+}
+
+/// A stream of a link. Dropping it unfinished tells the peer that it was cancelled. The halves can be used separately.
+pub struct LinkStream {
+    /// The sending half.
+    pub send: Box<dyn SendHalf>,
+    /// The receiving half.
+    pub recv: Box<dyn RecvHalf>,
+}
+
+impl LinkStream {
+    pub(super) fn new((send, recv): BiStream, counted: &Arc<OpenStream>) -> Self {
+        Self { send: counted.watch_send(send), recv: counted.watch_recv(recv) }
+    }
+
+    /// Ends both directions with this code.
+    pub(crate) fn end(mut self, code: CloseCode) {
+        self.recv.stop(code);
+        self.send.reset(code);
+    }
+
+    /// Splits the stream, receiving half first as in tokio. Each half may move to a task of its own; the stream is in
+    /// use until both are dropped.
+    #[must_use]
+    pub fn into_split(self) -> (Box<dyn RecvHalf>, Box<dyn SendHalf>) {
+        (self.recv, self.send)
+    }
+}
+
+impl fmt::Debug for LinkStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("LinkStream")
+    }
+}
+
+impl AsyncRead for LinkStream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.recv).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for LinkStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut *self.send).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.send).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.send).poll_shutdown(cx)
+    }
+}
+
+/// A stream of a link on which only this side sends. Dropping it unfinished tells the peer that it was cancelled.
+pub struct LinkSend {
+    /// The sending half.
+    pub half: Box<dyn SendHalf>,
+}
+
+impl fmt::Debug for LinkSend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("LinkSend")
+    }
+}
+
+/// A stream of a link on which only the peer sends.
+pub struct LinkRecv {
+    /// The receiving half.
+    pub half: Box<dyn RecvHalf>,
+}
+
+impl fmt::Debug for LinkRecv {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("LinkRecv")
+    }
+}
+
+/// The purpose of a one-way stream, which the stream begins with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OneWay {
+    /// A stream of the application, which owns all that follows.
+    Users,
+    /// The long answer to the request with this number.
+    Answer(u64),
+}
+
+impl OneWay {
+    pub(super) fn encode(self) -> Vec<u8> {
+        match self {
+            Self::Users => vec![0],
+            Self::Answer(number) => [&[1][..], &number.to_le_bytes()].concat(),
+        }
+    }
+
+    /// `None` for a purpose of a later version, or a stream that was given up.
+    pub(crate) async fn read(stream: &mut LinkRecv) -> Option<Self> {
+        match stream.half.read_u8().await.ok()? {
+            0 => Some(Self::Users),
+            1 => stream.half.read_u64_le().await.ok().map(Self::Answer),
+            _ => None,
+        }
+    }
+}
+
+struct WatchedSend {
+    stream: Arc<OpenStream>,
+    half: Box<dyn SendHalf>,
+}
+
+struct WatchedRecv {
+    stream: Arc<OpenStream>,
+    half: Box<dyn RecvHalf>,
+}
+
+fn note<T>(link: &Link, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    if let Poll::Ready(Err(error)) = &outcome
+        && error.kind() == io::ErrorKind::NotConnected
+        && stream_code(error).is_none()
+    {
+        link.end();
+    }
+    outcome
+}
+
+impl Drop for WatchedSend {
+    fn drop(&mut self) {
+        if Bug::CancelLooksComplete.is(self.stream.link.0.bug) {
+            self.half.finish();
+        }
+    }
+}
+
+impl AsyncWrite for WatchedSend {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut *self.half).poll_write(cx, bytes);
+        note(&self.stream.link, written)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut *self.half).poll_flush(cx);
+        note(&self.stream.link, flushed)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.half).poll_shutdown(cx)
+    }
+}
+
+impl SendHalf for WatchedSend {
+    fn finish(&mut self) {
+        self.half.finish();
+    }
+
+    fn reset(&mut self, code: CloseCode) {
+        self.half.reset(code);
+    }
+
+    fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>> {
+        self.half.poll_stopped(cx)
+    }
+
+    fn acknowledgement(&self) -> Option<Acknowledgement> {
+        self.half.acknowledgement()
+    }
+
+    fn set_priority(&mut self, priority: StreamPriority) {
+        self.half.set_priority(priority);
+    }
+
+    fn poll_write_shared(&mut self, cx: &mut Context<'_>, bytes: &mut Bytes) -> Poll<io::Result<()>> {
+        note(&self.stream.link, self.half.poll_write_shared(cx, bytes))
+    }
+}
+
+impl AsyncRead for WatchedRecv {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let read = Pin::new(&mut *self.half).poll_read(cx, buf);
+        note(&self.stream.link, read)
+    }
+}
+
+impl RecvHalf for WatchedRecv {
+    fn stop(&mut self, code: CloseCode) {
+        self.half.stop(code);
+    }
+}

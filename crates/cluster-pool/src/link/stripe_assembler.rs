@@ -1,0 +1,103 @@
+//! The receiving side of a large transfer, until all of its streams have arrived.
+//!
+//! The streams that wait here count as open and refer to their link. So if one stream fails to arrive, the others must
+//! be ended: otherwise the link would neither close nor be freed, and a shutdown would wait for it.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use cluster_transport::transport::CloseCode;
+use tokio::sync::Notify;
+
+use super::LinkStream;
+use super::stripes::STRIPES;
+
+/// The streams after the first that have arrived, with their places; or why the transfer was abandoned.
+type Arrived = Result<Vec<(usize, LinkStream)>, CloseCode>;
+
+/// Collects the streams of a transfer. A task of its own serves each until it is known what the stream belongs to.
+#[derive(Debug)]
+pub(crate) struct Gathering {
+    /// Locked for one look or change.
+    arrived: Mutex<Arrived>,
+    changed: Notify,
+}
+
+impl Gathering {
+    pub(super) const fn new() -> Self {
+        Self { arrived: Mutex::new(Ok(Vec::new())), changed: Notify::const_new() }
+    }
+
+    fn arrived(&self) -> MutexGuard<'_, Arrived> {
+        self.arrived.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a stream, or ends it if the transfer was abandoned. Returns it if its place is invalid or taken.
+    fn add(&self, place: usize, stripe: LinkStream) -> Result<(), LinkStream> {
+        let mut arrived = self.arrived();
+        match &mut *arrived {
+            Ok(stripes) if !(1..STRIPES).contains(&place) || stripes.iter().any(|(taken, _)| *taken == place) => {
+                return Err(stripe);
+            }
+            Ok(stripes) => stripes.push((place, stripe)),
+            &mut Err(code) => {
+                drop(arrived);
+                stripe.end(code);
+            }
+        }
+        self.changed.notify_one();
+        Ok(())
+    }
+
+    /// Ends the streams that wait here, and those that arrive later, with this code. The first code is kept. A transfer
+    /// whose streams were all taken out is not affected.
+    pub(crate) fn abandon(&self, code: CloseCode) {
+        let mut arrived = self.arrived();
+        let Ok(stripes) = arrived.as_mut().map(std::mem::take) else { return };
+        *arrived = Err(code);
+        drop(arrived);
+        stripes.into_iter().for_each(|(_, stripe)| stripe.end(code));
+        self.changed.notify_one();
+    }
+
+    /// Waits for all streams after the first, and takes them out in order. Fails with the code of
+    /// [`abandon`](Self::abandon).
+    pub(crate) async fn all(&self) -> Result<Vec<LinkStream>, CloseCode> {
+        loop {
+            match &mut *self.arrived() {
+                Ok(stripes) if stripes.len() < STRIPES - 1 => {}
+                Ok(stripes) => {
+                    stripes.sort_by_key(|(place, _)| *place);
+                    return Ok(stripes.drain(..).map(|(_, stripe)| stripe).collect());
+                }
+                Err(code) => return Err(*code),
+            }
+            self.changed.notified().await;
+        }
+    }
+}
+
+/// A stream of a bulk link that is not among the gathered ones. Dropping this abandons the transfer.
+pub(crate) struct Missing<'a>(Option<&'a Gathering>);
+
+impl<'a> Missing<'a> {
+    /// Without a gathering, on other links, this does nothing.
+    pub(crate) const fn of(gathering: Option<&'a Gathering>) -> Self {
+        Self(gathering)
+    }
+
+    /// Adds the stream to its transfer. Returns it if it belongs to none.
+    pub(crate) fn add(mut self, place: usize, stripe: LinkStream) -> Result<(), LinkStream> {
+        let Some(gathering) = self.0 else { return Err(stripe) };
+        gathering.add(place, stripe)?;
+        self.0 = None;
+        Ok(())
+    }
+}
+
+impl Drop for Missing<'_> {
+    fn drop(&mut self) {
+        if let Some(gathering) = self.0 {
+            gathering.abandon(CloseCode::CANCELLED);
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! The streams that the application has finished, until the peer has all of their data.
+//!
+//! Finishing only queues the data, and the application may drop the stream at once. A shutdown must wait for that data,
+//! or report it as cut. Nothing else needs to know, so these streams are looked at only now and then, and wake nobody.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Mutex;
+use std::task::{Context, Poll, Waker};
+use std::{fmt, io};
+
+use bytes::Bytes;
+use cluster_transport::transport::{Acknowledgement, CloseCode, SendHalf, StreamPriority};
+use tokio::io::AsyncWrite;
+
+use super::Link;
+use super::unread::lock;
+
+/// The list is pruned when it has doubled, and grown by this many.
+const PRUNE_AFTER: usize = 8;
+
+/// Those of one link. Locked for one change or one look at each.
+#[derive(Default)]
+pub(super) struct Finished(Mutex<Streams>);
+
+#[derive(Default)]
+struct Streams {
+    unacknowledged: BTreeMap<u64, Acknowledgement>,
+    numbers: u64,
+    prune_at: usize,
+    /// How many the end of the connection has cut.
+    cut: usize,
+    /// That of a shutdown. The transport wakes only whoever polled last, so every look uses it.
+    waker: Option<Waker>,
+}
+
+impl fmt::Debug for Finished {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Finished")
+    }
+}
+
+impl Streams {
+    fn prune(&mut self) {
+        let cx = &mut Context::from_waker(self.waker.as_ref().unwrap_or(Waker::noop()));
+        self.unacknowledged.retain(|_, acknowledgement| {
+            let polled = acknowledgement.as_mut().poll(cx);
+            self.cut += usize::from(polled == Poll::Ready(false));
+            polled.is_pending()
+        });
+        self.prune_at = 2 * self.unacknowledged.len() + PRUNE_AFTER;
+    }
+
+    fn wake(&self) {
+        self.waker.iter().for_each(Waker::wake_by_ref);
+    }
+}
+
+impl Finished {
+    fn add(&self, acknowledgement: Acknowledgement) -> u64 {
+        let mut streams = lock(&self.0);
+        if streams.unacknowledged.len() >= streams.prune_at {
+            streams.prune();
+        }
+        streams.numbers += 1;
+        let number = streams.numbers;
+        streams.unacknowledged.insert(number, acknowledgement);
+        streams.wake();
+        number
+    }
+
+    fn remove(&self, number: u64) {
+        let mut streams = lock(&self.0);
+        streams.unacknowledged.remove(&number);
+        streams.wake();
+    }
+
+    /// The peer has said that it is done with every stream. That can overtake its acknowledgements.
+    pub(super) fn clear(&self) {
+        let mut streams = lock(&self.0);
+        streams.unacknowledged.clear();
+        streams.wake();
+    }
+}
+
+impl Link {
+    /// Follows a sending half of the application from when it is finished.
+    pub(super) fn follow_finish(&self, half: Box<dyn SendHalf>) -> Box<dyn SendHalf> {
+        Box::new(FollowedSend { link: self.clone(), half, phase: Phase::Open })
+    }
+
+    /// Waits until every finished stream has been acknowledged or cut.
+    pub(crate) async fn acknowledged(&self) {
+        std::future::poll_fn(|cx| {
+            let mut streams = lock(&self.0.finished.0);
+            streams.waker = Some(cx.waker().clone());
+            streams.prune();
+            if streams.unacknowledged.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+
+    /// How many finished streams of a link that has ended were not acknowledged.
+    pub(crate) fn cut_streams(&self) -> usize {
+        let mut streams = lock(&self.0.finished.0);
+        streams.prune();
+        streams.cut + streams.unacknowledged.len()
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Open,
+    /// With its number in the list, if the transport can follow it.
+    Finished(Option<u64>),
+    Reset,
+}
+
+struct FollowedSend {
+    link: Link,
+    half: Box<dyn SendHalf>,
+    phase: Phase,
+}
+
+impl FollowedSend {
+    fn note_finish(&mut self) {
+        if self.phase == Phase::Open {
+            self.phase = Phase::Finished(self.half.acknowledgement().map(|it| self.link.0.finished.add(it)));
+        }
+    }
+}
+
+impl AsyncWrite for FollowedSend {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut *self.half).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.half).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.half).poll_shutdown(cx).map_ok(|()| self.note_finish())
+    }
+}
+
+impl SendHalf for FollowedSend {
+    fn finish(&mut self) {
+        self.half.finish();
+        self.note_finish();
+    }
+
+    fn reset(&mut self, code: CloseCode) {
+        self.half.reset(code);
+        if let Phase::Finished(Some(number)) = std::mem::replace(&mut self.phase, Phase::Reset) {
+            self.link.0.finished.remove(number);
+        }
+    }
+
+    fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>> {
+        self.half.poll_stopped(cx)
+    }
+
+    fn set_priority(&mut self, priority: StreamPriority) {
+        self.half.set_priority(priority);
+    }
+
+    fn poll_write_shared(&mut self, cx: &mut Context<'_>, bytes: &mut Bytes) -> Poll<io::Result<()>> {
+        self.half.poll_write_shared(cx, bytes)
+    }
+}

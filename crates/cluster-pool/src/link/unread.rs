@@ -1,0 +1,155 @@
+//! Bounds the bytes that wait in those streams of a link which the application does not read.
+//!
+//! A window for the whole connection would do that, but messages and requests would share it. Even streams that are
+//! read at once could use it up, since a sender takes credit for all that it has queued. So each stream keeps its own
+//! credit, and a link with many streams sweeps them: it measures the unread ones, and stops the oldest of those that do
+//! not fit.
+//!
+//! The transport does not tell how much a stream holds, so a sweep moves up to one window into a buffer. The peer may
+//! then send another: after a sweep, unread streams take at most twice the bound.
+
+mod buffered;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use cluster_transport::transport::{CloseCode, RecvHalf};
+use tokio::io::{AsyncRead, ReadBuf};
+use tokio::sync::Notify;
+use tokio::task::yield_now;
+
+use super::Link;
+use buffered::Buffered;
+pub(crate) use buffered::Holder;
+
+/// The bound, in windows of a stream. A link with no more streams than this is never swept.
+const WINDOWS_MAX: usize = 256;
+/// The least bound, so that smaller windows allow more streams.
+const BOUND_MIN: usize = 256 << 20;
+/// A stream is unread if it holds data from one sweep to the next without a read.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// A sweep lets other tasks run after it has looked at so many streams.
+const BATCH: usize = 64;
+
+/// The receiving halves that the application has of one link.
+#[derive(Debug, Default)]
+pub(super) struct Unread {
+    /// In the order of their opening. Locked for one change or copy.
+    streams: Mutex<BTreeMap<u64, Weak<Mutex<Buffered>>>>,
+    crowded: Notify,
+}
+
+impl Link {
+    /// Puts a stream of the application under the bound.
+    pub(super) fn limit_unread(&self, recv: Box<dyn RecvHalf>, holder: Holder) -> Box<dyn RecvHalf> {
+        let half = Arc::new(Mutex::new(Buffered::new(recv, holder)));
+        let mut streams = lock(&self.0.unread.streams);
+        let key = streams.last_key_value().map_or(0, |(last, _)| last + 1);
+        streams.insert(key, Arc::downgrade(&half));
+        let count = streams.len();
+        drop(streams);
+        if count == WINDOWS_MAX + 1 {
+            self.0.unread.crowded.notify_one();
+        }
+        Box::new(LimitedRecv { link: self.clone(), key, half })
+    }
+
+    pub(super) fn release_ended_readers(&self) {
+        let all: Vec<_> = lock(&self.0.unread.streams).values().filter_map(Weak::upgrade).collect();
+        for stream in all {
+            lock(&stream).release_if_ended();
+        }
+    }
+
+    /// Waits for the next sweep, and returns how many streams it has stopped.
+    pub(crate) async fn sweep_unread(&self) -> u64 {
+        let Unread { streams, crowded } = &self.0.unread;
+        while lock(streams).len() <= WINDOWS_MAX {
+            crowded.notified().await;
+        }
+        tokio::time::sleep(SWEEP_INTERVAL).await;
+        let all: Vec<_> = lock(streams).values().cloned().collect();
+        stop_excess(&unread_among(&all).await, self.connection().stream_window()).await
+    }
+}
+
+/// The unread streams, beginning with the one that has been so longest.
+async fn unread_among(all: &[Weak<Mutex<Buffered>>]) -> Vec<Weak<Mutex<Buffered>>> {
+    let mut unread = Vec::new();
+    for batch in all.chunks(BATCH) {
+        for stream in batch.iter().filter_map(Weak::upgrade) {
+            let age = lock(&stream).note_sweep();
+            unread.extend(age.map(|age| (age, Arc::downgrade(&stream))));
+        }
+        yield_now().await;
+    }
+    unread.sort_by_key(|(age, _)| Reverse(*age));
+    unread.into_iter().map(|(_, stream)| stream).collect()
+}
+
+/// Keeps the newest streams that fit, and returns how many others it has stopped.
+async fn stop_excess(unread: &[Weak<Mutex<Buffered>>], window: usize) -> u64 {
+    let mut room = window.saturating_mul(WINDOWS_MAX).max(BOUND_MIN);
+    if unread.len().saturating_mul(window) <= room {
+        return 0;
+    }
+    // A stream within its fair share stays, however old it is: stopping it would free little.
+    let share = room / unread.len();
+    let mut large = Vec::new();
+    for stream in unread.iter().filter_map(Weak::upgrade) {
+        match measure(&stream, share + 1).await {
+            len if len <= share => room -= len,
+            _ => large.push(Arc::downgrade(&stream)),
+        }
+    }
+    let mut stopped = 0;
+    for stream in large.iter().rev().filter_map(Weak::upgrade) {
+        match measure(&stream, window.min(room.saturating_add(1))).await {
+            len if len <= room => room -= len,
+            _ => stopped += u64::from(lock(&stream).evict_if_unread()),
+        }
+    }
+    stopped
+}
+
+/// The bytes that a stream holds, or at least `len_max` of them. 0 if it has been read during the sweep.
+async fn measure(stream: &Mutex<Buffered>, len_max: usize) -> usize {
+    // Measuring copies, and must not keep the link's other work waiting.
+    yield_now().await;
+    lock(stream).unread_len(len_max)
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The application's handle to a half that it shares with the sweeps.
+struct LimitedRecv {
+    link: Link,
+    key: u64,
+    /// Locked for one read or measurement.
+    half: Arc<Mutex<Buffered>>,
+}
+
+impl Drop for LimitedRecv {
+    fn drop(&mut self) {
+        lock(&self.link.0.unread.streams).remove(&self.key);
+    }
+}
+
+impl AsyncRead for LimitedRecv {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        lock(&self.half).poll_read(cx, buf)
+    }
+}
+
+impl RecvHalf for LimitedRecv {
+    fn stop(&mut self, code: CloseCode) {
+        lock(&self.half).stop(code);
+    }
+}

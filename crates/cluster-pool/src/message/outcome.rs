@@ -1,0 +1,343 @@
+//! A message and its outcome. Each message gets exactly one of three outcomes, which never claims more than is known.
+
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_transport::transport::{CloseCode, StreamPriority};
+use cluster_types::Life;
+use tokio::sync::oneshot;
+
+use super::compression::Compression;
+use super::headers::Headers;
+use super::order_key::OrderKey;
+
+/// Selects the receiver's handler for a message: a number that both sides agree on, 16 bits on the wire.
+///
+/// Streams on 65534 serve observers, and `cluster-grpc` uses 65535. Agents up to version 0.4 send to 1 to 5.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[doc(alias = "method", alias = "route")]
+pub struct Channel(pub u16);
+
+impl fmt::Display for Channel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "channel {}", self.0)
+    }
+}
+
+/// Which messages go first. Messages of the same priority are sent in order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Priority {
+    /// Sent when nothing else waits. While all priorities have messages waiting, one in ten is low.
+    Low,
+    /// The default; three in ten.
+    #[default]
+    Normal,
+    /// Sent before the others; six in ten.
+    High,
+}
+
+impl Priority {
+    /// All priorities, the highest first.
+    pub const ALL: [Self; 3] = [Self::High, Self::Normal, Self::Low];
+
+    /// Its index in [`ALL`](Self::ALL), which is its number on the wire.
+    pub(crate) const fn index(self) -> usize {
+        match self {
+            Self::High => 0,
+            Self::Normal => 1,
+            Self::Low => 2,
+        }
+    }
+
+    /// The priority of its stream among the other streams of a link.
+    pub(crate) const fn of_stream(self) -> StreamPriority {
+        match self {
+            Self::High => StreamPriority::High,
+            Self::Normal => StreamPriority::Normal,
+            Self::Low => StreamPriority::Low,
+        }
+    }
+}
+
+/// The index of the lane for items with a key, after those of the priorities.
+pub(crate) const KEYED_LANE: usize = Priority::ALL.len();
+pub(crate) const LANES: usize = KEYED_LANE + 1;
+
+/// A message to send.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Message {
+    /// The receiver's channel.
+    pub channel: Channel,
+    /// The content. [`PeerConfig`](crate::PeerConfig) limits its length.
+    pub body: Bytes,
+    /// The headers.
+    pub headers: Headers,
+    /// The priority.
+    pub priority: Priority,
+    /// The message is dropped when it has waited for this long. `None`: only when the peer's own limit is reached.
+    pub time_to_live: Option<Duration>,
+    /// How a long body is compressed.
+    pub compression: Option<Compression>,
+    /// The key by which it is ordered. Without one, it follows the earlier messages of its priority that have none.
+    pub order_key: Option<OrderKey>,
+    /// Whether it carries a request with a key, whose timeout is the time to live.
+    pub(crate) is_request: bool,
+    /// Whether the body is compressed.
+    pub(crate) is_packed: bool,
+}
+
+impl Message {
+    /// A message of normal priority, without headers.
+    pub fn new(channel: Channel, body: impl Into<Bytes>) -> Self {
+        let (body, headers) = (body.into(), Headers::new());
+        let (priority, time_to_live, compression) = (Priority::Normal, None, None);
+        Self {
+            channel,
+            body,
+            headers,
+            priority,
+            time_to_live,
+            compression,
+            order_key: None,
+            is_request: false,
+            is_packed: false,
+        }
+    }
+
+    /// Orders it behind the earlier messages and requests with this key, and behind no others; see [`OrderKey`].
+    #[must_use]
+    pub const fn with_order_key(mut self, key: OrderKey) -> Self {
+        self.order_key = Some(key);
+        self
+    }
+
+    /// The index of the lane that carries it.
+    pub(crate) const fn lane(&self) -> usize {
+        if self.order_key.is_some() { KEYED_LANE } else { self.priority.index() }
+    }
+
+    /// Replaces the headers.
+    #[must_use]
+    pub fn with_headers(self, headers: Headers) -> Self {
+        Self { headers, ..self }
+    }
+
+    /// Sets the priority.
+    #[must_use]
+    pub const fn with_priority(mut self, priority: Priority) -> Self {
+        self.priority = priority;
+        self
+    }
+
+    /// Compresses the body if it has more than 4 KiB, the receiver can read the result, and that saves at least an
+    /// eighth. The first message to a member may be sent uncompressed, because the two have not exchanged hellos yet.
+    #[must_use]
+    pub const fn with_compression(mut self, how: Compression) -> Self {
+        self.compression = Some(how);
+        self
+    }
+
+    /// Sets how long the message may wait to be sent.
+    #[must_use]
+    pub const fn with_time_to_live(mut self, span: Duration) -> Self {
+        self.time_to_live = Some(span);
+        self
+    }
+}
+
+/// Why a message was certainly not handled by the receiver. It is safe to send it again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NotSent {
+    /// Its time to live ended before it could be sent.
+    Expired,
+    /// It was dropped to make room for a newer one.
+    Dropped,
+    /// The peer was closed by its owner.
+    Closed,
+    /// The receiver refused it: nothing serves the channel there, or the receiver is about to shut down.
+    Refused(CloseCode),
+}
+
+impl fmt::Display for NotSent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Expired => f.write_str("its time to live expired"),
+            Self::Dropped => f.write_str("it was dropped to make room for a newer one"),
+            Self::Closed => f.write_str("the peer was closed"),
+            Self::Refused(CloseCode::REFUSED) => f.write_str("the receiver refused it"),
+            Self::Refused(code) => write!(f, "the receiver refused it: {code}"),
+        }
+    }
+}
+
+/// Why it is unknown whether the receiver handled a message. If it is sent again, it may be handled twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Unknown {
+    /// The link ended before the receiver reported the outcome, and there was no other link in time.
+    LinkLost,
+    /// The receiver's process ended before it reported the outcome.
+    Restarted,
+    /// The receiver's handler failed, perhaps half way.
+    HandlerFailed,
+}
+
+impl fmt::Display for Unknown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::LinkLost => "the link ended before the receiver acknowledged it",
+            Self::Restarted => "the receiver restarted before acknowledging it",
+            Self::HandlerFailed => "the receiver's handler failed",
+        })
+    }
+}
+
+/// The outcome of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(alias = "delivery status")]
+pub enum Outcome {
+    /// The receiver certainly did not handle it.
+    NotSent(NotSent),
+    /// It was sent, but its outcome is unknown.
+    MaybeDelivered(Unknown),
+    /// The receiving application has taken it.
+    Delivered {
+        /// The life of the peer that took it.
+        life: Life,
+    },
+}
+
+impl Outcome {
+    /// The outcome for a code that a receiver of that life reported.
+    pub(crate) const fn of(code: CloseCode, life: Life) -> Self {
+        match code {
+            CloseCode::DONE => Self::Delivered { life },
+            refused @ (CloseCode::REFUSED
+            | CloseCode::UNSUPPORTED
+            | CloseCode::OVERLOADED
+            | CloseCode::DRAINING
+            | CloseCode::TOO_LARGE
+            | CloseCode::MISMATCH) => Self::NotSent(NotSent::Refused(refused)),
+            // `FAILED`, and any code that a later version adds.
+            _ => Self::MaybeDelivered(Unknown::HandlerFailed),
+        }
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotSent(why @ NotSent::Refused(_)) => write!(f, "not handled: {why}"),
+            Self::NotSent(why) => write!(f, "not sent: {why}"),
+            Self::MaybeDelivered(why) => write!(f, "maybe delivered: {why}"),
+            Self::Delivered { .. } => f.write_str("delivered"),
+        }
+    }
+}
+
+/// The outcome of a message, with the receiver's reason if it was not delivered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Receipt {
+    /// The outcome.
+    pub outcome: Outcome,
+    /// What the handler said, up to 1 KiB. It is missing if the link broke, or the receiver is older than version 0.4.
+    pub reason: Option<String>,
+}
+
+impl fmt::Display for Receipt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.outcome, &self.reason) {
+            (outcome, None) => write!(f, "{outcome}"),
+            (Outcome::NotSent(NotSent::Refused(_)), Some(reason)) => {
+                write!(f, "not handled: the receiver refused it: {reason}")
+            }
+            (outcome, Some(reason)) => write!(f, "{outcome}: {reason}"),
+        }
+    }
+}
+
+/// The receiver's code, with its reason or its reply. Boxed, because most messages have none.
+pub(crate) type Detail = Option<Box<(CloseCode, Bytes)>>;
+
+/// Resolves to the outcome of one message. Dropping it does not affect the message.
+///
+/// Two nodes that each wait for their ticket before they take the other's message wait forever.
+#[derive(Debug)]
+#[must_use = "await it to learn how the message ended, or drop it on purpose"]
+#[doc(alias = "delivery future")]
+pub struct Ticket(Unresolved);
+
+struct Unresolved {
+    outcome: oneshot::Receiver<(Outcome, Detail)>,
+    on_wait: Option<Box<dyn Fn() + Send + Sync>>,
+}
+
+impl Unresolved {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<(Outcome, Detail)> {
+        self.on_wait.iter().for_each(|on_wait| on_wait());
+        Pin::new(&mut self.outcome).poll(cx).map(|resolved| resolved.unwrap_or((UNREPORTED, None)))
+    }
+}
+
+impl fmt::Debug for Unresolved {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.outcome.fmt(f)
+    }
+}
+
+/// The outcome of a message that was dropped without one.
+const UNREPORTED: Outcome = Outcome::MaybeDelivered(Unknown::LinkLost);
+
+impl Ticket {
+    pub(crate) fn new() -> (Sender, Self) {
+        let (ticket, outcome) = oneshot::channel();
+        (Sender { ticket, detail: None }, Self(Unresolved { outcome, on_wait: None }))
+    }
+
+    /// Calls `on_wait` in each poll of the ticket.
+    pub(crate) fn on_wait(&mut self, on_wait: impl Fn() + Send + Sync + 'static) {
+        self.0.on_wait = Some(Box::new(on_wait));
+    }
+
+    /// Waits for the outcome, together with the reason for which a handler rejected the message or failed.
+    ///
+    /// # Cancel safety
+    /// Safe: the message is not affected.
+    pub async fn receipt(self) -> Receipt {
+        let (outcome, detail) = self.detailed().await;
+        Receipt { outcome, reason: detail.map(|detail| String::from_utf8_lossy(&detail.1).into_owned()) }
+    }
+
+    pub(crate) async fn detailed(mut self) -> (Outcome, Detail) {
+        std::future::poll_fn(|cx| self.0.poll(cx)).await
+    }
+}
+
+impl Future for Ticket {
+    type Output = Outcome;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Outcome> {
+        self.0.poll(cx).map(|(outcome, _)| outcome)
+    }
+}
+
+/// The other end of a [`Ticket`].
+#[derive(Debug)]
+pub(crate) struct Sender {
+    ticket: oneshot::Sender<(Outcome, Detail)>,
+    pub(crate) detail: Detail,
+}
+
+impl Sender {
+    pub(crate) fn resolve(self, outcome: Outcome) {
+        // The ticket may have been dropped.
+        let _ = self.ticket.send((outcome, self.detail));
+    }
+}

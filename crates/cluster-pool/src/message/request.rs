@@ -1,0 +1,58 @@
+//! A request to a peer.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::compression::Compression;
+use super::headers::Headers;
+use super::order_key::OrderKey;
+use super::outcome::Channel;
+
+/// A request, with its headers and settings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Request {
+    /// The receiver's channel.
+    pub channel: Channel,
+    /// The content. [`PeerConfig`](crate::PeerConfig) limits its length.
+    pub body: Bytes,
+    /// The headers.
+    pub headers: Headers,
+    /// How long the caller waits in total: for a link, for its turn among the requests in flight, and for the reply.
+    pub timeout: Duration,
+    /// How a long body is compressed, and the reply to it.
+    pub compression: Option<Compression>,
+    /// The key by which it is ordered. Without one, requests have no order.
+    pub order_key: Option<OrderKey>,
+}
+
+impl Request {
+    /// A request without headers.
+    pub fn new(channel: Channel, body: impl Into<Bytes>, timeout: Duration) -> Self {
+        Self { channel, body: body.into(), headers: Headers::new(), timeout, compression: None, order_key: None }
+    }
+
+    /// Replaces the headers.
+    #[must_use]
+    pub fn with_headers(self, headers: Headers) -> Self {
+        Self { headers, ..self }
+    }
+
+    /// Orders it behind the earlier messages and requests with this key; see [`OrderKey`]. Only members can send such
+    /// a request. Once it is queued, it ends with its deadline and not when its future is dropped. Its reply is not
+    /// compressed.
+    #[must_use]
+    pub const fn with_order_key(mut self, key: OrderKey) -> Self {
+        self.order_key = Some(key);
+        self
+    }
+
+    /// Compresses the body and the reply, each if it has more than 4 KiB, both sides can read the result, and that
+    /// saves at least an eighth.
+    #[must_use]
+    pub const fn with_compression(mut self, how: Compression) -> Self {
+        self.compression = Some(how);
+        self
+    }
+}

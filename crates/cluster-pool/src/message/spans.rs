@@ -1,0 +1,62 @@
+//! Connects `tracing` spans with the trace context of messages, if OpenTelemetry records both (feature
+//! `opentelemetry`). Without the feature, spans and trace contexts know nothing of each other.
+
+use std::future::Future;
+
+use tracing::{Instrument, Span};
+
+use super::{Headers, TRACE, TraceParent};
+
+/// The trace context of the current span and its `tracestate`, for outgoing requests.
+#[cfg(feature = "opentelemetry")]
+pub(crate) fn place() -> Option<(TraceParent, String)> {
+    use opentelemetry::trace::TraceContextExt;
+    use tracing_opentelemetry::OpenTelemetrySpanExt;
+
+    // A span that only a log has enabled is unknown to OpenTelemetry, whose own context has the next one around it.
+    let recorded = Some(Span::current().context()).filter(TraceContextExt::has_active_span);
+    let context = recorded.unwrap_or_else(opentelemetry::Context::current);
+    let span = context.span();
+    let place = span.span_context();
+    place.is_valid().then(|| {
+        let parent = TraceParent {
+            trace_id: u128::from_be_bytes(place.trace_id().to_bytes()),
+            parent_id: u64::from_be_bytes(place.span_id().to_bytes()),
+            flags: place.trace_flags().to_u8(),
+        };
+        (parent, place.trace_state().header())
+    })
+}
+
+#[cfg(not(feature = "opentelemetry"))]
+pub(crate) const fn place() -> Option<(TraceParent, String)> {
+    None
+}
+
+/// Runs a handler in a span, as a child of the span that sent these headers.
+#[cfg(feature = "opentelemetry")]
+pub(crate) fn follow<F: Future>(handler: F, span: Span, headers: &Headers) -> impl Future<Output = F::Output> {
+    use futures_util::future::Either;
+    use opentelemetry::trace::{FutureExt, SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId};
+    use tracing_opentelemetry::OpenTelemetrySpanExt;
+
+    let Ok(Some(sender)) = headers.trace() else { return Either::Left(handler.instrument(span)) };
+    let (trace, sent_by) = (TraceId::from(sender.trace_id), SpanId::from(sender.parent_id));
+    let state = trace_state(headers).parse().unwrap_or_default();
+    let place = SpanContext::new(trace, sent_by, TraceFlags::new(sender.flags), true, state);
+    let remote = opentelemetry::Context::new().with_remote_span_context(place);
+    // A filter may hide the span from OpenTelemetry. The handler's own spans then find the sender's around them.
+    let _ = span.set_parent(remote.clone());
+    Either::Right(handler.instrument(span).with_context(remote))
+}
+
+#[cfg(not(feature = "opentelemetry"))]
+pub(crate) fn follow<F: Future>(handler: F, span: Span, _headers: &Headers) -> impl Future<Output = F::Output> {
+    handler.instrument(span)
+}
+
+/// All `tracestate` headers as one list.
+pub(crate) fn trace_state(headers: &Headers) -> String {
+    let states = headers.iter().filter(|(name, _)| *name == TRACE[1]);
+    states.filter_map(|(_, state)| std::str::from_utf8(state).ok()).collect::<Vec<_>>().join(",")
+}

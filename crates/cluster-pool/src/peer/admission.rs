@@ -1,0 +1,114 @@
+//! Which requests to a peer may be in flight.
+//!
+//! Each channel has a budget in bytes, so that no channel waits for another. The requests that request handlers make
+//! have a second one, and never wait for it: those that fill it may be waiting for this very handler.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use super::config::{COUNT_MAX, PeerConfig};
+use crate::flow::limiter::{Denied, Limiter, Permit};
+use crate::flow::read_budget::ITEM_OVERHEAD;
+use crate::handler::context::{self, Work};
+use crate::message::Channel;
+
+/// The limits of one peer.
+#[derive(Debug)]
+pub(super) struct Admission {
+    /// `requests_max`, for all channels.
+    count: Arc<Limiter>,
+    is_count_set: bool,
+    bytes_max: usize,
+    /// By channel, and whether a request handler asks.
+    budgets: Mutex<BTreeMap<(Channel, bool), Arc<Limiter>>>,
+    /// The planted bug.
+    shared_permits: Option<Arc<Semaphore>>,
+}
+
+/// A request's part of `requests_max`.
+#[derive(Debug, Default)]
+pub(super) struct Counted {
+    pub(super) permit: Option<Permit>,
+    _bare: Option<OwnedSemaphorePermit>,
+}
+
+impl Admission {
+    pub(super) fn new(config: &PeerConfig, shares_permits: bool) -> Self {
+        Self {
+            count: Limiter::new(config.requests_max),
+            is_count_set: config.requests_max < COUNT_MAX,
+            bytes_max: config.request_bytes_max,
+            budgets: Mutex::default(),
+            shared_permits: shares_permits.then(|| Arc::new(Semaphore::new(64))),
+        }
+    }
+
+    /// The permits of `requests_max`, for a service that takes one before it has a request.
+    pub(super) fn semaphore(&self) -> Arc<Semaphore> {
+        self.count.semaphore()
+    }
+
+    /// Admits a request if nothing but its bytes counts, and they fit. This spares most requests the futures below.
+    pub(super) fn at_once(&self, channel: Channel, len: usize) -> Option<(Counted, Permit)> {
+        if self.is_count_set || self.shared_permits.is_some() {
+            return None;
+        }
+        let is_nested = context::work_here() == Some(Work::Request);
+        let budgets = self.budgets.lock().unwrap_or_else(PoisonError::into_inner);
+        let budget = budgets.get(&(channel, is_nested)).filter(|budget| !budget.has_queue())?;
+        Some((Counted::default(), budget.try_acquire(len + ITEM_OVERHEAD)?))
+    }
+
+    /// Waits until fewer than `requests_max` are in flight, unless the caller has a permit. `stalled` is called for
+    /// each second without a reply.
+    pub(super) async fn count(
+        &self,
+        held: Option<OwnedSemaphorePermit>,
+        deadline: Instant,
+        stalled: impl Fn(),
+    ) -> Result<Counted, Denied> {
+        if let Some(permits) = self.shared_permits.clone() {
+            let permit = tokio::time::timeout_at(deadline, permits.acquire_owned()).await;
+            return Ok(Counted { permit: None, _bare: permit.map_err(|_elapsed| Denied::Late)?.ok() });
+        }
+        if held.is_some() || !self.is_count_set {
+            return Ok(Counted { permit: None, _bare: held });
+        }
+        // The limit is the application's, so a slow queue is not shed before a deadline has been missed.
+        let is_stuck = |_| {
+            stalled();
+            false
+        };
+        Ok(Counted { permit: Some(self.count.acquire(deadline, || 1, is_stuck).await?), _bare: None })
+    }
+
+    /// Takes the request's bytes from its budget, or returns how many are in flight. `len` is called once the request
+    /// is the next. `is_stuck` is asked after each second without a reply, with the time since the last.
+    pub(super) async fn bytes(
+        &self,
+        channel: Channel,
+        deadline: Instant,
+        mut len: impl FnMut() -> usize,
+        is_stuck: impl Fn(Duration) -> bool,
+    ) -> Result<Permit, usize> {
+        let is_nested = context::work_here() == Some(Work::Request);
+        let budget = self.budget(channel, is_nested);
+        // The overhead stands in for a count, and must not undercut one that was set.
+        let mut weigh = || len() + if self.is_count_set { 0 } else { ITEM_OVERHEAD };
+        let permit = match is_nested {
+            true => budget.try_acquire(weigh()),
+            false => budget.acquire(deadline, weigh, is_stuck).await.ok(),
+        };
+        permit.ok_or_else(|| budget.in_use())
+    }
+
+    fn budget(&self, channel: Channel, is_nested: bool) -> Arc<Limiter> {
+        let bytes = self.bytes_max * if is_nested { 2 } else { 1 };
+        let mut budgets = self.budgets.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(budgets.entry((channel, is_nested)).or_insert_with(|| Limiter::new(bytes)))
+    }
+}

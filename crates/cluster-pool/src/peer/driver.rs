@@ -1,0 +1,175 @@
+//! The driver of a peer: the one future that connects and sends. Its owner runs it.
+
+mod lane;
+mod session;
+mod watchdog;
+
+use std::sync::Arc;
+
+use cluster_transport::transport::{ConnectError, ConnectionError, LinkClass};
+
+use super::lifecycle::{Next, PeerState};
+use super::shared::Shared;
+use crate::pool::{DialError, Lease, PoolError};
+use crate::wire::hello::HelloError;
+use session::{End, Session, sleep_until};
+use watchdog::{watch_inbox, watch_queue};
+
+/// Runs a peer. When it ends or is dropped, the peer is closed and queued messages are reported as not sent.
+#[derive(Debug)]
+#[must_use = "a peer does nothing until its driver is run: put `driver.drive()` on your task tracker"]
+pub struct PeerDriver(Arc<Shared>);
+
+impl Drop for PeerDriver {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+impl PeerDriver {
+    pub(super) const fn new(shared: Arc<Shared>) -> Self {
+        Self(shared)
+    }
+
+    /// Connects while there is something to send, sends it, and reconnects when the link ends. Returns when the peer is
+    /// closed.
+    ///
+    /// # Cancel safety
+    /// Dropping the future closes the peer.
+    pub async fn drive(mut self) {
+        self.resume().await;
+    }
+
+    /// Like [`drive`](Self::drive), but the peer stays open if the future is dropped, and another runtime can go on.
+    ///
+    /// # Cancel safety
+    /// Safe: messages in flight are sent again.
+    #[doc(hidden)]
+    pub async fn resume(&mut self) {
+        // Each does nothing unless an earlier call was dropped in that state.
+        self.0.steer(|course, _| {
+            course.handle_rested();
+            course.handle_abandoned();
+        });
+        tokio::select! {
+            biased;
+            () = self.run() => {}
+            never = watch_queue(&self.0) => match never {},
+            never = watch_inbox(&self.0) => match never {},
+        }
+    }
+
+    async fn run(&self) {
+        loop {
+            self.0.expire();
+            let wanted = self.0.state().wants_a_link();
+            match self.0.steer(|course, now| course.next(now, wanted)) {
+                Next::Stop => return,
+                Next::Dial => self.connect().await,
+                Next::Rest => self.wait(None).await,
+                Next::Wait(until) => self.wait(Some(self.0.at(until))).await,
+            }
+        }
+    }
+
+    async fn wait(&self, until: Option<tokio::time::Instant>) {
+        let shared = &*self.0;
+        let expiry = shared.state().queue.next_expiry().map(|at| shared.at(at));
+        tokio::select! {
+            biased;
+            () = shared.wake.notified() => {}
+            // The peer has dialled this node.
+            _link = shared.pool.link_to(LinkClass::Data, &shared.node), if until.is_some() => {
+                shared.steer(|course, _| course.handle_alive());
+            }
+            () = sleep_until(until.into_iter().chain(expiry).min()) => {}
+        }
+    }
+
+    /// Dials once, and uses the link until it ends.
+    async fn connect(&self) {
+        let shared = &*self.0;
+        let Some(dialled) = self.dial().await else { return };
+        match dialled {
+            Ok(lease) => self.use_link(lease).await,
+            Err(error) if is_deferred(&error) => shared.steer(|course, now| course.handle_deferred(now, chain(&error))),
+            Err(error) => {
+                let reason = chain(&error);
+                shared.steer(|course, now| course.handle_failed(now, reason));
+            }
+        }
+    }
+
+    /// Returns `None` if the peer is closed in the meantime.
+    async fn dial(&self) -> Option<Result<Lease, PoolError>> {
+        let shared = &*self.0;
+        let mut addr = {
+            let mut state = shared.state();
+            // There is no link to give up.
+            state.reconnect = false;
+            state.addr
+        };
+        let dial_at = |addr| shared.pool.get_or_create(&shared.node, addr);
+        let mut dial = std::pin::pin!(dial_at(addr));
+        loop {
+            shared.expire();
+            let expiry = shared.state().queue.next_expiry().map(|at| shared.at(at));
+            tokio::select! {
+                biased;
+                dialled = &mut dial => return Some(dialled),
+                () = shared.wake.notified() => {
+                    let mut state = shared.state();
+                    if state.course.state() == PeerState::Closed {
+                        return None;
+                    }
+                    // It is reconnecting already.
+                    state.reconnect = false;
+                    let moved = std::mem::replace(&mut addr, state.addr) != addr;
+                    drop(state);
+                    if moved {
+                        shared.pool.note_moved(&shared.node);
+                        dial.set(dial_at(addr));
+                    }
+                }
+                () = sleep_until(expiry) => {}
+            }
+        }
+    }
+
+    async fn use_link(&self, lease: Lease) {
+        let shared = &*self.0;
+        let life = lease.life();
+        shared.steer(|course, now| course.handle_connected(now, life));
+        let end = Session::new(shared, lease).run().await;
+        let (reason, orderly) = match end {
+            End::Lost(reason, orderly) => (reason, orderly),
+            End::WoundDown => ("the link was drained and closed".into(), true),
+            End::Rested => return shared.steer(|course, _| course.handle_rested()),
+            End::Reconnect => ("reconnected by its owner".into(), true),
+            End::Closed => return,
+        };
+        shared.steer(|course, now| course.handle_disconnected(now, reason, orderly));
+    }
+}
+
+/// An error and its causes, in one line.
+fn chain(error: &PoolError) -> String {
+    match error {
+        PoolError::Dial { source, .. } | PoolError::DialAt { source, .. } => source.chain(),
+        other => other.to_string(),
+    }
+}
+
+/// Whether this node could not dial, or the peer had no capacity for a handshake or a link. An open circuit breaker
+/// would turn a busy second into half a minute of failed requests.
+fn is_deferred(error: &PoolError) -> bool {
+    match error {
+        PoolError::PoolFull { .. } | PoolError::Closing => true,
+        PoolError::Dial { source, .. } => matches!(
+            **source,
+            DialError::Connect(ConnectError::Handshake { source: ConnectionError::GivenUp, .. })
+                | DialError::Hello(HelloError::Full | HelloError::Connection(ConnectionError::GivenUp))
+        ),
+        _ => false,
+    }
+}

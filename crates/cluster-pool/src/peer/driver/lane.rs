@@ -1,0 +1,294 @@
+//! One lane: the stream for messages of one priority, or for those with keys. A few messages are being written, small
+//! ones together, and a limited number await the receiver's acknowledgement.
+
+use std::collections::VecDeque;
+use std::io;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, Bytes, BytesMut};
+use cluster_transport::transport::CloseCode;
+use cluster_types::Instant;
+
+use crate::link::LinkStream;
+use crate::message::{Message, Priority, compression};
+use crate::peer::config::{PeerConfig, Window};
+use crate::peer::queue::Waiting;
+use crate::sync::deadline::millis;
+use crate::wire::frame::{FrameBuffer, FrameError};
+use crate::wire::{self, keyed};
+
+/// The longest frame on the way back: acknowledgements for a few hundred messages.
+const ACK_LEN_MAX: usize = 8 * 1024;
+
+/// Bytes of messages that are handed to a lane at once.
+const TOGETHER_MAX: u64 = 32 * 1024;
+
+/// A lane's progress.
+#[derive(Debug)]
+pub(super) enum Step {
+    /// A message has been written: there may be room for the next.
+    Written,
+    /// The receiver's outcome for some messages.
+    Settled(Vec<(Waiting, CloseCode)>),
+    /// The receiver accepts nothing new.
+    GoAway,
+    /// The lane has ended.
+    Failed(FrameError),
+}
+
+pub(super) struct Lane {
+    stream: LinkStream,
+    reader: FrameBuffer,
+    /// Pieces to write next.
+    pieces: VecDeque<Bytes>,
+    /// Small frames that are written as one piece, after the current ones.
+    gathered: BytesMut,
+    /// Messages not yet written in full, in order.
+    writing: VecDeque<Writing>,
+    /// Bytes of frames that were handed to this lane, and bytes that were written.
+    given: u64,
+    written: u64,
+    window: Window,
+    /// Messages in flight, by ascending number. A settled one stays as `None` until all before it are settled, too.
+    in_flight: VecDeque<(u64, Option<Waiting>)>,
+    /// How many of them are not settled.
+    unsettled: usize,
+    in_flight_bytes: usize,
+    /// The number that the receiver expects next.
+    next_number: u64,
+    /// The packed formats that the receiver can read.
+    unpacks: u8,
+    /// The longest reply to a request with a key; 0 on the other lanes.
+    reply_len_max: usize,
+}
+
+struct Writing {
+    /// `None` if the receiver refused the message before it was complete. The rest is still written, and the receiver
+    /// skips it.
+    waiting: Option<Waiting>,
+    end: u64,
+    number: u64,
+}
+
+impl Lane {
+    /// `unpacks` comes from the receiver's hello.
+    pub(super) fn new(index: usize, series: u64, mut stream: LinkStream, config: &PeerConfig, unpacks: u8) -> Self {
+        let (head, reply_len_max) = match Priority::ALL.get(index) {
+            Some(priority) => {
+                stream.send.set_priority(priority.of_stream());
+                (wire::lane(*priority, series), 0)
+            }
+            None => (keyed::lane(series), config.message_len_max),
+        };
+        Self {
+            stream,
+            reader: FrameBuffer::default(),
+            given: head.len() as u64,
+            written: 0,
+            pieces: VecDeque::from([head]),
+            gathered: BytesMut::new(),
+            writing: VecDeque::new(),
+            window: config.window(index),
+            reply_len_max,
+            in_flight: VecDeque::new(),
+            unsettled: 0,
+            in_flight_bytes: 0,
+            next_number: 1,
+            unpacks,
+        }
+    }
+
+    /// Whether a message of this length may be written now. One that exceeds the window by itself is sent alone.
+    pub(super) fn is_ready_for(&self, len: usize) -> bool {
+        let in_flight = self.unsettled + self.writing.len();
+        let room = in_flight < self.window.len && self.in_flight_bytes + len <= self.window.bytes;
+        // Each settled message triggers another look, so a smaller window cannot stall the lane for good.
+        let full = in_flight > 0 && cluster_sites::buggify!(crate::sites::WINDOW_OF_ONE);
+        let unwritten = self.given - self.written;
+        // Little is handed over at a time, so that little has to be put back when the link ends. Long messages go
+        // alone.
+        (self.writing.is_empty() || unwritten + (len as u64) < TOGETHER_MAX) && !full && (room || in_flight == 0)
+    }
+
+    /// Starts to write a message. Its number must be higher than all before it. `stamp` is `now` on the link's clock.
+    pub(super) fn write(&mut self, waiting: Waiting, number: u64, now: Instant, stamp: u64) {
+        let Message { channel, body, headers, is_packed, .. } = &waiting.message;
+        if number != self.next_number {
+            let word = wire::number(number);
+            self.given += word.len() as u64;
+            self.gathered.extend_from_slice(&word);
+        }
+        self.next_number = number + 1;
+        let before = self.gathered.len();
+        // It may have been packed for an earlier process of the peer, and this one may support fewer formats.
+        let is_read = !is_packed || compression::is_read_by(body, self.unpacks);
+        let plain = if is_read { None } else { compression::unpack(body).ok() };
+        let kind = if *is_packed && plain.is_none() { wire::KIND_PACKED_MESSAGE } else { wire::KIND_MESSAGE };
+        let carried = plain.as_ref().unwrap_or(body);
+        let long = if let Some(key) = waiting.message.order_key {
+            let timeout = waiting.message.time_to_live.filter(|_| waiting.message.is_request);
+            let [head, long] = keyed::item(&keyed::Item {
+                channel: *channel,
+                priority: waiting.message.priority,
+                is_packed: kind == wire::KIND_PACKED_MESSAGE,
+                key,
+                stamp,
+                deadline_ms: timeout.map_or(0, |timeout| millis(timeout.saturating_sub(now.since(waiting.queued_at)))),
+                reply_len_max: self.reply_len_max as u32,
+                headers: headers.clone(),
+                body: carried.clone(),
+            });
+            self.gathered.extend_from_slice(&head);
+            (!long.is_empty()).then_some(long)
+        } else {
+            wire::add_message(&mut self.gathered, kind, *channel, headers, carried)
+        };
+        self.given += (self.gathered.len() - before) as u64;
+        if let Some(long) = long {
+            self.given += long.len() as u64;
+            self.flush_gathered();
+            self.pieces.push_back(long);
+        }
+        self.in_flight_bytes += body.len();
+        self.writing.push_back(Writing { waiting: Some(waiting), end: self.given, number });
+    }
+
+    fn flush_gathered(&mut self) {
+        if !self.gathered.is_empty() {
+            self.pieces.push_back(self.gathered.split().freeze());
+        }
+    }
+
+    /// Messages in flight.
+    pub(super) const fn in_flight(&self) -> usize {
+        self.unsettled
+    }
+
+    /// Whether nothing is being written or in flight.
+    pub(super) fn is_quiet(&self) -> bool {
+        self.writing.is_empty() && self.unsettled == 0
+    }
+
+    /// Tells the receiver that nothing more comes.
+    pub(super) fn finish(mut self) {
+        self.stream.send.finish();
+    }
+
+    /// Ends the lane. Returns the messages that were not written in full, which certainly did not arrive, and those in
+    /// flight with their numbers; both in order.
+    pub(super) fn give_up(self) -> (Vec<Waiting>, Vec<(u64, Waiting)>) {
+        let in_flight = self.in_flight.into_iter().filter_map(|(number, waiting)| Some((number, waiting?)));
+        (self.writing.into_iter().filter_map(|writing| writing.waiting).collect(), in_flight.collect())
+    }
+
+    /// Writes what there is to write, and reads the receiver's answers.
+    pub(super) fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
+        if let Poll::Ready(step) = self.poll_read(cx) {
+            return Poll::Ready(step);
+        }
+        let outcome = self.poll_write(cx);
+        let mut some = false;
+        while self.writing.front().is_some_and(|writing| writing.end <= self.written)
+            && let Some(Writing { waiting, number, .. }) = self.writing.pop_front()
+        {
+            self.unsettled += usize::from(waiting.is_some());
+            self.in_flight.push_back((number, waiting));
+            some = true;
+        }
+        match outcome {
+            Poll::Ready(Err(error)) => Poll::Ready(Step::Failed(error.into())),
+            _ if some => Poll::Ready(Step::Written),
+            _ => Poll::Pending,
+        }
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        loop {
+            if self.pieces.is_empty() {
+                self.flush_gathered();
+            }
+            let Some(piece) = self.pieces.front_mut() else { break };
+            let written = ready!(std::pin::Pin::new(&mut *self.stream.send).poll_write(cx, piece))?;
+            self.written += written as u64;
+            piece.advance(written);
+            if piece.is_empty() {
+                self.pieces.pop_front();
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
+        loop {
+            match self.reader.take(ACK_LEN_MAX + self.reply_len_max) {
+                Ok(Some((kind, body))) => match self.word(kind, body) {
+                    Some(step) => return Poll::Ready(step),
+                    None => continue,
+                },
+                Ok(None) => {}
+                Err(error) => return Poll::Ready(Step::Failed(error.into())),
+            }
+            match ready!(self.reader.poll_fill(cx, &mut *self.stream.recv)) {
+                Ok(true) => {}
+                Ok(false) => return Poll::Ready(Step::Failed(io::Error::from(io::ErrorKind::UnexpectedEof).into())),
+                Err(error) => return Poll::Ready(Step::Failed(error.into())),
+            }
+        }
+    }
+
+    /// Handles a frame from the receiver. `None` for a detail, and if this version does not know its kind.
+    fn word(&mut self, kind: u16, body: Bytes) -> Option<Step> {
+        match kind {
+            wire::KIND_SETTLED => Some(match wire::read_settled(body) {
+                // The receiver may by mistake name a number that is not in flight. That does no harm.
+                Ok(numbers) => {
+                    Step::Settled(numbers.into_iter().filter_map(|(n, code)| self.settle(n, code)).collect())
+                }
+                Err(error) => Step::Failed(error),
+            }),
+            wire::KIND_DETAIL => {
+                keyed::read_detail(body).map(|detail| self.note_detail(detail)).err().map(Step::Failed)
+            }
+            wire::KIND_GOAWAY => Some(Step::GoAway),
+            found if wire::is_known(found) => {
+                Some(Step::Failed(FrameError::Unexpected { found, wanted: "an acknowledgement" }))
+            }
+            _ => None,
+        }
+    }
+
+    fn note_detail(&mut self, (number, code, detail): (u64, CloseCode, Bytes)) {
+        let waiting = match self.in_flight.binary_search_by_key(&number, |(number, _)| *number) {
+            Ok(at) => Some(&mut self.in_flight[at].1),
+            Err(_) => self.writing.iter_mut().find(|writing| writing.number == number).map(|it| &mut it.waiting),
+        };
+        if let Some(Some(waiting)) = waiting {
+            waiting.outcome.detail = Some(Box::new((code, detail)));
+        }
+    }
+
+    fn settle(&mut self, number: u64, code: CloseCode) -> Option<(Waiting, CloseCode)> {
+        if let Ok(at) = self.writing.binary_search_by_key(&number, |writing| writing.number) {
+            // Refused because of its length, which the receiver reads first.
+            let waiting = self.writing[at].waiting.take()?;
+            self.in_flight_bytes -= waiting.message.body.len();
+            return Some((waiting, code));
+        }
+        // Most are settled in order.
+        let at = match self.in_flight.front() {
+            Some((first, _)) if *first == number => 0,
+            _ => self.in_flight.binary_search_by_key(&number, |(number, _)| *number).ok()?,
+        };
+        let waiting = self.in_flight[at].1.take()?;
+        self.unsettled -= 1;
+        while self.in_flight.front().is_some_and(|(_, waiting)| waiting.is_none()) {
+            self.in_flight.pop_front();
+        }
+        // Behind one message that takes long, the settled ones would pile up.
+        if self.in_flight.len() > 2 * self.unsettled + 64 {
+            self.in_flight.retain(|(_, waiting)| waiting.is_some());
+        }
+        self.in_flight_bytes -= waiting.message.body.len();
+        Some((waiting, code))
+    }
+}

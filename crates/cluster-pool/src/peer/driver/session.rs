@@ -1,0 +1,336 @@
+//! One link in use, from the moment it is up until it ends, rests or has to be given up. One future, no task.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use cluster_transport::transport::{CloseCode, ConnectionError, stream_code};
+use tokio::time::Instant as Moment;
+
+use super::lane::{Lane, Step};
+use crate::link::{Link, LinkStream};
+use crate::message::{KEYED_LANE, LANES, NotSent, Outcome, Unknown};
+use crate::peer::config::LANE_LABELS;
+use crate::peer::lifecycle::PeerState;
+use crate::peer::queue::{Sent, Waiting};
+use crate::peer::shared::Shared;
+use crate::planted::Bug;
+use crate::pool::Lease;
+use crate::sync::deadline::after;
+use crate::wire::frame::FrameError;
+
+/// Why a session ended.
+#[derive(Debug)]
+pub(super) enum End {
+    /// The link ended: the reason, and whether it was orderly.
+    Lost(String, bool),
+    /// The link is winding down, and nothing is in flight on it.
+    WoundDown,
+    /// There is nothing to send.
+    Rested,
+    /// The owner has asked for another link.
+    Reconnect,
+    /// The owner closed the peer.
+    Closed,
+}
+
+const NO_KEYS: &str = "it cannot order by key, which needs a member of version 0.4 or later";
+
+type Opening = Pin<Box<dyn Future<Output = Result<LinkStream, String>> + Send>>;
+
+pub(super) struct Session<'a> {
+    shared: &'a Shared,
+    lease: Lease,
+    lanes: [Option<Lane>; LANES],
+    opening: Option<(usize, Opening)>,
+    used_at: Moment,
+    /// The lane that is polled first. It rotates, so that a busy lane does not starve the others.
+    first: usize,
+    /// The link is winding down: nothing new begins on it.
+    going: bool,
+}
+
+impl<'a> Session<'a> {
+    pub(super) fn new(shared: &'a Shared, lease: Lease) -> Self {
+        Self {
+            shared,
+            lease,
+            lanes: [const { None }; LANES],
+            opening: None,
+            used_at: Moment::now(),
+            first: 0,
+            going: false,
+        }
+    }
+
+    /// Uses the link until there is a reason to stop.
+    pub(super) async fn run(mut self) -> End {
+        let link = self.lease.link().clone();
+        let end = self.turn(&link).await;
+        self.wrap_up(&end);
+        if matches!(end, End::Reconnect) {
+            link.close(CloseCode::RECONNECT);
+        }
+        end
+    }
+
+    async fn turn(&mut self, link: &Link) -> End {
+        let shared = self.shared;
+        let mut closed = std::pin::pin!(link.closed());
+        let mut winding_down = std::pin::pin!(link.winding_down());
+        loop {
+            if let Some(end) = self.requested_end() {
+                return end;
+            }
+            shared.expire();
+            if !self.going {
+                self.fill();
+            }
+            let quiet = self.lanes.iter().flatten().all(Lane::is_quiet);
+            if self.going && quiet {
+                return End::WoundDown;
+            }
+            let rest_at = after(self.used_at, shared.config.rest_after);
+            if shared.state().queue.is_empty() {
+                // The messages that the new lane was for have expired.
+                self.opening = None;
+            }
+            let resting = quiet && self.opening.is_none();
+            if resting && Moment::now() >= rest_at {
+                return End::Rested;
+            }
+            let expiry = shared.state().queue.next_expiry().map(|at| shared.at(at));
+            let wake_at = expiry.into_iter().chain(resting.then_some(rest_at)).min();
+            tokio::select! {
+                biased;
+                error = &mut closed => return End::Lost(error.to_string(), is_orderly(&error)),
+                () = &mut winding_down, if !self.going => self.going = true,
+                opened = poll_opening(&mut self.opening), if self.opening.is_some() => {
+                    if let Err(end) = self.note_opened(opened) {
+                        return end;
+                    }
+                }
+                (index, step) = std::future::poll_fn(|cx| poll_lanes(&mut self.lanes, self.first, cx)) => {
+                    self.first = (self.first + 1) % LANES;
+                    self.note_step(index, step, link);
+                }
+                () = shared.wake.notified() => {}
+                () = sleep_until(wake_at) => {}
+            }
+        }
+    }
+
+    fn requested_end(&mut self) -> Option<End> {
+        let mut state = self.shared.state();
+        if state.course.state() == PeerState::Closed {
+            self.going = true;
+            return (!state.lingers).then_some(End::Closed);
+        }
+        std::mem::take(&mut state.reconnect).then_some(End::Reconnect)
+    }
+
+    /// Moves messages from the queue onto lanes that can take them, and opens a lane where one is missing.
+    fn fill(&mut self) {
+        let life = self.lease.life();
+        let now = self.shared.now();
+        let stamp = self.lease.clock().stamp(self.shared.origin + now.since_origin());
+        let mut state = self.shared.state();
+        let queued = state.queue.len();
+        let (mut without_lane, mut too_late) = (None, Vec::new());
+        loop {
+            let lanes = &self.lanes;
+            let mut is_ready = |index: usize, len| match &lanes[index] {
+                Some(lane) => lane.is_ready_for(len),
+                None => {
+                    without_lane.get_or_insert(index);
+                    false
+                }
+            };
+            let popped = state.queue.pop(|it, len| is_ready(it.index(), len));
+            let popped = popped.or_else(|| state.queue.pop_keyed(|len| is_ready(KEYED_LANE, len)));
+            let Some(waiting) = popped else { break };
+            if waiting.sent.is_some_and(|sent| sent.to != life) {
+                // The process that knew the message's outcome is gone.
+                too_late.push(waiting);
+                continue;
+            }
+            let index = waiting.message.lane();
+            if let Some(lane) = &mut self.lanes[index] {
+                let number = waiting.sent.map_or_else(|| state.next_number(index), |sent| sent.number);
+                lane.write(waiting, number, now, stamp);
+            }
+        }
+        let has_taken = state.queue.len() < queued;
+        drop(state);
+        if has_taken {
+            self.used_at = Moment::now();
+            self.shared.offer_room();
+        }
+        self.shared.end_all(too_late, Outcome::MaybeDelivered(Unknown::Restarted));
+        if let (Some(index), None) = (without_lane, &self.opening) {
+            self.open(index);
+        }
+    }
+
+    fn open(&mut self, index: usize) {
+        let link = self.lease.link().clone();
+        // No timeout is needed: the messages expire by themselves, and `turn` notices when the link ends.
+        self.opening = Some((index, Box::pin(async move { link.open_holding(None).await.map_err(|e| e.to_string()) })));
+    }
+
+    fn note_opened(&mut self, (index, opened): (usize, Result<LinkStream, String>)) -> Result<(), End> {
+        self.opening = None;
+        let stream = match opened {
+            Ok(stream) => stream,
+            // The link is winding down. The lane's messages will go over another one.
+            Err(_refused) if self.lease.is_winding_down() => return Ok(()),
+            Err(reason) => return Err(End::Lost(reason, false)),
+        };
+        let unpacks = self.lease.remote().unpacks;
+        self.lanes[index] = Some(Lane::new(index, self.shared.series, stream, &self.shared.config, unpacks));
+        Ok(())
+    }
+
+    fn note_step(&mut self, index: usize, step: Step, link: &Link) {
+        match step {
+            Step::Written => {}
+            Step::Settled(settled) => {
+                self.used_at = Moment::now();
+                self.shared.state().course.handle_proof();
+                let mut settled = settled.into_iter().peekable();
+                while let Some((first, code)) = settled.next() {
+                    // Most have the same outcome, and are reported together.
+                    let alike = std::iter::from_fn(|| settled.next_if(|(_, next)| *next == code));
+                    let alike = [first].into_iter().chain(alike.map(|(waiting, _)| waiting));
+                    self.shared.end_all(alike, Outcome::of(code, self.lease.life()));
+                }
+            }
+            Step::GoAway => self.go(link),
+            Step::Failed(error) => self.lose_lane(index, &error, link),
+        }
+        let in_flight = self.lanes.iter().flatten().map(Lane::in_flight).sum();
+        self.shared.state().metrics.in_flight = in_flight;
+    }
+
+    /// The receiver ended one lane, or the link is over, which `turn` notices next.
+    fn lose_lane(&mut self, index: usize, error: &FrameError, link: &Link) {
+        let code = if let FrameError::Io(e) = error { stream_code(e) } else { None };
+        tracing::debug!(target: "cluster_pool::peer::session", peer = %self.shared.node, lane = LANE_LABELS[index], %error, "a lane ended");
+        let Some(lane) = self.lanes[index].take() else { return };
+        let (writing, in_flight) = lane.give_up();
+        if code == Some(CloseCode::DRAINING) {
+            cluster_sites::reachable!(crate::sites::LANE_REJECTED);
+            // The lane was refused before any message was looked at: all of them go over another link, in order.
+            self.go(link);
+            let unread = in_flight.into_iter().map(|(_, waiting)| waiting).chain(writing).collect::<Vec<_>>();
+            return self.put_back(unread);
+        }
+        if link.is_dead() {
+            return self.send_again(writing, in_flight);
+        }
+        // The receiver serves no messages at all, so it looked at none of them.
+        let refused = code == Some(CloseCode::UNSUPPORTED);
+        let refusal = Outcome::NotSent(NotSent::Refused(CloseCode::UNSUPPORTED));
+        let outcome = if refused { refusal } else { Outcome::MaybeDelivered(Unknown::LinkLost) };
+        let explain = |mut waiting: Waiting| {
+            if refused && index == KEYED_LANE {
+                waiting.outcome.detail = Some(Box::new((CloseCode::UNSUPPORTED, NO_KEYS.into())));
+            }
+            waiting
+        };
+        self.shared.end_all(in_flight.into_iter().map(|(_, waiting)| explain(waiting)), outcome);
+        if refused {
+            self.shared.end_all(writing.into_iter().map(explain), refusal);
+        } else {
+            self.put_back(writing);
+        }
+    }
+
+    /// Winds the link down for all its users.
+    fn go(&mut self, link: &Link) {
+        self.going = true;
+        link.wind_down(CloseCode::DONE);
+    }
+
+    /// Puts the messages of a link that has ended at the front of the queue. The receiver recognises those that it has.
+    fn send_again(&self, writing: Vec<Waiting>, in_flight: Vec<(u64, Waiting)>) {
+        let to = self.lease.life();
+        let sent =
+            in_flight.into_iter().map(|(number, waiting)| Waiting { sent: Some(Sent { to, number }), ..waiting });
+        self.put_back(sent.chain(writing).collect());
+    }
+
+    /// Puts messages back as the next ones of their priority, in their order.
+    fn put_back(&self, writing: Vec<Waiting>) {
+        for waiting in writing.into_iter().rev() {
+            cluster_sites::reachable!(crate::sites::PUT_BACK);
+            let mut state = self.shared.state();
+            if self.shared.pool.has(Bug::ReorderAfterReconnect) {
+                state.queue.push_back_again(waiting);
+            } else {
+                state.queue.push_front(waiting);
+            }
+        }
+    }
+
+    /// Settles or puts back everything that is still on a lane.
+    fn wrap_up(&mut self, end: &End) {
+        for lane in std::mem::take(&mut self.lanes).into_iter().flatten() {
+            if lane.is_quiet() {
+                lane.finish();
+                continue;
+            }
+            let (writing, in_flight) = lane.give_up();
+            if matches!(end, End::Closed) {
+                let in_flight = in_flight.into_iter().map(|(_, waiting)| waiting);
+                self.shared.end_all(in_flight, Outcome::MaybeDelivered(Unknown::LinkLost));
+                self.shared.end_all(writing, Outcome::NotSent(NotSent::Closed));
+            } else {
+                self.send_again(writing, in_flight);
+            }
+        }
+        self.shared.state().metrics.in_flight = 0;
+    }
+}
+
+impl Drop for Session<'_> {
+    /// The driver was dropped in mid-session.
+    fn drop(&mut self) {
+        // The messages go back into the queue, for the next runtime or for the closing of the peer.
+        self.wrap_up(&End::Reconnect);
+    }
+}
+
+async fn poll_opening(opening: &mut Option<(usize, Opening)>) -> (usize, Result<LinkStream, String>) {
+    match opening {
+        Some((index, opening)) => (*index, opening.await),
+        None => std::future::pending().await,
+    }
+}
+
+fn poll_lanes(lanes: &mut [Option<Lane>; LANES], first: usize, cx: &mut Context<'_>) -> Poll<(usize, Step)> {
+    for place in (0..LANES).map(|n| (first + n) % LANES) {
+        if let Some(lane) = &mut lanes[place]
+            && let Poll::Ready(step) = lane.poll_step(cx)
+        {
+            return Poll::Ready((place, step));
+        }
+    }
+    Poll::Pending
+}
+
+pub(super) async fn sleep_until(at: Option<Moment>) {
+    match at {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Whether a link ended in a way that is not a failure.
+pub(super) const fn is_orderly(error: &ConnectionError) -> bool {
+    matches!(
+        error,
+        ConnectionError::ClosedByPeer { code: CloseCode::DUPLICATE | CloseCode::SUPERSEDED }
+            | ConnectionError::ClosedHere { .. }
+    )
+}

@@ -1,0 +1,45 @@
+//! Watches a peer's queue and inbox while they hold messages, and reports those that do not move.
+
+use std::convert::Infallible;
+
+use crate::flow::read_budget::STALL_TIMEOUT;
+use crate::flow::stalls::{REPORT_AFTER, StallKind, Stalled};
+use crate::peer::shared::Shared;
+use crate::planted::Loss;
+
+pub(super) async fn watch_queue(shared: &Shared) -> Infallible {
+    let stalls = &shared.router.activity().stalls;
+    loop {
+        shared.queued.notified().await;
+        let mut _stalled: Vec<Stalled<'_>> = Vec::new();
+        while shared.state().has_messages() {
+            tokio::time::sleep(STALL_TIMEOUT).await;
+            // Room that a sender has left unused goes to the next.
+            shared.offer_room();
+            let now = shared.now();
+            let still: Vec<_> = shared.state().flows.heads().filter(|(_, at)| now.since(*at) >= REPORT_AFTER).collect();
+            let hold = |(channel, at)| stalls.hold(StallKind::OutgoingMessages, &shared.node, channel, shared.at(at));
+            _stalled = still.into_iter().map(hold).collect();
+        }
+    }
+}
+
+/// Also refuses the messages for which no reader has come.
+pub(super) async fn watch_inbox(shared: &Shared) -> Infallible {
+    let Shared { inbox, router, node, .. } = shared;
+    loop {
+        inbox.filled().await;
+        let mut _stalled = None;
+        while let Some((channel, since)) = inbox.unread() {
+            let hold = || router.activity().stalls.hold(StallKind::IncomingMessages, node, channel, since);
+            _stalled = (since.elapsed() >= REPORT_AFTER).then(hold);
+            tokio::time::sleep(STALL_TIMEOUT).await;
+            if shared.pool.has_loss(Loss::InboxWaitsForEver) {
+                continue;
+            }
+            for arrived in inbox.expire(router.handles_messages()) {
+                arrived.settling.handle(arrived.number).ended(router.unserved(node, arrived.received.channel));
+            }
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! The messages that wait to be sent to one peer: bounded in number, bytes and age, and in order within a priority.
+//! Pure: `now` is an argument.
+//!
+//! Higher priorities go first, but not always: while all three wait, six of ten messages are high, three normal and one
+//! low, so that none starves.
+
+pub(super) mod flows;
+pub(super) mod wait_list;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use cluster_sites::{always, sometimes};
+use cluster_types::{Instant, Life};
+
+use crate::message::{KEYED_LANE, LANES, Message, NotSent, Outcome, Priority, PriorityRotation, Sender, Unknown};
+use crate::sites;
+
+/// What happens to a message that finds the queue full.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Overflow {
+    /// The oldest message of the lowest queued priority is dropped to make room. If every queued message has a higher
+    /// priority than the new one, the new one is rejected.
+    DropOldest,
+    /// The message is rejected and handed back.
+    Refuse,
+    /// The sender waits for room: first come, first served. Each priority has the queue's limits to itself, and so
+    /// have the items with keys. A handler waits only while the queue moves, and then uses
+    /// [its reserve](crate::PeerConfig::queue_reserve_bytes).
+    #[default]
+    Wait,
+}
+
+/// A queued message.
+#[derive(Debug)]
+pub(super) struct Waiting {
+    pub(super) message: Message,
+    pub(super) outcome: Sender,
+    pub(super) queued_at: Instant,
+    pub(super) expires_at: Instant,
+    /// Set if it was written in full on a link that has since ended.
+    pub(super) sent: Option<Sent>,
+}
+
+/// The receiver of a message that must be sent again, and the message's number there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Sent {
+    pub(super) to: Life,
+    pub(super) number: u64,
+}
+
+impl Waiting {
+    /// Bytes that it counts as: body, headers and the cost of a queue entry.
+    fn weight(&self) -> usize {
+        weight_of(&self.message)
+    }
+
+    /// The outcome as far as this side knows it: a message that was written once and is given up now may have been
+    /// delivered.
+    pub(super) const fn known(&self, outcome: Outcome) -> Outcome {
+        match outcome {
+            Outcome::NotSent(NotSent::Expired | NotSent::Dropped | NotSent::Closed) if self.sent.is_some() => {
+                Outcome::MaybeDelivered(Unknown::LinkLost)
+            }
+            outcome => outcome,
+        }
+    }
+}
+
+/// Counted for each message on top of its body and headers, so that an empty one is not free.
+pub(super) const ENTRY: usize = 64;
+
+pub(super) fn weight_of(message: &Message) -> usize {
+    message.body.len() + message.headers.size() + ENTRY
+}
+
+/// Limits of a queue.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Bounds {
+    pub(super) len_max: usize,
+    pub(super) bytes_max: usize,
+    pub(super) age_max: Duration,
+    /// Whether the limits apply to each lane, and not to all together.
+    pub(super) is_per_lane: bool,
+}
+
+/// The limits for one lane, and the messages and bytes that count against them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Room {
+    bounds: Bounds,
+    pub(super) len: usize,
+    pub(super) bytes: usize,
+}
+
+impl Room {
+    /// What is left if more is taken.
+    pub(super) const fn without(self, len: usize, bytes: usize) -> Self {
+        Self { len: self.len + len, bytes: self.bytes + bytes, ..self }
+    }
+
+    /// A message that exceeds the byte limit by itself fits only alone.
+    pub(super) const fn fits(self, weight: usize) -> bool {
+        self.len == 0 || (self.len < self.bounds.len_max && self.bytes + weight <= self.bounds.bytes_max)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct SendQueue {
+    bounds: Bounds,
+    lanes: [VecDeque<Waiting>; LANES],
+    bytes: [usize; LANES],
+    /// Nothing expires before this. Recomputed only once it has passed.
+    earliest: Instant,
+    turns: PriorityRotation,
+    /// Whether each lane is in the order of its expiries, as it is unless times to live differ.
+    is_sorted: [bool; LANES],
+}
+
+impl SendQueue {
+    pub(super) fn new(bounds: Bounds) -> Self {
+        Self {
+            bounds,
+            lanes: Default::default(),
+            bytes: [0; LANES],
+            earliest: Instant::END,
+            turns: PriorityRotation::default(),
+            is_sorted: [true; LANES],
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.lanes.iter().map(VecDeque::len).sum()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lanes.iter().all(VecDeque::is_empty)
+    }
+
+    /// Whether a message for this lane is queued.
+    pub(super) fn holds(&self, lane: usize) -> bool {
+        !self.lanes[lane].is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.iter().sum()
+    }
+
+    pub(super) fn room(&self, lane: usize) -> Room {
+        let bounds = self.bounds;
+        if bounds.is_per_lane {
+            Room { bounds, len: self.lanes[lane].len(), bytes: self.bytes[lane] }
+        } else {
+            Room { bounds, len: self.len(), bytes: self.bytes() }
+        }
+    }
+
+    fn has_room_for(&self, message: &Message) -> bool {
+        self.room(message.lane()).fits(weight_of(message))
+    }
+
+    /// Whether a message fits if all lanes together may have so many bytes beyond their limits.
+    pub(super) fn has_reserve_for(&self, message: &Message, reserve: usize) -> bool {
+        let mut bytes = self.bytes;
+        bytes[message.lane()] += weight_of(message);
+        bytes.iter().map(|bytes| bytes.saturating_sub(self.bounds.bytes_max)).sum::<usize>() <= reserve
+    }
+
+    /// Removes messages to make room for a new one: the oldest of the lowest priorities, none above its own. If that is
+    /// not enough, removes nothing and returns `None`.
+    pub(super) fn make_room_for(&mut self, message: &Message) -> Option<Vec<Waiting>> {
+        if weight_of(message) > self.bounds.bytes_max && !self.is_empty() {
+            // It has to wait alone, and must not push out all the others.
+            return None;
+        }
+        let mut dropped = Vec::new();
+        while !self.has_room_for(message) {
+            let keyed = message.order_key.map(|_| KEYED_LANE);
+            let lowest = (message.priority.index()..3).rev().chain(keyed).find(|lane| !self.lanes[*lane].is_empty());
+            let Some(oldest) = lowest.and_then(|lane| self.lanes[lane].pop_front()) else {
+                // Put them back, in their order.
+                for waiting in dropped.into_iter().rev() {
+                    self.push_front(waiting);
+                }
+                return None;
+            };
+            self.bytes[oldest.message.lane()] -= oldest.weight();
+            dropped.push(oldest);
+        }
+        let place = message.priority.index();
+        sometimes!(sites::LOWER_GIVES_WAY, dropped.iter().any(|oldest| oldest.message.priority.index() > place));
+        Some(dropped)
+    }
+
+    /// Adds a message for which there is room, or reserve.
+    pub(super) fn push(&mut self, message: Message, outcome: Sender, now: Instant) {
+        let age = message.time_to_live.map_or(self.bounds.age_max, |ttl| ttl.min(self.bounds.age_max));
+        let waiting = Waiting { message, outcome, queued_at: now, expires_at: now + age, sent: None };
+        self.bytes[waiting.message.lane()] += waiting.weight();
+        self.earliest = self.earliest.min(waiting.expires_at);
+        let lane = waiting.message.lane();
+        let last = self.lanes[lane].back();
+        self.is_sorted[lane] = last.is_none_or(|last| self.is_sorted[lane] && last.expires_at <= waiting.expires_at);
+        self.lanes[lane].push_back(waiting);
+    }
+
+    /// Puts back a message that was taken but must be sent again: it is the next of its priority. (This may exceed the
+    /// limits by the messages that lanes had taken.)
+    pub(super) fn push_front(&mut self, waiting: Waiting) {
+        self.bytes[waiting.message.lane()] += waiting.weight();
+        self.earliest = self.earliest.min(waiting.expires_at);
+        let lane = &mut self.lanes[waiting.message.lane()];
+        always!(sites::PUT_BACK_IN_ORDER, lane.front().is_none_or(|next| waiting.queued_at <= next.queued_at));
+        self.is_sorted[waiting.message.lane()] &= lane.front().is_none_or(|next| waiting.expires_at <= next.expires_at);
+        lane.push_front(waiting);
+    }
+
+    /// The planted bug: puts it at the end.
+    pub(super) fn push_back_again(&mut self, waiting: Waiting) {
+        self.bytes[waiting.message.lane()] += waiting.weight();
+        self.lanes[waiting.message.lane()].push_back(waiting);
+    }
+
+    /// The next message among the priorities that are ready for one. `next_is_ready` is given the length of its body.
+    pub(super) fn pop(&mut self, mut next_is_ready: impl FnMut(Priority, usize) -> bool) -> Option<Waiting> {
+        let ready = Priority::ALL.map(|priority| {
+            let next = self.lanes[priority.index()].front();
+            next.is_some_and(|waiting| next_is_ready(priority, waiting.message.body.len()))
+        });
+        let lane = self.turns.next(ready)?;
+        let waiting = self.lanes[lane].pop_front()?;
+        self.bytes[waiting.message.lane()] -= waiting.weight();
+        Some(waiting)
+    }
+
+    /// The next message with a key, if its lane is ready for a body of that length.
+    pub(super) fn pop_keyed(&mut self, is_ready: impl FnOnce(usize) -> bool) -> Option<Waiting> {
+        let lane = &mut self.lanes[KEYED_LANE];
+        lane.front().filter(|next| is_ready(next.message.body.len()))?;
+        lane.pop_front().inspect(|waiting| self.bytes[waiting.message.lane()] -= waiting.weight())
+    }
+
+    /// Removes all expired messages.
+    pub(super) fn expire(&mut self, now: Instant) -> Vec<Waiting> {
+        if now < self.earliest {
+            return Vec::new();
+        }
+        let mut expired = Vec::new();
+        self.earliest = Instant::END;
+        for (lane, is_sorted) in self.lanes.iter_mut().zip(self.is_sorted) {
+            if is_sorted {
+                expired.extend(lane.drain(..lane.partition_point(|waiting| waiting.expires_at <= now)));
+            } else if lane.iter().any(|waiting| waiting.expires_at <= now) {
+                let (gone, kept) = lane.drain(..).partition(|waiting: &Waiting| waiting.expires_at <= now);
+                *lane = kept;
+                expired.extend::<VecDeque<_>>(gone);
+            }
+            let candidates = lane.iter().take(if is_sorted { 1 } else { lane.len() });
+            self.earliest = candidates.map(|waiting| waiting.expires_at).fold(self.earliest, Ord::min);
+        }
+        sometimes!(sites::EXPIRED_WAITING, !expired.is_empty());
+        for waiting in &expired {
+            self.bytes[waiting.message.lane()] -= waiting.weight();
+        }
+        expired
+    }
+
+    /// Nothing expires before this time. `None` if the queue is empty.
+    pub(super) fn next_expiry(&self) -> Option<Instant> {
+        (!self.is_empty()).then_some(self.earliest)
+    }
+
+    /// How long the oldest message has waited.
+    pub(super) fn oldest(&self, now: Instant) -> Option<Duration> {
+        self.lanes.iter().filter_map(VecDeque::front).map(|waiting| now.since(waiting.queued_at)).max()
+    }
+
+    /// Removes all messages, in order.
+    pub(super) fn drain(&mut self) -> Vec<Waiting> {
+        self.bytes = [0; LANES];
+        self.lanes.iter_mut().flat_map(|lane| lane.drain(..)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,120 @@
+//! A flow is the messages to one peer that wait for each other: those of one priority, or of one key. This keeps what
+//! each has outstanding, and since when it has not moved. Pure: `now` is an argument.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use cluster_types::Instant;
+
+use crate::flow::key_order::KEY_BYTES_MAX;
+use crate::flow::read_budget::ITEM_OVERHEAD;
+use crate::message::{Channel, Message, OrderKey, Priority};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Flow {
+    Priority(Priority),
+    Key(OrderKey),
+}
+
+impl Flow {
+    pub(crate) fn of(message: &Message) -> Self {
+        message.order_key.map_or(Self::Priority(message.priority), Self::Key)
+    }
+}
+
+/// The senders that must not wait for room in a flow, because the flow may be waiting for them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Jam {
+    Handlers,
+    Everybody,
+}
+
+#[derive(Debug)]
+struct Outstanding {
+    /// The channel of each message without an outcome, the oldest first; `None` for a request.
+    channels: VecDeque<Option<Channel>>,
+    bytes: usize,
+    moved_at: Instant,
+    /// With the number of outcomes after which it is over.
+    jam: Option<(Jam, usize)>,
+}
+
+/// The flows that have messages without an outcome.
+#[derive(Debug, Default)]
+pub(crate) struct Flows {
+    flows: BTreeMap<Flow, Outstanding>,
+    /// Since when no key has moved, while any has messages.
+    keys_moved_at: Option<Instant>,
+}
+
+fn weight_of(message: &Message) -> usize {
+    message.body.len() + message.headers.size() + ITEM_OVERHEAD
+}
+
+fn channel_of(message: &Message) -> Option<Channel> {
+    (!message.is_request).then_some(message.channel)
+}
+
+impl Flows {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.flows.is_empty()
+    }
+
+    /// If the message's key has too much outstanding for it: that many messages and bytes.
+    pub(crate) fn full(&self, message: &Message) -> Option<(usize, usize)> {
+        let flow = self.flows.get(&Flow::Key(message.order_key?))?;
+        (flow.bytes + weight_of(message) > KEY_BYTES_MAX).then_some((flow.channels.len(), flow.bytes))
+    }
+
+    pub(crate) fn add(&mut self, message: &Message, now: Instant) {
+        let new = || Outstanding { channels: VecDeque::new(), bytes: 0, moved_at: now, jam: None };
+        let flow = self.flows.entry(Flow::of(message)).or_insert_with(new);
+        flow.channels.push_back(channel_of(message));
+        flow.bytes += weight_of(message);
+        if message.order_key.is_some() {
+            self.keys_moved_at.get_or_insert(now);
+        }
+    }
+
+    /// Notes an outcome. It is progress only if it comes from the receiver, at `answered_at`.
+    pub(crate) fn remove(&mut self, message: &Message, answered_at: Option<Instant>) {
+        let Some(flow) = self.flows.get_mut(&Flow::of(message)) else { return };
+        let index = flow.channels.iter().position(|channel| *channel == channel_of(message));
+        flow.channels.remove(index.unwrap_or(0));
+        flow.bytes -= weight_of(message);
+        flow.moved_at = answered_at.unwrap_or(flow.moved_at);
+        flow.jam = flow.jam.and_then(|(jam, left)| Some((jam, left.checked_sub(1)?)));
+        if flow.channels.is_empty() {
+            self.flows.remove(&Flow::of(message));
+        }
+        if message.order_key.is_some() {
+            let has_keys = matches!(self.flows.last_key_value(), Some((Flow::Key(_), _)));
+            self.keys_moved_at = answered_at.or(self.keys_moved_at).filter(|_| has_keys);
+        }
+    }
+
+    /// Declares a jam, which lasts until the messages that are outstanding now have their outcomes.
+    pub(crate) fn set_jam(&mut self, flow: Flow, jam: Jam) {
+        if let Some(flow) = self.flows.get_mut(&flow).filter(|flow| flow.jam.is_none_or(|(known, _)| known < jam)) {
+            flow.jam = Some((jam, flow.channels.len()));
+        }
+    }
+
+    pub(crate) fn jam(&self, flow: Flow) -> Option<Jam> {
+        Some(self.flows.get(&flow)?.jam?.0)
+    }
+
+    pub(crate) fn has(&self, flow: Flow) -> bool {
+        self.flows.contains_key(&flow)
+    }
+
+    /// Since when a flow has not moved. An empty key waits for the others, with which it shares its lane.
+    pub(crate) fn moved_at(&self, flow: Flow) -> Option<Instant> {
+        let of_lane = self.keys_moved_at.filter(|_| matches!(flow, Flow::Key(_)));
+        self.flows.get(&flow).map(|flow| flow.moved_at).or(of_lane)
+    }
+
+    /// For each flow, the channel of its oldest message and since when it has not moved. Requests alone may be long polls.
+    pub(crate) fn heads(&self) -> impl Iterator<Item = (Channel, Instant)> {
+        self.flows.values().filter_map(|flow| Some((*flow.channels.iter().flatten().next()?, flow.moved_at)))
+    }
+}

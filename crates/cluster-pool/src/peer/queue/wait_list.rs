@@ -1,0 +1,71 @@
+//! The senders that wait for room in one lane of a queue. Pure: `now` is an argument.
+//!
+//! Room is set aside for them in the order of asking, and only those that have got some are woken. So a small message
+//! cannot overtake a large one, and a burst costs linear time.
+
+use std::collections::BTreeMap;
+
+use cluster_types::Instant;
+use tokio::sync::oneshot;
+
+use super::Room;
+use crate::flow::read_budget::STALL_TIMEOUT;
+
+/// Wakes a sender when it is dropped.
+pub(crate) type Wakeup = oneshot::Sender<()>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Line {
+    numbers: u64,
+    /// By number, with the weights of their messages.
+    waiting: BTreeMap<u64, (usize, Wakeup)>,
+    /// Those for which room is set aside, and since when.
+    granted: BTreeMap<u64, (usize, Instant)>,
+    granted_bytes: usize,
+}
+
+impl Line {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.granted.is_empty()
+    }
+
+    /// Whether a newcomer need not wait.
+    pub(crate) fn admits(&self, weight: usize, room: Room) -> bool {
+        self.waiting.is_empty() && self.fits(weight, room)
+    }
+
+    fn fits(&self, weight: usize, room: Room) -> bool {
+        room.without(self.granted.len(), self.granted_bytes).fits(weight)
+    }
+
+    /// Returns the sender's number.
+    pub(crate) fn enter(&mut self, weight: usize, wakeup: Wakeup) -> u64 {
+        self.numbers += 1;
+        self.waiting.insert(self.numbers, (weight, wakeup));
+        self.numbers
+    }
+
+    /// Returns whether room was set aside for the sender.
+    pub(crate) fn leave(&mut self, number: u64) -> bool {
+        self.waiting.remove(&number);
+        self.granted.remove(&number).inspect(|(weight, _)| self.granted_bytes -= weight).is_some()
+    }
+
+    /// Sets room aside for the first sender, if there is enough.
+    pub(crate) fn grant(&mut self, room: Room, now: Instant) -> Option<Wakeup> {
+        self.waiting.first_key_value().filter(|(_, (weight, _))| self.fits(*weight, room))?;
+        let (number, (weight, wakeup)) = self.waiting.pop_first()?;
+        self.granted.insert(number, (weight, now));
+        self.granted_bytes += weight;
+        Some(wakeup)
+    }
+
+    /// Takes back the room of senders that are not being polled. Their task may be waiting further back in this line.
+    pub(crate) fn revoke_unused(&mut self, now: Instant) {
+        while let Some((&number, &(_, since))) = self.granted.first_key_value()
+            && now.since(since) >= STALL_TIMEOUT
+        {
+            self.leave(number);
+        }
+    }
+}

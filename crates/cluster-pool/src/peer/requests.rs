@@ -1,0 +1,273 @@
+//! Requests and streams. They run in the caller's task, on the current link; if there is none, the driver is asked for
+//! one.
+
+mod call;
+pub(crate) mod exchange;
+pub(crate) mod streams;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_transport::transport::LinkClass;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant as Moment;
+
+use super::Peer;
+use super::error::PeerError;
+use super::lifecycle::PeerState;
+use super::shared::Shared;
+use crate::link::LinkStream;
+use crate::message::{Channel, Headers, Request};
+use crate::pool::Lease;
+use crate::sync::any_executor::anywhere;
+use call::Call;
+use exchange::Reply;
+use streams::Wanted;
+
+impl Peer {
+    /// Sends a request and waits for the reply. `timeout` covers everything: the wait for a link, for a place among the
+    /// requests in flight, and for the reply. If the request times out or the future is dropped, it is cancelled on the
+    /// other side, too.
+    ///
+    /// After a long outage it can fail at once with [`PeerError::BreakerOpen`], whatever the timeout, even if the node
+    /// is back. Wait for that error's `retry_in`, or call [`note_alive`](Self::note_alive).
+    ///
+    /// # Errors
+    /// See [`PeerError`]; its [`fate`](PeerError::fate) says whether the other side may have handled it.
+    ///
+    /// # Cancel safety
+    /// Safe: the other side is told. It may have handled the request already.
+    pub async fn request(
+        &self,
+        channel: Channel,
+        body: impl Into<Bytes>,
+        timeout: Duration,
+    ) -> Result<Reply, PeerError> {
+        self.call(Request::new(channel, body, timeout)).await
+    }
+
+    /// Like [`request`](Self::request), with headers. Inside a handler, the request has no later deadline than the one
+    /// being handled, and belongs to the same trace: see [`Context`](crate::Context).
+    ///
+    /// # Errors
+    /// As for [`request`](Self::request).
+    ///
+    /// # Cancel safety
+    /// As for [`request`](Self::request).
+    pub async fn call(&self, request: Request) -> Result<Reply, PeerError> {
+        self.call_at(request, None).await
+    }
+
+    /// The semaphore for requests in flight.
+    pub(crate) fn places(&self) -> Arc<Semaphore> {
+        self.shared().admission.semaphore()
+    }
+
+    /// Like [`call`](Self::call). The caller may already hold a place among the requests in flight.
+    pub(crate) async fn call_at(
+        &self,
+        mut request: Request,
+        place: Option<OwnedSemaphorePermit>,
+    ) -> Result<Reply, PeerError> {
+        anywhere(pin!(async {
+            let call = Call::begin(self, request.channel, request.timeout)?;
+            call.check_len(&request.body)?;
+            if let Some(key) = request.order_key {
+                return Box::pin(call.send_keyed(request, key, place)).await;
+            }
+            let len = request.body.len() + request.headers.size();
+            let admitted = match self.shared().admission.at_once(request.channel, len) {
+                Some(admitted) => admitted,
+                None => Box::pin(call.admit(place, || len)).await?,
+            };
+            call.send(&mut request, admitted).await
+        }))
+        .await
+    }
+
+    /// Like [`call`](Self::call), but the body is made only once the request is the next: callers that wait hold none.
+    ///
+    /// # Errors
+    /// That of `body`, or as for [`request`](Self::request).
+    ///
+    /// # Cancel safety
+    /// As for [`request`](Self::request).
+    #[doc(hidden)]
+    pub async fn request_lazily<E: From<PeerError>>(
+        &self,
+        channel: Channel,
+        body: impl FnOnce() -> Result<Bytes, E>,
+        timeout: Duration,
+    ) -> Result<Reply, E> {
+        anywhere(pin!(async {
+            let call = Call::begin(self, channel, timeout)?;
+            let mut make = Some(body);
+            let mut made = Ok(Bytes::new());
+            let len = || {
+                if let Some(make) = make.take() {
+                    made = make();
+                }
+                made.as_ref().map_or(0, Bytes::len)
+            };
+            let admitted = call.admit(None, len).await?;
+            let body = made?;
+            call.check_len(&body)?;
+            Ok(call.send(&mut Request::new(channel, body, timeout), admitted).await?)
+        }))
+        .await
+    }
+
+    /// Opens a stream to the handler of a channel on the other side. No outcome is reported for it. It shares the link
+    /// with messages and requests, which take precedence, and its flow-control window is
+    /// [`QuicConfig::stream_window`](crate::QuicConfig::stream_window): for large transfers and long paths
+    /// [`open_bulk`](Self::open_bulk) is faster.
+    ///
+    /// # Errors
+    /// There was no link within `timeout`, or the link ended.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn open_stream(&self, channel: Channel, timeout: Duration) -> Result<LinkStream, PeerError> {
+        self.open_stream_with(channel, Headers::new(), None, timeout).await
+    }
+
+    /// Like [`open_stream`](Self::open_stream), with headers and an optional deadline `ends` for the whole stream. The
+    /// handler knows the deadline, and is stopped when it passes.
+    ///
+    /// # Errors
+    /// As for [`open_stream`](Self::open_stream).
+    ///
+    /// # Cancel safety
+    /// As for [`open_stream`](Self::open_stream).
+    pub async fn open_stream_with(
+        &self,
+        channel: Channel,
+        headers: Headers,
+        ends: Option<Moment>,
+        timeout: Duration,
+    ) -> Result<LinkStream, PeerError> {
+        anywhere(pin!(self.open_shared(&Wanted::new(channel, headers, ends, timeout), timeout))).await
+    }
+
+    async fn open_shared(&self, wanted: &Wanted, timeout: Duration) -> Result<LinkStream, PeerError> {
+        loop {
+            let lease = self.link_by(wanted.deadline(), timeout).await?;
+            match wanted.open(&lease).await {
+                // As in `finish_call`: nothing was sent.
+                Err(PeerError::Unwritten { .. }) if lease.is_winding_down() => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Opens a stream with a connection of its own, for a large transfer such as a snapshot, a backup or a shard that
+    /// moves. It delays nothing else, and its flow-control window is
+    /// [`QuicConfig::bulk_window`](crate::QuicConfig::bulk_window), which is enough to fill long paths. Dialling the
+    /// connection takes about two round trips. It is closed when both halves are dropped and the other side has read
+    /// everything. If either side has no room for it
+    /// ([`PoolConfig::max_bulk_per_peer`](crate::PoolConfig::max_bulk_per_peer)), the stream shares the link like any
+    /// other.
+    ///
+    /// # Errors
+    /// There was no link within `timeout`, or the link ended.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn open_bulk(&self, channel: Channel, timeout: Duration) -> Result<LinkStream, PeerError> {
+        anywhere(pin!(self.open_apart(&Wanted::new(channel, Headers::new(), None, timeout), timeout))).await
+    }
+
+    async fn open_apart(&self, wanted: &Wanted, timeout: Duration) -> Result<LinkStream, PeerError> {
+        let deadline = wanted.deadline();
+        // Wait for the shared link first: its back-off and breaker then protect an unreachable peer from these dials,
+        // too.
+        let shared_link = self.link_by(deadline, timeout).await?;
+        let (pool, node, addr) = (&self.shared().pool, self.node(), self.addr());
+        match tokio::time::timeout_at(deadline, pool.open_bulk(node, addr)).await {
+            Ok(Ok(own)) => {
+                drop(shared_link);
+                wanted.open_bulk(own).await
+            }
+            Ok(Err(error)) => {
+                cluster_sites::reachable!(crate::sites::BULK_SHARES);
+                tracing::debug!(target: "cluster_pool::peer::asking", peer = %node, %error, "a large transfer shares the link");
+                drop(shared_link);
+                self.open_shared(wanted, timeout).await
+            }
+            Err(_elapsed) => {
+                let last = "the connection for a large transfer was not ready in time".to_owned();
+                Err(PeerError::NotConnected { node: node.clone(), timeout, last })
+            }
+        }
+    }
+
+    /// A link to the peer: the current one, or else one from the driver.
+    pub(super) async fn link_by(&self, deadline: Moment, timeout: Duration) -> Result<Lease, PeerError> {
+        let shared = self.shared();
+        let there = || shared.pool.lease(&shared.node);
+        if shared.state().course.state() == PeerState::Closed {
+            return Err(PeerError::Closed { node: shared.node.clone() });
+        }
+        if let Some(lease) = there() {
+            return Ok(lease);
+        }
+        let _caller = Caller::new(shared);
+        let mut status = shared.status.reader();
+        loop {
+            if let Some(lease) = there() {
+                return Ok(lease);
+            }
+            match status.latest() {
+                PeerState::Closed => return Err(PeerError::Closed { node: shared.node.clone() }),
+                PeerState::BreakerOpen => return Err(self.breaker_open()),
+                _ => {}
+            }
+            let not_connected =
+                |last: &str| Err(PeerError::NotConnected { node: shared.node.clone(), timeout, last: last.to_owned() });
+            // A node that shuts down no longer follows membership, so one failed dial has to do.
+            if !shared.pool.may_dial() || shared.pool.is_draining() && status.latest() == PeerState::BackingOff {
+                return not_connected("this node is shutting down");
+            }
+            tokio::select! {
+                biased;
+                () = tokio::time::sleep_until(deadline) => {
+                    let state = shared.state();
+                    return not_connected(state.course.last_error().unwrap_or("the first attempt has not ended"));
+                }
+                // The status and the pool live as long as this handle, so a change always wakes it.
+                _ = status.changed() => {}
+                _ = shared.pool.link_to(LinkClass::Data, &shared.node) => {}
+            }
+        }
+    }
+
+    pub(super) fn breaker_open(&self) -> PeerError {
+        let (shared, now) = (self.shared(), self.shared().now());
+        let state = shared.state();
+        PeerError::BreakerOpen {
+            node: shared.node.clone(),
+            retry_in: state.course.retry_at().unwrap_or(now).since(now),
+            failures: state.course.failures(),
+            last: state.course.last_error().unwrap_or_default().to_owned(),
+        }
+    }
+}
+
+/// A caller that waits for a link.
+struct Caller<'a>(&'a Shared);
+
+impl<'a> Caller<'a> {
+    fn new(shared: &'a Shared) -> Self {
+        shared.state().callers += 1;
+        shared.wake.notify_one();
+        Self(shared)
+    }
+}
+
+impl Drop for Caller<'_> {
+    fn drop(&mut self) {
+        self.0.state().callers -= 1;
+    }
+}

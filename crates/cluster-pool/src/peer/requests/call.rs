@@ -1,0 +1,221 @@
+//! One request to a peer, from its admission to its reply.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_transport::transport::CloseCode;
+use cluster_types::NodeId;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use super::exchange::{self, Reply};
+use crate::flow::limiter::{Denied, Permit};
+use crate::flow::stalls::{REPORT_AFTER, StallKind};
+use crate::handler::context::{self, Work};
+use crate::message::{Channel, Detail, Message, NotSent, OrderKey, Outcome, Request};
+use crate::peer::Peer;
+use crate::peer::admission::Counted;
+use crate::peer::error::{PeerError, RejectReason};
+use crate::peer::lifecycle::PeerState;
+use crate::peer::queue::flows::Flow;
+use crate::sync::deadline::after;
+use crate::sync::gauge::Raised;
+
+/// A wait that may be circular gets this share of the request's timeout, so that the requests in the circle still have the
+/// time to fail as not sent.
+const PATIENCE_SHARE: u32 = 5;
+
+pub(crate) struct Call<'a> {
+    peer: &'a Peer,
+    channel: Channel,
+    began: Instant,
+    deadline: Instant,
+    timeout: Duration,
+    _calling: Raised<'a>,
+}
+
+impl<'a> Call<'a> {
+    pub(crate) fn begin(peer: &'a Peer, channel: Channel, timeout: Duration) -> Result<Self, PeerError> {
+        let shared = peer.shared();
+        let began = Instant::now();
+        let deadline = context::deadline_here(after(began, timeout));
+        let mut state = shared.state();
+        state.metrics.requests += 1;
+        if state.course.state() == PeerState::Closed {
+            return Err(PeerError::Closed { node: shared.node.clone() });
+        }
+        let timeout = deadline.saturating_duration_since(began);
+        let activity = shared.router.activity();
+        let calls = if context::work_here() == Some(Work::Request) { &activity.forwarding } else { &activity.calling };
+        Ok(Self { peer, channel, began, deadline, timeout, _calling: calls.raise(1) })
+    }
+
+    pub(crate) fn check_len(&self, body: &Bytes) -> Result<(), PeerError> {
+        let shared = self.peer.shared();
+        let max = shared.config.message_len_max;
+        if body.len() > max {
+            shared.state().metrics.requests_too_long += 1;
+            return Err(PeerError::TooLong { node: self.node(), len: body.len(), max });
+        }
+        Ok(())
+    }
+
+    /// Waits until the request may be in flight. `len` is called once it is the next.
+    pub(crate) async fn admit(
+        &self,
+        held: Option<OwnedSemaphorePermit>,
+        len: impl FnMut() -> usize,
+    ) -> Result<(Counted, Permit), PeerError> {
+        let shared = self.peer.shared();
+        let counted = self.count(held).await?;
+        // This may be a task that one of the running handlers has spawned and waits for. Most likely it is not.
+        let patience = REPORT_AFTER.min(self.timeout / PATIENCE_SHARE);
+        let is_stuck = |still_for| {
+            self.note_failure();
+            still_for >= patience && shared.router.activity().answering.get() > 0
+        };
+        let permit = shared.admission.bytes(self.channel, self.deadline, len, is_stuck).await.map_err(|bytes| {
+            self.note_busy();
+            self.overloaded(format!(
+                "{bytes} bytes of requests on {} are in flight (`[peers] request_bytes_max`)",
+                self.channel
+            ))
+        })?;
+        Ok((counted, permit))
+    }
+
+    async fn count(&self, held: Option<OwnedSemaphorePermit>) -> Result<Counted, PeerError> {
+        let shared = self.peer.shared();
+        shared.admission.count(held, self.deadline, || self.note_failure()).await.map_err(|denied| {
+            self.note_busy();
+            let timeout = if denied == Denied::Late { self.timeout } else { self.began.elapsed() };
+            PeerError::Busy { node: self.node(), timeout, max: shared.config.requests_max }
+        })
+    }
+
+    /// Sends a request that has been admitted, and waits for its reply.
+    pub(crate) async fn send(
+        &self,
+        request: &mut Request,
+        (counted, permit): (Counted, Permit),
+    ) -> Result<Reply, PeerError> {
+        let shared = self.peer.shared();
+        context::trace_here(&mut request.headers);
+        request.timeout = self.timeout;
+        let result = loop {
+            let lease = match shared.pool.lease(&shared.node) {
+                Some(lease) => lease,
+                None => match Box::pin(self.peer.link_by(self.deadline, self.timeout)).await {
+                    Ok(lease) => lease,
+                    Err(error) => break Err(error),
+                },
+            };
+            match exchange::exchange(&lease, request, self.deadline, shared.config.message_len_max).await {
+                // The link began to end before the request was sent. Nothing was sent: take or dial another link.
+                Err(PeerError::Unwritten { .. }) if lease.is_winding_down() => {}
+                result => break result,
+            }
+        };
+        self.finish(result, counted).inspect(|_| permit.succeed())
+    }
+
+    /// Sends a request through the queue of messages, which is what keeps it in order with them.
+    pub(crate) async fn send_keyed(
+        &self,
+        request: Request,
+        key: OrderKey,
+        held: Option<OwnedSemaphorePermit>,
+    ) -> Result<Reply, PeerError> {
+        if self.peer.state() == PeerState::BreakerOpen {
+            return Err(self.peer.breaker_open());
+        }
+        let mut counted = Counted::default();
+        let message = async {
+            counted = self.count(held).await?;
+            let message = Message::new(self.channel, request.body).with_headers(request.headers).with_order_key(key);
+            Ok::<_, PeerError>(Message { compression: request.compression, is_request: true, ..message })
+        };
+        let queueing = self.peer.queue(Flow::Key(key), Some(self.deadline), message);
+        let result = match tokio::time::timeout_at(self.deadline, queueing).await {
+            Err(_elapsed) => Err(self.overloaded("its queue had no room in time".to_owned())),
+            Ok(queued) => match queued? {
+                Ok(ticket) => match tokio::time::timeout_at(self.deadline, ticket.detailed()).await {
+                    Ok((outcome, detail)) => self.reply_of(outcome, detail),
+                    Err(_elapsed) => Err(self.timed_out()),
+                },
+                Err(rejected) if rejected.reason == RejectReason::Closed => {
+                    Err(PeerError::Closed { node: self.node() })
+                }
+                Err(rejected) => Err(self.overloaded(rejected.reason.to_string())),
+            },
+        };
+        self.finish(result, counted)
+    }
+
+    fn reply_of(&self, outcome: Outcome, detail: Detail) -> Result<Reply, PeerError> {
+        let node = self.node();
+        Err(match (outcome, detail.map(|detail| *detail)) {
+            (Outcome::Delivered { life }, Some((_, body))) => return Ok(Reply { life, body }),
+            (_, Some((CloseCode::DEADLINE, _))) => self.timed_out(),
+            (_, Some((CloseCode::UNSUPPORTED, reason))) if reason.is_empty() => exchange::unserved(node, self.channel),
+            (_, Some((CloseCode::DONE, _))) | (Outcome::Delivered { .. } | Outcome::MaybeDelivered(_), None) => {
+                PeerError::LinkLost { node, source: io::Error::from(io::ErrorKind::NotConnected).into() }
+            }
+            (_, Some((code, reason))) => exchange::refused(&node, code, String::from_utf8_lossy(&reason).into_owned()),
+            (Outcome::NotSent(why), None) => match why {
+                NotSent::Refused(code) => {
+                    exchange::refused(&node, code, "the link broke before the reason arrived".to_owned())
+                }
+                NotSent::Closed => PeerError::Closed { node },
+                NotSent::Dropped => self.overloaded(why.to_string()),
+                NotSent::Expired => PeerError::NotConnected {
+                    node,
+                    timeout: self.timeout,
+                    last: "it has not left its queue".to_owned(),
+                },
+            },
+        })
+    }
+
+    fn finish(&self, result: Result<Reply, PeerError>, counted: Counted) -> Result<Reply, PeerError> {
+        let shared = self.peer.shared();
+        match &result {
+            Err(error) if error.is_overloaded() => self.note_failure(),
+            Err(PeerError::Timeout { .. } | PeerError::NotConnected { .. }) => self.note_failure(),
+            Ok(_) | Err(PeerError::Refused { .. } | PeerError::HandlerFailed { .. }) => {
+                shared.router.activity().stalls.note_progress(StallKind::OutgoingRequests, &shared.node, self.channel);
+            }
+            Err(_) => {}
+        }
+        let reply = result?;
+        counted.permit.into_iter().for_each(Permit::succeed);
+        let mut state = shared.state();
+        state.course.handle_proof();
+        state.metrics.replies += 1;
+        state.metrics.request_latency.note(self.began.elapsed());
+        Ok(reply)
+    }
+
+    fn note_failure(&self) {
+        let stalls = &self.peer.shared().router.activity().stalls;
+        stalls.note_failure(StallKind::OutgoingRequests, self.peer.node(), self.channel, self.began);
+    }
+
+    fn note_busy(&self) {
+        self.peer.shared().state().metrics.requests_busy += 1;
+        self.note_failure();
+    }
+
+    fn node(&self) -> NodeId {
+        self.peer.node().clone()
+    }
+
+    fn timed_out(&self) -> PeerError {
+        PeerError::Timeout { node: self.node(), timeout: self.timeout }
+    }
+
+    fn overloaded(&self, reason: String) -> PeerError {
+        exchange::refused(self.peer.node(), CloseCode::OVERLOADED, reason)
+    }
+}

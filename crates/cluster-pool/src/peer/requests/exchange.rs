@@ -1,0 +1,253 @@
+//! One request and its reply, on the link's lane of requests or on a stream of their own.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use cluster_transport::transport::{CloseCode, ConnectionError, RecvHalf, StreamEnded, stream_code};
+use cluster_types::envelope::EnvelopeError;
+use cluster_types::{Life, NodeId};
+use tokio::time::Instant as Moment;
+
+use crate::link::Link;
+use crate::link::request_lane::Answer;
+use crate::message::{Channel, Request, compression};
+use crate::peer::error::PeerError;
+use crate::sync::deadline::{is_stale, millis};
+use crate::wire;
+use crate::wire::frame::{FrameBuffer, FrameError, note_end};
+
+/// The reply to a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Reply {
+    /// The life of the peer that answered.
+    pub life: Life,
+    /// The reply's body.
+    pub body: Bytes,
+}
+
+impl Reply {
+    /// A reply from this life of a peer, for a mock to return.
+    pub fn new(life: Life, body: impl Into<Bytes>) -> Self {
+        Self { life, body: body.into() }
+    }
+}
+
+/// Sends a request on a link. If the future is dropped early, the request is cancelled and the other side stops.
+pub(crate) async fn exchange(
+    link: &Link,
+    request: &Request,
+    deadline: Moment,
+    len_max: usize,
+) -> Result<Reply, PeerError> {
+    match ask(link, request, deadline, len_max).await {
+        Err(PeerError::Refused { node, code: CloseCode::UNSUPPORTED, .. }) => Err(unserved(node, request.channel)),
+        asked => asked,
+    }
+}
+
+/// No handler serves the channel, so the request was not looked at.
+pub(crate) fn unserved(node: NodeId, channel: Channel) -> PeerError {
+    PeerError::Refused { node, code: CloseCode::UNSUPPORTED, words: format!("the peer has no handler for {channel}") }
+}
+
+async fn ask(link: &Link, request: &Request, deadline: Moment, len_max: usize) -> Result<Reply, PeerError> {
+    let (len, timeout) = (request.body.len(), request.timeout);
+    if len > len_max {
+        return Err(PeerError::TooLong { node: link.node().clone(), len, max: len_max });
+    }
+    let now = Moment::now();
+    if now >= deadline {
+        return Err(PeerError::Timeout { node: link.node().clone(), timeout });
+    }
+    // A packed request gets a stream of its own, since it or its reply is long.
+    let packed = compression::pack_request(&request.body, request.compression, link.remote().unpacks);
+    let on_lane = if packed.is_none() { link.ask(request, now, millis(deadline - now)) } else { None };
+    if let Some(asking) = on_lane {
+        let asked = async {
+            let answer = asking.await;
+            heard(link, answer, timeout, len_max).await
+        };
+        let timed = tokio::time::timeout_at(deadline, asked).await;
+        let body = timed.unwrap_or_else(|_elapsed| Err(PeerError::Timeout { node: link.node().clone(), timeout }))?;
+        return Ok(Reply { life: link.life(), body });
+    }
+    // Boxed, so that the futures of short requests stay small.
+    Box::pin(ask_alone(link, request, packed, deadline, len_max)).await
+}
+
+/// Sends a request on a stream of its own.
+async fn ask_alone(
+    link: &Link,
+    request: &Request,
+    packed: Option<Bytes>,
+    deadline: Moment,
+    len_max: usize,
+) -> Result<Reply, PeerError> {
+    let timeout = request.timeout;
+    let began = Moment::now();
+    let (kind, body) = match &packed {
+        Some(packed) => (wire::KIND_PACKED_REQUEST, packed),
+        None => (wire::KIND_REQUEST, &request.body),
+    };
+    let (mut opened, mut waits_for) = (None, NO_TURN);
+    let asked = async {
+        let mut turn = link.turn(body.len() + request.headers.size()).await;
+        waits_for = NO_STREAM;
+        let permit = link.credit().request_stream().await;
+        if is_stale(began, Moment::now(), deadline) {
+            return Err(refused(link.node(), CloseCode::OVERLOADED, NO_TURN.to_owned()));
+        }
+        let stream = opened.insert(link.open_holding(None).await.map_err(|e| unopened(link, &e))?);
+        let _permit = (!link.counts_bytes()).then_some(permit);
+        let sent_at = Moment::now();
+        let mut stamp = BytesMut::new();
+        if link.counts_bytes() {
+            wire::stamp(&mut stamp, link.clock().stamp(sent_at));
+        }
+        let [head, rest] =
+            wire::request_in_pieces(kind, request.channel, millis(deadline - sent_at), &request.headers, body);
+        for piece in [stamp.freeze(), head, rest] {
+            stream.send.write_shared(piece).await.map_err(|e| unwritten(link, &e))?;
+        }
+        stream.send.finish();
+        let answer = {
+            let mut answer = std::pin::pin!(read_answer(link, &mut *stream.recv, len_max));
+            let answer = std::future::poll_fn(|cx| {
+                turn.take_if(|_| stream.send.poll_stopped(cx).is_ready());
+                answer.as_mut().poll(cx)
+            });
+            answer.await
+        };
+        note_end(&mut *stream.recv).await;
+        answer.map_err(|e| unread(link.node(), e, timeout))
+    };
+    match tokio::time::timeout_at(deadline, asked).await {
+        Ok(answer) => {
+            let life = link.life();
+            answered(link.node(), answer?, len_max).map(|body| Reply { life, body })
+        }
+        Err(_elapsed) => match opened {
+            Some(mut stream) => {
+                stream.send.reset(CloseCode::DEADLINE);
+                stream.recv.stop(CloseCode::DEADLINE);
+                Err(PeerError::Timeout { node: link.node().clone(), timeout })
+            }
+            None => Err(unsent(link, timeout, waits_for)),
+        },
+    }
+}
+
+/// The result of a request on a lane.
+async fn heard(link: &Link, answer: Answer, timeout: Duration, len_max: usize) -> Result<Bytes, PeerError> {
+    let (kind, body) = match answer {
+        Answer::Frame(kind, body) => (kind, body),
+        Answer::Alone(mut stream) => {
+            let answer = Box::pin(read_answer(link, &mut *stream.half, len_max)).await;
+            note_end(&mut *stream.half).await;
+            return answered(link.node(), answer.map_err(|e| unread(link.node(), e, timeout))?, len_max);
+        }
+        Answer::Lost { written: false, .. } => {
+            let reason = "the link ended".to_owned();
+            return Err(PeerError::Unwritten { node: link.node().clone(), reason });
+        }
+        Answer::Lost { code, .. } => {
+            let gone = || std::io::ErrorKind::NotConnected.into();
+            let error = code.map_or_else(gone, |code| StreamEnded(code).into());
+            return Err(unread(link.node(), FrameError::Io(error), timeout));
+        }
+    };
+    match answered(link.node(), Some((kind, body)), len_max) {
+        // The peer knows the deadline, too, and its clock ran a little faster.
+        Err(PeerError::Refused { node, code: CloseCode::DEADLINE, .. }) => Err(PeerError::Timeout { node, timeout }),
+        answer => answer,
+    }
+}
+
+/// Reads the reply or refusal. Skips frames of a later version before it. A reply needs no room: its caller has asked for
+/// it, and may be a handler that holds room itself.
+async fn read_answer(link: &Link, recv: &mut dyn RecvHalf, len_max: usize) -> Result<Option<(u16, Bytes)>, FrameError> {
+    let mut reader = FrameBuffer::reusing(link.spares());
+    loop {
+        // A refusal's text must fit even if replies are limited to less.
+        match reader.next(recv, len_max.max(wire::REASON_MAX) + wire::HEAD_LEN_MAX, None).await? {
+            Some((kind, _)) if !wire::is_known(kind) => {}
+            answer => return Ok(answer),
+        }
+    }
+}
+
+pub(crate) fn unopened(link: &Link, error: &ConnectionError) -> PeerError {
+    PeerError::Unwritten { node: link.node().clone(), reason: error.to_string() }
+}
+
+pub(crate) const NO_STREAM: &str = "the peer granted no stream: it has reached its limit of concurrent streams";
+const NO_TURN: &str = "the long requests before this one are still being sent";
+
+pub(crate) fn unsent(link: &Link, timeout: Duration, why: &str) -> PeerError {
+    PeerError::NotConnected { node: link.node().clone(), timeout, last: why.to_owned() }
+}
+
+/// The peer did not get the whole frame, so it did not look at the request.
+pub(crate) fn unwritten(link: &Link, error: &std::io::Error) -> PeerError {
+    let node = link.node().clone();
+    match stream_code(error) {
+        // It stopped reading before the end.
+        Some(code) => PeerError::Refused { node, code, words: "it did not read the request".into() },
+        None => PeerError::Unwritten { node, reason: error.to_string() },
+    }
+}
+
+fn unread(node: &NodeId, error: FrameError, timeout: Duration) -> PeerError {
+    let node = node.clone();
+    match error {
+        FrameError::Io(error) => match stream_code(&error) {
+            // These codes are sent before a request is looked at: the channel has no handler, or the peer is draining.
+            Some(code @ CloseCode::UNSUPPORTED) => PeerError::Refused { node, code, words: String::new() },
+            Some(code @ CloseCode::DRAINING) => {
+                PeerError::Refused { node, code, words: "the peer is shutting down".into() }
+            }
+            // The peer knows the deadline, too, and its clock ran a little faster.
+            Some(CloseCode::DEADLINE) => PeerError::Timeout { node, timeout },
+            Some(code) => PeerError::HandlerFailed { node, words: code.to_string() },
+            None => PeerError::LinkLost { node, source: FrameError::Io(error) },
+        },
+        FrameError::Envelope(EnvelopeError::TooLong { announced, max }) => too_long(&node, announced, max),
+        malformed => PeerError::Malformed { node, source: malformed },
+    }
+}
+
+fn too_long(node: &NodeId, len: usize, max: usize) -> PeerError {
+    PeerError::ReplyTooLong { node: node.clone(), words: format!("{len} bytes, but at most {max} are accepted here") }
+}
+
+fn answered(node: &NodeId, answer: Option<(u16, Bytes)>, len_max: usize) -> Result<Bytes, PeerError> {
+    let malformed = |source| PeerError::Malformed { node: node.clone(), source };
+    match answer {
+        Some((wire::KIND_PACKED_REPLY, body)) => {
+            let packed = wire::read_reply(body).map_err(malformed)?;
+            let unreadable = |reason| malformed(FrameError::Body { what: "a reply", reason });
+            match compression::len_of(&packed).map_err(unreadable)? {
+                len if len > len_max => Err(too_long(node, len, len_max)),
+                _ => compression::unpack(&packed).map_err(unreadable),
+            }
+        }
+        Some((wire::KIND_REPLY, body)) => wire::read_reply(body).map_err(malformed),
+        Some((wire::KIND_REFUSAL, body)) => {
+            let (code, words) = wire::read_refusal(body).map_err(malformed)?;
+            Err(refused(node, code, words))
+        }
+        Some((found, _)) => Err(malformed(FrameError::Unexpected { found, wanted: "a reply" })),
+        None => Err(malformed(FrameError::Io(std::io::ErrorKind::UnexpectedEof.into()))),
+    }
+}
+
+/// The error for a refusal, by its code.
+pub(crate) fn refused(node: &NodeId, code: CloseCode, words: String) -> PeerError {
+    let node = node.clone();
+    match code {
+        CloseCode::FAILED => PeerError::HandlerFailed { node, words },
+        CloseCode::REPLY_TOO_LARGE => PeerError::ReplyTooLong { node, words },
+        _ => PeerError::Refused { node, code, words },
+    }
+}

@@ -1,0 +1,261 @@
+//! Puts messages into the queue of a peer.
+//!
+//! A sender that has to wait stands in the line of its flow, which keeps the order, and then in [that of its
+//! lane](super::queue::wait_list), which hands out room.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_transport::transport::LinkClass;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::Peer;
+use super::error::{RejectReason, Rejected};
+use super::lifecycle::PeerState;
+use super::queue::flows::{Flow, Jam};
+use super::queue::{Overflow, weight_of};
+use super::shared::Shared;
+use crate::flow::key_order::Position;
+use crate::flow::read_budget::STALL_TIMEOUT;
+use crate::flow::stalls::{REPORT_AFTER, StallKind};
+use crate::handler::context::{self, Work};
+use crate::message::{Message, NotSent, Outcome, Priority, Ticket, compression};
+use crate::planted::{Bug, Loss};
+use crate::sync::any_executor::anywhere;
+
+impl Peer {
+    /// Queues a message and returns as soon as it is queued. The ticket resolves to its outcome.
+    ///
+    /// # Errors
+    /// The message was rejected, and is handed back: the queue is full and the [`Overflow`] setting makes no room for
+    /// it, the message is too long, or the peer is closed.
+    ///
+    /// # Cancel safety
+    /// Safe: a message whose ticket was not returned was not queued. With [`Overflow::Wait`] the caller loses its place
+    /// in line.
+    pub async fn send(&self, message: Message) -> Result<Ticket, Rejected> {
+        let Ok(queued) = self.queue(Flow::of(&message), None, async { Ok::<_, Infallible>(message) }).await;
+        queued
+    }
+
+    /// Like [`send`](Self::send), but the message, of this priority, is made only once it is the next to be queued:
+    /// callers that wait hold none.
+    ///
+    /// # Errors
+    /// That of `make`, and within, as for [`send`](Self::send).
+    ///
+    /// # Cancel safety
+    /// As for [`send`](Self::send).
+    #[doc(hidden)]
+    pub async fn send_lazily<E>(
+        &self,
+        priority: Priority,
+        make: impl FnOnce() -> Result<Message, E>,
+    ) -> Result<Result<Ticket, Rejected>, E> {
+        self.queue(Flow::Priority(priority), None, async { make() }).await
+    }
+
+    /// Queues a message once those that came before it in its flow are queued. A request has a deadline.
+    pub(super) async fn queue<E>(
+        &self,
+        flow: Flow,
+        deadline: Option<Instant>,
+        make: impl Future<Output = Result<Message, E>>,
+    ) -> Result<Result<Ticket, Rejected>, E> {
+        let shared = self.shared();
+        let waits = shared.config.overflow == Overflow::Wait;
+        let jammed = pin!(self.jammed(flow));
+        let mut jammed = pin!(anywhere(jammed));
+        // First come, first served: a later caller must not take room that an earlier one has waited for.
+        let position = shared.flow_lines.enter(flow);
+        let mut jam = tokio::select! {
+            biased;
+            () = position.first() => None,
+            jam = &mut jammed, if waits => Some(jam),
+        };
+        if let (Some(_), Flow::Key(_)) = (jam, flow) {
+            // Nothing may overtake within a key, so those before this caller must stop waiting too.
+            shared.state().flows.set_jam(flow, Jam::Everybody);
+            position.first().await;
+        }
+        let (mut message, plain) = self.pack(make.await?);
+        let mut turn = None;
+        loop {
+            message.time_to_live = deadline.map(|deadline| deadline - Instant::now()).or(message.time_to_live);
+            match self.enqueue(message, turn.take(), jam) {
+                Err(Rejected { reason: RejectReason::Full { .. }, message: back, .. }) if waits && jam.is_none() => {
+                    message = back;
+                }
+                outcome => return Ok(outcome.map_err(|rejected| self.hand_back(rejected, plain))),
+            }
+            tokio::select! {
+                biased;
+                found = &mut jammed => jam = Some(found),
+                granted = self.room_for(&message, &position) => turn = granted,
+            }
+        }
+    }
+
+    /// Waits for room in the message's key, and only then in its lane: a full key must not hold up the lane's line.
+    /// Returns `None` if the peer is closed.
+    async fn room_for(&self, message: &Message, in_flow: &Position<Flow>) -> Option<Turn<'_>> {
+        let shared = self.shared();
+        let fits_key = || {
+            let state = shared.state();
+            state.course.state() == PeerState::Closed || state.flows.full(message).is_none()
+        };
+        if !fits_key() {
+            in_flow.until(fits_key).await;
+        }
+        let lane = message.lane();
+        let (wakeup, woken) = oneshot::channel();
+        let turn = {
+            let mut state = shared.state();
+            if state.course.state() == PeerState::Closed {
+                return None;
+            }
+            Turn { shared, lane, number: state.lines[lane].enter(weight_of(message), wakeup) }
+        };
+        shared.queued.notify_one();
+        shared.offer_room();
+        let _dropped = woken.await;
+        Some(turn)
+    }
+
+    /// Returns when the caller must stop waiting for a flow that does not move, because that may be waiting for it.
+    async fn jammed(&self, flow: Flow) -> Jam {
+        let shared = self.shared();
+        if shared.pool.has_loss(Loss::HandlersWaitToSend) {
+            return std::future::pending().await;
+        }
+        let (jam, timeout) = match context::work_here() {
+            Some(Work::Message | Work::Request) => (Jam::Handlers, STALL_TIMEOUT),
+            Some(Work::Stream) | None => (Jam::Everybody, REPORT_AFTER),
+        };
+        // Any task may be what a stuck handler waits for, as an actor with a full mailbox is.
+        let is_handler_stuck = || shared.router.stalls().iter().any(|stall| stall.kind == StallKind::IncomingMessages);
+        loop {
+            let (known, moved_at, is_empty) = {
+                let flows = &shared.state().flows;
+                (flows.jam(flow), flows.moved_at(flow), !flows.has(flow))
+            };
+            let still_for = moved_at.map_or(Duration::ZERO, |at| shared.now().since(at));
+            if known >= Some(jam) || still_for >= timeout && (jam == Jam::Handlers || is_handler_stuck()) {
+                return jam;
+            }
+            // Nobody declares a jam in an empty flow, and there may be very many of them.
+            let quiet_for = if is_empty { timeout.saturating_sub(still_for) } else { Duration::ZERO };
+            tokio::time::sleep(STALL_TIMEOUT.min(timeout / 4).max(quiet_for)).await;
+        }
+    }
+
+    /// Like [`send`](Self::send), but never waits: with [`Overflow::Wait`] a full queue hands the message back. It
+    /// also counts as full while other senders wait for the same room.
+    ///
+    /// # Errors
+    /// As for [`send`](Self::send).
+    pub fn try_send(&self, message: Message) -> Result<Ticket, Rejected> {
+        let (message, plain) = self.pack(message);
+        self.enqueue(message, None, None).map_err(|rejected| self.hand_back(rejected, plain))
+    }
+
+    /// The message, packed if the current link's receiver can unpack it, and its plain body in case it is handed back.
+    fn pack(&self, mut message: Message) -> (Message, Bytes) {
+        let (shared, plain) = (self.shared(), message.body.clone());
+        let link = message.compression.and_then(|_| shared.pool.current(LinkClass::Data, &shared.node));
+        let fits = plain.len() <= shared.config.message_len_max;
+        let packed =
+            link.filter(|_| fits).and_then(|l| compression::pack(&plain, message.compression, l.remote().unpacks));
+        if let Some(body) = packed {
+            (message.body, message.is_packed) = (body, true);
+        }
+        (message, plain)
+    }
+
+    fn hand_back(&self, mut rejected: Rejected, plain: Bytes) -> Rejected {
+        let shared = self.shared();
+        if !shared.pool.has(Bug::RejectedUncounted) {
+            shared.state().metrics.rejected += 1;
+        }
+        (rejected.message.body, rejected.message.is_packed) = (plain, false);
+        rejected
+    }
+
+    /// A sender that has waited has a `turn`. In a jam, the message may use the reserve.
+    fn enqueue(&self, mut message: Message, turn: Option<Turn<'_>>, jam: Option<Jam>) -> Result<Ticket, Rejected> {
+        let shared = self.shared();
+        context::trace_here(&mut message.headers);
+        let reject = |reason, message| Err(Rejected { node: shared.node.clone(), reason, message });
+        let (len, max) = (message.body.len(), shared.config.message_len_max);
+        if len > max {
+            return reject(RejectReason::TooLong { len, max }, message);
+        }
+        let now = shared.now();
+        let mut state = shared.state();
+        let full_key = state.flows.full(&message);
+        let room = state.queue.room(message.lane());
+        let line = &mut state.lines[message.lane()];
+        let has_room =
+            turn.as_ref().is_some_and(|turn| line.leave(turn.number)) || line.admits(weight_of(&message), room);
+        let (len, bytes) = full_key.unwrap_or((room.len, room.bytes));
+        let full = RejectReason::Full { len, bytes };
+        if state.course.state() == PeerState::Closed {
+            return reject(RejectReason::Closed, message);
+        }
+        let mut dropped = Vec::new();
+        if full_key.is_some() || !has_room {
+            let made = match (shared.config.overflow, jam) {
+                (_, Some(jam)) => {
+                    state.flows.set_jam(Flow::of(&message), jam);
+                    let reserve = shared.config.queue_reserve_bytes;
+                    // One key takes half of it at most, and so leaves room for others in the window of their lane.
+                    let fits_key = full_key.is_none() || bytes < reserve / 2;
+                    (fits_key && state.queue.has_reserve_for(&message, reserve)).then(Vec::new)
+                }
+                (Overflow::DropOldest, None) if full_key.is_none() => state.queue.make_room_for(&message),
+                (_, None) => None,
+            };
+            match made {
+                Some(made_room) => dropped = made_room,
+                None => {
+                    cluster_sites::reachable!(crate::sites::QUEUE_FULL);
+                    return reject(full, message);
+                }
+            }
+        }
+        let (outcome, ticket) = Ticket::new();
+        let (expiry, first) = (state.queue.next_expiry(), !state.queue.holds(message.lane()));
+        let was_idle = state.flows.is_empty();
+        state.flows.add(&message, now);
+        state.queue.push(message, outcome, now);
+        let wake = first || state.queue.next_expiry() < expiry;
+        state.metrics.queued += 1;
+        drop(state);
+        shared.end_all(dropped, Outcome::NotSent(NotSent::Dropped));
+        if was_idle {
+            shared.queued.notify_one();
+        }
+        // A driver that already has messages of this priority looks again when it can send more of them.
+        if wake {
+            shared.wake.notify_one();
+        }
+        Ok(ticket)
+    }
+}
+
+/// A sender's place in the line of its lane, which is left by dropping this.
+struct Turn<'a> {
+    shared: &'a Shared,
+    lane: usize,
+    number: u64,
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.shared.state().lines[self.lane].leave(self.number);
+        self.shared.offer_room();
+    }
+}

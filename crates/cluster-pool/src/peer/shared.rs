@@ -1,0 +1,198 @@
+//! The state that a peer's handles and driver share.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use cluster_sites::crossing;
+use cluster_types::{Instant, NodeId};
+use tokio::sync::{Notify, broadcast};
+use tokio::time::Instant as Moment;
+
+use super::admission::Admission;
+use super::config::PeerConfig;
+use super::lifecycle::{Lifecycle, PeerEvent, PeerState};
+use super::metrics::PeerMetrics;
+use super::queue::flows::{Flow, Flows};
+use super::queue::wait_list::Line;
+use super::queue::{SendQueue, Waiting};
+use crate::flow::key_order::KeyOrder;
+use crate::handler::inbox::Inbox;
+use crate::message::{LANES, NotSent, Outcome, Unknown};
+use crate::pool::ConnectionPool;
+use crate::router::Router;
+use crate::sync::latest::Latest;
+
+/// Shared by the handles and the driver.
+#[derive(Debug)]
+pub(super) struct Shared {
+    /// Tells its messages apart from those of other peers for the same node.
+    pub(super) series: u64,
+    pub(super) node: NodeId,
+    pub(super) pool: ConnectionPool,
+    pub(super) config: PeerConfig,
+    pub(super) origin: Moment,
+    /// Locked for a few lines at a time, never across an await.
+    pub(super) state: Mutex<State>,
+    /// Notified when the driver has something to do.
+    pub(super) wake: Notify,
+    /// Senders that are not queued yet, by flow. The first of each may wait for room in its key.
+    pub(super) flow_lines: KeyOrder<Flow>,
+    /// Notified when a message is queued and none was outstanding, or a sender begins to wait.
+    pub(super) queued: Notify,
+    /// Notified when a message has an outcome.
+    pub(super) ended: Notify,
+    pub(super) status: Latest<PeerState>,
+    pub(super) events: broadcast::Sender<PeerEvent>,
+    pub(super) admission: Admission,
+    pub(super) router: Router,
+    pub(super) inbox: Arc<Inbox>,
+    /// Cleared when the peer is closed.
+    pub(super) listens: AtomicBool,
+}
+
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) addr: SocketAddr,
+    pub(super) queue: SendQueue,
+    pub(super) flows: Flows,
+    /// The firsts of flows that wait for room in the queue, by lane.
+    pub(super) lines: [Line; LANES],
+    pub(super) course: Lifecycle,
+    pub(super) metrics: PeerMetrics,
+    /// Requests that wait for a link.
+    pub(super) callers: usize,
+    /// The owner has asked for another link.
+    pub(super) reconnect: bool,
+    /// The peer is closed, but messages in flight still wait for their outcomes.
+    pub(super) lingers: bool,
+    /// The last message number given out, by index of the lane.
+    pub(super) numbers: [u64; LANES],
+}
+
+impl State {
+    pub(super) fn wants_a_link(&self) -> bool {
+        self.callers > 0 || !self.queue.is_empty()
+    }
+
+    /// Whether any message has no outcome yet, or waits to be queued.
+    pub(super) fn has_messages(&self) -> bool {
+        !self.flows.is_empty() || !self.lines.iter().all(Line::is_empty)
+    }
+
+    /// The number for a message that is sent for the first time.
+    pub(super) const fn next_number(&mut self, lane: usize) -> u64 {
+        let last = &mut self.numbers[lane];
+        *last += 1;
+        *last
+    }
+}
+
+impl Shared {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        Instant::after_origin(self.origin.elapsed())
+    }
+
+    pub(super) fn at(&self, instant: Instant) -> Moment {
+        // More than a day from now counts as never.
+        self.origin + instant.since_origin().min(self.origin.elapsed() + Duration::from_secs(86_400))
+    }
+
+    /// Changes the course, and publishes the resulting state and events.
+    pub(super) fn steer<T>(&self, change: impl FnOnce(&mut Lifecycle, Instant) -> T) -> T {
+        crossing!();
+        let now = self.now();
+        let mut state = self.state();
+        let result = change(&mut state.course, now);
+        let events = state.course.take_events();
+        events.iter().for_each(|event| state.metrics.note_event(event));
+        let status = state.course.state();
+        // Published under the lock, so that changes are seen in order. Neither call blocks.
+        self.status.change(|published| std::mem::replace(published, status) != status);
+        for event in events {
+            tracing::debug!(target: "cluster_pool::peer::shared", peer = %self.node, ?event, "peer");
+            // There may be no subscribers.
+            let _ = self.events.send(event);
+        }
+        drop(state);
+        result
+    }
+
+    /// Reports the outcome of messages.
+    pub(super) fn end_all(&self, ended: impl IntoIterator<Item = Waiting>, outcome: Outcome) {
+        let now = self.now();
+        let ended: Vec<Waiting> = ended.into_iter().collect();
+        if ended.is_empty() {
+            return;
+        }
+        {
+            let is_answer = matches!(
+                outcome,
+                Outcome::Delivered { .. }
+                    | Outcome::NotSent(NotSent::Refused(_))
+                    | Outcome::MaybeDelivered(Unknown::HandlerFailed)
+            );
+            let State { metrics, flows, .. } = &mut *self.state();
+            ended.iter().for_each(|waiting| flows.remove(&waiting.message, is_answer.then_some(now)));
+            let took = |waiting: &Waiting| now.since(waiting.queued_at);
+            ended.iter().for_each(|waiting| metrics.note_outcome(waiting.known(outcome), took(waiting)));
+        }
+        for waiting in ended {
+            if let Some(key) = waiting.message.order_key {
+                self.flow_lines.wake_first(&Flow::Key(key));
+            }
+            let outcome = waiting.known(outcome);
+            waiting.outcome.resolve(outcome);
+        }
+        self.offer_room();
+        self.ended.notify_waiters();
+    }
+
+    /// Wakes the senders for which there is room now.
+    pub(super) fn offer_room(&self) {
+        let mut wakeups = Vec::new();
+        let mut state = self.state();
+        let State { lines, queue, .. } = &mut *state;
+        for (lane, line) in lines.iter_mut().enumerate().filter(|(_, line)| !line.is_empty()) {
+            let now = self.now();
+            line.revoke_unused(now);
+            wakeups.extend(std::iter::from_fn(|| line.grant(queue.room(lane), now)));
+        }
+        drop(state);
+        drop(wakeups);
+    }
+
+    /// Ends the messages that have expired.
+    pub(super) fn expire(&self) {
+        crossing!();
+        let now = self.now();
+        let expired = self.state().queue.expire(now);
+        self.end_all(expired, Outcome::NotSent(NotSent::Expired));
+    }
+
+    pub(super) fn close(&self) {
+        self.close_and_linger(false);
+    }
+
+    pub(super) fn close_and_linger(&self, lingers: bool) {
+        {
+            let mut state = self.state();
+            state.lingers = lingers && (state.lingers || state.course.state() != PeerState::Closed);
+        }
+        self.steer(|course, _| course.handle_close());
+        crossing!();
+        let waiting = self.state().queue.drain();
+        self.end_all(waiting, Outcome::NotSent(NotSent::Closed));
+        if self.listens.swap(false, Ordering::AcqRel) {
+            self.router.leave_inbox(&self.node, &self.inbox);
+        }
+        self.wake.notify_one();
+        self.flow_lines.wake_all();
+        let _wakeups = std::mem::take(&mut self.state().lines);
+    }
+}

@@ -1,0 +1,391 @@
+//! What a node sends to itself: handled by the same handlers, without a link.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_transport::transport::{CloseCode, pipe};
+use cluster_types::{Life, NodeId};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::requests::exchange::{refused, unserved};
+use super::{PeerError, RejectReason, Rejected, Reply};
+use crate::flow::handler_lock::{Loan, Turns};
+use crate::flow::key_order::{KEY_BYTES_MAX, KeyOrder, Position};
+use crate::flow::limiter::{Limiter, Permit};
+use crate::flow::read_budget::ITEM_OVERHEAD;
+use crate::flow::stalls::REPORT_AFTER;
+use crate::flow::start_limit::Starts;
+use crate::handler::context::{self, Context};
+use crate::handler::placement::{RUNTIME_ENDED, has_threads, in_task};
+use crate::link::LinkStream;
+use crate::message::{
+    Channel, Headers, KEYED_LANE, LANES, Message, NotSent, OrderKey, Outcome, Received, Request, Sender, Ticket,
+};
+use crate::router::{Answer, Router};
+use crate::sync::any_executor::anywhere;
+use crate::sync::deadline::after;
+
+/// Bytes that may wait in each lane; after that their senders do. Handlers have a reserve of as much, and do not wait.
+const QUEUE_BYTES_MAX: usize = 32 << 20;
+
+/// The most streams that may wait for their handlers; after that their callers do.
+const WAITING_MAX: usize = 100;
+
+/// The most streams open at once, as on a link to another node by default.
+const STREAMS_MAX: usize = 10_000;
+
+/// A node's access to itself, by its own name: the handlers of its router. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Own {
+    router: Router,
+    node: Arc<NodeId>,
+    life: Life,
+    messages: mpsc::Sender<Queued>,
+    rooms: [Arc<Limiter>; LANES],
+    reserve: Arc<Limiter>,
+    keys: Arc<Mutex<KeyLimits>>,
+    order: KeyOrder<Flow>,
+    turns: Arc<Turns>,
+    /// All messages that are not handled yet.
+    unhandled: KeyOrder<()>,
+    streams: mpsc::Sender<Opened>,
+    /// Open streams.
+    open: TaskTracker,
+    /// Cancelled when open streams are to end soon.
+    winding_down: CancellationToken,
+}
+
+/// What is handled in order: the items of one lane, and of one key if they have any.
+type Flow = (usize, Option<OrderKey>);
+
+/// A stream on its way to its handler.
+type Opened = (Context, LinkStream, TaskTrackerToken);
+
+/// The limiters of the keys that have messages.
+#[derive(Debug, Default)]
+struct KeyLimits {
+    limiters: BTreeMap<OrderKey, Weak<Limiter>>,
+    prune_at: usize,
+}
+
+impl KeyLimits {
+    fn of(&mut self, key: OrderKey) -> Arc<Limiter> {
+        if self.limiters.len() >= self.prune_at {
+            self.limiters.retain(|_, limiter| limiter.strong_count() > 0);
+            self.prune_at = 2 * self.limiters.len() + 64;
+        }
+        let known = self.limiters.entry(key).or_default();
+        let limiter = known.upgrade().unwrap_or_else(|| Limiter::new(KEY_BYTES_MAX));
+        *known = Arc::downgrade(&limiter);
+        limiter
+    }
+}
+
+/// A message, or a request with a key, on its way to its handler.
+#[derive(Debug)]
+struct Queued {
+    context: Context,
+    item: Item,
+    expires_at: Option<Instant>,
+    lane: usize,
+    position: Position<Flow>,
+    permits: Vec<Permit>,
+    _unhandled: Position<()>,
+}
+
+#[derive(Debug)]
+enum Item {
+    Message(Received, Sender),
+    Request(Bytes, oneshot::Sender<Answer>),
+}
+
+impl Queued {
+    async fn handle(self, router: &Router, starts: &Starts, turns: &Turns) {
+        let mut turn = None;
+        let is_next = async {
+            self.position.first().await;
+            if self.lane != KEYED_LANE {
+                self.context.note_turn(turn.insert(Box::pin(turns.take(self.lane, self.position.number())).await));
+            }
+        };
+        let is_in_time = match self.expires_at {
+            Some(at) => tokio::time::timeout_at(at, is_next).await.is_ok() && Instant::now() < at,
+            None => {
+                is_next.await;
+                true
+            }
+        };
+        // The handlers are boxed, so that the items which wait stay small. A caller may have gone.
+        match self.item {
+            Item::Message(_, outcome) if !is_in_time => return outcome.resolve(Outcome::NotSent(NotSent::Expired)),
+            Item::Request(_, caller) if !is_in_time => return drop(caller.send(Answer::Late)),
+            Item::Message(received, mut outcome) => {
+                let life = received.life;
+                outcome.detail = Box::pin(router.take(&self.context, received, Some(starts))).await;
+                let code = outcome.detail.as_ref().map_or(CloseCode::DONE, |detail| detail.0);
+                outcome.resolve(Outcome::of(code, life));
+            }
+            Item::Request(body, caller) => {
+                let answer = Box::pin(router.handle(&self.context, body, Instant::now(), Some(starts))).await;
+                drop(caller.send(answer));
+            }
+        }
+        drop(turn);
+        self.permits.into_iter().for_each(Permit::succeed);
+    }
+}
+
+impl Own {
+    /// Creates it for a node and its router. The returned future handles messages, requests with keys and
+    /// streams. It ends when the last clone is dropped, and open streams end with it.
+    pub fn new(router: &Router, node: NodeId, life: Life) -> (Self, impl Future<Output = ()> + Send + 'static) {
+        // The limiters bound it.
+        let (messages, queued) = mpsc::channel(Semaphore::MAX_PERMITS);
+        let (streams, opened) = mpsc::channel(WAITING_MAX);
+        let own = Self {
+            router: router.clone(),
+            node: Arc::new(node),
+            life,
+            messages,
+            rooms: std::array::from_fn(|_| Limiter::new(QUEUE_BYTES_MAX)),
+            reserve: Limiter::new(QUEUE_BYTES_MAX),
+            keys: Arc::default(),
+            order: KeyOrder::default(),
+            turns: Arc::new(Turns::new()),
+            unhandled: KeyOrder::default(),
+            streams,
+            open: TaskTracker::new(),
+            winding_down: CancellationToken::new(),
+        };
+        // They take no senders with them, or they would never end.
+        let handle = serve_messages(router.clone(), Arc::clone(&own.turns), queued);
+        let serve = serve_streams(router.clone(), opened);
+        (own, async move { _ = anywhere(pin!(async { tokio::join!(handle, serve) })).await })
+    }
+
+    fn context(&self, channel: Channel, headers: Headers, deadline: Option<Instant>) -> Context {
+        self.router.context_here((&self.node, &self.winding_down), channel, headers, deadline)
+    }
+
+    /// Whether the future that handles messages has been dropped.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.messages.is_closed()
+    }
+
+    /// Tells the handlers of open streams to end soon, as [`ConnectionPool::drain`](crate::ConnectionPool::drain) does
+    /// for links.
+    pub fn drain(&self) {
+        self.winding_down.cancel();
+    }
+
+    /// Waits until every message sent so far has been handled and every stream has ended.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn flushed(&self) {
+        self.unhandled.enter(()).first().await;
+        self.open.close();
+        self.open.wait().await;
+        self.open.reopen();
+    }
+
+    /// Like [`Peer::call`](crate::Peer::call). Without a key, the handler runs on the caller's runtime. Whether it runs in
+    /// the caller's task depends on the calls before it, so it must not rely on the caller's task-locals.
+    ///
+    /// # Errors
+    /// As for [`Peer::call`](crate::Peer::call), except the errors of a link.
+    ///
+    /// # Cancel safety
+    /// Safe: the handler ends at its next await, unless the request has a key and has been queued.
+    pub async fn call(&self, mut request: Request) -> Result<Reply, PeerError> {
+        let (len, max) = (request.body.len(), self.router.room().limits.message_len_max);
+        if len > max {
+            return Err(PeerError::TooLong { node: NodeId::clone(&self.node), len, max });
+        }
+        let deadline = context::deadline_here(after(Instant::now(), request.timeout));
+        context::trace_here(&mut request.headers);
+        let channel = request.channel;
+        let context = self.context(channel, request.headers, Some(deadline));
+        let answer = async {
+            match request.order_key {
+                Some(key) => Box::pin(self.call_in_order(key, context, request.body, deadline)).await,
+                None => Ok(self.router.handle(&context, request.body, Instant::now(), None).await),
+            }
+        };
+        match anywhere(pin!(answer)).await? {
+            Answer::Reply(body) => Ok(Reply { life: self.life, body }),
+            Answer::Refusal(code, words) => Err(refused(&self.node, code, words)),
+            Answer::Nobody => Err(unserved(NodeId::clone(&self.node), channel)),
+            Answer::Late => Err(PeerError::Timeout { node: NodeId::clone(&self.node), timeout: request.timeout }),
+        }
+    }
+
+    async fn call_in_order(
+        &self,
+        key: OrderKey,
+        context: Context,
+        body: Bytes,
+        deadline: Instant,
+    ) -> Result<Answer, PeerError> {
+        let flow = (KEYED_LANE, Some(key));
+        let permits = self.permits(flow, body.len() + context.headers().size());
+        let Ok(Some(permits)) = tokio::time::timeout_at(deadline, permits).await else {
+            return Ok(Answer::Refusal(CloseCode::OVERLOADED, "its queue had no room in time".to_owned()));
+        };
+        let slot =
+            self.messages.try_reserve().map_err(|_ended| PeerError::Closed { node: NodeId::clone(&self.node) })?;
+        let (caller, answer) = oneshot::channel();
+        slot.send(self.queued(flow, context, Item::Request(body, caller), Some(deadline), permits));
+        let answer = tokio::time::timeout_at(deadline, answer).await.unwrap_or(Ok(Answer::Late));
+        Ok(answer.unwrap_or_else(|_dropped| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned())))
+    }
+
+    fn queued(
+        &self,
+        flow: Flow,
+        context: Context,
+        item: Item,
+        expires_at: Option<Instant>,
+        permits: Vec<Permit>,
+    ) -> Queued {
+        context.note_queued_here();
+        Queued {
+            context,
+            item,
+            expires_at,
+            lane: flow.0,
+            position: self.order.enter(flow),
+            permits,
+            _unhandled: self.unhandled.enter(()),
+        }
+    }
+
+    /// Like [`Peer::send`](crate::Peer::send), with the same order. Messages without a key are handled one after the
+    /// other, whatever their priorities, except while a handler awaits the ticket of one that it has sent.
+    ///
+    /// 32 MiB may wait for each priority and for the items with keys, each counting 1 KiB more, and another 32 MiB from
+    /// their handlers.
+    ///
+    /// # Errors
+    /// The message is too long, the node has ended, or the queue is full and cannot move. It is handed back.
+    ///
+    /// # Cancel safety
+    /// Safe: a message whose ticket was not returned was not queued.
+    pub async fn send(&self, mut message: Message) -> Result<Ticket, Rejected> {
+        let reject = |reason, message| Rejected { node: NodeId::clone(&self.node), reason, message };
+        let (len, max) = (message.body.len(), self.router.room().limits.message_len_max);
+        if len > max {
+            return Err(reject(RejectReason::TooLong { len, max }, message));
+        }
+        context::trace_here(&mut message.headers);
+        let flow = (message.lane(), message.order_key);
+        let Some(permits) = self.permits(flow, len + message.headers.size()).await else {
+            let bytes = self.rooms[message.lane()].in_use() + self.reserve.in_use();
+            return Err(reject(RejectReason::Full { len: self.unhandled.len(), bytes }, message));
+        };
+        let Ok(slot) = self.messages.reserve().await else { return Err(reject(RejectReason::Closed, message)) };
+        let expires_at = message.time_to_live.map(|ttl| after(Instant::now(), ttl));
+        let Message { channel, headers, body, priority, .. } = message;
+        let context = self.context(channel, headers.clone(), None);
+        let received = Received { channel, headers, body, priority, life: self.life };
+        let (outcome, mut ticket) = Ticket::new();
+        let queued = self.queued(flow, context, Item::Message(received, outcome), expires_at, permits);
+        if context::turn_here().is_some() {
+            let loan = Loan { turns: Arc::clone(&self.turns), lane: queued.lane, number: queued.position.number() };
+            // Not if a task follows the ticket, because that runs beside the handler.
+            ticket.on_wait(move || context::turn_here().into_iter().for_each(|turn| loan.grant(turn)));
+        }
+        slot.send(queued);
+        Ok(ticket)
+    }
+
+    async fn permits(&self, (lane, key): Flow, len: usize) -> Option<Vec<Permit>> {
+        let weight = len + ITEM_OVERHEAD;
+        let of_key = key.map(|key| self.keys.lock().unwrap_or_else(PoisonError::into_inner).of(key));
+        let limiters = of_key.iter().chain([&self.rooms[lane]]);
+        if Context::current().is_some_and(|context| context.is_queued_here()) {
+            // The queue waits for this handler.
+            let at_once: Option<Vec<Permit>> = limiters.map(|limiter| limiter.try_acquire(weight)).collect();
+            return at_once.or_else(|| Some(vec![self.reserve.try_acquire(weight)?]));
+        }
+        let never = after(Instant::now(), Duration::MAX);
+        let mut permits = Vec::new();
+        for limiter in limiters {
+            let permit = limiter.acquire(never, || weight, |still_for| still_for >= REPORT_AFTER);
+            permits.push(anywhere(pin!(permit)).await.ok()?);
+        }
+        Some(permits)
+    }
+
+    /// Like [`Peer::open_stream_with`](crate::Peer::open_stream_with), with both ends in this process.
+    ///
+    /// # Errors
+    /// The node has ended, or there was no room for another stream within `timeout`.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn open_stream(
+        &self,
+        channel: Channel,
+        mut headers: Headers,
+        ends: Option<Instant>,
+        timeout: Duration,
+    ) -> Result<LinkStream, PeerError> {
+        context::trace_here(&mut headers);
+        let context = self.context(channel, headers, context::end_here(ends));
+        let place = match anywhere(pin!(async { tokio::time::timeout(timeout, self.streams.reserve()).await })).await {
+            Ok(Ok(place)) => place,
+            Ok(Err(_ended)) => return Err(PeerError::Closed { node: NodeId::clone(&self.node) }),
+            Err(_elapsed) => return Err(PeerError::Timeout { node: NodeId::clone(&self.node), timeout }),
+        };
+        let (here, there) = pipe::pair();
+        let stream = |(send, recv)| LinkStream { send, recv };
+        place.send((context, stream(there), self.open.token()));
+        Ok(stream(here))
+    }
+}
+
+/// Handles each message in its turn, until no more can be sent.
+async fn serve_messages(router: Router, turns: Arc<Turns>, mut queued: mpsc::Receiver<Queued>) {
+    let starts = Starts::default();
+    let mut running = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(()) = running.next() => tokio::task::coop::consume_budget().await,
+            Some(next) = queued.recv() => running.push(next.handle(&router, &starts, &turns)),
+            else => return,
+        }
+    }
+}
+
+/// Passes each stream to its handler, until no more can be opened.
+async fn serve_streams(router: Router, mut opened: mpsc::Receiver<Opened>) {
+    let mut served = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(()) = served.next() => {}
+            next = opened.recv(), if served.len() < STREAMS_MAX => {
+                let Some((context, stream, open)) = next else { return };
+                let router = router.clone();
+                let handling = Box::pin(async move {
+                    router.handle_stream(&context, stream).await;
+                    drop(open);
+                });
+                served.push(async {
+                    if has_threads() { in_task(None, None, handling).await.unwrap_or_default() } else { handling.await }
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,425 @@
+//! The pool: at most one shared link per peer and class. It is dialled once for all callers, and removed when it ends.
+//!
+//! There are two shared classes. Control links belong to membership, which decides which ones to dial, and is told of
+//! every such link that comes up or ends, of every datagram and of every request. Data links belong to the users, and
+//! are dialled when a caller asks for one. A link that the peer has dialled carries this side's traffic as well.
+
+mod address_probe;
+mod checkout;
+mod config;
+mod error;
+mod event;
+mod happy_eyeballs;
+mod lease;
+mod limit_counters;
+mod owner;
+pub(crate) mod renewal;
+mod shared;
+mod stats;
+mod table;
+mod tasks;
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::time::Duration;
+
+use cluster_identity::{Credentials, ReloadError, Revocations};
+use cluster_transport::spawn::{FallbackSpawner, RuntimeSpawner, Spawner};
+use cluster_transport::transport::{CloseCode, LinkClass, Transport};
+use cluster_types::{Life, NodeId};
+use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+pub use config::PoolConfig;
+pub use error::{DialError, PoolError};
+#[cfg(feature = "mock")]
+pub use event::MockStreamServer;
+pub use event::{DialTarget, InboundRequest, NoStreams, PoolEvent, Serving, StreamServer};
+pub use lease::Lease;
+pub use limit_counters::LimitsReached;
+pub use stats::{PeerStats, PoolStats};
+
+use crate::link::Link;
+use crate::sync::latest::Latest;
+use crate::sync::rate_limited_log::RateLimitedLog;
+use crate::wire::hello::{Hello, read_hello};
+use happy_eyeballs::SecondAddresses;
+use limit_counters::{Limit, Reached};
+use owner::{Owned, Owner};
+use renewal::CredentialsUser;
+use shared::{CLOSE_WAIT_LATE, Shared};
+use stats::Counters;
+use table::addresses::Addresses;
+use table::handshake_limits::HandshakeLimits;
+use table::permits::{Limits, Max};
+use table::registry::Registry;
+use table::slots::Slots;
+use tasks::{accept, certificates, dial};
+
+#[doc(hidden)]
+pub use event::StreamServer as StreamHandler;
+
+/// Links to the members of a cluster. Cheap to clone; clones share everything.
+///
+/// Dropping the last clone ends its links and frees its address at once. [`close`](Self::close) finishes work first.
+#[derive(Debug, Clone)]
+pub struct ConnectionPool(Owned);
+
+/// A weak reference, for objects that the pool itself holds, such as an [`Admission`](crate::Admission).
+#[derive(Debug, Clone)]
+pub struct WeakPool(Weak<Owner>);
+
+impl WeakPool {
+    /// The pool, if it still exists.
+    #[must_use]
+    pub fn upgrade(&self) -> Option<ConnectionPool> {
+        self.0.upgrade().map(|owner| ConnectionPool(Owned::of(owner)))
+    }
+}
+
+/// If the pool is gone, there is nothing to update.
+impl CredentialsUser for WeakPool {
+    fn reload(&self, credentials: &Credentials) -> Result<(), ReloadError> {
+        self.upgrade().map_or(Ok(()), |pool| pool.reload(credentials))
+    }
+
+    fn revoke(&self, revoked: Revocations) {
+        if let Some(pool) = self.upgrade() {
+            pool.revoke(revoked);
+        }
+    }
+}
+
+impl ConnectionPool {
+    /// Starts accepting and dialling over `transport`, on the current tokio runtime.
+    ///
+    /// Without membership, drop the receiver. Otherwise it must be read: events of control links are not dropped, but
+    /// wait. Only datagrams are dropped, and counted.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime, or if [`PoolConfig::check`] rejects the settings.
+    #[must_use]
+    pub fn start(
+        transport: Arc<dyn Transport>,
+        hello: Hello,
+        config: PoolConfig,
+        serving: Serving,
+    ) -> (Self, mpsc::Receiver<PoolEvent>) {
+        Self::start_on(Arc::new(RuntimeSpawner::current()), transport, hello, config, serving)
+    }
+
+    /// Like [`start`](Self::start), with its tasks run by `spawner`.
+    ///
+    /// # Panics
+    /// If [`PoolConfig::check`] rejects the settings.
+    #[must_use]
+    pub fn start_on(
+        spawner: Arc<dyn Spawner>,
+        transport: Arc<dyn Transport>,
+        hello: Hello,
+        config: PoolConfig,
+        serving: Serving,
+    ) -> (Self, mpsc::Receiver<PoolEvent>) {
+        if let Err(error) = config.check() {
+            panic!("invalid pool settings: {error}");
+        }
+        let (events, receiver) = mpsc::channel(config.event_queue_len);
+        let links = serving.links.clone().or_else(|| transport.links());
+        let links = links.map(|there| Arc::new(FallbackSpawner::new(there, Arc::clone(&spawner))) as Arc<dyn Spawner>);
+        let shared = Arc::new(Shared {
+            transport,
+            hello: RwLock::new(hello),
+            control: Slots::default(),
+            data: Slots::default(),
+            private: Slots::default(),
+            limits: Limits::new(Max {
+                total: config.max_total,
+                per_peer: config.max_per_peer,
+                per_client: config.max_per_client,
+                bulk_per_peer: config.max_bulk_per_peer,
+            }),
+            open: Registry::default(),
+            addresses: Addresses::default(),
+            second: SecondAddresses::default(),
+            counters: Counters::default(),
+            events,
+            serving,
+            dials: Semaphore::new(config.dials_max),
+            handshakes: HandshakeLimits::new(config.handshakes_max),
+            next_link: AtomicU64::new(1),
+            dropped_datagrams: AtomicU64::new(0),
+            refused_handshakes: AtomicU64::new(0),
+            was_certificate_refused: AtomicBool::new(false),
+            cut_streams: AtomicU64::new(0),
+            reached: Reached::default(),
+            draining: AtomicBool::new(false),
+            stopping: CancellationToken::new(),
+            receives_with_links: AtomicBool::new(false),
+            limited_log: RateLimitedLog::default(),
+            closing: CancellationToken::new(),
+            winding_down: CancellationToken::new(),
+            revoked: Latest::new(Arc::default()),
+            trust_changed: Notify::new(),
+            stop: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+            spawner,
+            links,
+            config,
+        });
+        shared.spawn(accept::accept_loop(Arc::clone(&shared)));
+        shared.spawn(accept::report_refused(Arc::clone(&shared)));
+        shared.spawn(accept::close_idle(Arc::clone(&shared)));
+        shared.spawn(certificates::watch(Arc::clone(&shared)));
+        (Self(Owned::new(shared)), receiver)
+    }
+
+    /// A handle that does not keep the pool alive.
+    #[must_use]
+    pub fn downgrade(&self) -> WeakPool {
+        WeakPool(self.0.downgrade())
+    }
+
+    /// The address at which peers reach this pool.
+    #[must_use]
+    pub fn local_addr(&self) -> SocketAddr {
+        self.0.transport.local_addr()
+    }
+
+    /// The life of this process.
+    #[must_use]
+    pub fn life(&self) -> Life {
+        self.0.hello.read().unwrap_or_else(PoisonError::into_inner).life
+    }
+
+    /// Changes this side's hello from now on.
+    pub fn set_hello(&self, change: impl FnOnce(&mut Hello)) {
+        change(&mut self.0.hello.write().unwrap_or_else(PoisonError::into_inner));
+    }
+
+    /// A number that is unique within this pool.
+    pub(crate) fn number(&self) -> u64 {
+        self.0.new_link_id().0
+    }
+
+    /// Where links with user data run. The drivers of [peers](crate::Peer) should run there, too.
+    #[must_use]
+    pub fn spawner(&self) -> Arc<dyn Spawner> {
+        Arc::clone(self.0.links.as_ref().unwrap_or(&self.0.spawner))
+    }
+
+    /// Whether the pool accepts no new work.
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
+        self.0.draining.load(Ordering::Acquire)
+    }
+
+    /// Whether this bug is planted.
+    pub(crate) fn has(&self, bug: crate::planted::Bug) -> bool {
+        self.0.config.has(bug)
+    }
+
+    pub(crate) fn has_loss(&self, loss: crate::planted::Loss) -> bool {
+        self.0.config.has_loss(loss)
+    }
+
+    /// Waits until there is a link of a class to a peer, whichever side dials it.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn link_to(&self, class: LinkClass, node: &NodeId) -> Link {
+        self.0.slots(class).wait_for(node).await
+    }
+
+    /// Uses other credentials and trusts their authorities; see [`Transport::reload`]. Only links to peers whose
+    /// authority is no longer trusted are drained, and dialled again if the peer has another certificate by then.
+    ///
+    /// # Errors
+    /// The credentials are for another identity or cannot be used. The old ones stay in use.
+    pub fn reload(&self, credentials: &Credentials) -> Result<(), ReloadError> {
+        self.0.transport.reload(credentials)?;
+        self.0.trust_changed.notify_one();
+        Ok(())
+    }
+
+    /// Replaces the list of revoked certificates, and closes every link that uses one. Returns how many links were
+    /// closed because of a name or fingerprint; those revoked by key or by an authority's list follow a moment later.
+    pub fn revoke(&self, revoked: Revocations) -> usize {
+        let revoked = Arc::new(revoked);
+        // New handshakes first: a closed peer may dial again at once.
+        self.0.transport.revoke(Arc::clone(&revoked));
+        let is_hit = |link: &Link| revoked.covers(link.remote_identity(), link.remote_fingerprint());
+        let hit: Vec<Link> = self.0.open.all().into_iter().filter(is_hit).collect();
+        hit.iter().for_each(|link| link.close(CloseCode::REVOKED));
+        // Connections that are about to become links check this themselves.
+        self.0.revoked.replace(revoked);
+        self.0.trust_changed.notify_one();
+        hit.len()
+    }
+
+    /// Closes the links for messages, requests and streams to a process that another one has replaced. If it was
+    /// killed, they would look usable until they time out. A link that it is draining may finish.
+    pub fn close_superseded(&self, node: &NodeId, life: Life) {
+        let links = self.links_of(node, life).into_iter().filter(Link::is_usable);
+        links.for_each(|link| link.close(CloseCode::SUPERSEDED));
+    }
+
+    /// Closes the same links to a process that was declared failed, so that its callers need not wait for a timeout.
+    pub fn close_failed(&self, node: &NodeId, life: Life) {
+        self.links_of(node, life).iter().for_each(|link| link.close(CloseCode::DECLARED_FAILED));
+    }
+
+    /// Frees what is kept about members that have been reaped. Their counts stay in the totals.
+    #[doc(hidden)]
+    pub fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool) {
+        self.0.counters.forget(&is_reaped);
+        self.0.addresses.forget(&is_reaped);
+    }
+
+    fn links_of(&self, node: &NodeId, life: Life) -> Vec<Link> {
+        if self.has_loss(crate::planted::Loss::KeepsLinkToDeadLife) {
+            return Vec::new();
+        }
+        let is_its = |link: &Link| link.node() == node && link.life() == life && !link.remote().client;
+        self.0.open.of_users().into_iter().filter(is_its).collect()
+    }
+
+    /// Statistics of the data connections, by peer and in total.
+    #[must_use]
+    pub fn stats(&self) -> PoolStats {
+        // A caller that knows of a link's end must not find its place still taken.
+        self.0.remove_dead();
+        let places = self.0.limits.taken();
+        let counted = self.0.counters.with(&self.0.data.all());
+        let limits = self.0.reached.read(counted.limits.peer_counts, self.0.transport.drops());
+        PoolStats { places, limits, ..counted }
+    }
+
+    /// Counts a caller that was rejected because the pool is full.
+    fn note_full(&self) {
+        self.0.reached.note(Limit::Callers);
+    }
+
+    /// Dials a control link; the outcome comes as [`PoolEvent::Dialled`].
+    pub fn dial_control(&self, target: DialTarget) {
+        self.0.spawn(dial::run(Arc::clone(&self.0), LinkClass::Control, target, None));
+    }
+
+    /// The current link of a class to a peer, if there is a live one.
+    #[must_use]
+    pub fn current(&self, class: LinkClass, node: &NodeId) -> Option<Link> {
+        self.0.slots(class).current(node)
+    }
+
+    /// How many peers have a live link of a class.
+    #[must_use]
+    pub fn len(&self, class: LinkClass) -> usize {
+        self.0.slots(class).len()
+    }
+
+    /// Whether no peer has a live link of a class.
+    #[must_use]
+    pub fn is_empty(&self, class: LinkClass) -> bool {
+        self.len(class) == 0
+    }
+
+    /// Every live link of a class: for shared classes the current one of each peer, for the others all of them.
+    #[must_use]
+    pub fn links(&self, class: LinkClass) -> Vec<Link> {
+        let mut links = match class {
+            LinkClass::Control | LinkClass::Data => self.0.slots(class).all(),
+            LinkClass::Private | LinkClass::Bulk => self.0.open.of_class(class),
+        };
+        links.retain(|link| !link.is_dead());
+        links
+    }
+
+    /// Links of a class that have not ended. Besides the current ones, these are links that lost against another one
+    /// and finish their streams, for ten seconds at most.
+    #[must_use]
+    pub fn open_links(&self, class: LinkClass) -> usize {
+        self.0.open.count(class)
+    }
+
+    /// Datagrams dropped because the owner did not read its events fast enough.
+    #[must_use]
+    pub fn dropped_datagrams(&self) -> u64 {
+        self.0.dropped_datagrams.load(Ordering::Relaxed)
+    }
+
+    /// Handshakes of peers that were refused because too many were in progress.
+    #[must_use]
+    pub fn refused_handshakes(&self) -> u64 {
+        self.0.refused_handshakes.load(Ordering::Relaxed)
+    }
+
+    /// Whether a peer has refused this node's certificate since the last call.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_certificate_refused(&self) -> bool {
+        self.0.was_certificate_refused.swap(false, Ordering::Relaxed)
+    }
+
+    /// How many streams may have lost finished data when their links ended.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cut_streams(&self) -> u64 {
+        self.0.cut_streams.load(Ordering::Relaxed)
+    }
+
+    /// Whoever begins to stop the owner cancels this. Peers that dial then hear that it drains, but are still served.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stopping(&self) -> &CancellationToken {
+        &self.0.stopping
+    }
+
+    /// Accepts no new work: hellos tell it to peers, dials fail, and users of a link learn it from
+    /// [`Link::winding_down`].
+    pub fn drain(&self) {
+        self.0.closing.cancel();
+        self.0.draining.store(true, Ordering::Release);
+        self.0.winding_down.cancel();
+    }
+
+    /// Asks which node is at an address: connects, reads the hello and disconnects. `None` if no node of this cluster
+    /// answers within `timeout`.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn who_is_at(&self, addr: SocketAddr, timeout: Duration) -> Option<Hello> {
+        let ask = async {
+            let connection = self.0.transport.connect(addr, LinkClass::Control).await.ok()?;
+            let heard = read_hello(&*connection).await.ok();
+            connection.close(CloseCode::DONE);
+            heard
+        };
+        tokio::time::timeout(timeout, ask).await.ok().flatten()
+    }
+
+    /// Drains, waits up to `timeout` for open streams and for the data of finished ones, then closes every link and the
+    /// transport. Returns whether everything ended by itself in time, and no finished stream was cut. A second call does
+    /// nothing. Telling the peers may take 0.2 s beyond `timeout`.
+    ///
+    /// # Cancel safety
+    /// Safe, but what is still open stays open until the next call.
+    pub async fn close(&self, timeout: Duration) -> bool {
+        let cut_before = self.cut_streams();
+        self.drain();
+        let shared = &self.0;
+        // tokio's timer takes a timeout that would overflow the clock.
+        let deadline = tokio::time::sleep(timeout).deadline();
+        let drained = tokio::time::timeout_at(deadline, shared.users_are_done()).await.is_ok();
+        let leaves = shared.leaves();
+        shared.stop.cancel();
+        shared.transport.close(CloseCode::SHUTDOWN);
+        shared.tasks.close();
+        let ended = tokio::time::timeout_at(deadline, shared.tasks.wait()).await.is_ok();
+        // Without the close frames, callers would wait for their idle timeout.
+        let left = deadline.saturating_duration_since(tokio::time::Instant::now()) + CLOSE_WAIT_LATE;
+        let _ = tokio::time::timeout(leaves.min(left), shared.transport.wait_idle()).await;
+        shared.transport.release();
+        drained && ended && self.cut_streams() == cut_before
+    }
+}

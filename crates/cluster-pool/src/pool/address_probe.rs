@@ -1,0 +1,55 @@
+//! Looks for nodes at addresses where there is probably none, or where there may be several.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use cluster_transport::transport::{CloseCode, ConnectError, LinkClass};
+
+use super::ConnectionPool;
+use super::error::DialError;
+use super::event::{DialTarget, PoolEvent};
+use super::tasks::dial;
+use crate::wire::hello::{Hello, read_hello};
+
+impl ConnectionPool {
+    /// Like [`dial_control`](Self::dial_control), for a peer that is probably gone: it is dialled only if [something
+    /// answers](crate::Transport::is_anybody_at) at one of its addresses.
+    pub fn dial_control_if_there(&self, target: DialTarget) {
+        let shared = Arc::clone(&self.0);
+        self.0.spawn(async move {
+            let is_there = async {
+                let first = shared.transport.is_anybody_at(target.addr).await;
+                let Some(second) = shared.second.of_target(&target).filter(|_| !first) else { return first };
+                shared.transport.is_anybody_at(second).await
+            };
+            match shared.stop.run_until_cancelled(is_there).await {
+                Some(true) => dial::run(shared, LinkClass::Control, target, None).await,
+                Some(false) => {
+                    let outcome = Err(Arc::new(ConnectError::NoAnswer { addr: target.addr }.into()));
+                    // The receiver is gone only during shutdown.
+                    let _ = shared.events.send(PoolEvent::Dialled { target, outcome }).await;
+                }
+                None => {}
+            }
+        });
+    }
+
+    /// Like [`who_is_at`](Self::who_is_at), but [as a new flow](crate::Transport::connect_anew): behind a load
+    /// balancer, each call may reach another node.
+    ///
+    /// # Errors
+    /// No node of this cluster answers within the timeout of a dial.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn who_answers(&self, addr: SocketAddr) -> Result<Hello, DialError> {
+        let ask = async {
+            let connection = self.0.transport.connect_anew(addr).await?;
+            let heard = read_hello(&*connection).await;
+            connection.close(CloseCode::DONE);
+            Ok(heard?)
+        };
+        let timeout = self.0.config.dial_timeout;
+        tokio::time::timeout(timeout, ask).await.unwrap_or(Err(DialError::Timeout { addr, timeout, silence: None }))
+    }
+}

@@ -1,0 +1,187 @@
+//! Handing out links: the shared one of a peer, or a new one for a single user.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use cluster_transport::transport::LinkClass;
+use cluster_types::NodeId;
+
+use super::ConnectionPool;
+use super::error::{DialError, PoolError};
+use super::event::DialTarget;
+use super::lease::Lease;
+use super::stats::Counted;
+use super::table::addresses::AddressLookup;
+use super::table::permits::Holder;
+use super::table::slots::Wanted;
+use super::tasks::dial;
+use super::tasks::install::install;
+use crate::link::Kept;
+use crate::wire::hello::ConnectionLimit;
+
+impl ConnectionPool {
+    /// The limit at which the latest dial of [`get_or_create_at`](Self::get_or_create_at) was refused, if the server named it.
+    pub(crate) fn limit_reached_at(&self, addr: SocketAddr) -> Option<ConnectionLimit> {
+        self.0.addresses.limit(addr)
+    }
+
+    /// Lets all other tasks run between two of many inbound handshakes. This is for a pool with a runtime of its own: a
+    /// busy application's runtime would hardly get to them.
+    #[doc(hidden)]
+    pub fn pace_handshakes(&self) {
+        self.0.handshakes.pace();
+    }
+
+    /// The data link to a peer. If there is none, it is dialled at `addr`. Concurrent callers share one dial and its
+    /// outcome.
+    ///
+    /// # Errors
+    /// The dial failed, there is no place for it, or the pool is closing.
+    ///
+    /// # Cancel safety
+    /// Safe: other callers that wait for the same dial still get its outcome.
+    pub async fn get_or_create(&self, node: &NodeId, addr: SocketAddr) -> Result<Lease, PoolError> {
+        if let Some(lease) = self.0.data.lease(node) {
+            lease.note_reused();
+            return Ok(lease);
+        }
+        if !self.may_dial() {
+            return Err(PoolError::Closing);
+        }
+        let wanted = self.0.with_room(|| match self.0.data.lease_or_dial(node, &self.0.limits) {
+            Wanted::Full(full) => Err(full),
+            other => Ok(other),
+        });
+        let planted = self.has(crate::planted::Bug::CallerCancelsDial);
+        let dial = match wanted.inspect_err(|_| self.note_full())? {
+            Wanted::There(lease) => {
+                lease.note_reused();
+                return Ok(lease);
+            }
+            Wanted::Dial(dial, None) => dial,
+            Wanted::Dial(dial, Some(place)) => {
+                let target = DialTarget { addr, node: Some(node.clone()) };
+                let run = dial::run(Arc::clone(&self.0), LinkClass::Data, target, Some((Arc::clone(&dial), place)));
+                if planted {
+                    run.await;
+                } else {
+                    self.0.spawn(run);
+                }
+                dial
+            }
+            Wanted::Full(full) => return Err(full.into()),
+        };
+        let failed = |source| PoolError::Dial { node: node.clone(), addr, source };
+        dial.outcome().await.map_err(failed)
+    }
+
+    /// The data link to the node at `addr`, for seeds and for clients that know hosts but not names. Once that node is
+    /// known, this is the same link as that of [`get_or_create`](Self::get_or_create).
+    ///
+    /// # Errors
+    /// As for [`get_or_create`](Self::get_or_create).
+    ///
+    /// # Cancel safety
+    /// Safe: other callers that wait for the same dial still get its outcome.
+    pub async fn get_or_create_at(&self, addr: SocketAddr) -> Result<Lease, PoolError> {
+        if self.0.draining.load(Ordering::Acquire) {
+            return Err(PoolError::Closing);
+        }
+        let shared = &self.0;
+        let lease_or_dial = || shared.addresses.lease_or_dial(addr, &shared.data, &shared.limits, &shared.reached);
+        let dial = match shared.with_room(lease_or_dial).inspect_err(|_| self.note_full())? {
+            AddressLookup::There(lease) => {
+                lease.note_reused();
+                return Ok(lease);
+            }
+            AddressLookup::Dial(dial, None) => dial,
+            AddressLookup::Dial(dial, Some(place)) => {
+                self.0.spawn(dial::run_at(Arc::clone(&self.0), addr, Arc::clone(&dial), place));
+                dial
+            }
+        };
+        dial.outcome().await.map_err(|source| match &*source {
+            DialError::Full { current, max } => {
+                self.note_full();
+                PoolError::PoolFull { current: *current, max: *max }
+            }
+            _ => PoolError::DialAt { addr, source },
+        })
+    }
+
+    /// Like [`drain`](Self::drain), but this side may still dial data links, for the calls of handlers that are running.
+    /// Returns when the work on the present links has ended.
+    ///
+    /// # Cancel safety
+    /// Safe: the pool goes on draining.
+    pub async fn drain_inbound(&self) {
+        self.0.draining.store(true, Ordering::Release);
+        self.0.winding_down.cancel();
+        self.0.streams_ended().await;
+    }
+
+    pub(crate) fn may_dial(&self) -> bool {
+        !self.0.closing.is_cancelled()
+    }
+
+    /// A node has a new address: its next caller must not wait for a dial of the old one.
+    pub(crate) fn note_moved(&self, node: &NodeId) {
+        self.0.data.disown_dial(node);
+    }
+
+    /// A lease on the data link to a peer, if there is one.
+    #[must_use]
+    pub fn lease(&self, node: &NodeId) -> Option<Lease> {
+        self.0.data.lease(node)
+    }
+
+    /// Dials a data connection for this caller alone, in addition to the shared one. It is closed when its last lease
+    /// is dropped.
+    ///
+    /// # Errors
+    /// The dial failed, there is no place for it, or the pool is closing.
+    ///
+    /// # Cancel safety
+    /// Safe: the dial is abandoned.
+    pub async fn open_new(&self, node: &NodeId, addr: SocketAddr) -> Result<Lease, PoolError> {
+        self.open_own(LinkClass::Private, Holder::Node(node.clone()), node, addr).await
+    }
+
+    /// Like [`open_new`](Self::open_new), for one large transfer: with a flow-control window for long paths, and
+    /// without delaying anything else. Such connections have a limit of their own.
+    ///
+    /// # Errors
+    /// As for [`open_new`](Self::open_new).
+    ///
+    /// # Cancel safety
+    /// Safe: the dial is abandoned.
+    pub async fn open_bulk(&self, node: &NodeId, addr: SocketAddr) -> Result<Lease, PoolError> {
+        self.open_own(LinkClass::Bulk, Holder::Bulk(node.clone()), node, addr).await
+    }
+
+    async fn open_own(
+        &self,
+        class: LinkClass,
+        holder: Holder,
+        node: &NodeId,
+        addr: SocketAddr,
+    ) -> Result<Lease, PoolError> {
+        if self.0.draining.load(Ordering::Acquire) {
+            return Err(PoolError::Closing);
+        }
+        let place = self.0.with_room(|| self.0.limits.reserve(holder.clone()));
+        let place = place.inspect_err(|_| self.note_full())?;
+        let target = DialTarget { addr, node: Some(node.clone()) };
+        self.0.counters.note(node, Counted::Dialled);
+        let link = dial::attempt(&self.0, class, &target).await.map_err(|error| {
+            self.0.counters.note(node, Counted::Failed);
+            PoolError::Dial { node: node.clone(), addr, source: Arc::new(error) }
+        })?;
+        link.hold_place(Kept::new(place));
+        // Leased first: a link without a lease could be closed at once.
+        let lease = Lease::new(link.clone());
+        install(&self.0, link, None).await;
+        Ok(lease)
+    }
+}

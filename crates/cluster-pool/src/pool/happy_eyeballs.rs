@@ -1,0 +1,73 @@
+//! Members with two addresses, such as one of IPv4 and one of IPv6. A dial tries the second address shortly after the
+//! first, and uses the one that answers first (Happy Eyeballs, RFC 8305).
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use cluster_transport::transport::{ConnectError, Connection, LinkClass, Transport};
+use cluster_types::NodeId;
+use futures_util::future::{Either, select};
+
+use super::ConnectionPool;
+use super::event::DialTarget;
+
+/// The head start of the first address: the connection attempt delay of RFC 8305, 5.
+const HEAD_START: Duration = Duration::from_millis(250);
+
+/// Second addresses by name, because another node may have the address tomorrow. Locked for one read or write.
+#[derive(Debug, Default)]
+pub(super) struct SecondAddresses(RwLock<BTreeMap<NodeId, SocketAddr>>);
+
+impl ConnectionPool {
+    /// Sets the second address of a peer; `None` removes it. New links to the peer use the address that answers first.
+    pub fn set_second_address(&self, node: &NodeId, also_at: Option<SocketAddr>) {
+        self.0.second.note(node, also_at);
+    }
+}
+
+impl SecondAddresses {
+    pub(super) fn note(&self, node: &NodeId, also_at: Option<SocketAddr>) {
+        if self.of(node) == also_at {
+            return;
+        }
+        let mut known = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        match also_at {
+            Some(second) => known.insert(node.clone(), second),
+            None => known.remove(node),
+        };
+    }
+
+    fn of(&self, node: &NodeId) -> Option<SocketAddr> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).get(node).copied()
+    }
+
+    pub(super) fn of_target(&self, target: &DialTarget) -> Option<SocketAddr> {
+        target.node.as_ref().and_then(|node| self.of(node))
+    }
+
+    /// Connects to the target at its first or second address. If both fail, returns the error of the first.
+    pub(super) async fn connect(
+        &self,
+        transport: &dyn Transport,
+        target: &DialTarget,
+        class: LinkClass,
+    ) -> Result<Arc<dyn Connection>, ConnectError> {
+        let mut first = pin!(transport.connect(target.addr, class));
+        let Some(second) = self.of_target(target) else { return first.await };
+        let early = tokio::time::timeout(HEAD_START, &mut first).await;
+        let mut second = pin!(transport.connect(second, class));
+        match early {
+            Ok(Ok(connection)) => return Ok(connection),
+            Ok(Err(error)) => return second.await.map_err(|_of_the_second| error),
+            Err(_elapsed) => {}
+        }
+        match select(first, second.as_mut()).await {
+            Either::Left((Err(error), _)) => second.await.map_err(|_of_the_second| error),
+            Either::Right((Err(_), first)) => first.await,
+            Either::Left((Ok(connection), _)) | Either::Right((Ok(connection), _)) => Ok(connection),
+        }
+    }
+}

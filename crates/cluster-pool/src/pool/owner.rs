@@ -1,0 +1,56 @@
+//! A pool is owned by its handles, not by its tasks: it closes when the last handle is dropped.
+
+use std::ops::Deref;
+use std::sync::{Arc, Weak};
+
+use cluster_transport::transport::CloseCode;
+
+use super::shared::Shared;
+
+/// What the handles of a pool share. Its tasks hold only the [`Shared`] inside.
+#[derive(Debug, Clone)]
+pub(super) struct Owned(Arc<Owner>);
+
+#[derive(Debug)]
+pub(super) struct Owner(Arc<Shared>);
+
+impl Owned {
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        Self(Arc::new(Owner(shared)))
+    }
+
+    pub(super) const fn of(owner: Arc<Owner>) -> Self {
+        Self(owner)
+    }
+
+    pub(super) fn downgrade(&self) -> Weak<Owner> {
+        Arc::downgrade(&self.0)
+    }
+}
+
+impl Deref for Owned {
+    type Target = Arc<Shared>;
+
+    fn deref(&self) -> &Arc<Shared> {
+        &self.0.0
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        let shared = &self.0;
+        if shared.stop.is_cancelled() {
+            return;
+        }
+        let leaves = shared.leaves();
+        shared.stop.cancel();
+        shared.transport.close(CloseCode::SHUTDOWN);
+        shared.tasks.close();
+        // The close frames need a moment, and a runtime. Without a runtime they cannot be sent at all.
+        let left = Arc::clone(shared);
+        shared.spawner.spawn(Box::pin(async move {
+            let _ = tokio::time::timeout(leaves, left.transport.wait_idle()).await;
+            left.transport.release();
+        }));
+    }
+}

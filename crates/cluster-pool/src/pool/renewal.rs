@@ -1,0 +1,256 @@
+//! Checks a source of credentials periodically, and takes new ones into use.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use cluster_identity::{Credentials, CredentialsSource, PkiError, ReloadError, Revocations, Validity, date, in_words};
+use cluster_transport::spawn::Spawner;
+use cluster_types::{Blame, Blamed};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// The interval between checks: a renewed certificate is in use within a minute.
+const PERIOD: Duration = Duration::from_secs(30);
+/// The shortest interval, for certificates that last about a minute.
+const PERIOD_MIN: Duration = Duration::from_secs(1);
+
+/// The source may be read while one of its three files is being replaced. A fault is therefore checked again after this
+/// time, and reported only after this many checks in a row.
+const AGAIN: Duration = Duration::from_secs(1);
+const DOUBTS: u32 = 3;
+
+/// The state of renewal.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct RenewalStatus {
+    /// How often new credentials were taken into use.
+    pub renewed: u64,
+    /// How many checks found something unusable, not counting faults that disappeared within seconds.
+    pub failures: u64,
+    /// The current fault, if any. The previous credentials are in use.
+    pub last_error: Option<String>,
+}
+
+/// Why credentials were not renewed. The previous ones are in use.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the credentials were not renewed, the previous ones stay in use: {reason}")]
+pub struct RenewalError {
+    /// What is wrong, and what to do.
+    pub reason: String,
+}
+
+impl Blamed for RenewalError {
+    fn blame(&self) -> Blame {
+        Blame::CallerMisused
+    }
+}
+
+/// A caller that waits for an immediate check.
+type Ask = oneshot::Sender<Result<bool, RenewalError>>;
+
+/// Callers that may be queued at once.
+const ASKS_MAX: usize = 8;
+
+/// Uses the credentials and revocations that a source provides.
+#[doc(hidden)]
+pub trait CredentialsUser: Send + Sync {
+    /// Presents these credentials from now on, and trusts their authorities.
+    ///
+    /// # Errors
+    /// They cannot be used: the previous ones stay in use.
+    fn reload(&self, credentials: &Credentials) -> Result<(), ReloadError>;
+
+    /// Replaces the revocations that the source provided before.
+    fn revoke(&self, revoked: Revocations);
+}
+
+/// Checks a source periodically until dropped.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Renewal {
+    status: Arc<Mutex<RenewalStatus>>,
+    asks: mpsc::Sender<Ask>,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+}
+
+impl Drop for Renewal {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+fn lock(status: &Mutex<RenewalStatus>) -> MutexGuard<'_, RenewalStatus> {
+    status.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Renewal {
+    /// Starts with the credentials and revocations that are already in use. `unix_s` returns the current time, in
+    /// seconds since 1970.
+    pub fn start(
+        source: Arc<dyn CredentialsSource>,
+        (credentials, mut revocations): (Credentials, Revocations),
+        spawner: &dyn Spawner,
+        unix_s: impl Fn() -> u64 + Send + Sync + 'static,
+        user: Arc<dyn CredentialsUser>,
+    ) -> Self {
+        // The first check reports a list that cannot be verified.
+        let _ = revocations.succeed(&Revocations::none(), &credentials);
+        let (status, (asks, asked)) = (Arc::<Mutex<RenewalStatus>>::default(), mpsc::channel(ASKS_MAX));
+        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let watch = Watch { source, credentials, revocations, status: Arc::clone(&status), asked, user };
+        let until = stop.clone();
+        spawner.spawn(Box::pin(tasks.track_future(async move {
+            until.run_until_cancelled(watch.run(unix_s)).await;
+        })));
+        Self { status, asks, stop, tasks }
+    }
+
+    /// The state of renewal.
+    #[must_use]
+    pub fn status(&self) -> RenewalStatus {
+        lock(&self.status).clone()
+    }
+
+    /// Checks the source now instead of at the next interval. Returns whether there was something new, which is then in
+    /// use.
+    ///
+    /// # Errors
+    /// The source provides nothing usable.
+    ///
+    /// # Cancel safety
+    /// Safe. A check that was requested is made even if this future is dropped.
+    pub async fn look_now(&self) -> Result<bool, RenewalError> {
+        let (ask, answer) = oneshot::channel();
+        let ended = || RenewalError { reason: "this process is shutting down".into() };
+        self.asks.send(ask).await.map_err(|_ended| ended())?;
+        answer.await.map_err(|_ended| ended())?
+    }
+
+    /// Tells the task to end.
+    pub fn stop(&self) {
+        self.stop.cancel();
+    }
+
+    /// Waits until the task has ended.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn ended(&self) {
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}
+
+struct Watch {
+    source: Arc<dyn CredentialsSource>,
+    /// The credentials in use.
+    credentials: Credentials,
+    revocations: Revocations,
+    status: Arc<Mutex<RenewalStatus>>,
+    asked: mpsc::Receiver<Ask>,
+    user: Arc<dyn CredentialsUser>,
+}
+
+impl Watch {
+    async fn run(mut self, unix_s: impl Fn() -> u64) {
+        // The number of failed checks in a row.
+        let mut doubts = 0;
+        loop {
+            let wait = match doubts {
+                1..DOUBTS => AGAIN,
+                _ => period(self.credentials.validity()),
+            };
+            let ask = tokio::select! {
+                biased;
+                ask = self.asked.recv() => ask,
+                () = tokio::time::sleep(wait) => None,
+            };
+            let looked = self.look(unix_s()).await;
+            if let Some(ask) = ask {
+                // The caller may have gone away.
+                let _ = ask.send(looked.clone().map_err(|reason| RenewalError { reason }));
+            }
+            match looked {
+                Ok(_) => {
+                    doubts = 0;
+                    lock(&self.status).last_error = None;
+                }
+                Err(reason) => {
+                    doubts = (doubts + 1).min(DOUBTS);
+                    if doubts == DOUBTS {
+                        self.note_failure(reason);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns whether there was something new. Both are updated independently: a damaged certificate must not keep a
+    /// revoked peer in, nor bad revocations an old certificate in use.
+    async fn look(&mut self, unix_s: u64) -> Result<bool, String> {
+        let (revoked, renewed) = (self.revoke().await, self.renew(unix_s).await);
+        // A new list may have come together with its authority.
+        let revoked = if revoked.is_err() && renewed == Ok(true) { self.revoke().await } else { revoked };
+        match (revoked, renewed) {
+            (Ok(revoked), Ok(renewed)) => Ok(revoked || renewed),
+            (Err(one), Err(other)) => Err(format!("{one}; {other}")),
+            (Err(reason), Ok(_)) | (Ok(_), Err(reason)) => Err(reason),
+        }
+    }
+
+    async fn revoke(&mut self) -> Result<bool, String> {
+        let (mut read, fault) = match self.source.revocations().await {
+            Ok(read) => (read, None),
+            Err(error) => match &error {
+                PkiError::PartlyRead { read, .. } => (Revocations::clone(read), Some(in_words(&error))),
+                _ => return Err(in_words(&error)),
+            },
+        };
+        let verified = read.succeed(&self.revocations, &self.credentials).map_err(|e| in_words(&e));
+        if fault.is_some() {
+            read.keep(&self.revocations);
+        }
+        let is_news = read != self.revocations || !read.is_verified_as(&self.revocations);
+        if is_news {
+            self.user.revoke(read.clone());
+        }
+        self.revocations = read;
+        match (fault, verified) {
+            (None, verified) => verified.map(|()| is_news),
+            (Some(fault), Ok(())) => Err(format!("{fault}; what the other files revoke is in effect")),
+            (Some(fault), Err(other)) => Err(format!("{fault}; {other}")),
+        }
+    }
+
+    async fn renew(&mut self, unix_s: u64) -> Result<bool, String> {
+        let read = self.source.credentials(unix_s).await.map_err(|e| in_words(&e))?;
+        if read.is_same_as(&self.credentials) {
+            return Ok(false);
+        }
+        self.user.reload(&read).map_err(|e| e.to_string())?;
+        tracing::info!(target: "cluster_pool::identity::source::renewal", until = %date(read.validity().until_unix_s), "a new certificate is in use");
+        lock(&self.status).renewed += 1;
+        self.credentials = read;
+        Ok(true)
+    }
+
+    /// Counts a failure, and logs it if its reason is new.
+    fn note_failure(&self, reason: String) {
+        let mut status = lock(&self.status);
+        status.failures += 1;
+        if status.last_error.as_ref() != Some(&reason) {
+            tracing::error!(target: "cluster_pool::identity::source::renewal", %reason, "the credentials cannot be renewed: the previous ones stay in use");
+            status.last_error = Some(reason);
+        }
+    }
+}
+
+/// Short enough that a certificate renewed in the last tenth of its life is in use in time.
+fn period(validity: Validity) -> Duration {
+    (validity.span() / 24).clamp(PERIOD_MIN, PERIOD)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,286 @@
+//! State shared by the handles of a pool and its tasks: slots, limits, and the eviction of idle connections.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use cluster_identity::Revocations;
+use cluster_sites::{reachable, sometimes};
+use cluster_transport::spawn::Spawner;
+use cluster_transport::transport::{CloseCode, LinkClass, Transport};
+use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::Serving;
+use super::config::PoolConfig;
+use super::error::DialError;
+use super::event::PoolEvent;
+use super::happy_eyeballs::SecondAddresses;
+use super::limit_counters::Reached;
+use super::stats::{Counted, Counters};
+use super::table::addresses::Addresses;
+use super::table::handshake_limits::HandshakeLimits;
+use super::table::permits::{Full, Limits};
+use super::table::registry::Registry;
+use super::table::slots::Slots;
+use super::tasks::accept;
+use crate::link::credit::Credit;
+use crate::link::{Link, LinkId, Terms};
+use crate::message::compression;
+use crate::planted::Loss;
+use crate::sync::latest::Latest;
+use crate::sync::rate_limited_log::RateLimitedLog;
+use crate::wire::hello::Hello;
+use crate::{sites, wire};
+
+/// How long peers have to confirm that they have received everything, in addition to four round trips; and the maximum
+/// in all.
+const FLUSH_GRACE: Duration = Duration::from_millis(20);
+const FLUSH_GRACE_MAX: Duration = Duration::from_millis(500);
+
+/// How long connections have to send their close frames: three probe timeouts on a path without latency, and the
+/// maximum for the longest path.
+const CLOSE_WAIT_MIN: Duration = Duration::from_millis(150);
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The same when the pool has used up its time.
+pub(super) const CLOSE_WAIT_LATE: Duration = Duration::from_millis(200);
+
+/// State shared by the pool's tasks.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) transport: Arc<dyn Transport>,
+    pub(super) config: PoolConfig,
+    /// Read at each hello, written when the incarnation changes. Locked briefly, never across an await.
+    pub(super) hello: RwLock<Hello>,
+    pub(super) control: Slots,
+    pub(super) data: Slots,
+    /// Holds no link: private links have no slot and are only counted.
+    pub(super) private: Slots,
+    pub(super) open: Registry,
+    pub(super) limits: Limits,
+    /// Which node answers at which address, for callers that know no name.
+    pub(super) addresses: Addresses,
+    /// Second addresses of peers.
+    pub(super) second: SecondAddresses,
+    pub(super) counters: Counters,
+    pub(super) events: mpsc::Sender<PoolEvent>,
+    pub(super) serving: Serving,
+    pub(super) dials: Semaphore,
+    pub(super) handshakes: Arc<HandshakeLimits>,
+    pub(super) next_link: AtomicU64,
+    pub(super) dropped_datagrams: AtomicU64,
+    pub(super) refused_handshakes: AtomicU64,
+    pub(super) was_certificate_refused: AtomicBool,
+    /// The finished streams that were not acknowledged when their links ended, and one for each link that broke
+    /// while it was draining open streams.
+    pub(super) cut_streams: AtomicU64,
+    pub(super) reached: Reached,
+    pub(super) draining: AtomicBool,
+    /// Cancelled when the owner has begun to stop, which may be long before it drains.
+    pub(super) stopping: CancellationToken,
+    /// Whether packets are received where the data links run.
+    pub(super) receives_with_links: AtomicBool,
+    pub(super) limited_log: RateLimitedLog,
+    /// Cancelled when nothing new may begin; each link has a child token.
+    pub(super) winding_down: CancellationToken,
+    /// The same for links that this side dials, which its handlers may need until they end.
+    pub(super) closing: CancellationToken,
+    pub(super) revoked: Latest<Arc<Revocations>>,
+    /// Signals that a peer accepted so far may no longer be.
+    pub(super) trust_changed: Notify,
+    pub(super) stop: CancellationToken,
+    pub(super) tasks: TaskTracker,
+    pub(super) spawner: Arc<dyn Spawner>,
+    /// Runs the data links, if `spawner` does not.
+    pub(super) links: Option<Arc<dyn Spawner>>,
+}
+
+impl Shared {
+    /// A handshake has failed, whoever dialled.
+    pub(super) fn note_failure(&self, error: &DialError) {
+        self.was_certificate_refused.fetch_or(error.refuses_own_certificate(), Ordering::Relaxed);
+    }
+
+    pub(super) fn hello(&self) -> Hello {
+        let hello = self.hello.read().unwrap_or_else(PoisonError::into_inner).clone();
+        Hello {
+            draining: self.draining.load(Ordering::Acquire),
+            unpacks: compression::BUILT_IN | wire::COUNTS_BYTES,
+            ..hello
+        }
+    }
+
+    /// The hello for a peer that dials. A process that is stopping says so, because its successor may be asking.
+    pub(super) fn hello_to_dialler(&self) -> Hello {
+        let hello = self.hello();
+        Hello { draining: hello.draining || self.stopping.is_cancelled(), ..hello }
+    }
+
+    /// Counts a link that has ended.
+    pub(super) fn note_end(&self, link: &Link) {
+        if !self.config.has_loss(Loss::CutsFinishedStreams) {
+            self.cut_streams.fetch_add(link.cut_streams() as u64, Ordering::Relaxed);
+        }
+        self.counters.note_end(link);
+    }
+
+    pub(super) const fn slots(&self, class: LinkClass) -> &Slots {
+        match class {
+            LinkClass::Control => &self.control,
+            LinkClass::Data => &self.data,
+            LinkClass::Private | LinkClass::Bulk => &self.private,
+        }
+    }
+
+    /// Tries to take a place. If all are taken, the connection that has been idle longest makes room.
+    pub(super) fn with_room<T>(&self, take: impl Fn() -> Result<T, Full>) -> Result<T, Full> {
+        loop {
+            let full = match take() {
+                Ok(taken) => return Ok(taken),
+                // Evicting another peer's connection does not help a peer that has reached its own limit.
+                Err(full) if full.of_peer => return Err(full),
+                Err(full) => full,
+            };
+            let Some(idle) = self.longest_idle() else {
+                reachable!(sites::POOL_FULL);
+                return Err(full);
+            };
+            reachable!(sites::ROOM_MADE);
+            // If another task was faster, a place is free or the next idle link is tried.
+            self.evict(&idle, CloseCode::OVERLOADED);
+        }
+    }
+
+    /// Data links that may be closed when idle: those of peers and those opened by clients.
+    pub(super) fn evictable(&self) -> Vec<Link> {
+        let mut links = self.data.all();
+        links.extend(self.open.of_clients());
+        links
+    }
+
+    /// Removes links that have ended from their slots, without waiting for the links' own tasks to do so.
+    pub(super) fn remove_dead(&self) {
+        for link in self.data.all().iter().filter(|link| link.is_dead()) {
+            self.counters.note_end(link);
+            self.data.remove_idle(link);
+        }
+    }
+
+    /// A dead link if there is one, or else the link that has been idle longest.
+    pub(super) fn longest_idle(&self) -> Option<Link> {
+        let idle = self.evictable().into_iter().filter(|link| link.holds_place() && (link.is_dead() || link.is_idle()));
+        idle.min_by_key(|link| (!link.is_dead(), link.last_used()))
+    }
+
+    /// Ends an idle link and removes it from its slot, if it has one. Its place is free at once; the link itself closes
+    /// when the peer has confirmed that nothing is in flight.
+    pub(super) fn evict(&self, link: &Link, code: CloseCode) {
+        let gone = if link.remote().client { link.is_idle() } else { self.data.remove_idle(link) };
+        sometimes!(sites::EVICTION_LOST_THE_RACE, !gone);
+        if gone {
+            self.counters.note(link.node(), Counted::Evicted);
+            link.release_place();
+            link.wind_down(code);
+        }
+    }
+
+    /// Waits until no data link that is winding down has an open stream.
+    pub(super) async fn streams_ended(&self) {
+        let is_busy = |link: &Link| link.is_winding_down() && !link.is_dead() && link.active_streams() > 0;
+        while let Some(busy) = self.open.of_users().into_iter().find(is_busy) {
+            tokio::select! {
+                biased;
+                () = busy.wait_idle() => {}
+                // The link has ended, and its streams with it, even if handles to them remain.
+                _over = busy.closed() => {}
+            }
+        }
+    }
+
+    /// Waits until no data link has an open stream, then until the last data has arrived: a close frame would overtake
+    /// it.
+    pub(super) async fn users_are_done(&self) {
+        // A lane of requests counts as open only once its task has seen the drain, and may hold unsent replies.
+        let is_answering = |link: &Link| !link.is_dead() && link.is_answering();
+        self.flush().await;
+        while self.open.of_users().iter().any(is_answering) {
+            self.flush().await;
+        }
+    }
+
+    async fn flush(&self) {
+        self.streams_ended().await;
+        let links = self.open.of_users();
+        for link in links.iter().filter(|_| !self.config.has_loss(Loss::CutsFinishedStreams)) {
+            link.acknowledged().await;
+        }
+        let Some(rtt) = links.iter().map(Link::rtt).max() else { return };
+        // Links close by themselves when both sides are done. A peer that does not answer is not waited for.
+        let closed = async {
+            for link in &links {
+                link.closed().await;
+            }
+        };
+        let _all_or_late = tokio::time::timeout((4 * rtt + FLUSH_GRACE).min(FLUSH_GRACE_MAX), closed).await;
+    }
+
+    /// How long connections have to send their close frame, and to repeat it to peers that have not received it: three
+    /// probe timeouts (RFC 9000, 10.2) on the longest path. quinn may take seconds after an abandoned dial, and is not
+    /// waited for.
+    pub(super) fn leaves(&self) -> Duration {
+        let longest = self.open.all().iter().map(Link::rtt).max().unwrap_or_default();
+        (CLOSE_WAIT_MIN + 8 * longest).min(CLOSE_WAIT_MAX)
+    }
+
+    /// What the pool passes to a new link.
+    pub(super) fn for_a_link(&self, outbound: bool) -> Terms {
+        let is_client = self.hello.read().unwrap_or_else(PoisonError::into_inner).client;
+        let credit = Credit::new(self.config.open_streams_max, is_client);
+        let parent = if outbound && self.winding_down.is_cancelled() { &self.closing } else { &self.winding_down };
+        Terms {
+            winding_down: parent.child_token(),
+            credit,
+            bug: self.config.planted(),
+            writes_stop_handlers: self.config.has_loss(Loss::WritesStopHandlers),
+        }
+    }
+
+    /// The class whose settings the transport applies to a connection.
+    pub(super) fn settings_for(&self, class: LinkClass) -> LinkClass {
+        // The streams of a large transfer do share their credit.
+        if class == LinkClass::Data && self.config.has_loss(Loss::StreamsShareCredit) { LinkClass::Bulk } else { class }
+    }
+
+    pub(super) fn new_link_id(&self) -> LinkId {
+        LinkId(self.next_link.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Spawns a task that belongs to a link of that class.
+    pub(super) fn spawn_for(&self, class: LinkClass, task: impl Future<Output = ()> + Send + 'static) {
+        match &self.links {
+            Some(there) if class != LinkClass::Control => there.spawn(Box::pin(self.tasks.track_future(task))),
+            _ => self.spawn(task),
+        }
+    }
+
+    /// Starts the task of a link, and its connection's own task in the same place.
+    pub(super) fn run_link(self: &Arc<Self>, link: &Link) {
+        if let Some(there) = &self.links
+            && link.class() != LinkClass::Control
+        {
+            // Not before: with control links alone, every packet would wake two threads, and the stand-in would poll.
+            if !self.receives_with_links.swap(true, Ordering::AcqRel) {
+                self.transport.receive_on(Arc::clone(there));
+                self.spawn(accept::stand_in(Arc::clone(self)));
+            }
+            link.connection().run_on(Arc::clone(there));
+        }
+        let running = accept::Running::new(Arc::clone(self), link.clone());
+        self.spawn_for(link.class(), accept::run_link(running));
+    }
+
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawner.spawn(Box::pin(self.tasks.track_future(task)));
+    }
+}

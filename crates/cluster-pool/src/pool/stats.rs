@@ -1,0 +1,169 @@
+//! Statistics of a pool's data connections, by peer and in total.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use cluster_types::NodeId;
+
+use super::limit_counters::LimitsReached;
+use crate::link::Link;
+
+/// Peers whose counters are kept; others are counted in the totals only.
+const PEERS_MAX: usize = 4_096;
+
+/// Statistics of the data connections to one peer.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PeerStats {
+    /// Current connections.
+    pub connected: usize,
+    /// Of these, those without a lease and without an open stream.
+    pub idle: usize,
+    /// Dials started.
+    pub dials: u64,
+    /// Dials that failed.
+    pub failures: u64,
+    /// Calls that were given an existing connection.
+    pub reuses: u64,
+    /// Connections closed to make room for others, or because they were unused for too long.
+    pub evictions: u64,
+    /// Round-trip time of the shared connection.
+    pub rtt: Option<Duration>,
+    /// Bytes sent on the current connections, QUIC headers included.
+    pub bytes_sent: u64,
+    /// Bytes received on them.
+    pub bytes_received: u64,
+    /// Packets sent on them.
+    pub packets_sent: u64,
+    /// Of these, those considered lost.
+    pub packets_lost: u64,
+}
+
+/// Statistics of all data connections of a pool.
+///
+/// ```no_run
+/// use cluster_pool::{ConnectionPool, PeerStats, PoolStats};
+///
+/// fn report_losses(pool: &ConnectionPool) {
+///     let PoolStats { peers, .. } = pool.stats();
+///     for (node, PeerStats { packets_sent, packets_lost, .. }) in &peers {
+///         if packets_lost * 100 > *packets_sent {
+///             println!("more than one in a hundred packets to {node} is lost");
+///         }
+///     }
+/// }
+/// ```
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PoolStats {
+    /// Sums over all peers; its `rtt` is not set.
+    pub total: PeerStats,
+    /// Places taken, by connections and by dials: at most [`PoolConfig::max_total`](super::PoolConfig).
+    pub places: usize,
+    /// By peer, up to 4,096 of them.
+    pub peers: BTreeMap<NodeId, PeerStats>,
+    /// How often something was dropped or refused because a limit was reached.
+    pub limits: LimitsReached,
+}
+
+/// An event that is counted when it happens.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Counted {
+    Dialled,
+    Failed,
+    Evicted,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Counters(Mutex<PoolStats>);
+
+impl Counters {
+    /// Locked for additions, never across an await.
+    fn lock(&self) -> MutexGuard<'_, PoolStats> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn note(&self, peer: &NodeId, happened: Counted) {
+        let mut stats = self.lock();
+        let count = |stats: &mut PeerStats| match happened {
+            Counted::Dialled => stats.dials += 1,
+            Counted::Failed => stats.failures += 1,
+            Counted::Evicted => stats.evictions += 1,
+        };
+        count(&mut stats.total);
+        if stats.peers.len() < PEERS_MAX || stats.peers.contains_key(peer) {
+            count(stats.peers.entry(peer.clone()).or_default());
+        } else {
+            stats.limits.peer_counts += 1;
+        }
+    }
+
+    pub(super) fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool) {
+        self.lock().peers.retain(|peer, _| !is_reaped(peer));
+    }
+
+    /// Counts a failed dial by address, when it is not known which node the address belongs to.
+    pub(super) fn note_failed_addr(&self) {
+        let mut stats = self.lock();
+        stats.total.dials += 1;
+        stats.total.failures += 1;
+    }
+
+    /// Adds the counts of a connection that ends.
+    pub(super) fn note_end(&self, link: &Link) {
+        let mut stats = self.lock();
+        // Taken under the lock: a reader in between would miss them.
+        let reuses = link.take_reuses();
+        stats.total.reuses += reuses;
+        if let Some(peer) = stats.peers.get_mut(link.node()) {
+            peer.reuses += reuses;
+        }
+    }
+
+    /// The counters, with the current values of these connections added.
+    pub(super) fn with(&self, links: &[Link]) -> PoolStats {
+        let held = self.lock();
+        let mut stats = held.clone();
+        for link in links {
+            let ((sent, received), path) = (link.bytes(), link.path().unwrap_or_default());
+            let idle = usize::from(link.is_idle());
+            let peer = stats.peers.entry(link.node().clone()).or_default();
+            for stats in [&mut stats.total, &mut *peer] {
+                stats.reuses += link.reuses();
+            }
+            // A link known to have ended is not counted as a connection, even before it is removed.
+            if link.is_dead() {
+                continue;
+            }
+            peer.rtt = Some(link.rtt());
+            for stats in [&mut stats.total, peer] {
+                stats.connected += 1;
+                stats.idle += idle;
+                stats.bytes_sent += sent;
+                stats.bytes_received += received;
+                stats.packets_sent += path.sent;
+                stats.packets_lost += path.lost;
+            }
+        }
+        drop(held);
+        stats
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peers_beyond_the_stats_limit_count_in_the_totals_and_as_overflow() {
+        let counters = Counters::default();
+        let peer = |n: usize| format!("p{n}").parse().unwrap();
+        (0..PEERS_MAX + 2).for_each(|n| counters.note(&peer(n), Counted::Dialled));
+        counters.note(&peer(0), Counted::Failed);
+        counters.note_failed_addr();
+        let stats = counters.with(&[]);
+        assert_eq!((stats.total.dials, stats.total.failures), (PEERS_MAX as u64 + 3, 2));
+        assert_eq!((stats.peers.len(), stats.limits.peer_counts), (PEERS_MAX, 2));
+    }
+}

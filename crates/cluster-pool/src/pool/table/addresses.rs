@@ -1,0 +1,120 @@
+//! Maps addresses to nodes, for callers that know an address but no name. The link itself is in its peer's slot, like
+//! any other.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use cluster_types::NodeId;
+use dashmap::DashMap;
+
+use super::permits::{Full, Holder, Limits, Permit};
+use super::slots::{Dial, Slots};
+use crate::pool::lease::Lease;
+use crate::pool::limit_counters::{Limit, Reached};
+use crate::wire::hello::ConnectionLimit;
+
+/// Addresses remembered. Any other address is dialled again, and its node is then found to be linked already.
+const ADDRESSES_MAX: usize = 4_096;
+
+#[derive(Debug, Default)]
+struct Entry {
+    /// The node that answered there.
+    node: Option<NodeId>,
+    dial: Option<Arc<Dial>>,
+    /// The limit at which the latest dial was refused.
+    limit: Option<ConnectionLimit>,
+}
+
+/// What a caller that wants a link to an address gets.
+#[derive(Debug)]
+pub(crate) enum AddressLookup {
+    /// The existing link.
+    There(Lease),
+    /// The outcome of a dial. A permit means that the dial is new, and the caller must run it.
+    Dial(Arc<Dial>, Option<Permit>),
+}
+
+/// All addresses. No shard is locked across an await. Code that holds an entry may lock a slot, never the other way
+/// round.
+#[derive(Debug, Default)]
+pub(crate) struct Addresses(DashMap<SocketAddr, Entry>);
+
+impl Addresses {
+    /// Decides in one step, as the lookup by name does.
+    pub(crate) fn lease_or_dial(
+        &self,
+        addr: SocketAddr,
+        slots: &Slots,
+        limits: &Limits,
+        reached: &Reached,
+    ) -> Result<AddressLookup, Full> {
+        reached.note_many(Limit::Addresses, self.make_room());
+        let mut entry = self.0.entry(addr).or_default();
+        if let Some(lease) = entry.node.as_ref().and_then(|node| slots.lease(node)) {
+            return Ok(AddressLookup::There(lease));
+        }
+        if let Some(dial) = &entry.dial {
+            return Ok(AddressLookup::Dial(Arc::clone(dial), None));
+        }
+        let place = limits.reserve(Holder::At(addr))?;
+        let dial = Arc::new(Dial::default());
+        entry.limit = None;
+        entry.dial = Some(Arc::clone(&dial));
+        Ok(AddressLookup::Dial(dial, Some(place)))
+    }
+
+    /// When there are too many addresses, forgets those that are not being dialled. Returns how many it forgot.
+    fn make_room(&self) -> u64 {
+        let before = self.0.len();
+        if before >= ADDRESSES_MAX {
+            self.0.retain(|_, entry| entry.dial.is_some());
+        }
+        before.saturating_sub(self.0.len()) as u64
+    }
+
+    pub(crate) fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool) {
+        self.0.retain(|_, entry| entry.dial.is_some() || !entry.node.as_ref().is_some_and(&is_reaped));
+    }
+
+    /// Ends a dial; `found` is the node that answered, if any.
+    pub(crate) fn end_dial(&self, addr: SocketAddr, found: Option<NodeId>) {
+        let limit = self.limit(addr);
+        match found {
+            Some(node) => drop(self.0.insert(addr, Entry { node: Some(node), ..Entry::default() })),
+            None if limit.is_some() => drop(self.0.insert(addr, Entry { limit, ..Entry::default() })),
+            None => drop(self.0.remove(&addr)),
+        }
+    }
+
+    pub(crate) fn note_limit(&self, addr: SocketAddr, limit: ConnectionLimit) {
+        if let Some(mut entry) = self.0.get_mut(&addr) {
+            entry.limit = Some(limit);
+        }
+    }
+
+    pub(crate) fn limit(&self, addr: SocketAddr) -> Option<ConnectionLimit> {
+        self.0.get(&addr)?.limit
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_that_are_forgotten_for_want_of_room_are_counted() {
+        let (addresses, slots, reached) = (Addresses::default(), Slots::default(), Reached::default());
+        let max = crate::pool::table::permits::Max { total: 8, per_peer: 8, per_client: 8, bulk_per_peer: 8 };
+        let limits = Limits::new(max);
+        let addr = |n: usize| SocketAddr::from(([10, 0, 0, 1], 1_000 + n as u16));
+        let wanted = |n| addresses.lease_or_dial(addr(n), &slots, &limits, &reached);
+        let count = || reached.read(0, Default::default()).addresses;
+        // Two are being dialled: they are not forgotten.
+        let dials: Vec<AddressLookup> = (0..2).map(|n| wanted(n).unwrap()).collect();
+        (2..ADDRESSES_MAX).for_each(|n| addresses.end_dial(addr(n), Some("a".parse().unwrap())));
+        assert_eq!(count(), 0);
+        let more = wanted(ADDRESSES_MAX).unwrap();
+        assert_eq!(count(), ADDRESSES_MAX as u64 - 2);
+        drop((dials, more));
+    }
+}

@@ -1,0 +1,65 @@
+//! Every link that has not ended: links in slots, private links, links of clients, and replaced links that finish their
+//! streams.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use cluster_transport::transport::LinkClass;
+
+use crate::link::{Link, LinkId};
+
+type Links = BTreeMap<LinkId, Link>;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Registry(Arc<Mutex<Links>>);
+
+/// Removes its link when dropped.
+#[derive(Debug)]
+pub(crate) struct Entered(Registry, LinkId);
+
+impl Drop for Entered {
+    fn drop(&mut self) {
+        let gone = self.0.links().remove(&self.1);
+        // Dropped after the lock is released: it may be the last handle.
+        drop(gone);
+    }
+}
+
+impl Registry {
+    /// Locked for one read or write, never across an await.
+    fn links(&self) -> MutexGuard<'_, Links> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn enter(&self, link: &Link) -> Entered {
+        self.links().insert(link.id(), link.clone());
+        Entered(self.clone(), link.id())
+    }
+
+    /// The number of links of a class.
+    pub(crate) fn count(&self, class: LinkClass) -> usize {
+        self.links().values().filter(|link| link.class() == class).count()
+    }
+
+    /// The links of a class, sorted by peer.
+    pub(crate) fn of_class(&self, class: LinkClass) -> Vec<Link> {
+        let mut links: Vec<Link> = self.links().values().filter(|link| link.class() == class).cloned().collect();
+        links.sort_by(|a, b| a.remote().node.cmp(&b.remote().node));
+        links
+    }
+
+    /// Every link.
+    pub(crate) fn all(&self) -> Vec<Link> {
+        self.links().values().cloned().collect()
+    }
+
+    /// The data links, private and bulk ones included.
+    pub(crate) fn of_users(&self) -> Vec<Link> {
+        self.links().values().filter(|link| link.class() != LinkClass::Control).cloned().collect()
+    }
+
+    /// The links that clients opened.
+    pub(crate) fn of_clients(&self) -> Vec<Link> {
+        self.links().values().filter(|link| link.remote().client).cloned().collect()
+    }
+}

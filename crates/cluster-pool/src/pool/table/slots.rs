@@ -1,0 +1,379 @@
+//! Which peer has which link: one slot per peer, and the rule for two links that compete for a slot.
+//!
+//! Two nodes that dial each other at the same moment must keep the same link. Both know both lives and which side
+//! dialled, so both decide alike without exchanging a message: the newer life wins; between equal lives, the dial of
+//! the smaller name; between two dials of the same side, the later one by the dialler's number. A link that has been in
+//! place for long loses to any later one: a node that dials again has usually lost the old link, for example because
+//! its path has died.
+
+use std::cmp::Reverse;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use cluster_sites::{always, crossing, reachable, sometimes};
+use cluster_types::NodeId;
+use dashmap::DashMap;
+use dashmap::mapref::one::RefMut;
+use tokio::sync::Notify;
+
+use super::permits::{Full, Holder, Limits, Permit};
+use crate::link::Link;
+use crate::pool::error::DialError;
+use crate::pool::lease::Lease;
+use crate::sites;
+
+/// A dial in flight, shared by all callers that wait for it.
+#[derive(Debug, Default)]
+pub(crate) struct Dial {
+    /// A lease, so that the link is not evicted before the waiting callers have their own leases.
+    outcome: OnceLock<Result<Lease, Arc<DialError>>>,
+    done: Notify,
+}
+
+impl Dial {
+    pub(crate) async fn outcome(&self) -> Result<Lease, Arc<DialError>> {
+        loop {
+            let mut done = std::pin::pin!(self.done.notified());
+            done.as_mut().enable();
+            if let Some(outcome) = self.outcome.get() {
+                return outcome.clone();
+            }
+            done.await;
+        }
+    }
+
+    pub(crate) fn resolve(&self, outcome: Result<Lease, Arc<DialError>>) {
+        // An inbound link from the peer may have resolved it before: the first outcome stays.
+        let _ = self.outcome.set(outcome);
+        self.done.notify_waiters();
+    }
+}
+
+#[derive(Debug, Default)]
+struct Slot {
+    current: Option<Link>,
+    dial: Option<Arc<Dial>>,
+    /// The slot's place among the data connections.
+    permit: Option<Permit>,
+    /// Links on their way, in either direction, for which the place is kept.
+    arriving: usize,
+}
+
+impl Slot {
+    const fn is_empty(&self) -> bool {
+        self.current.is_none() && self.dial.is_none() && self.arriving == 0
+    }
+
+    /// Returns the place once the slot is empty, in the same step.
+    fn give_back_if_empty(&mut self) {
+        if self.is_empty() {
+            self.permit = None;
+        }
+    }
+
+    /// Makes sure that the slot has a place.
+    fn take_place(&mut self, node: &NodeId, limits: &Limits) -> Result<(), Full> {
+        if self.permit.is_none() {
+            self.permit = Some(limits.reserve(Holder::Node(node.clone()))?);
+        }
+        Ok(())
+    }
+}
+
+/// What a caller that wants a link to a peer gets.
+#[derive(Debug)]
+pub(crate) enum Wanted {
+    /// The existing link.
+    There(Lease),
+    /// The outcome of a dial. With a place, the dial is new, and the caller must run it.
+    Dial(Arc<Dial>, Option<Arriving>),
+    /// There is no place.
+    Full(Full),
+}
+
+/// A link to a peer on its way, in either direction. Keeps the slot's place until dropped, whatever other links come
+/// and go in the slot. If the link is installed by then, the place stays taken.
+#[derive(Debug)]
+pub(crate) struct Arriving {
+    slots: Arc<DashMap<NodeId, Slot>>,
+    node: NodeId,
+    is_there: bool,
+}
+
+impl Arriving {
+    /// Registers a link on its way to a locked slot that has a place.
+    fn in_slot(slots: &Arc<DashMap<NodeId, Slot>>, node: &NodeId, slot: &mut Slot) -> Self {
+        slot.arriving += 1;
+        Self { slots: Arc::clone(slots), node: node.clone(), is_there: false }
+    }
+
+    /// The link is in its slot. The slot stays locked, so that this becomes visible together with the link.
+    fn end_in(mut self, slot: &mut Slot) {
+        slot.arriving -= 1;
+        self.is_there = true;
+    }
+}
+
+impl Drop for Arriving {
+    fn drop(&mut self) {
+        if self.is_there {
+            return;
+        }
+        crossing!();
+        if let Some(mut slot) = self.slots.get_mut(&self.node) {
+            slot.arriving -= 1;
+            slot.give_back_if_empty();
+        }
+        drop_empty(&self.slots, &self.node);
+    }
+}
+
+/// Removes the slot if it is empty.
+fn drop_empty(slots: &DashMap<NodeId, Slot>, node: &NodeId) {
+    crossing!();
+    slots.remove_if(node, |_, slot| slot.is_empty());
+}
+
+/// The result of offering a link to a slot.
+#[derive(Debug)]
+pub(crate) enum Installed {
+    /// The new link is now the current one; the previous one must close.
+    Current {
+        /// The link that was current.
+        replaced: Option<Link>,
+    },
+    /// The existing link stays; the new one must close.
+    Duplicate {
+        /// The link that stays.
+        winner: Link,
+    },
+}
+
+/// All slots of one class. No shard is ever locked across an await.
+#[derive(Debug, Default)]
+pub(crate) struct Slots {
+    slots: Arc<DashMap<NodeId, Slot>>,
+    /// Wakes tasks that wait for a link.
+    came: Notify,
+}
+
+impl Slots {
+    pub(crate) fn current(&self, node: &NodeId) -> Option<Link> {
+        crossing!();
+        self.slots.get(node)?.current.as_ref().filter(|link| !link.is_dead()).cloned()
+    }
+
+    /// The link to a peer, leased, if there is a live one.
+    pub(crate) fn lease(&self, node: &NodeId) -> Option<Lease> {
+        let slot = self.slots.get(node)?;
+        slot.current.as_ref().filter(|link| link.is_usable()).map(|link| Lease::new(link.clone()))
+    }
+
+    /// Waits for a link to a peer.
+    pub(crate) async fn wait_for(&self, node: &NodeId) -> Link {
+        loop {
+            let mut came = std::pin::pin!(self.came.notified());
+            came.as_mut().enable();
+            if let Some(link) = self.current(node).filter(Link::is_usable) {
+                return link;
+            }
+            came.await;
+        }
+    }
+
+    /// Transfers the place taken for an address to the node that answered, unless its slot already has one.
+    pub(crate) fn settle(&self, node: &NodeId, place: Permit) -> Result<Arriving, Full> {
+        crossing!();
+        let mut slot = self.slots.entry(node.clone()).or_default();
+        let settled = match &slot.permit {
+            Some(_) => Ok(()),
+            None => place.pass_to(Holder::Node(node.clone())).map(|place| slot.permit = Some(place)),
+        };
+        self.arrive(node, slot, settled)
+    }
+
+    /// Registers a link on its way if it got a place, and removes the slot if it did not.
+    fn arrive(
+        &self,
+        node: &NodeId,
+        mut slot: RefMut<'_, NodeId, Slot>,
+        taken: Result<(), Full>,
+    ) -> Result<Arriving, Full> {
+        match taken {
+            Ok(()) => Ok(Arriving::in_slot(&self.slots, node, &mut slot)),
+            Err(full) => {
+                drop(slot);
+                drop_empty(&self.slots, node);
+                Err(full)
+            }
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.slots.iter().filter(|slot| slot.current.as_ref().is_some_and(|link| !link.is_dead())).count()
+    }
+
+    /// Removes a link if it is still the current one, and dead or idle. Returns whether it did.
+    pub(crate) fn remove_idle(&self, link: &Link) -> bool {
+        crossing!();
+        let mut removed = false;
+        if let Some(mut slot) = self.slots.get_mut(link.node()) {
+            let current = slot.current.as_ref().is_some_and(|current| current.id() == link.id());
+            removed = current && (link.is_dead() || link.is_idle());
+            if removed {
+                slot.current = None;
+                slot.give_back_if_empty();
+            }
+        }
+        drop_empty(&self.slots, link.node());
+        removed
+    }
+
+    /// Every current link, sorted by peer.
+    pub(crate) fn all(&self) -> Vec<Link> {
+        crossing!();
+        let mut links: Vec<Link> = self.slots.iter().filter_map(|slot| slot.current.clone()).collect();
+        links.sort_by(|a, b| a.node().cmp(b.node()));
+        links
+    }
+
+    /// The link to a peer, leased; or else the dial in flight; or else a new one. Decided in one step, so concurrent
+    /// callers get the same one. (The place is counted while the slot is locked; the counting never locks a slot.)
+    pub(crate) fn lease_or_dial(&self, node: &NodeId, limits: &Limits) -> Wanted {
+        crossing!();
+        let mut slot = self.slots.entry(node.clone()).or_default();
+        if let Some(link) = slot.current.as_ref().filter(|link| link.is_usable()) {
+            return Wanted::There(Lease::new(link.clone()));
+        }
+        if let Some(dial) = &slot.dial {
+            reachable!(sites::DIAL_SHARED);
+            return Wanted::Dial(Arc::clone(dial), None);
+        }
+        // A dead link leaves its place to its successor.
+        if let Err(full) = slot.take_place(node, limits) {
+            drop(slot);
+            drop_empty(&self.slots, node);
+            return Wanted::Full(full);
+        }
+        let dial = Arc::new(Dial::default());
+        slot.dial = Some(Arc::clone(&dial));
+        // From the start: an inbound link may answer the dial and end again before the dial has begun.
+        let place = Arriving::in_slot(&self.slots, node, &mut slot);
+        Wanted::Dial(dial, Some(place))
+    }
+
+    /// Keeps a place for an inbound link of a peer.
+    pub(crate) fn expect(&self, node: &NodeId, limits: &Limits) -> Result<Arriving, Full> {
+        crossing!();
+        let mut slot = self.slots.entry(node.clone()).or_default();
+        let taken = slot.take_place(node, limits);
+        self.arrive(node, slot, taken)
+    }
+
+    /// Removes the dial from its slot, so that the next caller begins a new one. `leaks` is a planted bug.
+    pub(crate) fn end_dial(&self, node: &NodeId, dial: &Arc<Dial>, leaks: bool) {
+        crossing!();
+        if let Some(mut slot) = self.slots.get_mut(node)
+            && slot.dial.as_ref().is_some_and(|d| Arc::ptr_eq(d, dial))
+        {
+            slot.dial = None;
+            if leaks {
+                std::mem::forget(slot.permit.take());
+            }
+            slot.give_back_if_empty();
+        }
+        drop_empty(&self.slots, node);
+    }
+
+    /// Lets the next caller begin a new dial. The one in flight goes on for those who wait for it.
+    pub(crate) fn disown_dial(&self, node: &NodeId) {
+        let dial = self.slots.get(node).and_then(|slot| slot.dial.clone());
+        dial.iter().for_each(|dial| self.end_dial(node, dial, false));
+    }
+
+    /// Offers a new link, for which a place may have been kept. Callers that wait for a dial to that peer get the
+    /// winner at once.
+    pub(crate) fn install(&self, own: &NodeId, link: &Link, kept: Option<Arriving>) -> Installed {
+        crossing!();
+        let mut slot = self.slots.entry(link.node().clone()).or_default();
+        if let Some(arriving) = kept {
+            arriving.end_in(&mut slot);
+        }
+        let installed = match slot.current.take() {
+            Some(current) if current.is_usable() && !beats(own, link, &current) => {
+                reachable!(sites::DIALS_CROSSED);
+                slot.current = Some(current.clone());
+                Installed::Duplicate { winner: current }
+            }
+            replaced => {
+                let rival = || replaced.as_ref().filter(|old| old.is_usable());
+                sometimes!(sites::NEWER_LIFE_WINS, rival().is_some_and(|old| link.life() > old.life()));
+                always!(sites::BEATEN_BY_NONE, rival().is_none_or(|old| !beats(own, old, link)));
+                slot.current = Some(link.clone());
+                Installed::Current { replaced: replaced.filter(|r| !r.is_dead()) }
+            }
+        };
+        let waiting = slot.dial.take();
+        // Leased before the slot is unlocked, so that the link cannot be evicted in between.
+        if let (Some(dial), Some(winner)) = (waiting, &slot.current) {
+            sometimes!(sites::INBOUND_ANSWERS_DIALLERS, !winner.is_outbound());
+            dial.resolve(Ok(Lease::new(winner.clone())));
+        }
+        drop(slot);
+        self.came.notify_waiters();
+        installed
+    }
+
+    /// Removes a link if it is still the current one. With `whichever`, a planted bug, removes any current link.
+    pub(crate) fn remove(&self, link: &Link, whichever: bool) -> bool {
+        crossing!();
+        let mut removed = false;
+        if let Some(mut slot) = self.slots.get_mut(link.node())
+            && slot.current.as_ref().is_some_and(|current| whichever || current.id() == link.id())
+        {
+            slot.current = None;
+            slot.give_back_if_empty();
+            removed = true;
+        }
+        drop_empty(&self.slots, link.node());
+        removed
+    }
+}
+
+/// After this time, two links cannot stem from dials that crossed.
+const LONG_IN_PLACE: Duration = Duration::from_secs(10);
+
+/// Whether `new` replaces `old`. Both are alive and connect the same two nodes.
+fn beats(own: &NodeId, new: &Link, old: &Link) -> bool {
+    if new.life() != old.life() {
+        return new.life() > old.life();
+    }
+    if old.is_long_before(new, LONG_IN_PLACE) || new.is_long_before(old, LONG_IN_PLACE) {
+        return old.is_long_before(new, LONG_IN_PLACE);
+    }
+    let dialler = |link: &Link| {
+        if link.is_outbound() { own.clone() } else { link.node().clone() }
+    };
+    // If one side made both dials, both sides know which came later.
+    (dialler(new), Reverse(new.dial())) < (dialler(old), Reverse(old.dial()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pool::table::permits::Max;
+
+    /// An inbound link answers the dial and ends before the dial has begun. The dial must keep its place.
+    #[test]
+    fn a_dial_keeps_its_slot_when_another_link_has_satisfied_it() {
+        let (slots, limits) =
+            (Slots::default(), Limits::new(Max { total: 1, per_peer: 1, per_client: 1, bulk_per_peer: 1 }));
+        let [b, c]: [NodeId; 2] = ["b", "c"].map(|name| name.parse().unwrap());
+        let Wanted::Dial(dial, Some(place)) = slots.lease_or_dial(&b, &limits) else { panic!("a dial of its own") };
+        // The state that this link leaves behind.
+        slots.end_dial(&b, &dial, false);
+        assert!(matches!(slots.lease_or_dial(&c, &limits), Wanted::Full(_)));
+        drop(place);
+        assert!(matches!(slots.lease_or_dial(&c, &limits), Wanted::Dial(_, Some(_))));
+    }
+}

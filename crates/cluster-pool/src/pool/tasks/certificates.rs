@@ -1,0 +1,97 @@
+//! Ends links whose certificates are no longer valid. A link may live for months; meanwhile its certificates may expire
+//! or be revoked, or their authority may no longer be trusted.
+//!
+//! Links of revoked peers close at once. In the other cases, a successor with current certificates takes over before
+//! the link is drained, so a member whose certificate was renewed loses nothing.
+//!
+//! A holder of a token can issue itself a certificate at any time, so ending its streams would keep nobody out. Only
+//! its control link is replaced, on which it must show a current certificate to stay a member.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_identity::Standing;
+use cluster_sites::reachable;
+use cluster_transport::transport::{CloseCode, LinkClass};
+
+use super::{accept, dial};
+use crate::link::{Link, LinkId};
+use crate::pool::DialTarget;
+use crate::pool::shared::Shared;
+use crate::sites;
+
+/// How often the certificates of all links are checked. One check compares two numbers.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+/// How long the side that was dialled waits for the dialler to make a new control link: the dialler checks at its own
+/// interval, and its clock may be behind.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long streams on a drained link may take to finish.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Checks every link at this interval, and at once when authorities or revocations have changed.
+pub(crate) async fn watch(shared: Arc<Shared>) {
+    let mut ending = BTreeSet::new();
+    loop {
+        tokio::select! {
+            biased;
+            () = shared.stop.cancelled() => return,
+            () = shared.trust_changed.notified() => {}
+            () = tokio::time::sleep(LOOK_EVERY) => {}
+        }
+        let links = shared.open.all();
+        ending.retain(|id| links.iter().any(|link| link.id() == *id));
+        for link in links {
+            look_at(&shared, link, &mut ending);
+        }
+    }
+}
+
+fn look_at(shared: &Arc<Shared>, link: Link, ending: &mut BTreeSet<LinkId>) {
+    let reason = match link.connection().standing() {
+        Standing::Good => return,
+        Standing::Renewable(_) if link.class() != LinkClass::Control => return,
+        Standing::Expired(since) | Standing::Renewable(since) if since < shared.config.certificate_grace => return,
+        Standing::Expired(_) | Standing::Renewable(_) => "expired",
+        Standing::Untrusted => "issued by an authority that is no longer trusted",
+        Standing::Revoked => return link.close(CloseCode::REVOKED),
+        _ => "no longer accepted",
+    };
+    if ending.insert(link.id()) {
+        reachable!(sites::CERTIFICATE_OVER);
+        tracing::info!(target: "cluster_pool::pool::standing", peer = %link.node(), class = link.class().as_str(), reason, "renewing a link: its certificates are no longer valid");
+        shared.spawn(end(Arc::clone(shared), link));
+    }
+}
+
+async fn end(shared: Arc<Shared>, link: Link) {
+    let in_time = async {
+        if link.class() == LinkClass::Control {
+            succeed(&shared, &link).await;
+        }
+        accept::retire(Arc::clone(&shared), link.clone(), CloseCode::EXPIRED).await;
+        link.closed().await;
+    };
+    tokio::select! {
+        biased;
+        () = shared.stop.cancelled() => {}
+        _ended_or_late = tokio::time::timeout(DRAIN_TIMEOUT, in_time) => link.close(CloseCode::EXPIRED),
+    }
+}
+
+/// Replaces a control link with a new one first, so that every probe finds a link.
+async fn succeed(shared: &Arc<Shared>, link: &Link) {
+    if !link.is_outbound() {
+        let _ended_or_late = tokio::time::timeout(SUCCESSOR_TIMEOUT, link.closed()).await;
+        return;
+    }
+    let target = DialTarget { addr: link.remote().addr, node: Some(link.node().clone()) };
+    match dial::attempt(shared, LinkClass::Control, &target).await {
+        Ok(successor) => drop(accept::install(shared, successor, None).await),
+        Err(error) => {
+            tracing::debug!(target: "cluster_pool::pool::standing", peer = %link.node(), error = %error.chain(), "a link could not be replaced")
+        }
+    }
+}

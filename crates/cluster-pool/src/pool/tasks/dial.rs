@@ -1,0 +1,164 @@
+//! One dial: connects, exchanges hellos, installs the link and informs the callers.
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_transport::transport::{CloseCode, ConnectError, Connection, LinkClass, Silence};
+
+use super::install::install;
+use crate::link::Link;
+use crate::planted::Bug;
+use crate::pool::error::DialError;
+use crate::pool::event::{DialTarget, PoolEvent};
+use crate::pool::lease::Lease;
+use crate::pool::shared::Shared;
+use crate::pool::stats::Counted;
+use crate::pool::table::permits::Permit;
+use crate::pool::table::slots::{Arriving, Dial};
+use crate::wire::hello::{Hello, HelloError, greet_noting_limit};
+
+/// Runs in the pool's task tracker, so a caller that goes away does not cancel the dial. A dial that callers wait for
+/// has a place, which is kept until its link takes it.
+pub(crate) async fn run(
+    shared: Arc<Shared>,
+    class: LinkClass,
+    target: DialTarget,
+    waiting: Option<(Arc<Dial>, Arriving)>,
+) {
+    let (waiting, kept) = waiting.map(|(dial, kept)| (Waiting(dial), kept)).unzip();
+    let outcome = attempt(&shared, class, &target).await.map_err(Arc::new);
+    if let (LinkClass::Data, Some(node)) = (class, &target.node) {
+        shared.counters.note(node, Counted::Dialled);
+        if outcome.is_err() {
+            shared.counters.note(node, Counted::Failed);
+        }
+    }
+    let outcome = match outcome {
+        Ok(link) => Ok(install(&shared, link, kept).await),
+        Err(error) => {
+            // The place must be free before any caller learns of the failure.
+            drop(kept);
+            Err(error)
+        }
+    };
+    if let (Some(waiting), Some(node)) = (waiting, &target.node) {
+        let leaks = outcome.is_err() && shared.config.has(Bug::PermitLeak);
+        shared.slots(class).end_dial(node, &waiting.0, leaks);
+        waiting.0.resolve(outcome.map(Lease::new));
+    } else {
+        // The receiver is gone only during shutdown, when the event no longer matters.
+        let _ = shared.events.send(PoolEvent::Dialled { target, outcome }).await;
+    }
+}
+
+/// The callers that wait for a dial. They are informed however the dial ends, even if its runtime shuts down.
+struct Waiting(Arc<Dial>);
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        // After an outcome this does nothing: the first one stays.
+        self.0.resolve(Err(Arc::new(DialError::Closing)));
+    }
+}
+
+/// An unanswered dial gives up its turn after this time: it costs only an occasional packet, so the next one may start.
+const TURN: Duration = Duration::from_secs(1);
+
+/// Connects and exchanges hellos, unless that takes too long or the pool closes. The timeout starts with the dial's
+/// turn, not while it waits for one.
+pub(crate) async fn attempt(shared: &Shared, class: LinkClass, target: &DialTarget) -> Result<Link, DialError> {
+    tokio::select! {
+        biased;
+        () = shared.stop.cancelled() => Err(DialError::Closing),
+        dialled = in_turn(shared, class, target) => dialled.inspect_err(|error| shared.note_failure(error)),
+    }
+}
+
+async fn in_turn(shared: &Shared, class: LinkClass, target: &DialTarget) -> Result<Link, DialError> {
+    let turn = shared.dials.acquire().await.map_err(|_closed| DialError::Closing)?;
+    let timeout = shared.config.dial_timeout;
+    let mut established = pin!(tokio::time::timeout(timeout, establish(shared, class, target)));
+    tokio::select! {
+        biased;
+        timed = &mut established => return timed.unwrap_or_else(|_elapsed| Err(too_late(shared, target, None))),
+        () = tokio::time::sleep(TURN) => drop(turn),
+    }
+    // A user who joins a cluster must learn what is wrong. A known member has been reached before.
+    let mut silence = None;
+    if class == LinkClass::Control && target.node.is_none() {
+        tokio::select! {
+            biased;
+            timed = &mut established => return timed.unwrap_or_else(|_elapsed| Err(too_late(shared, target, None))),
+            found = shared.transport.why_silent(target.addr) => silence = found,
+        }
+    }
+    established.await.unwrap_or_else(|_elapsed| Err(too_late(shared, target, silence)))
+}
+
+fn too_late(shared: &Shared, target: &DialTarget, silence: Option<Silence>) -> DialError {
+    cluster_sites::reachable!(crate::sites::DIAL_TIMED_OUT);
+    DialError::Timeout { addr: target.addr, timeout: shared.config.dial_timeout, silence }
+}
+
+async fn establish(shared: &Shared, class: LinkClass, target: &DialTarget) -> Result<Link, DialError> {
+    // Not for control links: membership would count it as an unanswered probe.
+    if class == LinkClass::Data && cluster_sites::buggify!(crate::sites::DIAL_FAILS_AT_ONCE) {
+        return Err(ConnectError::NoAnswer { addr: target.addr }.into());
+    }
+    let settings = shared.settings_for(class);
+    let greeted = greet(shared, class, target, shared.second.connect(&*shared.transport, target, settings)).await;
+    match (greeted, shared.second.of_target(target)) {
+        // Another node may have the first address by now.
+        (Err(DialError::Hello(HelloError::WrongNode { .. })), Some(second)) => {
+            greet(shared, class, target, shared.transport.connect(second, settings)).await
+        }
+        (greeted, _) => greeted,
+    }
+}
+
+async fn greet(
+    shared: &Shared,
+    class: LinkClass,
+    target: &DialTarget,
+    connecting: impl Future<Output = Result<Arc<dyn Connection>, ConnectError>>,
+) -> Result<Link, DialError> {
+    let connection = connecting.await?;
+    // The number is assigned just before the hello: both sides use it to choose between two links.
+    let id = shared.new_link_id();
+    let own = Hello { dial: id.0, ..shared.hello() };
+    let mut limit = None;
+    let greeted = greet_noting_limit(&*connection, &own, class, target.node.as_ref(), &mut limit).await;
+    if let Some(limit) = limit {
+        shared.addresses.note_limit(target.addr, limit);
+    }
+    Ok(Link::new(id, connection, greeted?, class, true, shared.for_a_link(true)))
+}
+
+/// Like [`run`], when it is not yet known which node will answer.
+pub(crate) async fn run_at(shared: Arc<Shared>, addr: SocketAddr, dial: Arc<Dial>, place: Permit) {
+    let waiting = Waiting(dial);
+    let outcome = match attempt(&shared, LinkClass::Data, &DialTarget { addr, node: None }).await {
+        Ok(link) => settle(&shared, link, place).await,
+        Err(error) => {
+            shared.counters.note_failed_addr();
+            Err(error)
+        }
+    };
+    shared.addresses.end_dial(addr, outcome.as_ref().ok().map(|lease| lease.node().clone()));
+    waiting.0.resolve(outcome.map_err(Arc::new));
+}
+
+/// Assigns the place to the node that answered, and installs the link in its slot.
+async fn settle(shared: &Arc<Shared>, link: Link, place: Permit) -> Result<Lease, DialError> {
+    let node = link.node().clone();
+    shared.counters.note(&node, Counted::Dialled);
+    match shared.data.settle(&node, place) {
+        Ok(arriving) => Ok(Lease::new(install(shared, link, Some(arriving)).await)),
+        Err(full) => {
+            link.close(CloseCode::OVERLOADED);
+            Err(DialError::Full { current: full.current, max: full.max })
+        }
+    }
+}

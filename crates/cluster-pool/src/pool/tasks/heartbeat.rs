@@ -1,0 +1,167 @@
+//! Detects dead data links. While a link is in use, each side sends a question by datagram once a second, and the other
+//! answers at once.
+//!
+//! QUIC's idle timeout detects a path on which nothing arrives. It does not detect a path that is dead in one direction
+//! only: the peer retransmits what it believes lost, and those packets arrive. Here an answer must arrive within seven
+//! seconds, which tolerates a pause of five, or at least enough bytes to show that the peer is busy and not gone.
+//!
+//! A path may also carry short packets and lose long ones, such as after a change of route. So while most packets are
+//! lost, the questions are long too. The link then ends, and the next dial finds another way or names the cause.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_transport::transport::{CloseCode, ConnectionError, PathStats};
+use tokio::time::Instant;
+
+use crate::link::Link;
+use crate::link::drain::StreamCounts;
+
+/// How often a question is sent.
+const EVERY: Duration = Duration::from_secs(1);
+/// A path without an answer for this long is replaced. With one second before the first question and one until the
+/// check: 9 s.
+const TIMEOUT: Duration = Duration::from_secs(7);
+/// If this side's own timer was late by this much, the time before does not count against the peer.
+const OWN_GAP: Duration = Duration::from_secs(2);
+/// Received within the timeout, this many bytes prove that the peer is alive: retransmissions of lost packets amount to
+/// less.
+const BUSY: u64 = 64 * 1024;
+
+/// The length of a long question. It fits the shortest packets that QUIC allows a path.
+const PADDED_LEN: usize = 1_100;
+
+const QUESTION: u8 = 1;
+const ANSWER: u8 = 2;
+/// A message about the end of the link.
+pub(crate) const DRAIN: u8 = 3;
+
+/// The answers received on one link.
+#[derive(Debug, Default)]
+pub(crate) struct Heartbeat {
+    /// The highest number answered.
+    answered: AtomicU64,
+    /// The number and time of the last question.
+    asked: Mutex<Option<(u64, Instant)>>,
+    is_padding: AtomicBool,
+}
+
+/// The packets of a link at the last look.
+#[derive(Debug, Default)]
+struct Losses {
+    sent: u64,
+    lost: u64,
+}
+
+impl Losses {
+    /// Whether over half of those since the last look were lost.
+    fn are_heavy(&mut self, link: &Link) -> bool {
+        let Some(PathStats { sent, lost, .. }) = link.path() else { return false };
+        let before = std::mem::replace(self, Self { sent, lost });
+        2 * lost.saturating_sub(before.lost) > sent.saturating_sub(before.sent)
+    }
+}
+
+fn datagram(link: &Link, kind: u8, number: u64) -> Bytes {
+    let mut bytes = [kind; 17];
+    bytes[1..9].copy_from_slice(&number.to_le_bytes());
+    bytes[9..].copy_from_slice(&link.clock().stamp(Instant::now()).to_le_bytes());
+    Bytes::copy_from_slice(if link.counts_bytes() { &bytes } else { &bytes[..9] })
+}
+
+impl Heartbeat {
+    fn asked(&self) -> MutexGuard<'_, Option<(u64, Instant)>> {
+        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends a question, and returns its number.
+    fn ask(&self, link: &Link) -> Result<u64, ConnectionError> {
+        let number = self.asked().map_or(1, |(last, _)| last + 1);
+        *self.asked() = Some((number, Instant::now()));
+        let mut question = datagram(link, QUESTION, number);
+        if self.is_padding.load(Ordering::Relaxed) && link.counts_bytes() {
+            question = question.into_iter().chain(std::iter::repeat(0)).take(PADDED_LEN).collect();
+        }
+        link.send_datagram(question).map(|()| number)
+    }
+
+    /// Asks out of turn when the link's clock is in doubt. Returns if the link has ended.
+    pub(crate) async fn check_clock(&self, link: &Link) -> ConnectionError {
+        loop {
+            link.clock().doubted.notified().await;
+            if let Err(error) = self.ask(link) {
+                return error;
+            }
+            tokio::time::sleep(link.stall_timeout()).await;
+        }
+    }
+
+    /// Handles a datagram from the peer: answers a question, notes an answer and ignores anything else.
+    pub(crate) fn handle(&self, link: &Link, bytes: &[u8]) {
+        if let Some((&DRAIN, report)) = bytes.split_first() {
+            // One that is too short is ignored.
+            return StreamCounts::decode(report).into_iter().for_each(|report| link.note_drain(report));
+        }
+        let Some((kind, Some(number))) = bytes.split_first().map(|(kind, rest)| (*kind, rest.first_chunk())) else {
+            return;
+        };
+        let number = u64::from_le_bytes(*number);
+        if let (QUESTION | ANSWER, Some(stamp)) = (kind, bytes[9..].first_chunk()) {
+            let stamp = u64::from_le_bytes(*stamp);
+            link.clock().due(stamp, Instant::now());
+            if let Some((_, asked_at)) = self.asked().filter(|(last, _)| kind == ANSWER && *last == number) {
+                link.clock().note_answer(stamp, asked_at);
+            }
+        }
+        match kind {
+            // A link that has ended needs no answer.
+            QUESTION => drop(link.send_datagram(datagram(link, ANSWER, number))),
+            ANSWER => drop(self.answered.fetch_max(number, Ordering::AcqRel)),
+            _ => {}
+        }
+    }
+
+    /// Sends questions while the link is in use. If no answer comes, closes the link and returns.
+    pub(crate) async fn watch(&self, link: &Link) -> ConnectionError {
+        // The first unanswered question: its number, when it was sent, and the bytes received by then.
+        let mut unanswered: Option<(u64, Instant, u64)> = None;
+        let mut looked_at = Instant::now();
+        let mut losses = Losses::default();
+        loop {
+            // More often while an answer is missing: questions and answers can be lost.
+            let pause = if unanswered.is_some() { EVERY / 2 } else { EVERY };
+            tokio::time::sleep(pause).await;
+            let late = looked_at.elapsed() >= pause + OWN_GAP;
+            looked_at = Instant::now();
+            let answered = self.answered.load(Ordering::Acquire);
+            if late || unanswered.is_some_and(|(first, ..)| answered >= first) {
+                unanswered = None;
+            }
+            // An open question is followed up even if the link is idle at this moment.
+            if link.is_idle() && unanswered.is_none() {
+                continue;
+            }
+            if let Some((_, asked_at, received)) = &mut unanswered
+                && asked_at.elapsed() >= TIMEOUT
+            {
+                let now = link.bytes().1;
+                if now.saturating_sub(*received) < BUSY {
+                    cluster_sites::reachable!(crate::sites::SILENT_LINK);
+                    link.close(CloseCode::SILENT);
+                    return ConnectionError::TimedOut;
+                }
+                (*asked_at, *received) = (Instant::now(), now);
+            }
+            // Until a long question is answered, a short one would prove nothing.
+            let awaits_long = unanswered.is_some() && self.is_padding.load(Ordering::Relaxed);
+            self.is_padding.store(losses.are_heavy(link) || awaits_long, Ordering::Relaxed);
+            let number = match self.ask(link) {
+                Ok(number) => number,
+                Err(error) => return error,
+            };
+            unanswered.get_or_insert((number, looked_at, link.bytes().1));
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Takes a new link into service, whichever side has dialled it, and retires the one that it competes with.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_transport::transport::{CloseCode, LinkClass};
+
+use super::accept::{code_of_loser, retire};
+use crate::link::Link;
+use crate::pool::event::PoolEvent;
+use crate::pool::shared::Shared;
+use crate::pool::table::slots::{Arriving, Installed};
+
+/// How long each check waits for a sign of life, and how many checks are made while this side sends nothing either.
+const SIGN_OF_LIFE: Duration = Duration::from_millis(1_500);
+const LOOKS: usize = 3;
+
+/// Closes a link on which nothing comes back. A process that restarts with its clock set back seems older than its
+/// former life, whose links stay until they time out.
+async fn end_if_silent(shared: Arc<Shared>, link: Link) {
+    for _ in 0..LOOKS {
+        let (sent, received) = link.bytes();
+        tokio::select! {
+            biased;
+            () = shared.stop.cancelled() => return,
+            _over = link.closed() => return,
+            () = tokio::time::sleep(SIGN_OF_LIFE) => {}
+        }
+        let (sent_since, received_since) = (link.bytes().0 > sent, link.bytes().1 > received);
+        if received_since {
+            return;
+        }
+        if sent_since {
+            return link.close(CloseCode::DONE);
+        }
+    }
+}
+
+/// Puts a link into its slot, where a place may have been kept for it, and starts its task. Returns the link to use.
+pub(crate) async fn install(shared: &Arc<Shared>, link: Link, kept: Option<Arriving>) -> Link {
+    let own = shared.hello().node;
+    // A node that shuts down dials for the calls of its last handlers, and accepts nothing in return.
+    let is_one_way = link.class() == LinkClass::Data && link.remote().draining && !link.is_outbound();
+    if !link.class().is_shared() || link.remote().client || is_one_way {
+        // Unshared links take no slot, nor do those of clients, which are never dialled.
+        shared.run_link(&link);
+        return link;
+    }
+    match shared.slots(link.class()).install(&own, &link, kept) {
+        Installed::Current { replaced } => {
+            if let Some(loser) = replaced {
+                shared.spawn(retire(Arc::clone(shared), loser.clone(), code_of_loser(&link, &loser)));
+            }
+            if link.class() == LinkClass::Control {
+                // The receiver is gone only during shutdown.
+                let _ = shared.events.send(PoolEvent::LinkUp(link.clone())).await;
+            }
+            shared.run_link(&link);
+            link
+        }
+        Installed::Duplicate { winner } => {
+            let code = code_of_loser(&winner, &link);
+            if winner.life() != link.life() {
+                // Another process of that name has just connected: check that the one that seems newer is still there.
+                shared.spawn(end_if_silent(Arc::clone(shared), winner.clone()));
+            }
+            shared.run_link(&link);
+            shared.spawn(retire(Arc::clone(shared), link, code));
+            winner
+        }
+    }
+}

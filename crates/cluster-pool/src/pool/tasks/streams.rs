@@ -1,0 +1,117 @@
+//! Accepts the streams of a link and passes each to its server.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cluster_transport::transport::{CloseCode, ConnectionError, LinkClass};
+use cluster_types::limits::CONTROL_FRAME_LEN_MAX;
+use tokio::sync::oneshot;
+
+use crate::link::credit::Served;
+use crate::link::{Link, LinkRecv, LinkStream, OneWay};
+use crate::pool::event::{InboundRequest, PoolEvent};
+use crate::pool::limit_counters::Limit;
+use crate::pool::shared::Shared;
+use crate::wire::frame::{read_frame_steadily, write_frame};
+
+/// How long the owner has to answer a request.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) async fn accept_streams(shared: &Arc<Shared>, link: &Link) -> ConnectionError {
+    // Kept across iterations: one-way streams are rare, and creating this future anew would cost every request a
+    // little.
+    let mut uni = pin!(link.accept_uni());
+    loop {
+        // A peer's excess streams wait in the transport.
+        link.credit().wait_to_serve(shared.config.streams_served_max).await;
+        let accepted = tokio::select! {
+            biased;
+            // Long answers first: they end work, where the others begin more.
+            stream = &mut uni => {
+                uni.set(link.accept_uni());
+                stream.map(Inbound::Uni)
+            }
+            stream = link.accept_bi() => stream.map(Inbound::Bi),
+        };
+        match accepted {
+            Ok(stream) => {
+                shared.spawn_for(link.class(), serve_stream(Arc::clone(shared), link.begin_serving(), stream))
+            }
+            Err(error) => return error,
+        }
+    }
+}
+
+/// A stream that the peer opened.
+enum Inbound {
+    Bi(LinkStream),
+    Uni(LinkRecv),
+}
+
+async fn serve_stream(shared: Arc<Shared>, served: Served, stream: Inbound) {
+    let link = served.link();
+    let stop = shared.stop.clone();
+    let streams = &shared.serving.streams;
+    if shared.draining.load(Ordering::Acquire)
+        && link.class() != LinkClass::Control
+        && let Inbound::Bi(stream) = stream
+    {
+        // The stream was not read at all, and the code tells the peer so.
+        link.abandon_transfer(CloseCode::DRAINING);
+        return stream.end(CloseCode::DRAINING);
+    }
+    let work = async {
+        match (link.class(), stream) {
+            (LinkClass::Control, Inbound::Bi(stream)) => serve_request(&shared, link, stream).await,
+            (LinkClass::Control, Inbound::Uni(mut stream)) => stream.half.stop(CloseCode::UNSUPPORTED),
+            (_, Inbound::Bi(stream)) => streams.serve(link, stream).await,
+            (_, Inbound::Uni(stream)) => serve_one_way(&shared, link, stream).await,
+        }
+    };
+    tokio::select! {
+        biased;
+        // `work` comes first: if it completes at once, the end of the pool need not be watched.
+        () = work => {}
+        () = stop.cancelled() => {}
+    }
+}
+
+/// Serves a stream on which only the peer sends: a long answer to a request of this side, or an application's own
+/// stream.
+async fn serve_one_way(shared: &Shared, link: &Link, mut stream: LinkRecv) {
+    match OneWay::read(&mut stream).await {
+        Some(OneWay::Users) => shared.serving.streams.serve_uni(link, stream).await,
+        Some(OneWay::Answer(number)) => link.note_long_answer(number, stream),
+        None => stream.half.stop(CloseCode::UNSUPPORTED),
+    }
+}
+
+/// Reads one frame, passes it to the owner and writes the answer. An error ends only this stream.
+async fn serve_request(shared: &Shared, link: &Link, mut stream: LinkStream) {
+    let silence = shared.config.first_frame_timeout;
+    let frame = match read_frame_steadily(&mut *stream.recv, CONTROL_FRAME_LEN_MAX, silence).await {
+        Ok(frame) => frame,
+        Err(error) => {
+            let error = cluster_identity::in_words(&error);
+            tracing::warn!(target: "cluster_pool::pool::serve::streams", peer = %link.node(), %error, "a control stream could not be read");
+            return stream.end(CloseCode::PROTOCOL);
+        }
+    };
+    let (answer, answered) = oneshot::channel();
+    let request = InboundRequest { link: link.clone(), frame, answer };
+    if shared.events.try_send(PoolEvent::Request(request)).is_err() {
+        shared.reached.note(Limit::ControlRequests);
+        return stream.end(CloseCode::OVERLOADED);
+    }
+    match tokio::time::timeout(ANSWER_TIMEOUT, answered).await {
+        Ok(Ok(answer)) => {
+            if write_frame(&mut *stream.send, answer.kind, &answer.body).await.is_ok() {
+                stream.send.finish();
+            }
+        }
+        Ok(Err(_dropped)) => stream.end(CloseCode::UNSUPPORTED),
+        Err(_elapsed) => stream.end(CloseCode::OVERLOADED),
+    }
+}

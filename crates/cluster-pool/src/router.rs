@@ -1,0 +1,420 @@
+//! The router passes what peers send to the handler of its channel. A message whose channel has no handler goes to the
+//! inbox of the [`Peer`](crate::Peer) that sent it, and is refused if the application does not read there.
+//!
+//! It serves the streams of a pool. A slow handler delays only the senders of its own messages. A handler that panics
+//! is counted and reported to the sender, and affects nothing else.
+
+mod builder;
+mod decompression;
+mod dispatch;
+mod keyed_lane;
+mod lane_order;
+mod memory;
+mod message_lane;
+mod read_ahead;
+mod request_lane;
+mod requests;
+mod stats;
+mod streams;
+mod table;
+
+use std::any::Any;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_transport::spawn::Spawner;
+use cluster_transport::transport::CloseCode;
+use cluster_types::{Life, NodeId};
+use dashmap::DashMap;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::flow::activity::Activity;
+use crate::flow::limiter::Limiter;
+use crate::flow::read_budget::ReadBudget;
+use crate::flow::stalls::REPORT_AFTER;
+use crate::flow::start_limit::Starts;
+use crate::handler::context::{Context, Origin, Owner, Work};
+use crate::handler::inbox::Inbox;
+use crate::handler::panics;
+use crate::handler::placement::{Placement, RUNTIME_ENDED, in_task};
+use crate::handler::spawned::Elsewhere;
+pub use crate::handler::traits::{
+    Handled, HandlerError, MessageHandler, RequestHandler, StreamHandler, message_fn, request_fn, stream_fn,
+};
+#[cfg(feature = "mock")]
+pub use crate::handler::traits::{MockMessageHandler, MockRequestHandler, MockStreamHandler};
+use crate::link::{Link, LinkStream};
+use crate::message::{Channel, Detail, Headers, Received, spans};
+use crate::sync::deadline::after;
+use crate::sync::rate_limited_log::RateLimitedLog;
+use crate::wire;
+pub use builder::RouterBuilder;
+use memory::Memory;
+pub(crate) use requests::Answer;
+use table::Handlers;
+pub use table::{ADMIN_HEADER, ChannelTaken};
+
+pub use crate::flow::stalls::{Stall, StallKind};
+pub use stats::RouterStats;
+use stats::{Counters, add};
+
+#[expect(deprecated, reason = "the path of version 0.1")]
+#[doc(hidden)]
+pub use crate::compat::Turned;
+
+/// As the number of requests that are handled at once: only their bytes limit them.
+const UNLIMITED: usize = usize::MAX;
+
+#[derive(Debug)]
+struct Requests {
+    handler: Arc<dyn RequestHandler>,
+    /// Permits for the requests handled at once. More wait, and so do their requesters.
+    limit: Option<Arc<Limiter>>,
+    placement: Placement,
+}
+
+#[derive(Debug)]
+struct Messages {
+    handler: Arc<dyn MessageHandler>,
+    placement: Placement,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    messages: Handlers<Messages>,
+    requests: Handlers<Requests>,
+    streams: Handlers<dyn StreamHandler>,
+    /// Where handlers run, if not in the links' own tasks.
+    elsewhere: Option<Arc<dyn Spawner>>,
+    inboxes: DashMap<NodeId, Arc<Inbox>>,
+    turns: lane_order::OrderingQueues,
+    violation_log: RateLimitedLog,
+    blocked_log: RateLimitedLog,
+    unserved_log: RateLimitedLog,
+    memory: Memory,
+    /// Memory for data that has been read but not handled yet.
+    room: ReadBudget,
+    /// The same for unpacked bodies. It is taken only while holding `room` for the packed form, never the other way
+    /// round, which rules out a deadlock.
+    unpacked: ReadBudget,
+    counters: Counters,
+}
+
+/// Serves what peers send. Cheap to clone; clones are the same router.
+#[derive(Debug, Clone, Default)]
+pub struct Router(Arc<Table>, Owner, Arc<Activity>);
+
+impl Router {
+    /// A router without handlers: every message goes to the inbox of its sender's peer.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Builds a router with handlers.
+    #[must_use]
+    pub fn builder() -> RouterBuilder {
+        RouterBuilder::default()
+    }
+
+    /// Handles a channel's messages from now on. Those of one sender and priority are handled one after the other, in
+    /// order.
+    ///
+    /// # Errors
+    /// The channel already has a handler for messages.
+    pub fn on_message(&self, channel: Channel, handler: Arc<dyn MessageHandler>) -> Result<(), ChannelTaken> {
+        let handler = match &self.0.elsewhere {
+            Some(there) => Arc::new(Elsewhere::new(handler, Arc::clone(there))),
+            None => handler,
+        };
+        self.0.messages.add(channel, Arc::new(Messages { handler, placement: Placement::new() }))
+    }
+
+    /// Handles a channel's requests from now on, as many at once as fit into [memory](crate::ReadLimits).
+    ///
+    /// # Errors
+    /// The channel already has a handler for requests.
+    pub fn on_request(&self, channel: Channel, handler: Arc<dyn RequestHandler>) -> Result<(), ChannelTaken> {
+        self.on_request_limited(channel, handler, UNLIMITED)
+    }
+
+    /// Handles a channel's requests from now on, up to `at_once` at a time. More wait, and so do their requesters.
+    /// Once one of them has missed its deadline, those with little more time are refused as
+    /// [overloaded](crate::PeerError::is_overloaded), so that the handlers keep doing work that is still wanted.
+    ///
+    /// # Errors
+    /// The channel already has a handler for requests.
+    pub fn on_request_limited(
+        &self,
+        channel: Channel,
+        handler: Arc<dyn RequestHandler>,
+        at_once: usize,
+    ) -> Result<(), ChannelTaken> {
+        let handler = match &self.0.elsewhere {
+            Some(there) => Arc::new(Elsewhere::new(handler, Arc::clone(there))),
+            None => handler,
+        };
+        let limit = (at_once != UNLIMITED).then(|| Limiter::new(at_once));
+        self.0.requests.add(channel, Arc::new(Requests { handler, limit, placement: Placement::new() }))
+    }
+
+    /// Handles a channel's streams from now on.
+    ///
+    /// # Errors
+    /// The channel already has a handler for streams.
+    pub fn on_stream(&self, channel: Channel, handler: Arc<dyn StreamHandler>) -> Result<(), ChannelTaken> {
+        self.0.streams.add(
+            channel,
+            match &self.0.elsewhere {
+                Some(there) => Arc::new(Elsewhere::new(handler, Arc::clone(there))),
+                None => handler,
+            },
+        )
+    }
+
+    /// Whether a channel has a handler for streams. A service that adds several handlers can ask first, so that a
+    /// failure leaves none of them behind.
+    #[must_use]
+    pub fn handles_streams(&self, channel: Channel) -> bool {
+        self.0.streams.has(channel)
+    }
+
+    /// Removes all handlers of a channel, and returns whether there were any. Work in progress is finished. Later
+    /// requests and streams are refused. So are later messages, unless the inbox of the sender's peer is read.
+    pub fn remove(&self, channel: Channel) -> bool {
+        let removed =
+            [self.0.messages.remove(channel), self.0.requests.remove(channel), self.0.streams.remove(channel)];
+        removed.contains(&true)
+    }
+
+    /// Whether an admin interface answers requests here.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_admin_handlers(&self) -> bool {
+        self.0.requests.has_admin()
+    }
+
+    /// Passes what has the [`ADMIN_HEADER`] to the present handlers of `admin` from now on.
+    #[doc(hidden)]
+    pub fn set_admin_handlers(&self, admin: &Self) {
+        self.0.messages.set_admin(&admin.0.messages);
+        self.0.requests.set_admin(&admin.0.requests);
+        self.0.streams.set_admin(&admin.0.streams);
+    }
+
+    /// The same router with an owner, such as the handle of the node it belongs to. Handlers reached through the
+    /// returned router find `owner` in their [`Context`].
+    #[must_use]
+    pub fn owned_by(&self, owner: Arc<dyn Any + Send + Sync>) -> Self {
+        Self(Arc::clone(&self.0), Some(owner), Arc::default())
+    }
+
+    /// Drops the replies that are kept for the next link of members' processes which have ended.
+    #[doc(hidden)]
+    pub fn drop_replies(&self, has_ended: impl Fn(&NodeId, Life) -> bool) {
+        self.0.turns.drop_replies(has_ended);
+    }
+
+    /// Frees what is kept about members that have been reaped. A sender repeats a message for `repeats_for` at most.
+    #[doc(hidden)]
+    pub fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool, repeats_for: Duration) {
+        self.drop_replies(|node, _| is_reaped(node));
+        self.0.turns.forget(is_reaped, repeats_for);
+        self.0.room.prune();
+        self.0.unpacked.prune();
+    }
+
+    pub(crate) fn activity(&self) -> &Activity {
+        &self.2
+    }
+
+    pub(crate) fn handles_messages(&self) -> bool {
+        !self.0.messages.is_empty()
+    }
+
+    pub(crate) fn room(&self) -> &ReadBudget {
+        &self.0.room
+    }
+
+    /// The longest frame that is read. Requests have the longest ones.
+    fn frame_len_max(&self) -> usize {
+        self.0.room.limits.message_len_max + wire::HEAD_LEN_MAX
+    }
+
+    /// The inbox for a node's messages, shared by all its peers here.
+    pub(crate) fn join_inbox(&self, node: &NodeId) -> Arc<Inbox> {
+        let mut inbox = self.0.inboxes.entry(node.clone()).or_default();
+        if !inbox.join() {
+            *inbox = Arc::default();
+            inbox.join();
+        }
+        Arc::clone(&inbox)
+    }
+
+    /// Closes one of the node's peers. Its inbox is closed with the last of them.
+    pub(crate) fn leave_inbox(&self, node: &NodeId, inbox: &Arc<Inbox>) {
+        self.0.inboxes.remove_if(node, |_, current| Arc::ptr_eq(current, inbox) && inbox.leave());
+    }
+
+    /// The inbox for a link's messages. Members have one, clients do not.
+    fn inbox(&self, link: &Link) -> Option<Arc<Inbox>> {
+        if link.remote().client {
+            return None;
+        }
+        self.0.inboxes.get(link.node()).map(|inbox| Arc::clone(&inbox))
+    }
+
+    fn note_handler_error(&self, error: &HandlerError) {
+        let counters = &self.0.counters;
+        add(match error {
+            HandlerError::Failed(_) => &counters.failures,
+            HandlerError::Overloaded(_) => &counters.overloaded,
+            HandlerError::Rejected(_) | HandlerError::Mismatch(_) => &counters.refused,
+        });
+    }
+
+    /// The context for a handler.
+    fn context(&self, link: &Link, channel: Channel, headers: Headers, deadline: Option<Instant>) -> Context {
+        Context::new((link.node(), Origin::Link(link.clone())), channel, headers, deadline, &self.1)
+    }
+
+    /// The context for something that a node sent to itself.
+    pub(crate) fn context_here(
+        &self,
+        (own, winding_down): (&NodeId, &CancellationToken),
+        channel: Channel,
+        headers: Headers,
+        deadline: Option<Instant>,
+    ) -> Context {
+        Context::new((own, Origin::Own(winding_down.clone())), channel, headers, deadline, &self.1)
+    }
+
+    /// Passes a message to its handler. Returns why it was not taken, if so. A caller whose task runs other handlers
+    /// too passes its `starts`.
+    pub(crate) async fn take(&self, context: &Context, received: Received, starts: Option<&Starts>) -> Detail {
+        let Some(messages) = self.0.messages.get(context.channel(), context.headers()) else {
+            return self.unserved(context.node(), context.channel());
+        };
+        let Some(starts) = starts.filter(|_| messages.placement.takes_task()) else {
+            return self.take_here(&messages, context, received).await;
+        };
+        let start = starts.acquire(context.channel()).await;
+        let router = self.clone();
+        let context = context.clone();
+        let threads = messages.placement.threads();
+        let taking = Box::pin(async move { router.take_here(&messages, &context, received).await });
+        in_task(Some(start), Some(threads), taking).await.unwrap_or_else(|| refusal(CloseCode::FAILED, RUNTIME_ENDED))
+    }
+
+    async fn take_here(&self, messages: &Messages, context: &Context, received: Received) -> Detail {
+        let Messages { handler, placement } = messages;
+        add(&self.0.counters.messages);
+        let handled = tokio::select! {
+            biased;
+            handled = self.guarded(context, Work::Message, Some(placement), handler.handle_message(context, received)) => handled,
+            never = self.report_stall(context) => match never {},
+        };
+        match handled {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) => {
+                self.note_handler_error(&error);
+                refusal(error.code(), error.words())
+            }
+            Err(panicked) => {
+                self.note_panic(context, &panicked);
+                refusal(CloseCode::FAILED, "the handler panicked")
+            }
+        }
+    }
+
+    async fn report_stall(&self, context: &Context) -> std::convert::Infallible {
+        let since = Instant::now();
+        tokio::time::sleep(REPORT_AFTER).await;
+        let _stalled =
+            self.activity().stalls.hold(StallKind::IncomingMessages, context.node(), context.channel(), since);
+        std::future::pending().await
+    }
+
+    /// Counts and logs a message that nobody takes, and returns its refusal.
+    pub(crate) fn unserved(&self, peer: &NodeId, channel: Channel) -> Detail {
+        add(&self.0.counters.refused);
+        self.0.unserved_log.say(|held_back| {
+            tracing::warn!(target: "cluster_pool::router", %peer, held_back, "refused a message: this node has no handler for {channel}");
+        });
+        refusal(CloseCode::UNSUPPORTED, &format!("it has no handler for {channel}"))
+    }
+
+    fn note_panic(&self, context: &Context, panicked: &str) {
+        add(&self.0.counters.panics);
+        tracing::error!(target: "cluster_pool::router", peer = %context.node(), channel = %context.channel(), %panicked, "a handler panicked");
+    }
+
+    fn is_too_long(&self, body: &Bytes) -> bool {
+        body.len() > self.0.room.limits.message_len_max
+    }
+
+    /// Refuses a stream whose purpose only later versions know.
+    fn refuse_unknown(&self, stream: LinkStream) {
+        add(&self.0.counters.unknown);
+        stream.end(CloseCode::UNSUPPORTED);
+    }
+
+    /// Runs a handler in isolation: if it panics, the result is `Err` with the panic's message.
+    async fn guarded<T>(
+        &self,
+        context: &Context,
+        work: Work,
+        placement: Option<&Placement>,
+        handler: impl Future<Output = T>,
+    ) -> Result<T, String> {
+        let mut longest_poll = Duration::ZERO;
+        let note_held = |held: Duration| {
+            longest_poll = longest_poll.max(held);
+            if let Some(placement) = placement {
+                placement.note_poll(held);
+            }
+            if held < panics::HELD_MAX {
+                return;
+            }
+            add(&self.0.counters.blocked);
+            let (peer, channel) = (context.node(), context.channel());
+            self.0.blocked_log.say(|held_back| {
+                tracing::warn!(target: "cluster_pool::router", %peer, %channel, ?held, held_back, "a handler blocked its thread, delaying other tasks");
+            });
+        };
+        let _ending = context.begin(work);
+        let Activity { answering, handling, .. } = self.activity();
+        let _running = if work == Work::Request { answering } else { handling }.raise(1);
+        // Log lines of the handler carry the request's trace id.
+        let span = context.trace().map_or_else(tracing::Span::none, |trace| {
+            let (peer, channel) = (context.node(), context.channel());
+            let trace_id = format_args!("{:032x}", trace.trace_id);
+            tracing::info_span!(target: "cluster_pool::router", "handle", %peer, %channel, %trace_id)
+        });
+        let handled =
+            panics::guarded(spans::follow(context.clone().run(handler), span, context.headers()), note_held).await;
+        if let Some(placement) = placement {
+            placement.note_return(longest_poll);
+        }
+        handled
+    }
+
+    fn note_violation(&self, link: &Link, what: &dyn fmt::Display) {
+        add(&self.0.counters.violations);
+        let emit = |held_back| {
+            tracing::warn!(target: "cluster_pool::router", peer = %link.node(), %what, held_back, "a peer sent something that is not understood");
+        };
+        self.0.violation_log.say(emit);
+    }
+}
+
+fn refusal(code: CloseCode, reason: &str) -> Detail {
+    Some(Box::new((code, wire::keyed::reason(reason))))
+}
+
+fn after_ms(since: Instant, deadline_ms: u32) -> Instant {
+    after(since, Duration::from_millis(u64::from(deadline_ms)))
+}

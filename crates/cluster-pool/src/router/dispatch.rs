@@ -1,0 +1,186 @@
+//! Reads the first frame of each stream, which says what the stream is for, and passes the stream on.
+
+use std::sync::atomic::Ordering;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use cluster_transport::transport::CloseCode;
+use cluster_types::envelope::EnvelopeError;
+use tokio::time::Instant;
+
+use super::decompression::Unpacked;
+use super::read_ahead::ReadAhead;
+use super::{Router, after_ms, keyed_lane, message_lane, request_lane};
+use crate::flow::read_budget::{STALL_TIMEOUT, Share};
+use crate::flow::stalls::REPORT_AFTER;
+use crate::link::stripe_assembler::Missing;
+use crate::link::{Link, LinkStream};
+use crate::pool::StreamServer;
+use crate::sync::gauge::{Gauge, Raised};
+use crate::wire;
+use crate::wire::frame::{FrameBuffer, FrameError};
+
+/// A stream up to the frame that says what it is.
+struct Opening<'a> {
+    router: &'a Router,
+    link: &'a Link,
+    /// If a stamp came first, a request follows: when that was due, and its count among the link's streams.
+    stamped: Option<(Instant, Raised<'a>)>,
+}
+
+impl Opening<'_> {
+    /// The frame, or `None` if the stream was given up or refused before.
+    async fn first_frame(
+        &mut self,
+        stream: &mut LinkStream,
+        reader: &mut FrameBuffer,
+    ) -> Result<Option<(u16, Bytes)>, FrameError> {
+        match self.next_frame(stream, reader).await? {
+            Some((wire::KIND_STAMP, body)) if self.link.counts_bytes() => {
+                drop(reader.take_held());
+                let due = self.link.clock().due(wire::read_number(body)?, Instant::now());
+                self.stamped = Some((due, self.link.begin_request()));
+                self.next_frame(stream, reader).await
+            }
+            first => Ok(first),
+        }
+    }
+
+    async fn next_frame(
+        &self,
+        LinkStream { send, recv }: &mut LinkStream,
+        reader: &mut FrameBuffer,
+    ) -> Result<Option<(u16, Bytes)>, FrameError> {
+        let max = self.router.frame_len_max();
+        let waits = Gauge::default();
+        let mut room = self.router.0.room.of(self.link, Share::Requests);
+        room.waits = Some(&waits);
+        let is_stuck = tokio::select! {
+            biased;
+            first = reader.next(&mut **recv, max, Some(room)) => return first,
+            // A request that waits for room reads nothing, and would not notice that it was given up.
+            _stopped = std::future::poll_fn(|cx| send.poll_stopped(cx)) => false,
+            () = self.stuck(|| waits.get() > 0) => true,
+        };
+        if !matches!(reader.kind(), Some(wire::KIND_REQUEST | wire::KIND_PACKED_REQUEST)) {
+            // Its sender wants no answer, and may go on writing.
+            return reader.next(&mut **recv, max, Some(room)).await;
+        }
+        if is_stuck {
+            self.router.refuse_stuck(&mut **send, &mut **recv).await;
+        }
+        Ok(None)
+    }
+
+    /// Returns when a wait for memory may be circular: the requests that hold it get no replies, and may themselves
+    /// be waiting for a call of this node.
+    async fn stuck(&self, waits: impl Fn() -> bool) {
+        let replied = || self.link.credit().replied.load(Ordering::Relaxed);
+        let mut unsuspected_at = Instant::now();
+        loop {
+            let before = replied();
+            tokio::time::sleep(STALL_TIMEOUT).await;
+            let activity = self.router.activity();
+            let is_still = waits() && replied() == before && activity.answering.get() > 0;
+            // A call from outside a handler is most likely unrelated, but may be that of a task which one has spawned.
+            if !is_still || activity.calling.get() == 0 {
+                unsuspected_at = Instant::now();
+            }
+            if is_still && activity.forwarding.get() > 0 || unsuspected_at.elapsed() >= REPORT_AFTER {
+                return;
+            }
+        }
+    }
+
+    fn due(&self) -> Instant {
+        self.stamped.as_ref().map_or_else(Instant::now, |(due, _)| *due)
+    }
+}
+
+#[async_trait]
+impl StreamServer for Router {
+    async fn serve(&self, link: &Link, mut stream: LinkStream) {
+        let missing = Missing::of(link.gathering());
+        let mut reader = FrameBuffer::reusing(link.spares());
+        let mut opening = Opening { router: self, link, stamped: None };
+        let first = opening.first_frame(&mut stream, &mut reader).await;
+        let (kind, body) = match first {
+            Ok(Some(frame)) => frame,
+            // Opened and given up again.
+            Ok(None) => return,
+            // Given up half-way, or the link has ended.
+            Err(FrameError::Io(_)) => return,
+            Err(FrameError::Envelope(EnvelopeError::TooLong { announced, .. })) => {
+                return self.refuse_long(stream, announced).await;
+            }
+            Err(error) => {
+                self.note_violation(link, &error);
+                return stream.end(CloseCode::PROTOCOL);
+            }
+        };
+        // Holds the memory until the request is handled.
+        let held = reader.take_held();
+        // Any other stream may last, and must not keep the spares.
+        let _spares = reader.take_spares().filter(|_| kind == wire::KIND_REQUEST);
+        let problem = match kind {
+            wire::KIND_REQUEST => match wire::read_request(body) {
+                // The frame limit allows for a longer head than this one's.
+                Ok(asked) if self.is_too_long(&asked.body) => return self.refuse_long(stream, asked.body.len()).await,
+                Ok(asked) => return self.serve_request(link, stream, (asked, held), opening.due(), None).await,
+                Err(error) => error.to_string(),
+            },
+            wire::KIND_PACKED_REQUEST => {
+                let unpacked = tokio::select! {
+                    biased;
+                    unpacked = self.read_packed(link, body, held) => unpacked,
+                    () = opening.stuck(|| true) => return self.refuse_stuck(&mut *stream.send, &mut *stream.recv).await,
+                };
+                match unpacked {
+                    Ok(Unpacked::Asked(asked, wanted, held)) => {
+                        return self.serve_request(link, stream, (asked, held), opening.due(), wanted).await;
+                    }
+                    Ok(Unpacked::TooLong(len)) => return self.refuse_long(stream, len).await,
+                    Err(problem) => problem,
+                }
+            }
+            wire::KIND_LANE => match wire::read_lane(body) {
+                Ok(Some(lane)) => return Box::pin(message_lane::serve(self, link, stream, reader, lane)).await,
+                Ok(None) => return self.refuse_unknown(stream),
+                Err(error) => error.to_string(),
+            },
+            wire::KIND_KEYED_LANE if link.remote().client => return self.refuse_unknown(stream),
+            wire::KIND_KEYED_LANE => match wire::read_number(body) {
+                Ok(series) => return Box::pin(keyed_lane::serve(self, link, stream, reader, series)).await,
+                Err(error) => error.to_string(),
+            },
+            wire::KIND_REQUESTS => return request_lane::serve(self, link, stream, reader, wire::is_wide(&body)).await,
+            wire::KIND_STREAM => match wire::read_stream(body) {
+                Ok(wire::Opened { channel, headers, deadline_ms, open }) => {
+                    drop(held);
+                    let _handled = link.begin_handling(open as usize);
+                    let deadline = (deadline_ms > 0).then(|| after_ms(Instant::now(), deadline_ms));
+                    let context = self.context(link, channel, headers, deadline);
+                    return self.serve_stream(link, stream, &context, &reader).await;
+                }
+                Err(error) => error.to_string(),
+            },
+            wire::KIND_STRIPE => match wire::read_stripe(body) {
+                Ok(place) => {
+                    stream.recv = Box::new(ReadAhead::new(reader.rest(), stream.recv));
+                    match missing.add(place, stream) {
+                        Ok(()) => return,
+                        Err(back) => {
+                            self.note_violation(link, &"a part of an unknown large transfer");
+                            return back.end(CloseCode::PROTOCOL);
+                        }
+                    }
+                }
+                Err(error) => error.to_string(),
+            },
+            kind if wire::is_known(kind) => format!("a stream that begins with kind {kind}"),
+            _ => return self.refuse_unknown(stream),
+        };
+        self.note_violation(link, &problem);
+        stream.end(CloseCode::PROTOCOL);
+    }
+}

@@ -1,0 +1,222 @@
+//! The receiving end of the keyed lane. Items arrive in one order, take their positions in the queues of their keys,
+//! and are handled concurrently from there.
+
+mod reporter;
+
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+
+use bytes::Bytes;
+use cluster_transport::transport::{CloseCode, RecvHalf};
+use cluster_types::NodeId;
+use cluster_types::envelope::EnvelopeError;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::time::Instant;
+
+use super::memory::NO_MEMORY;
+use super::requests::Answer;
+use super::{Router, add, after_ms, decompression, refusal};
+use crate::flow::key_order::Position;
+use crate::flow::read_budget::{Reservation, Share};
+use crate::handler::delivery_log::{Handling, Settling};
+use crate::handler::inbox::Arrived;
+use crate::link::{Link, LinkStream};
+use crate::message::{Detail, KEYED_LANE, OrderKey, Received};
+use crate::wire;
+use crate::wire::frame::{FrameBuffer, FrameError};
+use crate::wire::keyed::{Item, read_item};
+use reporter::Reporter;
+
+/// Unreported outcomes at which nothing more is read: twice the window of a sender that reads them.
+const UNREPORTED_MAX: usize = 1 << 16;
+
+pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, reader: FrameBuffer, series: u64) {
+    let turn = tokio::select! {
+        biased;
+        _over = link.closed() => return,
+        turn = router.0.turns.take(link, KEYED_LANE, series) => turn,
+    };
+    let settling = Arc::clone(&turn.settling);
+    let reporter = Reporter::begin(&settling);
+    let receiver = Receiver { router, link, settling: &settling, reporter: &reporter };
+    let mut lane = Lane { receiver, reader, number: 0, running: FuturesUnordered::new() };
+    match lane.run(&mut stream).await {
+        Ok(()) => stream.send.finish(),
+        Err(FrameError::Io(_)) => {}
+        Err(error) => {
+            router.note_violation(link, &error);
+            stream.send.reset(CloseCode::PROTOCOL);
+        }
+    }
+    // The next lane may begin at once: its items queue behind these, and it reports their outcomes.
+    drop((turn, lane.reader));
+    while lane.running.next().await.is_some() {}
+}
+
+struct Lane<'a> {
+    receiver: Receiver<'a>,
+    reader: FrameBuffer,
+    /// The number of the last item.
+    number: u64,
+    running: FuturesUnordered<BoxFuture<'a, ()>>,
+}
+
+impl Lane<'_> {
+    async fn run(&mut self, LinkStream { send, recv }: &mut LinkStream) -> Result<(), FrameError> {
+        let Receiver { link, reporter, .. } = self.receiver;
+        let mut reading = pin!(self.read_and_handle(&mut **recv));
+        let reading = std::future::poll_fn(|cx| {
+            if link.writes_stop_handlers() && reporter.is_writing() { Poll::Pending } else { reading.as_mut().poll(cx) }
+        });
+        tokio::select! {
+            biased;
+            _over = link.closed() => Err(io::Error::from(io::ErrorKind::NotConnected).into()),
+            written = reporter.run(link, &mut **send) => Ok(written?),
+            read = reading => read,
+        }
+    }
+
+    async fn read_and_handle(&mut self, recv: &mut dyn RecvHalf) -> Result<(), FrameError> {
+        let Receiver { router, link, settling, .. } = self.receiver;
+        let room = Some(router.0.room.of(link, Share::Keyed));
+        loop {
+            let frame = async {
+                settling.unreported_below(UNREPORTED_MAX).await;
+                self.reader.next(recv, router.frame_len_max(), room).await
+            };
+            tokio::select! {
+                biased;
+                Some(()) = self.running.next() => tokio::task::coop::consume_budget().await,
+                frame = frame => match frame {
+                    Ok(Some((kind, body))) => self.handle_frame(kind, body)?,
+                    Ok(None) => return Ok(()),
+                    Err(FrameError::Envelope(EnvelopeError::TooLong { .. })) => {
+                        self.reader.skip();
+                        self.refuse(CloseCode::TOO_LARGE, TOO_LONG);
+                    }
+                    Err(error) => return Err(error),
+                },
+            }
+        }
+    }
+
+    fn handle_frame(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
+        let held = self.reader.take_held();
+        match kind {
+            wire::KIND_NUMBER => self.number = wire::read_number(body)?.saturating_sub(1).min(u64::MAX / 2),
+            wire::KIND_KEYED => self.accept(read_item(body)?, held)?,
+            found if wire::is_known(found) => {
+                return Err(FrameError::Unexpected { found, wanted: "an item with a key" });
+            }
+            _ => add(&self.receiver.router.0.counters.unknown),
+        }
+        Ok(())
+    }
+
+    /// The number of the item that has arrived, unless it is a duplicate.
+    fn next_number(&mut self) -> Option<u64> {
+        self.number += 1;
+        self.receiver.settling.is_new(self.number).then_some(self.number)
+    }
+
+    fn refuse(&mut self, code: CloseCode, reason: &str) {
+        if let Some(number) = self.next_number() {
+            add(&self.receiver.router.0.counters.refused);
+            self.receiver.settling.handle(number).ended(refusal(code, reason));
+        }
+    }
+
+    fn accept(&mut self, item: Item, held: Option<Reservation>) -> Result<(), FrameError> {
+        let receiver @ Receiver { router, link, settling, .. } = self.receiver;
+        let len = if item.is_packed { decompression::len_of(&item.body)? } else { item.body.len() };
+        if len > router.0.room.limits.message_len_max {
+            self.refuse(CloseCode::TOO_LARGE, TOO_LONG);
+            return Ok(());
+        }
+        let Some(memory) = router.0.memory.hold_item(link, item.body.len() + item.headers.size()) else {
+            self.refuse(CloseCode::OVERLOADED, NO_MEMORY);
+            return Ok(());
+        };
+        let Some(number) = self.next_number() else { return Ok(()) };
+        settling.enter(number).arrived();
+        let handling = settling.handle(number);
+        let position = router.activity().keys.enter((link.node().clone(), item.key));
+        let due = link.clock().due(item.stamp, Instant::now());
+        self.running.push(Box::pin(async move {
+            let _memory = memory;
+            position.first().await;
+            // Boxed, so that the items which wait stay small.
+            Box::pin(receiver.handle(item, handling, position, due, held)).await;
+        }));
+        Ok(())
+    }
+}
+
+const TOO_LONG: &str = "it is longer than the receiver's `message_len_max`";
+
+#[derive(Clone, Copy)]
+struct Receiver<'a> {
+    router: &'a Router,
+    link: &'a Link,
+    settling: &'a Arc<Settling>,
+    reporter: &'a Reporter<'a>,
+}
+
+impl Receiver<'_> {
+    async fn handle(
+        self,
+        item: Item,
+        handling: Handling<'_>,
+        position: Position<(NodeId, OrderKey)>,
+        due: Instant,
+        mut held: Option<Reservation>,
+    ) {
+        let Self { router, link, settling, reporter } = self;
+        let Item { channel, priority, deadline_ms, headers, mut body, .. } = item;
+        if item.is_packed {
+            (body, held) = match decompression::unpack(router.0.unpacked.of(link, Share::Keyed), body, held).await {
+                Ok(unpacked) => unpacked,
+                Err(error) => return handling.ended(refusal(CloseCode::MISMATCH, &error.to_string())),
+            };
+        }
+        if deadline_ms > 0 {
+            let mut answer =
+                router.answer_on(link, wire::Asked { channel, deadline_ms, headers, body }, due, due).await;
+            let _unsent = router.hold_reply(link, channel, &mut answer);
+            drop((position, held));
+            let detail = detail_of(answer, item.reply_len_max as usize);
+            return reporter.reply(handling, channel, after_ms(due, deadline_ms), detail).await;
+        }
+        let context = router.context(link, channel, headers.clone(), None);
+        let received = Received { channel, headers, body, priority, life: link.life() };
+        let Some(inbox) = router.inbox(link).filter(|_| !router.0.messages.takes(channel, &received.headers)) else {
+            return handling.ended(router.take(&context, received, Some(&link.credit().starts)).await);
+        };
+        match inbox
+            .put(Arrived { received, number: handling.number(), settling: Arc::clone(settling), _held: held })
+            .await
+        {
+            Ok(()) => {
+                add(&router.0.counters.messages);
+                handling.pass_on();
+            }
+            Err(_back) => handling.ended(router.unserved(link.node(), channel)),
+        }
+    }
+}
+
+fn detail_of(answer: Answer, reply_len_max: usize) -> Detail {
+    match answer {
+        Answer::Reply(reply) if reply.len() > reply_len_max => {
+            let reason = format!("{} bytes, but at most {reply_len_max} are accepted here", reply.len());
+            refusal(CloseCode::REPLY_TOO_LARGE, &reason)
+        }
+        Answer::Reply(reply) => Some(Box::new((CloseCode::DONE, reply))),
+        Answer::Refusal(code, reason) => refusal(code, &reason),
+        Answer::Nobody => refusal(CloseCode::UNSUPPORTED, ""),
+        Answer::Late => refusal(CloseCode::DEADLINE, ""),
+    }
+}

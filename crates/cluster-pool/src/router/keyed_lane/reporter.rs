@@ -1,0 +1,86 @@
+//! The way back of the keyed lane. It is written beside the handlers, which never wait for the path.
+//!
+//! The channels take turns with their replies. Short ones have lines of their own, and so pass the long ones that wait.
+
+use std::io;
+
+use cluster_transport::transport::{CloseCode, SendHalf};
+use tokio::io::AsyncWriteExt;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use crate::flow::key_order::KeyOrder;
+use crate::handler::delivery_log::{Handling, Settling, is_long_detail};
+use crate::link::Link;
+use crate::message::{Channel, Detail};
+use crate::router::message_lane::ACK_BATCH_MAX;
+use crate::router::refusal;
+use crate::sync::gauge::Gauge;
+use crate::wire;
+
+/// Reports the outcomes and replies of one lane.
+#[derive(Debug)]
+pub(super) struct Reporter<'a> {
+    settling: &'a Settling,
+    generation: u64,
+    /// By channel, and whether the replies are long.
+    lines: KeyOrder<(Channel, bool)>,
+    writing: Gauge,
+    ended: CancellationToken,
+}
+
+impl<'a> Reporter<'a> {
+    pub(super) fn begin(settling: &'a Settling) -> Self {
+        Self {
+            settling,
+            generation: settling.begin_lane(),
+            lines: KeyOrder::default(),
+            writing: Gauge::default(),
+            ended: CancellationToken::new(),
+        }
+    }
+
+    /// Writes until another lane takes over.
+    pub(super) async fn run(&self, link: &Link, send: &mut dyn SendHalf) -> io::Result<()> {
+        let _ending = self.ended.drop_guard_ref();
+        let mut winding_down = std::pin::pin!(link.winding_down());
+        let mut sent_go_away = false;
+        loop {
+            let frames = tokio::select! {
+                biased;
+                () = &mut winding_down, if !sent_go_away => {
+                    sent_go_away = true;
+                    wire::go_away()
+                }
+                is_latest = self.settling.some(self.generation) => match is_latest {
+                    true => self.settling.report(ACK_BATCH_MAX).1,
+                    false => return Ok(()),
+                },
+            };
+            let _writing = self.writing.raise(1);
+            send.write_all(&frames).await?;
+        }
+    }
+
+    pub(super) fn is_writing(&self) -> bool {
+        self.writing.get() > 0
+    }
+
+    /// Settles a request once its reply is among the next to be written, or the lane has ended.
+    ///
+    /// A reply that waits for four fifths of its time is dropped: behind a line that long, all would come too late.
+    pub(super) async fn reply(&self, handling: Handling<'_>, channel: Channel, deadline: Instant, detail: Detail) {
+        let Some((code, reply)) = detail.as_deref() else { return handling.ended(None) };
+        let position = self.lines.enter((channel, is_long_detail(reply)));
+        let explain = async {
+            position.first().await;
+            self.settling.explain_when_next(handling.number(), *code, reply).await;
+        };
+        let stale_at = deadline - deadline.saturating_duration_since(Instant::now()) / 5;
+        match self.ended.run_until_cancelled(timeout_at(stale_at, explain)).await {
+            Some(Ok(())) => handling.explained(*code),
+            Some(Err(_elapsed)) => handling.ended(refusal(CloseCode::DEADLINE, "")),
+            None => handling.ended(detail),
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! Decides whose messages are handled: for each sender and priority, those of one link at a time. Also keeps what is
+//! known about them beyond the life of the link.
+//!
+//! A sender that reconnects opens a new lane while the handler of the old lane's last message may still be running. The
+//! new lane waits, so that messages are handled in the order in which they were sent. Lanes of the same link do not
+//! wait for each other.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use cluster_types::{Life, NodeId};
+use dashmap::DashMap;
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
+use tokio::time::Instant;
+
+use crate::handler::delivery_log::Settling;
+use crate::link::{Link, LinkId};
+use crate::message::KEYED_LANE;
+
+/// A sender's identity in its certificate, its life and the index of a lane.
+type Sender = (String, Life, usize);
+
+type Guard = Arc<OwnedMutexGuard<()>>;
+
+/// The turn of a link, shared by its lanes, with the state of the lane's messages.
+#[derive(Debug)]
+pub(super) struct Turn<'a> {
+    pub(super) settling: Arc<Settling>,
+    _guard: Guard,
+    turns: &'a OrderingQueues,
+    sender: Sender,
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.settling.end_lanes();
+        if let Some(mut entry) = self.turns.0.get_mut(&self.sender) {
+            entry.used_at = Instant::now();
+        }
+    }
+}
+
+/// A sender may have several peers for this node, and each numbers its own messages. This many unused series are
+/// remembered.
+const SERIES_MAX: usize = 16;
+
+#[derive(Debug)]
+struct Entry {
+    turns: Arc<Mutex<()>>,
+    /// The link that has the turn, while one of its lanes holds it.
+    held: Option<(LinkId, Weak<OwnedMutexGuard<()>>)>,
+    /// Notified when a link gets the turn: it may be the waiting lane's own link.
+    taken: Arc<Notify>,
+    /// By series, the most recently begun last.
+    settling: Vec<(u64, Arc<Settling>)>,
+    used_at: Instant,
+    /// The sender's name, unless it is a client.
+    member: Option<NodeId>,
+    /// Once the member is reaped: for how long after its last use the entry stays.
+    kept_for: Option<Duration>,
+}
+
+impl Default for Entry {
+    fn default() -> Self {
+        let (turns, taken) = (Arc::default(), Arc::default());
+        Self { turns, held: None, taken, settling: Vec::new(), used_at: Instant::now(), member: None, kept_for: None }
+    }
+}
+
+impl Entry {
+    fn of(&self, link: LinkId) -> Option<Guard> {
+        self.held.as_ref().filter(|(holder, _)| *holder == link).and_then(|(_, held)| held.upgrade())
+    }
+
+    /// Whether a lane holds the turn or waits for it.
+    fn is_busy(&self) -> bool {
+        Arc::strong_count(&self.turns) > 1
+    }
+
+    fn settling(&mut self, series: u64) -> Arc<Settling> {
+        let known = self.settling.iter().position(|(known, _)| *known == series).map(|at| self.settling.remove(at));
+        let (_, settling) = known.unwrap_or_default();
+        self.settling.push((series, Arc::clone(&settling)));
+        let unused = |(_, settling): &(u64, Arc<Settling>)| Arc::strong_count(settling) == 1;
+        if self.settling.iter().filter(|known| unused(known)).count() > SERIES_MAX
+            && let Some(oldest) = self.settling.iter().position(unused)
+        {
+            self.settling.remove(oldest);
+        }
+        settling
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct OrderingQueues(DashMap<Sender, Entry>);
+
+/// With more entries than this, those of senders that have gone are removed.
+const SENDERS: usize = 1_024;
+
+/// Senders repeat messages only for as long as their queues keep them.
+const KEPT: Duration = Duration::from_secs(3_600);
+
+impl OrderingQueues {
+    /// Waits until the lane's link has the turn. It keeps the turn until the last of its lanes is dropped.
+    pub(super) async fn take(&self, link: &Link, lane: usize, series: u64) -> Turn<'_> {
+        let sender = (link.remote_identity().uri(), link.life(), lane);
+        if !self.0.contains_key(&sender) {
+            self.make_room(&sender);
+        }
+        let guard = loop {
+            let (turns, taken) = {
+                let entry = self.0.entry(sender.clone()).or_default();
+                (Arc::clone(&entry.turns), Arc::clone(&entry.taken))
+            };
+            let mut taken = std::pin::pin!(taken.notified());
+            taken.as_mut().enable();
+            if let Some(guard) = self.0.get(&sender).and_then(|entry| entry.of(link.id())) {
+                break guard;
+            }
+            cluster_sites::sometimes!(crate::sites::LANE_WAITS_ITS_TURN, turns.try_lock().is_err());
+            tokio::select! {
+                biased;
+                guard = turns.lock_owned() => {
+                    let guard = Arc::new(guard);
+                    let mut entry = self.0.entry(sender.clone()).or_default();
+                    entry.held = Some((link.id(), Arc::downgrade(&guard)));
+                    entry.taken.notify_waiters();
+                    break guard;
+                }
+                () = taken => {}
+            }
+        };
+        let mut entry = self.0.entry(sender.clone()).or_default();
+        entry.member = (!link.remote().client).then(|| link.node().clone());
+        entry.kept_for = None;
+        Turn { settling: entry.settling(series), _guard: guard, turns: self, sender }
+    }
+
+    pub(super) fn drop_replies(&self, has_ended: impl Fn(&NodeId, Life) -> bool) {
+        for entry in &self.0 {
+            let (_, life, lane) = *entry.key();
+            if lane == KEYED_LANE && entry.member.as_ref().is_some_and(|member| has_ended(member, life)) {
+                for (_, settling) in &entry.settling {
+                    settling.abandon();
+                    if !entry.is_busy() {
+                        settling.end_lanes();
+                    }
+                }
+            }
+        }
+    }
+
+    /// Removes the entries of reaped members. Those whose messages might still be repeated go with a later call.
+    pub(super) fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool, repeats_for: Duration) {
+        self.0.retain(|_, entry| {
+            if entry.member.as_ref().is_some_and(&is_reaped) {
+                entry.kept_for.get_or_insert(repeats_for);
+            }
+            entry.is_busy() || entry.kept_for.is_none_or(|kept_for| entry.used_at.elapsed() < kept_for)
+        });
+    }
+
+    /// Removes entries for a sender's earlier lives, which send nothing more, and, if there are many entries, those
+    /// unused for long.
+    fn make_room(&self, (name, life, lane): &Sender) {
+        let many = self.0.len() > SENDERS;
+        self.0.retain(|(of, lived, place), entry| {
+            let is_former = of == name && place == lane && lived < life;
+            entry.is_busy() || !(is_former || many && entry.used_at.elapsed() >= KEPT)
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::Priority;
+
+    #[test]
+    fn series_in_use_are_kept_and_of_the_others_the_latest() {
+        let mut entry = Entry::default();
+        let in_use = entry.settling(0);
+        (1..=40).for_each(|series| drop(entry.settling(series)));
+        // The last one was still in use when the others were counted.
+        assert!(
+            entry.settling.iter().map(|(series, _)| *series).eq([0].into_iter().chain(40 - SERIES_MAX as u64..=40))
+        );
+        assert!(Arc::ptr_eq(&in_use, &entry.settling(0)));
+    }
+
+    fn sender(name: &str, life: u64, priority: Priority) -> Sender {
+        (name.to_owned(), Life::new(life, 0), priority.index())
+    }
+
+    #[test]
+    fn a_new_life_removes_only_the_idle_former_lives_of_its_sender() {
+        use Priority::{High, Low};
+        let known = [("a", 1, Low), ("a", 2, Low), ("a", 3, Low), ("a", 4, Low), ("a", 1, High), ("b", 1, Low)];
+        let known = known.map(|(name, life, priority)| sender(name, life, priority));
+        let queues = OrderingQueues(known.iter().map(|sender| (sender.clone(), Entry::default())).collect());
+        let _busy = Arc::clone(&queues.0.get(&known[1]).unwrap().turns);
+        queues.make_room(&known[2]);
+        assert_eq!(known.map(|sender| queues.0.contains_key(&sender)), [false, true, true, true, true, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reaped_member_is_forgotten_once_it_can_repeat_nothing() {
+        let minute = Duration::from_secs(60);
+        let entry =
+            |name: &str| (sender(name, 1, Priority::Low), Entry { member: name.parse().ok(), ..Entry::default() });
+        let queues = OrderingQueues(["a", "b", "c"].into_iter().map(entry).collect());
+        queues.forget(|node| node.as_str() == "a", minute);
+        assert_eq!(queues.0.len(), 3);
+        tokio::time::advance(minute).await;
+        queues.forget(|node| node.as_str() == "b", minute);
+        assert_eq!(Vec::from_iter(queues.0.iter().map(|entry| entry.key().0.clone())), ["c"]);
+    }
+
+    /// If a sender were forgotten early, a message that it repeats would be handled twice.
+    #[tokio::test(start_paused = true)]
+    async fn senders_are_forgotten_only_if_they_are_many_and_long_silent() {
+        let nth = |n: usize| sender(&n.to_string(), 1, Priority::Low);
+        let queues = OrderingQueues((0..SENDERS).map(|n| (nth(n), Entry::default())).collect());
+        tokio::time::advance(KEPT).await;
+        queues.make_room(&nth(SENDERS));
+        assert_eq!(queues.0.len(), SENDERS);
+        queues.0.insert(nth(SENDERS), Entry::default());
+        let guard = Arc::new(Arc::<Mutex<()>>::default().lock_owned().await);
+        drop(Turn { settling: Arc::default(), _guard: guard, turns: &queues, sender: nth(0) });
+        queues.make_room(&nth(SENDERS + 1));
+        assert_eq!(queues.0.len(), 2, "the new one, and the one whose lane has just ended");
+    }
+}

@@ -1,0 +1,55 @@
+//! The memory of short requests and of replies. Unlike a long body, neither can wait for it: it is there already.
+
+use crate::flow::read_budget::{ITEM_OVERHEAD, ReadLimits, SHORT};
+use crate::flow::reply_backlog::Unsent;
+use crate::link::Link;
+use crate::message::Channel;
+use crate::sync::gauge::{Gauge, Raised};
+
+/// The reason given for a short item that finds no memory.
+pub(super) const NO_MEMORY: &str =
+    "too many bytes from this sender are waiting for handlers (`ReadLimits::short_bytes_max`)";
+
+/// What all links of a router hold.
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    limits: ReadLimits,
+    short: Gauge,
+    replies: Gauge,
+}
+
+/// Counts a long reply until it is dropped.
+pub(super) type HeldReply<'a> = Option<(Raised<'a>, Unsent<'a>)>;
+
+impl Memory {
+    pub(super) fn new(limits: ReadLimits) -> Self {
+        Self { limits, ..Self::default() }
+    }
+
+    /// Counts an item, unless its link has as much as is still free. So a link that holds little always finds room.
+    pub(super) fn hold_item<'a>(&'a self, link: &'a Link, len: usize) -> Option<[Raised<'a>; 2]> {
+        let of_link = &link.credit().short_bytes;
+        // A long body has a reservation of its own.
+        let weight = ITEM_OVERHEAD + if len <= SHORT { len } else { 0 };
+        let free = self.limits.short_bytes_max.saturating_sub(self.short.get());
+        (of_link.get() <= free).then(|| [of_link.raise(weight), self.short.raise(weight)])
+    }
+
+    /// Counts a reply, or says why it must be dropped.
+    pub(super) fn hold_reply<'a>(
+        &'a self,
+        link: &'a Link,
+        channel: Channel,
+        len: usize,
+    ) -> Result<HeldReply<'a>, String> {
+        if len <= SHORT {
+            return Ok(None);
+        }
+        let backlog = &link.credit().replies;
+        let unsent = self.replies.get();
+        if unsent + len > self.limits.reply_bytes_max && backlog.is_large() {
+            return Err(format!("{unsent} bytes of replies wait to be sent (`ReadLimits::reply_bytes_max`)"));
+        }
+        Ok(Some((self.replies.raise(len), backlog.add(channel, len))))
+    }
+}

@@ -1,0 +1,277 @@
+//! The receiving end of a lane: handles messages in order, and reports the outcome of each.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_transport::transport::{CloseCode, StreamPriority, stream_code};
+use cluster_types::envelope::EnvelopeError;
+use tokio::io::AsyncWriteExt;
+use tokio::time::Instant;
+
+use super::{Router, add, decompression};
+use crate::flow::read_budget::Share;
+use crate::handler::delivery_log::Settling;
+use crate::handler::inbox::Arrived;
+use crate::link::{Link, LinkStream};
+use crate::message::{Priority, Received};
+use crate::wire;
+use crate::wire::frame::{FrameBuffer, FrameError};
+
+/// Messages handled in a row before their outcomes are reported, if they have already arrived: one packet reports them
+/// all.
+pub(super) const ACK_BATCH_MAX: usize = 64;
+/// The longest delay of a report for that reason.
+const ACK_DELAY_MAX: Duration = Duration::from_millis(1);
+
+pub(super) async fn serve(
+    router: &Router,
+    link: &Link,
+    mut stream: LinkStream,
+    reader: FrameBuffer,
+    (priority, series): (Priority, u64),
+) {
+    if cluster_sites::buggify!(crate::sites::LANE_MEETS_DRAIN) {
+        return stream.end(CloseCode::DRAINING);
+    }
+    let turn = tokio::select! {
+        biased;
+        _over = link.closed() => return,
+        taken = router.0.turns.take(link, priority.index(), series) => taken,
+    };
+    let settling = Arc::clone(&turn.settling);
+    let place = settling.begin_lane();
+    // Reports are small, and senders keep their messages until they get them.
+    stream.send.set_priority(StreamPriority::High);
+    let lane = Serving {
+        router,
+        link,
+        stream,
+        reader,
+        priority,
+        settling,
+        place,
+        number: 0,
+        unreported: 0,
+        unwritten: Bytes::new(),
+    };
+    lane.run().await;
+}
+
+struct Serving<'a> {
+    router: &'a Router,
+    link: &'a Link,
+    stream: LinkStream,
+    reader: FrameBuffer,
+    priority: Priority,
+    settling: Arc<Settling>,
+    /// The number of this lane among the lanes for these messages.
+    place: u64,
+    /// The number of the last message.
+    number: u64,
+    /// Messages whose outcome has not been reported yet.
+    unreported: u64,
+    /// The rest of a report whose writing was interrupted.
+    unwritten: Bytes,
+}
+
+impl Serving<'_> {
+    async fn run(mut self) {
+        let (mut ended, mut sent_go_away) = (false, false);
+        let settling = Arc::clone(&self.settling);
+        let frame_len_max = self.router.frame_len_max();
+        let room = Some(self.router.0.room.of(self.link, Share::Messages));
+        loop {
+            if ended && self.unreported == 0 {
+                return self.stream.send.finish();
+            }
+            tokio::select! {
+                biased;
+                settles_here = settling.some(self.place) => {
+                    if !settles_here {
+                        // The sender has finished this lane and continues on another one.
+                        return self.stream.send.finish();
+                    }
+                    if self.write_settled().await.is_err() {
+                        return;
+                    }
+                }
+                () = self.link.winding_down(), if !sent_go_away => {
+                    sent_go_away = true;
+                    if self.stream.send.write_all(&wire::go_away()).await.is_err() {
+                        return;
+                    }
+                }
+                frame = self.reader.next(&mut *self.stream.recv, frame_len_max, room), if !ended => match frame {
+                    Ok(Some((kind, body))) => match self.take_all(kind, body).await {
+                        Ok(()) => {}
+                        Err(FrameError::Io(_)) => return,
+                        Err(error) => {
+                            self.router.note_violation(self.link, &error);
+                            return self.stream.end(CloseCode::PROTOCOL);
+                        }
+                    },
+                    Ok(None) => ended = true,
+                    Err(FrameError::Envelope(EnvelopeError::TooLong { .. })) => {
+                        self.reader.skip();
+                        self.refuse_long();
+                    }
+                    // Given up by the sender, or the link has ended.
+                    Err(FrameError::Io(error)) => {
+                        tracing::debug!(target: "cluster_pool::router::lanes", peer = %self.link.node(), code = ?stream_code(&error), %error, "a lane ended");
+                        return;
+                    }
+                    Err(error) => {
+                        self.router.note_violation(self.link, &error);
+                        return self.stream.end(CloseCode::PROTOCOL);
+                    }
+                },
+            }
+        }
+    }
+
+    /// Handles one message, and those that have arrived with it.
+    async fn take_all(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
+        let began = Instant::now();
+        let (mut next, mut taken) = (Some((kind, body)), 0);
+        while let Some((kind, body)) = next {
+            if self.link.is_dead() {
+                // The sender has given up on this lane, and may be sending the messages again elsewhere.
+                return Err(gone());
+            }
+            self.take_one(kind, body).await?;
+            taken += 1;
+            if taken >= ACK_BATCH_MAX || began.elapsed() >= ACK_DELAY_MAX {
+                break;
+            }
+            next = match self.reader.take(self.router.frame_len_max()) {
+                // The main loop handles this one.
+                Err(EnvelopeError::TooLong { .. }) => None,
+                next => next?,
+            };
+        }
+        Ok(())
+    }
+
+    /// Refuses a message that is too long to read. Its sender is told, and the messages behind it are not affected.
+    fn refuse_long(&mut self) {
+        self.number += 1;
+        self.unreported += 1;
+        if self.settling.is_new(self.number) {
+            add(&self.router.0.counters.refused);
+            tracing::debug!(target: "cluster_pool::router::lanes", peer = %self.link.node(), "a message exceeds this node's size limit");
+            self.settling.settle(self.number, CloseCode::TOO_LARGE);
+        }
+    }
+
+    async fn take_one(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
+        // Holds the memory until the message is handled or taken from the inbox.
+        let mut held = self.reader.take_held();
+        if kind == wire::KIND_NUMBER {
+            // The next message adds one.
+            self.number = wire::read_number(body)?.saturating_sub(1).min(u64::MAX / 2);
+            return Ok(());
+        }
+        if !matches!(kind, wire::KIND_MESSAGE | wire::KIND_PACKED_MESSAGE) {
+            if wire::is_known(kind) {
+                return Err(FrameError::Unexpected { found: kind, wanted: "a message" });
+            }
+            // A frame of a later version that has no number.
+            add(&self.router.0.counters.unknown);
+            return Ok(());
+        }
+        let (channel, headers, mut body) = wire::read_message(body)?;
+        let is_packed = kind == wire::KIND_PACKED_MESSAGE;
+        let len = if is_packed { decompression::len_of(&body)? } else { body.len() };
+        if len > self.router.0.room.limits.message_len_max {
+            self.refuse_long();
+            return Ok(());
+        }
+        self.number += 1;
+        self.unreported += 1;
+        let number = self.number;
+        if !self.settling.is_new(number) {
+            return Ok(());
+        }
+        if is_packed {
+            // This may have to wait for memory.
+            let unpacked = decompression::unpack(self.router.0.unpacked.of(self.link, Share::Messages), body, held);
+            (body, held) = self.telling(unpacked).await??;
+        }
+        let received = Received { channel, headers, body, priority: self.priority, life: self.link.life() };
+        if self.router.0.messages.takes(channel, &received.headers) {
+            let (router, settling) = (self.router, Arc::clone(&self.settling));
+            let context = router.context(self.link, channel, received.headers.clone(), None);
+            let handling = settling.handle(number);
+            let detail = tokio::select! {
+                biased;
+                detail = router.take(&context, received, None) => detail,
+                // The handler may be waiting for a caller that waits for the outcome of an earlier message.
+                never = self.keep_reporting() => match never {},
+            };
+            handling.ended(detail);
+            return Ok(());
+        }
+        let arrived = Arrived { received, number, settling: Arc::clone(&self.settling), _held: held };
+        let Some(inbox) = self.router.inbox(self.link) else {
+            self.reject(&arrived);
+            return Ok(());
+        };
+        // Recorded before the application can take the message.
+        let settling = Arc::clone(&self.settling);
+        let entering = settling.enter(number);
+        let put = self.telling(inbox.put(arrived)).await?;
+        entering.arrived();
+        match put {
+            Ok(()) => add(&self.router.0.counters.messages),
+            Err(back) => self.reject(&back),
+        }
+        Ok(())
+    }
+
+    /// Waits for a future and meanwhile reports outcomes: what it waits for may itself depend on the outcome of an
+    /// earlier message.
+    async fn telling<T>(&mut self, something: impl Future<Output = T>) -> Result<T, FrameError> {
+        let settling = Arc::clone(&self.settling);
+        let mut something = pin!(something);
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut something => return Ok(done),
+                // The sender will send it again.
+                _over = self.link.closed() => return Err(gone()),
+                settles_here = settling.some(self.place) => {
+                    if !settles_here {
+                        return Err(gone());
+                    }
+                    self.write_settled().await?;
+                }
+            }
+        }
+    }
+
+    fn reject(&self, arrived: &Arrived) {
+        self.settling.handle(arrived.number).ended(self.router.unserved(self.link.node(), arrived.received.channel));
+    }
+
+    /// May be dropped in the middle of a report, if another outcome follows.
+    async fn keep_reporting(&mut self) -> std::convert::Infallible {
+        while self.settling.some(self.place).await && self.write_settled().await.is_ok() {}
+        std::future::pending().await
+    }
+
+    async fn write_settled(&mut self) -> std::io::Result<()> {
+        self.stream.send.write_all_buf(&mut self.unwritten).await?;
+        let (reported, frames) = self.settling.report(ACK_BATCH_MAX);
+        // Some may belong to an earlier link.
+        self.unreported = self.unreported.saturating_sub(reported as u64);
+        self.unwritten = frames;
+        self.stream.send.write_all_buf(&mut self.unwritten).await
+    }
+}
+
+/// The sender has given up on this lane.
+fn gone() -> FrameError {
+    std::io::Error::from(std::io::ErrorKind::NotConnected).into()
+}

@@ -1,0 +1,271 @@
+//! The answering end of a lane of requests: handles many requests of one stream at once, and answers each as soon as it
+//! is done.
+//!
+//! A request is first polled in place. Most handlers that answer from memory are done then and cost no task; the others
+//! continue concurrently, or [get tasks](crate::handler::placement). Answers that are ready at the same time are sent together.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::io;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use cluster_transport::transport::{CloseCode, stream_code};
+use futures_util::future::{AbortHandle, Abortable};
+use futures_util::stream::{FuturesUnordered, Stream};
+use tokio::time::Instant;
+
+use super::memory::NO_MEMORY;
+use super::requests::{Answer, send_answer};
+use super::{Router, add, after_ms};
+use crate::link::request_lane::{ANSWER_LEN_MAX, ASKED_MAX};
+use crate::link::{InUse, Link, LinkStream};
+use crate::wire;
+use crate::wire::frame::{FrameBuffer, FrameError};
+
+/// Requests started in a row before other tasks get their turn.
+const TOGETHER: usize = 64;
+/// The same as a time, for handlers that compute: the answers of a batch wait for its last one.
+const TOGETHER_FOR: Duration = Duration::from_millis(2);
+
+/// Unread answers, in bytes, above which no more requests are started.
+const UNREAD_MAX: usize = 64 * 1024;
+
+pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, reader: FrameBuffer, is_wide: bool) {
+    let Some(_only) = link.answer_requests() else {
+        router.note_violation(link, &"a second lane of requests");
+        return stream.end(CloseCode::PROTOCOL);
+    };
+    let mut lane = Lane {
+        router,
+        link,
+        stream,
+        reader,
+        in_flight_max: if is_wide && link.counts_bytes() { usize::MAX } else { ASKED_MAX },
+        due: None,
+        ended: false,
+        in_flight: FuturesUnordered::new(),
+        by_number: BTreeMap::new(),
+        out: BytesMut::new(),
+        writing: Bytes::new(),
+    };
+    // The link counts as in use while requests are in flight, not merely because more may come.
+    let aside = link.set_aside();
+    let (mut going, mut closed) = (pin!(link.winding_down()), pin!(link.closed()));
+    // From then on the link stays in use until the requester ends the lane: it has all answers by then.
+    let mut in_use = None;
+    let ended = std::future::poll_fn(|cx| {
+        if in_use.is_none() && going.as_mut().poll(cx).is_ready() {
+            in_use = Some(link.in_use());
+        }
+        // The reader would notice this, but with too many requests in flight nothing is read.
+        if !lane.in_flight.is_empty() && closed.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(Err(io::Error::from(io::ErrorKind::NotConnected).into()));
+        }
+        lane.poll(cx)
+    });
+    let ended = ended.await;
+    drop(aside);
+    match ended {
+        Ok(()) => {
+            lane.stream.send.finish();
+            std::future::poll_fn(|cx| lane.stream.send.poll_stopped(cx)).await;
+        }
+        Err(FrameError::Io(error)) => {
+            tracing::debug!(target: "cluster_pool::router::requests", peer = %link.node(), code = ?stream_code(&error), %error, "a lane of requests ended");
+        }
+        Err(error) => {
+            router.note_violation(link, &error);
+            lane.stream.end(CloseCode::PROTOCOL);
+        }
+    }
+}
+
+/// A request in flight: resolves to its number and the answer for the lane, if any.
+type InFlight<'a> = Pin<Box<dyn Future<Output = (u64, Option<Answer>)> + Send + 'a>>;
+
+struct Lane<'a> {
+    router: &'a Router,
+    link: &'a Link,
+    stream: LinkStream,
+    reader: FrameBuffer,
+    /// A wide lane is always read, so that no channel holds up another. What finds no memory is refused.
+    in_flight_max: usize,
+    /// When the requests after the last stamp were due here.
+    due: Option<Instant>,
+    /// The requester will send nothing more.
+    ended: bool,
+    /// Requests that were not answered at once.
+    in_flight: FuturesUnordered<Abortable<Counted<'a>>>,
+    by_number: BTreeMap<u64, AbortHandle>,
+    out: BytesMut,
+    writing: Bytes,
+}
+
+/// Keeps the link in use.
+struct Counted<'a> {
+    work: InFlight<'a>,
+    _in_use: InUse<'a>,
+}
+
+impl Future for Counted<'_> {
+    type Output = (u64, Option<Answer>);
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.work.as_mut().poll(cx)
+    }
+}
+
+impl Lane<'_> {
+    /// Ready when no more requests will come and all are answered.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
+        self.poll_answers(cx);
+        let requests = self.poll_requests(cx)?;
+        // Polls the requests that were just started, so that they register their wakers here.
+        self.poll_answers(cx);
+        self.poll_write(cx)?;
+        if self.ended && self.in_flight.is_empty() && self.out.is_empty() && self.writing.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
+        // More requests may be waiting in the buffer, and nothing else would wake this task.
+        if requests == Requests::More && !self.is_full() {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+
+    /// Whether no more requests are started until answers have been sent.
+    fn is_full(&self) -> bool {
+        // Reads one more than the limit: that frame may cancel one of the requests.
+        self.in_flight.len() > self.in_flight_max || self.out.len() + self.writing.len() >= UNREAD_MAX
+    }
+
+    fn poll_answers(&mut self, cx: &mut Context<'_>) {
+        while let Poll::Ready(Some(ended)) = Pin::new(&mut self.in_flight).poll_next(cx) {
+            match ended {
+                Ok((number, answer)) => {
+                    self.by_number.remove(&number);
+                    self.say(number, answer);
+                }
+                // Already removed from the map when it was cancelled.
+                Err(_aborted) => add(&self.router.0.counters.cancelled),
+            }
+        }
+    }
+
+    fn say(&mut self, number: u64, answer: Option<Answer>) {
+        match answer {
+            Some(Answer::Reply(reply)) => wire::answer(&mut self.out, number, &reply),
+            Some(Answer::Refusal(code, words)) => wire::no_answer(&mut self.out, number, code, &words),
+            Some(Answer::Nobody) => wire::no_answer(&mut self.out, number, CloseCode::UNSUPPORTED, ""),
+            Some(Answer::Late) => wire::no_answer(&mut self.out, number, CloseCode::DEADLINE, ""),
+            None => {}
+        }
+    }
+
+    fn poll_requests(&mut self, cx: &mut Context<'_>) -> Result<Requests, FrameError> {
+        let mut began = None;
+        for taken in 1..=TOGETHER {
+            if self.ended {
+                return Ok(Requests::Wait);
+            }
+            let is_slow = taken % 4 == 0 && began.get_or_insert_with(Instant::now).elapsed() >= TOGETHER_FOR;
+            if self.is_full() || is_slow {
+                return Ok(Requests::More);
+            }
+            match self.reader.take(crate::flow::read_budget::SHORT + wire::HEAD_LEN_MAX)? {
+                Some((kind, body)) => self.take_one(kind, body, cx)?,
+                None => match self.reader.poll_fill(cx, &mut *self.stream.recv) {
+                    Poll::Ready(more) => self.ended = !more?,
+                    Poll::Pending => return Ok(Requests::Wait),
+                },
+            }
+        }
+        Ok(Requests::More)
+    }
+
+    fn take_one(&mut self, kind: u16, body: Bytes, cx: &mut Context<'_>) -> Result<(), FrameError> {
+        match kind {
+            wire::KIND_REQUEST => {}
+            wire::KIND_STAMP => {
+                self.due = Some(self.link.clock().due(wire::read_number(body)?, Instant::now()));
+                return Ok(());
+            }
+            wire::KIND_GIVEN_UP => {
+                let given_up = self.by_number.remove(&wire::read_given_up(body)?);
+                given_up.into_iter().for_each(|request| request.abort());
+                return Ok(());
+            }
+            found if wire::is_known(found) => {
+                return Err(FrameError::Unexpected { found, wanted: "a request" });
+            }
+            _ => {
+                add(&self.router.0.counters.unknown);
+                return Ok(());
+            }
+        }
+        let (number, asked) = wire::read_ask(body)?;
+        let (router, link) = (self.router, self.link);
+        let due = self.due.unwrap_or_else(Instant::now);
+        let deadline = after_ms(due, asked.deadline_ms);
+        let channel = asked.channel;
+        let mut work: InFlight<'_> = Box::pin(async move {
+            let Some(_memory) = router.0.memory.hold_item(link, asked.body.len() + asked.headers.size()) else {
+                return (number, Some(router.overloaded(NO_MEMORY)));
+            };
+            let mut answer = router.answer_on(link, asked, due, due).await;
+            let _unsent = router.hold_reply(link, channel, &mut answer);
+            match answer {
+                Answer::Reply(reply) if reply.len() > ANSWER_LEN_MAX => {
+                    (number, Box::pin(send_alone(link, number, reply, deadline)).await)
+                }
+                answer => (number, Some(answer)),
+            }
+        });
+        match work.as_mut().poll(cx) {
+            Poll::Ready((number, answer)) => self.say(number, answer),
+            Poll::Pending => {
+                let (handle, registration) = AbortHandle::new_pair();
+                let counted = Counted { work, _in_use: link.in_use() };
+                self.in_flight.push(Abortable::new(counted, registration));
+                self.by_number.insert(number, handle);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the answers. An error means that the lane can no longer be written to.
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        loop {
+            if self.writing.is_empty() {
+                if self.out.is_empty() {
+                    return Ok(());
+                }
+                self.writing = self.out.split().freeze();
+            }
+            match Pin::new(&mut *self.stream.send).poll_write(cx, &self.writing) {
+                Poll::Ready(written) => self.writing.advance(written?),
+                Poll::Pending => return Ok(()),
+            }
+        }
+    }
+}
+
+/// Whether more requests may be ready to start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Requests {
+    More,
+    Wait,
+}
+
+/// Sends a long answer on a stream of its own. Returns what to send on the lane if that fails.
+async fn send_alone(link: &Link, number: u64, reply: Bytes, deadline: Instant) -> Option<Answer> {
+    let opened = tokio::time::timeout_at(deadline, link.open_answer(number)).await;
+    let Ok(Ok(mut stream)) = opened else { return Some(Answer::Late) };
+    let pieces = wire::reply_in_pieces(wire::KIND_REPLY, &reply);
+    drop(reply);
+    send_answer(link, &mut *stream.half, pieces, deadline).await;
+    None
+}

@@ -1,0 +1,316 @@
+//! Handles requests, and answers those that have a stream of their own.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use cluster_transport::transport::{CloseCode, RecvHalf, SendHalf};
+use tokio::io::AsyncWriteExt;
+use tokio::task::unconstrained;
+use tokio::time::Instant;
+
+use super::memory::{HeldReply, NO_MEMORY};
+use super::{Requests, Router, StallKind, add, after_ms};
+use crate::flow::limiter::Denied;
+use crate::flow::read_budget::Reservation;
+use crate::flow::start_limit::Starts;
+use crate::handler::context::{Context, Work};
+use crate::handler::placement::{RUNTIME_ENDED, in_task};
+use crate::link::{Link, LinkStream};
+use crate::message::{Channel, Compression, compression};
+use crate::sync::deadline::is_stale;
+use crate::wire;
+use crate::wire::frame::note_end;
+
+/// The result of a request.
+#[derive(Debug)]
+pub(crate) enum Answer {
+    Reply(Bytes),
+    Refusal(CloseCode, String),
+    /// No handler serves the channel.
+    Nobody,
+    /// The deadline has passed.
+    Late,
+}
+
+/// A request that has no answer from its handler yet. Dropped at its deadline, it counts towards a stall.
+struct Unanswered<'a> {
+    router: &'a Router,
+    context: &'a Context,
+    since: Instant,
+}
+
+impl Unanswered<'_> {
+    fn note_failure(&self) {
+        let Self { router, context, since } = *self;
+        router.activity().stalls.note_failure(StallKind::IncomingRequests, context.node(), context.channel(), since);
+    }
+
+    fn answered(self) {
+        let Self { router, context, .. } = self;
+        router.activity().stalls.note_progress(StallKind::IncomingRequests, context.node(), context.channel());
+        std::mem::forget(self);
+    }
+}
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        // The requester's cancellation may come a little before the deadline here.
+        if self.context.deadline().is_some_and(|deadline| is_stale(self.since, Instant::now(), deadline)) {
+            self.note_failure();
+        }
+    }
+}
+
+impl Router {
+    pub(super) fn overloaded(&self, reason: &str) -> Answer {
+        add(&self.0.counters.overloaded);
+        Answer::Refusal(CloseCode::OVERLOADED, reason.to_owned())
+    }
+
+    /// Runs the handler of a request that came on a link. Its timeout counts from `due`, and it has been in a queue
+    /// since `queued`.
+    pub(super) async fn answer_on(&self, link: &Link, asked: wire::Asked, due: Instant, queued: Instant) -> Answer {
+        let deadline = after_ms(due, asked.deadline_ms);
+        let context = self.context(link, asked.channel, asked.headers, Some(deadline));
+        self.handle(&context, asked.body, queued, Some(&link.credit().starts)).await
+    }
+
+    /// Runs the handler of a request with a context from the caller.
+    pub(crate) async fn handle(
+        &self,
+        context: &Context,
+        body: Bytes,
+        queued: Instant,
+        starts: Option<&Starts>,
+    ) -> Answer {
+        if replies_are_full(context) {
+            Box::pin(room_for_reply(context)).await;
+        }
+        let Some(requests) = self.0.requests.get(context.channel(), context.headers()) else {
+            add(&self.0.counters.refused);
+            return Answer::Nobody;
+        };
+        if requests.placement.takes_task() {
+            return Box::pin(self.handle_in_task(requests, context.clone(), body, queued, starts)).await;
+        }
+        self.handle_here(&requests, context, body, queued).await
+    }
+
+    async fn handle_in_task(
+        &self,
+        requests: Arc<Requests>,
+        context: Context,
+        body: Bytes,
+        queued: Instant,
+        starts: Option<&Starts>,
+    ) -> Answer {
+        let start = loop {
+            let Some(starts) = starts else { break None };
+            let start = starts.acquire(context.channel()).await;
+            // The handlers before this one have made their replies meanwhile.
+            if !replies_are_full(&context) {
+                break Some(start);
+            }
+            drop(start);
+            if !room_for_reply(&context).await {
+                return self.late();
+            }
+        };
+        let router = self.clone();
+        let threads = requests.placement.threads();
+        let handling = Box::pin(async move { router.handle_here(&requests, &context, body, queued).await });
+        in_task(start, Some(threads), handling)
+            .await
+            .unwrap_or_else(|| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned()))
+    }
+
+    async fn handle_here(&self, requests: &Requests, context: &Context, body: Bytes, queued: Instant) -> Answer {
+        let now = Instant::now();
+        let deadline = context.deadline().unwrap_or_else(|| after_ms(now, u32::MAX));
+        let has_waited = is_stale(queued, now, deadline);
+        if let Some(link) = context.link().filter(|_| has_waited || now >= deadline) {
+            link.clock().doubted.notify_one();
+        }
+        if has_waited && now < deadline {
+            return self.overloaded("the request had waited for most of its time before a handler could begin");
+        }
+        let unanswered = Unanswered { router: self, context, since: now };
+        if now >= deadline {
+            return self.late();
+        }
+        add(&self.0.counters.requests);
+        let Requests { handler, limit, placement } = requests;
+        // The limit is the application's, so a slow queue is reported but not shed.
+        let is_stuck = |_| {
+            unanswered.note_failure();
+            false
+        };
+        let permit = match limit {
+            None => None,
+            Some(limit) => match limit.acquire(deadline, || 1, is_stuck).await {
+                Ok(permit) => Some(permit),
+                Err(Denied::Late) => return self.late(),
+                Err(Denied::Shed) => {
+                    return self.overloaded("more requests wait than the channel's handlers can answer in time");
+                }
+            },
+        };
+        let handled = tokio::select! {
+            biased;
+            handled = self.guarded(context, Work::Request, Some(placement), handler.handle_request(context, body)) => handled,
+            // In a block, so that a handler which answers at once costs no timer. Unconstrained, so that a busy one
+            // cannot keep it from firing.
+            () = async { unconstrained(tokio::time::sleep_until(deadline)).await } => return self.late(),
+        };
+        unanswered.answered();
+        if let Some(permit) = permit {
+            permit.succeed();
+        }
+        self.answer_of(context, handled)
+    }
+
+    fn late(&self) -> Answer {
+        add(&self.0.counters.cancelled);
+        Answer::Late
+    }
+
+    fn answer_of(&self, context: &Context, handled: Result<crate::handler::traits::Handled, String>) -> Answer {
+        let counters = &self.0.counters;
+        let channel = context.channel();
+        let max = self.0.room.limits.message_len_max;
+        match handled {
+            Ok(Ok(reply)) if reply.len() > max => {
+                add(&counters.replies_too_long);
+                let words = format!("{} bytes, but at most {max} can be sent", reply.len());
+                tracing::warn!(target: "cluster_pool::router::answering", peer = %context.node(), %channel, "a reply is too long: {words}");
+                Answer::Refusal(CloseCode::REPLY_TOO_LARGE, words)
+            }
+            Ok(Ok(reply)) => Answer::Reply(reply),
+            Ok(Err(turned)) => {
+                self.note_handler_error(&turned);
+                Answer::Refusal(turned.code(), turned.words().to_owned())
+            }
+            Err(panicked) => {
+                self.note_panic(context, &panicked);
+                Answer::Refusal(CloseCode::FAILED, "the handler panicked".to_owned())
+            }
+        }
+    }
+
+    /// Counts a reply until it is sent, or replaces it with a refusal if there is no memory for it.
+    pub(super) fn hold_reply<'a>(&'a self, link: &'a Link, channel: Channel, answer: &mut Answer) -> HeldReply<'a> {
+        let Answer::Reply(reply) = answer else { return None };
+        self.0.memory.hold_reply(link, channel, reply.len()).unwrap_or_else(|reason| {
+            add(&self.0.counters.replies_too_long);
+            *answer = Answer::Refusal(CloseCode::REPLY_TOO_LARGE, reason);
+            None
+        })
+    }
+
+    /// Serves a request on a stream of its own.
+    pub(super) async fn serve_request(
+        &self,
+        link: &Link,
+        mut stream: LinkStream,
+        (asked, held): (wire::Asked, Option<Reservation>),
+        due: Instant,
+        wanted: Option<Compression>,
+    ) {
+        let deadline = after_ms(due, asked.deadline_ms);
+        let channel = asked.channel;
+        note_end(&mut *stream.recv).await;
+        let answering = async {
+            match self.0.memory.hold_item(link, asked.body.len() + asked.headers.size()) {
+                // The time that a long body took on the path was no wait in a queue.
+                Some(_memory) => self.answer_on(link, asked, due, Instant::now()).await,
+                None => self.overloaded(NO_MEMORY),
+            }
+        };
+        let mut answer = tokio::select! {
+            biased;
+            // Polled first: an immediate answer needs no watch on the requester.
+            answer = answering => answer,
+            _gone = std::future::poll_fn(|cx| stream.send.poll_stopped(cx)) => {
+                return add(&self.0.counters.cancelled);
+            }
+        };
+        if held.is_some() && matches!(answer, Answer::Reply(_)) {
+            link.credit().replied.fetch_add(1, Ordering::Relaxed);
+        }
+        drop(held);
+        let _unsent = self.hold_reply(link, channel, &mut answer);
+        let pieces = match answer {
+            Answer::Reply(reply) => match compression::pack(&reply, wanted, link.remote().unpacks) {
+                Some(packed) => wire::reply_in_pieces(wire::KIND_PACKED_REPLY, &packed),
+                None => wire::reply_in_pieces(wire::KIND_REPLY, &reply),
+            },
+            Answer::Refusal(code, words) => [wire::refusal(code, &words), Bytes::new()],
+            Answer::Nobody => return stream.end(CloseCode::UNSUPPORTED),
+            Answer::Late => return stream.end(CloseCode::DEADLINE),
+        };
+        send_answer(link, &mut *stream.send, pieces, deadline).await;
+    }
+
+    /// Refuses a request whose wait for memory may be circular.
+    pub(super) async fn refuse_stuck(&self, send: &mut dyn SendHalf, recv: &mut dyn RecvHalf) {
+        add(&self.0.counters.overloaded);
+        recv.stop(CloseCode::OVERLOADED);
+        let reason = "its memory for long requests is full (`ReadLimits`), and none of them is being answered";
+        if send.write_all(&wire::refusal(CloseCode::OVERLOADED, reason)).await.is_ok() {
+            send.finish();
+        }
+    }
+
+    /// Refuses a request that is too long without reading it, and tells the sender why.
+    pub(super) async fn refuse_long(&self, mut stream: LinkStream, len: usize) {
+        add(&self.0.counters.refused);
+        stream.recv.stop(CloseCode::TOO_LARGE);
+        let words =
+            format!("a request of {len} bytes, but at most {} are accepted", self.0.room.limits.message_len_max);
+        if stream.send.write_all(&wire::refusal(CloseCode::TOO_LARGE, &words)).await.is_ok() {
+            stream.send.finish();
+        }
+    }
+}
+
+fn replies_are_full(context: &Context) -> bool {
+    context.link().is_some_and(|link| link.credit().replies.is_full(context.channel()))
+}
+
+/// Waits until the channel has few enough unsent replies. Returns `false` if the deadline comes first.
+async fn room_for_reply(context: &Context) -> bool {
+    let Some((link, deadline)) = context.link().zip(context.deadline()) else { return true };
+    tokio::time::timeout_at(deadline, link.credit().replies.room(context.channel())).await.is_ok()
+}
+
+/// Writes an answer and finishes its stream, or resets it once the requester no longer waits.
+pub(super) async fn send_answer(link: &Link, send: &mut dyn SendHalf, [head, body]: wire::Pieces, deadline: Instant) {
+    let (len, mut turn) = (body.len(), None);
+    let write = async {
+        turn = tokio::select! {
+            biased;
+            turn = link.reply_turn(len) => turn,
+            _gone = std::future::poll_fn(|cx| send.poll_stopped(cx)) => return false,
+        };
+        let mut write = pin!(async { send.write_shared(head).await.is_ok() && send.write_shared(body).await.is_ok() });
+        if turn.is_some() {
+            match tokio::time::timeout(link.stall_timeout(), &mut write).await {
+                Ok(written) => return written,
+                // Its requester may not be reading, and must not hold up the replies to others.
+                Err(_elapsed) => turn = None,
+            }
+        }
+        write.await
+    };
+    if !tokio::time::timeout_at(deadline, write).await.unwrap_or(false) {
+        return send.reset(CloseCode::DEADLINE);
+    }
+    send.finish();
+    // The stream counts as open until the requester has everything, and a link that is winding down waits for it.
+    if len > 0 || link.is_winding_down() {
+        // Returns at the latest when the link ends.
+        std::future::poll_fn(|cx| send.poll_stopped(cx)).await;
+    }
+}

@@ -1,0 +1,60 @@
+//! Passes raw streams to their handlers.
+
+use std::time::Duration;
+
+use cluster_transport::transport::{CloseCode, StreamPriority};
+
+use super::Router;
+use super::read_ahead::ReadAhead;
+use super::stats::add;
+use crate::handler::context::{Context, Work};
+use crate::link::stripes::join;
+use crate::link::{Holder, Link, LinkStream};
+use crate::wire::frame::FrameBuffer;
+
+/// How long the streams of a large transfer may take to begin. They do so before any carries data.
+const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Router {
+    pub(super) async fn serve_stream(
+        &self,
+        link: &Link,
+        mut stream: LinkStream,
+        context: &Context,
+        read: &FrameBuffer,
+    ) {
+        // Bytes that were read along with the first frame belong to the handler.
+        stream.recv = Box::new(ReadAhead::new(read.rest(), stream.recv));
+        stream.send.set_priority(StreamPriority::Bulk);
+        if let Some(gathering) = link.gathering() {
+            match tokio::time::timeout(GATHER_TIMEOUT, gathering.all()).await {
+                Ok(Ok(others)) => stream = join([stream].into_iter().chain(others).collect()),
+                Ok(Err(code)) => return stream.end(code),
+                Err(_elapsed) => {
+                    self.note_violation(link, &"a large transfer of which a part is missing");
+                    gathering.abandon(CloseCode::PROTOCOL);
+                    return stream.end(CloseCode::PROTOCOL);
+                }
+            }
+        }
+        self.handle_stream(context, link.hand_out(stream, Holder::Handler)).await;
+    }
+
+    /// Passes a stream to its handler, until it returns or the deadline passes.
+    pub(crate) async fn handle_stream(&self, context: &Context, stream: LinkStream) {
+        let Some(handler) = self.0.streams.get(context.channel(), context.headers()) else {
+            add(&self.0.counters.refused);
+            return stream.end(CloseCode::UNSUPPORTED);
+        };
+        let handled = self.guarded(context, Work::Stream, None, handler.handle_stream(context, stream));
+        let ended = match context.deadline() {
+            Some(deadline) => tokio::time::timeout_at(deadline, handled).await,
+            None => Ok(handled.await),
+        };
+        match ended {
+            Ok(Ok(())) => {}
+            Ok(Err(panicked)) => self.note_panic(context, &panicked),
+            Err(_elapsed) => add(&self.0.counters.cancelled),
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The handlers by channel. They can be added and removed while the router serves.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use crate::message::{Channel, Headers};
+
+/// Marks what operators' tools send. It has channels of its own, so it never reaches an application's handler or inbox.
+#[doc(hidden)]
+pub const ADMIN_HEADER: &str = "cluster-admin";
+
+/// The channel already has a handler of this kind.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{channel} has a handler already: each channel has one for messages, one for requests and one for streams")]
+pub struct ChannelTaken {
+    /// The channel.
+    pub channel: Channel,
+}
+
+/// The handlers of one kind.
+#[derive(Debug)]
+pub(super) struct Handlers<H: ?Sized> {
+    /// Locked to look up, add or remove a handler.
+    application: RwLock<BTreeMap<Channel, Arc<H>>>,
+    /// The same for what has the [`ADMIN_HEADER`].
+    admin: RwLock<BTreeMap<Channel, Arc<H>>>,
+}
+
+impl<H: ?Sized> Default for Handlers<H> {
+    fn default() -> Self {
+        Self { application: RwLock::default(), admin: RwLock::default() }
+    }
+}
+
+impl<H: ?Sized> Handlers<H> {
+    pub(super) fn get(&self, channel: Channel, headers: &Headers) -> Option<Arc<H>> {
+        let handlers = if headers.get(ADMIN_HEADER).is_some() { &self.admin } else { &self.application };
+        handlers.read().unwrap_or_else(PoisonError::into_inner).get(&channel).cloned()
+    }
+
+    /// Whether a message is handled or refused here, instead of going to an inbox.
+    pub(super) fn takes(&self, channel: Channel, headers: &Headers) -> bool {
+        self.has(channel) || headers.get(ADMIN_HEADER).is_some()
+    }
+
+    pub(super) fn has_admin(&self) -> bool {
+        !self.admin.read().unwrap_or_else(PoisonError::into_inner).is_empty()
+    }
+
+    pub(super) fn set_admin(&self, other: &Self) {
+        let handlers = other.application.read().unwrap_or_else(PoisonError::into_inner).clone();
+        *self.admin.write().unwrap_or_else(PoisonError::into_inner) = handlers;
+    }
+
+    pub(super) fn has(&self, channel: Channel) -> bool {
+        self.application.read().unwrap_or_else(PoisonError::into_inner).contains_key(&channel)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.application.read().unwrap_or_else(PoisonError::into_inner).is_empty()
+    }
+
+    pub(super) fn add(&self, channel: Channel, handler: Arc<H>) -> Result<(), ChannelTaken> {
+        match self.application.write().unwrap_or_else(PoisonError::into_inner).entry(channel) {
+            Entry::Vacant(vacant) => {
+                vacant.insert(handler);
+                Ok(())
+            }
+            Entry::Occupied(_) => Err(ChannelTaken { channel }),
+        }
+    }
+
+    /// Work in progress is finished.
+    pub(super) fn remove(&self, channel: Channel) -> bool {
+        self.application.write().unwrap_or_else(PoisonError::into_inner).remove(&channel).is_some()
+    }
+}

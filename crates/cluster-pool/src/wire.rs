@@ -1,0 +1,363 @@
+//! The frames that peers exchange on data links. When they are sent is decided elsewhere.
+//!
+//! A *lane* is a stream for the messages of one priority, in order; in the other direction, the receiver reports their
+//! outcomes. Small requests share a stream, and a long one has its own. The first frame of a stream tells these apart.
+//!
+//! ```text
+//! envelope | length of the head (1 byte) | head | headers | what is carried: a message's body, a refusal's words
+//! ```
+//!
+//! Later versions append fields to a head: a reader takes the fields it knows from the front and skips the rest. A
+//! frame of an unknown kind is skipped if another may follow it; if it begins a stream, the stream is refused.
+
+pub mod frame;
+#[doc(hidden)]
+pub mod hello;
+pub(crate) mod keyed;
+mod kinds;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use cluster_transport::transport::CloseCode;
+use cluster_types::envelope::{self, HEADER_LEN};
+
+use crate::message::{Channel, HEADERS_LEN_MAX, Headers, Priority};
+use frame::{FrameError, frame_of, head_of};
+pub(crate) use kinds::*;
+
+/// The most bytes that a frame has in addition to the longest message, in any version: its head with its length, and
+/// headers.
+pub(crate) const HEAD_LEN_MAX: usize = 256 + HEADERS_LEN_MAX;
+
+/// Longer bodies are written to the stream as they are; shorter ones are copied behind their head, so that both are one
+/// write.
+const COPIED_MAX: usize = 16 * 1024;
+
+/// A bit beside the compression formats of a hello: the node limits requests by bytes instead of by number, and reads
+/// stamps.
+pub(crate) const COUNTS_BYTES: u8 = 1 << 7;
+
+/// The longest text of a refusal, in bytes.
+pub(crate) const REASON_MAX: usize = 1_024;
+
+/// A frame with its head and its contents.
+fn framed(kind: u16, head: &[&[u8]], carried: &[u8]) -> Bytes {
+    let len: usize = head.iter().map(|field| field.len()).sum();
+    // A head has a few bytes.
+    let len = [len as u8];
+    let parts: Vec<&[u8]> = [&len[..]].into_iter().chain(head.iter().copied()).chain([carried]).collect();
+    frame_of(kind, &parts)
+}
+
+pub(crate) fn lane(priority: Priority, series: u64) -> Bytes {
+    framed(KIND_LANE, &[&[priority.index() as u8], &series.to_le_bytes()], &[])
+}
+
+pub(crate) fn number(next: u64) -> Bytes {
+    framed(KIND_NUMBER, &[&next.to_le_bytes()], &[])
+}
+
+/// What begins a stream for a handler.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Opened {
+    pub(crate) channel: Channel,
+    pub(crate) headers: Headers,
+    /// Until the caller stops waiting for the stream's end, or 0.
+    pub(crate) deadline_ms: u32,
+    /// The streams to handlers that the caller has on this link, or 0 if it does not say.
+    pub(crate) open: u32,
+}
+
+pub(crate) fn stream(Opened { channel, headers, deadline_ms, open }: &Opened) -> Bytes {
+    let open = if *open > 0 { &open.to_le_bytes()[..] } else { &[] };
+    let head = [&channel.0.to_le_bytes()[..], &len_of(headers), &deadline_ms.to_le_bytes(), open];
+    framed(KIND_STREAM, &head, headers.as_bytes())
+}
+
+fn len_of(headers: &Headers) -> [u8; 2] {
+    // At most `HEADERS_LEN_MAX`.
+    (headers.as_bytes().len() as u16).to_le_bytes()
+}
+
+pub(crate) fn stripe(place: usize) -> Bytes {
+    // There are only a few dozen.
+    framed(KIND_STRIPE, &[&[place as u8]], &[])
+}
+
+/// A frame in the pieces in which it is written.
+pub(crate) type Pieces = [Bytes; 2];
+
+fn in_pieces(kind: u16, head: &[&[u8]], headers: &Headers, body: &Bytes) -> Pieces {
+    let len: usize = head.iter().map(|field| field.len()).sum();
+    // A head has a few bytes.
+    let len = [len as u8];
+    let before: Vec<&[u8]> = [&len[..]].into_iter().chain(head.iter().copied()).chain([headers.as_bytes()]).collect();
+    if body.len() > COPIED_MAX {
+        return [head_of(kind, &before.concat(), body.len()), body.clone()];
+    }
+    let whole: Vec<&[u8]> = before.into_iter().chain([&body[..]]).collect();
+    [frame_of(kind, &whole), Bytes::new()]
+}
+
+/// Appends a message to `out`. A long body is returned instead, to be written to the stream as it is.
+pub(crate) fn add_message(
+    out: &mut BytesMut,
+    kind: u16,
+    channel: Channel,
+    headers: &Headers,
+    body: &Bytes,
+) -> Option<Bytes> {
+    let ([c0, c1], [h0, h1], headers) = (channel.0.to_le_bytes(), len_of(headers), headers.as_bytes());
+    let head = [c0, c1, h0, h1];
+    let before = 1 + head.len() + headers.len();
+    out.reserve(HEADER_LEN + before + if body.len() <= COPIED_MAX { body.len() } else { 0 });
+    out.extend_from_slice(&envelope::header(kind, before + body.len()));
+    out.put_u8(head.len() as u8);
+    out.extend_from_slice(&head);
+    out.extend_from_slice(headers);
+    if body.len() > COPIED_MAX {
+        return Some(body.clone());
+    }
+    out.extend_from_slice(body);
+    None
+}
+
+pub(crate) fn request_in_pieces(
+    kind: u16,
+    channel: Channel,
+    deadline_ms: u32,
+    headers: &Headers,
+    body: &Bytes,
+) -> Pieces {
+    let head = [&channel.0.to_le_bytes()[..], &deadline_ms.to_le_bytes(), &len_of(headers)];
+    in_pieces(kind, &head, headers, body)
+}
+
+pub(crate) fn reply_in_pieces(kind: u16, body: &Bytes) -> Pieces {
+    in_pieces(kind, &[], &Headers::new(), body)
+}
+
+/// Appends a frame with a number at the end of its head.
+fn numbered(out: &mut BytesMut, kind: u16, head: &[u8], number: u64, carried: &[u8]) {
+    let head_len = head.len() + size_of::<u64>();
+    out.reserve(HEADER_LEN + 1 + head_len + carried.len());
+    out.extend_from_slice(&envelope::header(kind, 1 + head_len + carried.len()));
+    // A head has a few bytes.
+    out.put_u8(head_len as u8);
+    out.extend_from_slice(head);
+    out.put_u64_le(number);
+    out.extend_from_slice(carried);
+}
+
+pub(crate) fn requests() -> Bytes {
+    framed(KIND_REQUESTS, &[], &[])
+}
+
+/// Begins a lane that may have any number of requests in flight.
+pub(crate) fn wide_requests() -> Bytes {
+    framed(KIND_REQUESTS, &[&[1]], &[])
+}
+
+/// Whether the first frame of a lane of requests is that of [`wide_requests`].
+pub(crate) const fn is_wide(body: &[u8]) -> bool {
+    matches!(body, [1..=u8::MAX, 1, ..])
+}
+
+pub(crate) fn stamp(out: &mut BytesMut, stamp: u64) {
+    numbered(out, KIND_STAMP, &[], stamp, &[]);
+}
+
+/// Appends a request for a lane.
+pub(crate) fn ask(out: &mut BytesMut, number: u64, channel: Channel, deadline_ms: u32, headers: &Headers, body: &[u8]) {
+    let mut head = [0; 16];
+    head[..2].copy_from_slice(&channel.0.to_le_bytes());
+    head[2..6].copy_from_slice(&deadline_ms.to_le_bytes());
+    head[6..14].copy_from_slice(&number.to_le_bytes());
+    head[14..].copy_from_slice(&len_of(headers));
+    let headers = headers.as_bytes();
+    let len = 1 + head.len() + headers.len() + body.len();
+    out.reserve(HEADER_LEN + len);
+    out.extend_from_slice(&envelope::header(KIND_REQUEST, len));
+    out.put_u8(head.len() as u8);
+    out.extend_from_slice(&head);
+    out.extend_from_slice(headers);
+    out.extend_from_slice(body);
+}
+
+pub(crate) fn give_up(out: &mut BytesMut, number: u64) {
+    numbered(out, KIND_GIVEN_UP, &[], number, &[]);
+}
+
+/// Appends a reply for a lane.
+pub(crate) fn answer(out: &mut BytesMut, number: u64, body: &[u8]) {
+    numbered(out, KIND_REPLY, &[], number, body);
+}
+
+/// Appends a refusal for a lane.
+pub(crate) fn no_answer(out: &mut BytesMut, number: u64, code: CloseCode, words: &str) {
+    numbered(out, KIND_REFUSAL, &code.0.to_le_bytes(), number, cut(words));
+}
+
+/// A mismatch goes as a refusal with a bit in the head: 0.2.0 would take its code for "maybe delivered".
+pub(crate) fn settled(settled: &[(u64, CloseCode)]) -> Bytes {
+    let (mut pairs, mut mismatches) = (Vec::with_capacity(settled.len() * 12), 0_u64);
+    for (place, (number, code)) in (0..).zip(settled) {
+        let is_mismatch = *code == CloseCode::MISMATCH;
+        mismatches |= u64::from(is_mismatch).unbounded_shl(place);
+        pairs.extend_from_slice(&number.to_le_bytes());
+        pairs.extend_from_slice(&if is_mismatch { CloseCode::REFUSED } else { *code }.0.to_le_bytes());
+    }
+    let head = mismatches.to_le_bytes();
+    framed(KIND_SETTLED, &[if mismatches == 0 { &[] } else { &head }], &pairs)
+}
+
+pub(crate) fn go_away() -> Bytes {
+    framed(KIND_GOAWAY, &[], &[])
+}
+
+/// The bytes of a text, cut to the whole characters that fit.
+fn cut(words: &str) -> &[u8] {
+    let fitting = words.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= REASON_MAX);
+    &words.as_bytes()[..fitting.last().unwrap_or(0)]
+}
+
+pub(crate) fn refusal(code: CloseCode, words: &str) -> Bytes {
+    framed(KIND_REFUSAL, &[&code.0.to_le_bytes()], cut(words))
+}
+
+const fn malformed(what: &'static str, reason: String) -> FrameError {
+    FrameError::Body { what, reason }
+}
+
+fn short(what: &'static str, len: usize) -> FrameError {
+    malformed(what, format!("{len} bytes are too few"))
+}
+
+/// Splits a frame's body into the first `KNOWN` bytes of the head, which are the known fields, and the contents.
+fn split<const KNOWN: usize>(what: &'static str, body: Bytes) -> Result<([u8; KNOWN], Bytes), FrameError> {
+    split_head(what, body).map(|(known, _later, carried)| (known, carried))
+}
+
+/// The same, with the rest of the head between them.
+fn split_head<const KNOWN: usize>(
+    what: &'static str,
+    mut body: Bytes,
+) -> Result<([u8; KNOWN], Bytes, Bytes), FrameError> {
+    let len = body.len();
+    let head_len = body.first().copied().map_or(0, usize::from);
+    if len < 1 + head_len || head_len < KNOWN {
+        return Err(short(what, len));
+    }
+    let carried = body.split_off(1 + head_len);
+    body.advance(1);
+    let mut known = [0; KNOWN];
+    body.copy_to_slice(&mut known);
+    Ok((known, body, carried))
+}
+
+/// Takes the headers off the front of a frame's contents; the first release had none.
+fn take_headers(what: &'static str, later: &mut Bytes, carried: &mut Bytes) -> Result<Headers, FrameError> {
+    let len = later.try_get_u16_le().map_or(0, usize::from);
+    if len == 0 {
+        return Ok(Headers::new());
+    }
+    if len > carried.len() {
+        return Err(malformed(what, format!("{len} bytes of headers were announced, but {} arrived", carried.len())));
+    }
+    Headers::from_bytes(carried.split_to(len)).ok_or_else(|| malformed(what, "its headers are malformed".into()))
+}
+
+/// The priority and the series of a lane; `None` if the priority is unknown here.
+pub(crate) fn read_lane(body: Bytes) -> Result<Option<(Priority, u64)>, FrameError> {
+    let ([priority, series @ ..], _) = split::<9>("a lane", body)?;
+    Ok(Priority::ALL.get(usize::from(priority)).map(|priority| (*priority, u64::from_le_bytes(series))))
+}
+
+/// The number of the next message, a stamp, or the series of a keyed lane.
+pub(crate) fn read_number(body: Bytes) -> Result<u64, FrameError> {
+    split("a number", body).map(|(number, _)| u64::from_le_bytes(number))
+}
+
+/// The index of a stream among those of a large transfer.
+pub(crate) fn read_stripe(body: Bytes) -> Result<usize, FrameError> {
+    split("a part of a large transfer", body).map(|([place], _)| usize::from(place))
+}
+
+/// The channel, headers and body of a message.
+pub(crate) fn read_message(body: Bytes) -> Result<(Channel, Headers, Bytes), FrameError> {
+    let (channel, mut later, mut carried) = split_head("a message", body)?;
+    let headers = take_headers("a message", &mut later, &mut carried)?;
+    Ok((Channel(u16::from_le_bytes(channel)), headers, carried))
+}
+
+pub(crate) fn read_stream(body: Bytes) -> Result<Opened, FrameError> {
+    let (channel, mut later, mut carried) = split_head("a stream", body)?;
+    let headers = take_headers("a stream", &mut later, &mut carried)?;
+    let [deadline_ms, open] = [(); 2].map(|()| later.try_get_u32_le().unwrap_or(0));
+    Ok(Opened { channel: Channel(u16::from_le_bytes(channel)), headers, deadline_ms, open })
+}
+
+/// The contents of a request.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Asked {
+    pub(crate) channel: Channel,
+    pub(crate) deadline_ms: u32,
+    pub(crate) headers: Headers,
+    pub(crate) body: Bytes,
+}
+
+pub(crate) fn read_request(body: Bytes) -> Result<Asked, FrameError> {
+    let ([c0, c1, d0, d1, d2, d3], mut later, mut body) = split_head("a request", body)?;
+    let headers = take_headers("a request", &mut later, &mut body)?;
+    let (channel, deadline_ms) = (u16::from_le_bytes([c0, c1]), u32::from_le_bytes([d0, d1, d2, d3]));
+    Ok(Asked { channel: Channel(channel), deadline_ms, headers, body })
+}
+
+/// A request on a lane, and its number.
+pub(crate) fn read_ask(body: Bytes) -> Result<(u64, Asked), FrameError> {
+    let what = "a request on a lane";
+    let ([c0, c1, d0, d1, d2, d3, number @ ..], mut later, mut body) = split_head::<14>(what, body)?;
+    let headers = take_headers(what, &mut later, &mut body)?;
+    let (channel, deadline_ms) = (u16::from_le_bytes([c0, c1]), u32::from_le_bytes([d0, d1, d2, d3]));
+    Ok((u64::from_le_bytes(number), Asked { channel: Channel(channel), deadline_ms, headers, body }))
+}
+
+pub(crate) fn read_given_up(body: Bytes) -> Result<u64, FrameError> {
+    split("a request cancellation", body).map(|(number, _)| u64::from_le_bytes(number))
+}
+
+/// The number of a reply or a refusal on a lane.
+pub(crate) fn number_of_answer(kind: u16, body: &[u8]) -> Result<u64, FrameError> {
+    let before = if kind == KIND_REFUSAL { size_of::<u32>() } else { 0 };
+    let head = body.split_first().and_then(|(len, rest)| rest.get(..usize::from(*len)));
+    let number = head.and_then(|head| head.get(before..)?.first_chunk());
+    number.map(|number| u64::from_le_bytes(*number)).ok_or_else(|| short("an answer on a lane", body.len()))
+}
+
+pub(crate) fn read_reply(body: Bytes) -> Result<Bytes, FrameError> {
+    split::<0>("a reply", body).map(|(_, carried)| carried)
+}
+
+pub(crate) fn read_settled(body: Bytes) -> Result<Vec<(u64, CloseCode)>, FrameError> {
+    let ([], mut later, mut pairs) = split_head("an acknowledgement", body)?;
+    let mut mismatches = later.try_get_u64_le().unwrap_or(0);
+    if !pairs.len().is_multiple_of(12) {
+        return Err(malformed("an acknowledgement", format!("{} bytes are not a whole number of pairs", pairs.len())));
+    }
+    let mut settled = Vec::with_capacity(pairs.len() / 12);
+    while pairs.has_remaining() {
+        settled.push(match (pairs.get_u64_le(), CloseCode(pairs.get_u32_le())) {
+            (number, CloseCode::REFUSED) if mismatches & 1 == 1 => (number, CloseCode::MISMATCH),
+            other => other,
+        });
+        mismatches >>= 1;
+    }
+    Ok(settled)
+}
+
+pub(crate) fn read_refusal(body: Bytes) -> Result<(CloseCode, String), FrameError> {
+    let (code, words) = split("a refusal", body)?;
+    Ok((CloseCode(u32::from_le_bytes(code)), String::from_utf8_lossy(&words).into_owned()))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,433 @@
+//! The hello: what both sides tell each other first, on the first stream that the server opens. The server begins.
+//!
+//! ```text
+//! server                         client
+//!   | -- hello ------------------> |   the client knows who answered and may go away
+//!   | <------------------ hello -- |   the server knows who called and for what
+//!   | -- welcome or refusal -----> |   the link is up, or the reason why not
+//! ```
+//!
+//! This is where nodes of different versions meet. The range of protocol versions always comes first, so that two nodes
+//! without a common version can say so. Unknown fields after the known ones are skipped, and so are up to eight frames
+//! of unknown kinds.
+//!
+//! On the client, a TLS connect returns before the server has checked the client's certificate. So a link is up, and
+//! the back-off reset, only after the welcome.
+
+mod codec;
+mod fields;
+mod limit;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use cluster_identity::Role;
+use cluster_transport::transport::{CloseCode, Connection, ConnectionError, LinkClass, RecvHalf, SendHalf};
+use cluster_types::{Blame, Blamed, Facts, FactsError, Incarnation, Life, NodeId};
+
+use super::frame::{Frame, FrameError, note_end, read_frame, write_frame};
+pub use fields::Hello;
+pub(crate) use limit::{ConnectionLimit, LimitReached};
+
+#[doc(hidden)]
+pub use read_hello as hear_hello;
+
+/// The lowest protocol version supported.
+pub const PROTOCOL_MIN: u16 = 1;
+/// The highest protocol version supported.
+pub const PROTOCOL_MAX: u16 = 1;
+
+/// How long each side waits for the other: several round trips on the slowest path, with a loss or two.
+pub const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The longest hello, in bytes: many times the length of 64-byte names and a refusal's text.
+const HELLO_LEN_MAX: usize = 2_048;
+
+/// How many frames of unknown kinds may precede the expected one. A later version may send one or two.
+const SKIPPED_MAX: usize = 8;
+
+const KIND_HELLO: u16 = 1;
+const KIND_WELCOME: u16 = 2;
+const KIND_REFUSAL: u16 = 3;
+
+/// Why a server rejects a peer whose certificate is valid.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// The server is about to shut down.
+    Draining,
+    /// Another live process has the peer's name.
+    NameTaken {
+        /// The address of that process.
+        holder: SocketAddr,
+    },
+    /// The server has its maximum number of connections, and all are in use.
+    Full,
+    /// The clocks of the two sides disagree. Holds the explanation.
+    Clock(String),
+    /// Any other reason, as text.
+    Other(String),
+}
+
+/// Decides whether a peer that has said hello becomes a link.
+#[cfg_attr(feature = "mock", mockall::automock)]
+#[async_trait]
+pub trait Admission: Send + Sync + std::fmt::Debug {
+    /// Decides on a hello. Takes at most [`HELLO_TIMEOUT`], which is how long the peer waits for the answer.
+    async fn admit(&self, hello: &Hello, class: LinkClass) -> Result<(), Refusal>;
+}
+
+/// Admits every member of the cluster.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct AdmitAll;
+
+#[async_trait]
+impl Admission for AdmitAll {
+    async fn admit(&self, _hello: &Hello, _class: LinkClass) -> Result<(), Refusal> {
+        Ok(())
+    }
+}
+
+/// Why a connection did not become a link.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum HelloError {
+    /// The peer sent nothing in time. Safe to retry.
+    #[error("the peer opened a connection and sent nothing for {HELLO_TIMEOUT:?}")]
+    Silent,
+    /// The connection ended during the hello. Safe to retry.
+    #[error("the connection ended during the handshake")]
+    Connection(#[from] ConnectionError),
+    /// The peer did not send a valid hello.
+    #[error("the peer's handshake message cannot be read")]
+    Frame(#[from] FrameError),
+    /// The facts in the peer's hello are invalid.
+    #[error("the capabilities in the peer's handshake cannot be decoded")]
+    Facts(#[from] FactsError),
+    /// The two sides have no common protocol version.
+    #[error("{}", codec::incompatibility(*.theirs_min, *.theirs_max))]
+    Incompatible {
+        /// The peer's lowest version.
+        theirs_min: u16,
+        /// The peer's highest version.
+        theirs_max: u16,
+    },
+    /// The name in the hello differs from that in the certificate.
+    #[error("the peer says it is {claimed}, its certificate says {certified}")]
+    NotItself {
+        /// The name in the hello.
+        claimed: String,
+        /// The identity in the certificate.
+        certified: String,
+    },
+    /// Another node answered at the dialled address.
+    #[error("{found} answered where {wanted} was dialled")]
+    WrongNode {
+        /// The node that was dialled.
+        wanted: NodeId,
+        /// The node that answered.
+        found: NodeId,
+    },
+    /// A client asked for a control link, which only members have.
+    #[error("{client} is a client: only members have control links")]
+    NoMember {
+        /// The client.
+        client: String,
+    },
+    /// This node dialled itself.
+    #[error("the address dialled is this node's own")]
+    Myself,
+    /// Another live process has this node's name.
+    #[error("another live process at {holder} has this node's name: choose another name, or stop that process first")]
+    NameTaken {
+        /// The address of that process.
+        holder: SocketAddr,
+    },
+    /// The peer is shutting down. Safe to retry elsewhere.
+    #[error("the peer is shutting down")]
+    Draining,
+    /// The peer has its maximum number of connections, and all are in use. Safe to retry later.
+    #[error("the peer has reached its connection limit")]
+    Full,
+    /// The clocks of the two sides disagree.
+    #[error("refused: {reason}")]
+    Clock {
+        /// Which clocks differ, and by how much.
+        reason: String,
+    },
+    /// One side refused, for the given reason.
+    #[error("refused: {reason}")]
+    Refused {
+        /// The reason.
+        reason: String,
+    },
+}
+
+impl From<Refusal> for HelloError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Draining => Self::Draining,
+            Refusal::NameTaken { holder } => Self::NameTaken { holder },
+            Refusal::Full => Self::Full,
+            Refusal::Clock(reason) => Self::Clock { reason },
+            Refusal::Other(reason) => Self::Refused { reason },
+        }
+    }
+}
+
+impl From<&HelloError> for Refusal {
+    fn from(error: &HelloError) -> Self {
+        match error {
+            HelloError::Draining => Self::Draining,
+            HelloError::NameTaken { holder } => Self::NameTaken { holder: *holder },
+            HelloError::Full => Self::Full,
+            HelloError::Clock { reason } => Self::Clock(reason.clone()),
+            HelloError::Refused { reason } => Self::Other(reason.clone()),
+            other => Self::Other(other.to_string()),
+        }
+    }
+}
+
+impl Blamed for HelloError {
+    fn blame(&self) -> Blame {
+        match self {
+            Self::Silent | Self::Connection(_) | Self::WrongNode { .. } | Self::Draining | Self::Full => {
+                Blame::EnvironmentFailed
+            }
+            Self::Frame(e) => e.blame(),
+            Self::Incompatible { .. } => Blame::PeerIncompatible,
+            Self::NotItself { .. } | Self::NoMember { .. } | Self::Facts(_) => Blame::PeerMisbehaved,
+            Self::Myself | Self::NameTaken { .. } | Self::Clock { .. } | Self::Refused { .. } => Blame::CallerMisused,
+        }
+    }
+}
+
+impl Hello {
+    /// Decodes a hello and checks it against the certificate.
+    fn decode(body: &[u8], connection: &dyn Connection) -> Result<(Self, LinkClass), HelloError> {
+        let (claimed, unpacks) = codec::read(body)?;
+        let certified = connection.remote_identity();
+        let (node, client) = match &certified.role {
+            Role::Node(node) => (node, false),
+            Role::Client(name) => (name, true),
+        };
+        if claimed.client != client || claimed.cluster != certified.cluster.as_str() || claimed.node != node.as_str() {
+            let claimed = format!("{}/{}", claimed.cluster, claimed.node);
+            return Err(HelloError::NotItself { claimed, certified: certified.uri() });
+        }
+        let class = claimed.link_class();
+        if client && class == LinkClass::Control {
+            return Err(HelloError::NoMember { client: certified.uri() });
+        }
+        let hello = Self {
+            node: node.clone(),
+            client,
+            cluster: certified.cluster.clone(),
+            life: Life::from_raw(claimed.life),
+            incarnation: Incarnation::from_raw(claimed.incarnation),
+            addr: claimed.addr,
+            draining: claimed.draining,
+            dial: claimed.dial,
+            facts: Facts::decode(&claimed.facts)?,
+            meta_version: claimed.meta_version,
+            proof: claimed.proof,
+            unpacks,
+        };
+        Ok((hello, class))
+    }
+}
+
+/// For fuzzing: reads any bytes as a hello and as a refusal.
+pub(crate) fn try_read(bytes: &[u8]) {
+    drop((codec::read(bytes), Refusal::decode(bytes)));
+}
+
+async fn in_time<T, E>(work: impl Future<Output = Result<T, E>>) -> Result<T, HelloError>
+where
+    HelloError: From<E>,
+{
+    tokio::time::timeout(HELLO_TIMEOUT, work).await.map_err(|_elapsed| HelloError::Silent)?.map_err(Into::into)
+}
+
+/// The dialling side's part. `wanted` is the node that was dialled, if known.
+///
+/// # Errors
+/// See [`HelloError`]. The connection is closed then.
+pub async fn greet_as_client(
+    connection: &dyn Connection,
+    own: &Hello,
+    class: LinkClass,
+    wanted: Option<&NodeId>,
+) -> Result<Hello, HelloError> {
+    greet_noting_limit(connection, own, class, wanted, &mut None).await
+}
+
+/// As [`greet_as_client`]. Sets `limit` if a refusal names one.
+pub(crate) async fn greet_noting_limit(
+    connection: &dyn Connection,
+    own: &Hello,
+    class: LinkClass,
+    wanted: Option<&NodeId>,
+    limit: &mut Option<ConnectionLimit>,
+) -> Result<Hello, HelloError> {
+    let greeted = client_part(connection, own, class, wanted, limit).await;
+    if let Err(error) = &greeted {
+        connection.close(code_for(error));
+    }
+    greeted
+}
+
+/// Only reads the other side's hello, to learn who answers. The caller closes the connection.
+///
+/// # Errors
+/// See [`HelloError`].
+pub async fn read_hello(connection: &dyn Connection) -> Result<Hello, HelloError> {
+    let (_send, mut recv) = in_time(connection.accept_bi()).await?;
+    let frame = in_time(read_known(&mut *recv)).await?;
+    decode_hello(frame.kind, &frame.body, connection).map(|(hello, _)| hello)
+}
+
+async fn client_part(
+    connection: &dyn Connection,
+    own: &Hello,
+    class: LinkClass,
+    wanted: Option<&NodeId>,
+    limit: &mut Option<ConnectionLimit>,
+) -> Result<Hello, HelloError> {
+    let (mut send, mut recv) = in_time(connection.accept_bi()).await?;
+    let frame = in_time(read_known(&mut *recv)).await?;
+    let (remote, _) = decode_hello(frame.kind, &frame.body, connection)?;
+    if remote.node == own.node && remote.life == own.life && !own.client {
+        return Err(HelloError::Myself);
+    }
+    if let Some(wanted) = wanted.filter(|w| **w != remote.node) {
+        return Err(HelloError::WrongNode { wanted: wanted.clone(), found: remote.node });
+    }
+    in_time(async { write_frame(&mut send, KIND_HELLO, &own.encode(class)).await.map_err(FrameError::from) }).await?;
+    send.finish();
+    let answer = in_time(read_known(&mut *recv)).await?;
+    note_end(&mut *recv).await;
+    match answer.kind {
+        KIND_WELCOME => Ok(remote),
+        KIND_REFUSAL => {
+            *limit = ConnectionLimit::decode(&answer.body);
+            Err(HelloError::from(Refusal::decode(&answer.body)?))
+        }
+        found => Err(FrameError::Unexpected { found, wanted: "a welcome or a refusal" }.into()),
+    }
+}
+
+/// The accepting side's part: sends its hello, reads the answer, and lets `admit` decide before the welcome.
+///
+/// # Errors
+/// See [`HelloError`]. The peer has been told the reason, and the connection is closed.
+pub async fn greet_as_server(
+    connection: &dyn Connection,
+    own: &Hello,
+    admission: &dyn Admission,
+) -> Result<(Hello, LinkClass), HelloError> {
+    greet_naming_limit(connection, own, admission, &LimitReached::new()).await
+}
+
+/// As [`greet_as_server`]. A refusal names `limit` if `admission` has set it.
+pub(crate) async fn greet_naming_limit(
+    connection: &dyn Connection,
+    own: &Hello,
+    admission: &dyn Admission,
+    limit: &LimitReached,
+) -> Result<(Hello, LinkClass), HelloError> {
+    let (mut send, mut recv) = in_time(connection.open_bi()).await?;
+    let judged = match server_part(connection, own, &mut *send, &mut *recv).await {
+        Ok((hello, class)) => match in_time(admission.admit(&hello, class)).await {
+            Ok(()) => Ok((hello, class)),
+            Err(refused) => Err(refused),
+        },
+        Err(error) => Err(error),
+    };
+    match &judged {
+        Ok(_) => in_time(async { write_frame(&mut send, KIND_WELCOME, &[]).await.map_err(FrameError::from) }).await?,
+        Err(error) => refuse(connection, &mut *send, &mut *recv, error, limit).await,
+    }
+    send.finish();
+    judged
+}
+
+async fn server_part(
+    connection: &dyn Connection,
+    own: &Hello,
+    send: &mut dyn SendHalf,
+    recv: &mut dyn RecvHalf,
+) -> Result<(Hello, LinkClass), HelloError> {
+    let hello = own.encode(LinkClass::Control);
+    in_time(async { write_frame(send, KIND_HELLO, &hello).await.map_err(FrameError::from) }).await?;
+    let frame = in_time(read_known(recv)).await.map_err(|error| codec::why_unanswered(error, connection))?;
+    decode_hello(frame.kind, &frame.body, connection)
+}
+
+/// The next frame of a known kind.
+async fn read_known(recv: &mut dyn RecvHalf) -> Result<Frame, FrameError> {
+    let mut skipped = 0;
+    loop {
+        let frame = read_frame(recv, HELLO_LEN_MAX).await?;
+        if matches!(frame.kind, KIND_HELLO | KIND_WELCOME | KIND_REFUSAL) || skipped == SKIPPED_MAX {
+            return Ok(frame);
+        }
+        skipped += 1;
+    }
+}
+
+fn decode_hello(kind: u16, body: &[u8], connection: &dyn Connection) -> Result<(Hello, LinkClass), HelloError> {
+    if kind != KIND_HELLO {
+        return Err(FrameError::Unexpected { found: kind, wanted: "a hello" }.into());
+    }
+    Hello::decode(body, connection)
+}
+
+/// Tells the peer the reason, gives it a moment to read it (closing at once could overtake it), and closes.
+async fn refuse(
+    connection: &dyn Connection,
+    send: &mut dyn SendHalf,
+    recv: &mut dyn RecvHalf,
+    error: &HelloError,
+    limit: &LimitReached,
+) {
+    let words = limit.get().map_or_else(|| Refusal::from(error).encode(), |limit| limit.encode());
+    let refusal_sent = async {
+        write_frame(send, KIND_REFUSAL, &words).await?;
+        send.finish();
+        // The client closes when it has read the refusal.
+        recv_end(recv).await;
+        connection.closed().await;
+        Ok::<(), std::io::Error>(())
+    };
+    // The connection ends now whether or not the peer was told.
+    let _ = tokio::time::timeout(Duration::from_millis(500), refusal_sent).await;
+    connection.close(code_for(error));
+}
+
+async fn recv_end(recv: &mut dyn RecvHalf) {
+    let mut rest = [0; 64];
+    while let Ok(1..) = tokio::io::AsyncReadExt::read(recv, &mut rest).await {}
+}
+
+const fn code_for(error: &HelloError) -> CloseCode {
+    match error {
+        HelloError::Refused { .. }
+        | HelloError::Clock { .. }
+        | HelloError::NameTaken { .. }
+        | HelloError::Draining
+        | HelloError::Full
+        | HelloError::WrongNode { .. }
+        | HelloError::Myself => CloseCode::REFUSED,
+        HelloError::Silent | HelloError::Connection(_) => CloseCode::DONE,
+        HelloError::Frame(_)
+        | HelloError::Facts(_)
+        | HelloError::Incompatible { .. }
+        | HelloError::NotItself { .. }
+        | HelloError::NoMember { .. } => CloseCode::PROTOCOL,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,58 @@
+//! What each side says about itself.
+
+use std::net::SocketAddr;
+
+use cluster_identity::{Identity, Role};
+use cluster_types::{ClusterName, Facts, Incarnation, Life, NodeId};
+
+/// What one side of a connection says about itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hello {
+    /// The node's name, which must match its certificate.
+    pub node: NodeId,
+    /// Whether it is a client. Clients are not members, whatever their name.
+    pub client: bool,
+    /// The name of its cluster.
+    pub cluster: ClusterName,
+    /// Its life: which run of the process it is.
+    pub life: Life,
+    /// Its current incarnation.
+    pub incarnation: Incarnation,
+    /// The address at which it wants to be dialled.
+    pub addr: SocketAddr,
+    /// On the dialling side, the number of the dial, which grows with each dial. On the other side, 0.
+    pub dial: u64,
+    /// Whether it is about to shut down: it finishes what is in flight and accepts nothing new.
+    pub draining: bool,
+    /// The features it supports.
+    pub facts: Facts,
+    /// Version of its metadata, its key-value pairs.
+    pub meta_version: u32,
+    /// Its signature over its life, incarnation, address, facts and metadata version, as made by membership; empty for
+    /// none.
+    pub proof: Vec<u8>,
+    /// The [compressed](crate::Compression) bodies that it can read, one bit each. The pool sets this itself.
+    pub unpacks: u8,
+}
+
+impl Hello {
+    /// The hello of a node or client with this identity, with all optional fields empty.
+    #[must_use]
+    pub fn of(identity: &Identity, life: Life, incarnation: Incarnation, addr: SocketAddr) -> Self {
+        let (Role::Node(node) | Role::Client(node)) = &identity.role;
+        Self {
+            node: node.clone(),
+            client: matches!(identity.role, Role::Client(_)),
+            cluster: identity.cluster.clone(),
+            life,
+            incarnation,
+            addr,
+            dial: 0,
+            draining: false,
+            facts: Facts::NONE,
+            meta_version: 0,
+            proof: Vec::new(),
+            unpacks: 0,
+        }
+    }
+}

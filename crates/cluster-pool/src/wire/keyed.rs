@@ -1,0 +1,110 @@
+//! The frames of the keyed lane, and the detail of an outcome, which any lane of messages may carry back.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use cluster_transport::transport::CloseCode;
+
+use super::frame::FrameError;
+use super::{
+    KIND_DETAIL, KIND_KEYED, KIND_KEYED_LANE, Pieces, cut, framed, in_pieces, len_of, numbered, split, split_head,
+    take_headers,
+};
+use crate::message::{Channel, Headers, OrderKey, Priority};
+
+/// The head of an item, without the length of its headers.
+const HEAD_LEN: usize = 28;
+
+/// A message or a request with a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Item {
+    pub(crate) channel: Channel,
+    pub(crate) priority: Priority,
+    pub(crate) is_packed: bool,
+    pub(crate) key: OrderKey,
+    /// The sender's link clock.
+    pub(crate) stamp: u64,
+    /// Until the caller stops waiting; 0 for a message.
+    pub(crate) deadline_ms: u32,
+    pub(crate) reply_len_max: u32,
+    pub(crate) headers: Headers,
+    pub(crate) body: Bytes,
+}
+
+pub(crate) fn lane(series: u64) -> Bytes {
+    framed(KIND_KEYED_LANE, &[&series.to_le_bytes()], &[])
+}
+
+pub(crate) fn item(item: &Item) -> Pieces {
+    let mut head = [0; HEAD_LEN];
+    let mut rest = &mut head[..];
+    rest.put_u16_le(item.channel.0);
+    rest.put_u8(item.priority.index() as u8);
+    rest.put_u8(item.is_packed.into());
+    rest.put_u64_le(item.key.0.get());
+    rest.put_u64_le(item.stamp);
+    rest.put_u32_le(item.deadline_ms);
+    rest.put_u32_le(item.reply_len_max);
+    in_pieces(KIND_KEYED, &[&head, &len_of(&item.headers)], &item.headers, &item.body)
+}
+
+pub(crate) fn read_item(body: Bytes) -> Result<Item, FrameError> {
+    let what = "an item with a key";
+    let (head, mut later, mut body) = split_head::<HEAD_LEN>(what, body)?;
+    let mut head = &head[..];
+    Ok(Item {
+        channel: Channel(head.get_u16_le()),
+        priority: Priority::ALL.get(usize::from(head.get_u8())).copied().unwrap_or_default(),
+        is_packed: head.get_u8() & 1 == 1,
+        key: OrderKey::from_raw(head.get_u64_le()),
+        stamp: head.get_u64_le(),
+        deadline_ms: head.get_u32_le(),
+        reply_len_max: head.get_u32_le(),
+        headers: take_headers(what, &mut later, &mut body)?,
+        body,
+    })
+}
+
+/// As much of a reason as a detail may carry.
+pub(crate) fn reason(words: &str) -> Bytes {
+    Bytes::copy_from_slice(cut(words))
+}
+
+/// Appends the reply to an item, or the reason why it was not taken.
+pub(crate) fn detail(out: &mut BytesMut, number: u64, code: CloseCode, carried: &[u8]) {
+    numbered(out, KIND_DETAIL, &code.0.to_le_bytes(), number, carried);
+}
+
+pub(crate) fn read_detail(body: Bytes) -> Result<(u64, CloseCode, Bytes), FrameError> {
+    let ([c0, c1, c2, c3, number @ ..], carried) = split::<12>("the detail of an outcome", body)?;
+    Ok((u64::from_le_bytes(number), CloseCode(u32::from_le_bytes([c0, c1, c2, c3])), carried))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The bytes are those of `docs/wire.md`.
+    #[test]
+    fn an_item_and_its_detail_have_the_documented_bytes() {
+        let request = Item {
+            channel: Channel(5),
+            priority: Priority::Normal,
+            is_packed: false,
+            key: OrderKey::from_raw(7),
+            stamp: 8,
+            deadline_ms: 9,
+            reply_len_max: 10,
+            headers: Headers::new(),
+            body: Bytes::from_static(b"hi"),
+        };
+        let key_and_stamp = [7, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0];
+        let body = [&[30, 5, 0, 1, 0][..], &key_and_stamp, &[9, 0, 0, 0, 10, 0, 0, 0, 0, 0], b"hi"].concat();
+        assert_eq!(item(&request).concat(), [&[1, 84, 0, 33, 0, 0, 0][..], &body].concat());
+        assert!((0..31).all(|len| read_item(Bytes::copy_from_slice(&body[..len])).is_err()));
+        assert_eq!(read_item(body.into()).unwrap(), request);
+
+        let mut out = BytesMut::new();
+        detail(&mut out, 6, CloseCode::REFUSED, b"no");
+        assert_eq!(out[..], [1, 81, 0, 15, 0, 0, 0, 12, 3, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, b'n', b'o']);
+        assert_eq!(read_detail(out.freeze().slice(7..)).unwrap(), (6, CloseCode::REFUSED, "no".into()));
+    }
+}

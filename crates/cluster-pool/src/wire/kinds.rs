@@ -1,0 +1,55 @@
+//! The kinds of frames on data links.
+
+/// Begins a lane: its priority, and a number that all lanes of the same messages share.
+pub(crate) const KIND_LANE: u16 = 64;
+/// A message on a lane: channel, length of the headers, headers, body. Its number is that of the previous message plus
+/// one.
+pub(crate) const KIND_MESSAGE: u16 = 65;
+/// The outcomes of messages on a lane: pairs of number and code, 0 for taken. The head marks mismatches.
+pub(crate) const KIND_SETTLED: u16 = 66;
+/// This lane accepts nothing new.
+pub(crate) const KIND_GOAWAY: u16 = 67;
+/// A request: channel, milliseconds until its caller stops waiting, length of the headers, headers, body.
+pub(crate) const KIND_REQUEST: u16 = 70;
+/// The reply to a request.
+pub(crate) const KIND_REPLY: u16 = 71;
+/// The refusal of a request: code, text.
+pub(crate) const KIND_REFUSAL: u16 = 72;
+/// Begins a stream for a handler: channel, length of the headers, milliseconds until its caller stops waiting for its
+/// end or 0, how many such streams the caller has open, headers. What follows belongs to the handler.
+pub(crate) const KIND_STREAM: u16 = 73;
+/// Begins one of the many streams of a large transfer: its index among them. The stream with index 0 begins like any
+/// other, after the others.
+pub(crate) const KIND_STRIPE: u16 = 74;
+
+/// Begins a lane of requests. Replies and refusals on it have a number at the end of their heads, which the requester
+/// has chosen; requests have it before the length of their headers.
+pub(crate) const KIND_REQUESTS: u16 = 75;
+/// The caller has given up a request: the request's number.
+pub(crate) const KIND_GIVEN_UP: u16 = 76;
+
+/// One item of a streaming call, without a head. A refusal ends the call; its code is 0 after a success.
+pub(crate) const KIND_ITEM: u16 = 77;
+
+/// The number of the next message on a lane.
+pub(crate) const KIND_NUMBER: u16 = 68;
+
+/// A message, a request and a reply whose body [is packed](crate::message::compression). A packed request says first how its reply
+/// may be packed.
+pub(crate) const KIND_PACKED_MESSAGE: u16 = 78;
+pub(crate) const KIND_PACKED_REQUEST: u16 = 79;
+pub(crate) const KIND_PACKED_REPLY: u16 = 80;
+
+/// Comes before an outcome: code, number, and the reason for a refusal or the reply to a request with a key.
+pub(crate) const KIND_DETAIL: u16 = 81;
+/// The sender's link clock for the requests that follow.
+pub(crate) const KIND_STAMP: u16 = 82;
+/// Begins the lane for messages and requests with keys: a number that all lanes of the same items share.
+pub(crate) const KIND_KEYED_LANE: u16 = 83;
+/// An item of that lane.
+pub(crate) const KIND_KEYED: u16 = 84;
+
+/// Whether this version knows a kind. An unknown kind belongs to a later version; a known one must be in its place.
+pub(crate) const fn is_known(kind: u16) -> bool {
+    matches!(kind, KIND_LANE..=KIND_NUMBER | KIND_REQUEST..=KIND_KEYED)
+}
