@@ -14,10 +14,6 @@ use crate::peer::{OwnedPeer, Peer};
 use crate::planted::Bug;
 use crate::wire::hello::Hello;
 
-/// The name in version 0.1.
-#[deprecated(since = "0.2.0", note = "use `HandlerError`")]
-pub type Turned = HandlerError;
-
 impl HandlerError {
     /// The name in version 0.1.
     #[deprecated(since = "0.2.0", note = "use `Rejected`")]

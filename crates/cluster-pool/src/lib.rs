@@ -98,4 +98,4 @@ pub use typed::{TypedError, TypedMessage, TypedRequest, typed_message_fn, typed_
 
 #[expect(deprecated, reason = "the path of version 0.1")]
 #[doc(hidden)]
-pub use {compat::Turned, typed::Ask, typed::Typed};
+pub use {router::Turned, typed::Ask, typed::Typed};

@@ -6,6 +6,7 @@
 
 mod address_probe;
 mod checkout;
+mod close;
 mod config;
 mod error;
 mod event;
@@ -49,14 +50,14 @@ use happy_eyeballs::SecondAddresses;
 use limit_counters::{Limit, Reached};
 use owner::{Owned, Owner};
 use renewal::CredentialsUser;
-use shared::{CLOSE_WAIT_LATE, Shared};
+use shared::Shared;
 use stats::Counters;
 use table::addresses::Addresses;
 use table::handshake_limits::HandshakeLimits;
 use table::permits::{Limits, Max};
 use table::registry::Registry;
 use table::slots::Slots;
-use tasks::{accept, certificates, dial};
+use tasks::{accept, certificates, dial, maintenance};
 
 #[doc(hidden)]
 pub use event::StreamServer as StreamHandler;
@@ -169,8 +170,8 @@ impl ConnectionPool {
             config,
         });
         shared.spawn(accept::accept_loop(Arc::clone(&shared)));
-        shared.spawn(accept::report_refused(Arc::clone(&shared)));
-        shared.spawn(accept::close_idle(Arc::clone(&shared)));
+        shared.spawn(maintenance::report_refused(Arc::clone(&shared)));
+        shared.spawn(maintenance::close_idle(Arc::clone(&shared)));
         shared.spawn(certificates::watch(Arc::clone(&shared)));
         (Self(Owned::new(shared)), receiver)
     }
@@ -207,12 +208,6 @@ impl ConnectionPool {
     #[must_use]
     pub fn spawner(&self) -> Arc<dyn Spawner> {
         Arc::clone(self.0.links.as_ref().unwrap_or(&self.0.spawner))
-    }
-
-    /// Whether the pool accepts no new work.
-    #[must_use]
-    pub fn is_draining(&self) -> bool {
-        self.0.draining.load(Ordering::Acquire)
     }
 
     /// Whether this bug is planted.
@@ -368,21 +363,6 @@ impl ConnectionPool {
         self.0.cut_streams.load(Ordering::Relaxed)
     }
 
-    /// Whoever begins to stop the owner cancels this. Peers that dial then hear that it drains, but are still served.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn stopping(&self) -> &CancellationToken {
-        &self.0.stopping
-    }
-
-    /// Accepts no new work: hellos tell it to peers, dials fail, and users of a link learn it from
-    /// [`Link::winding_down`].
-    pub fn drain(&self) {
-        self.0.closing.cancel();
-        self.0.draining.store(true, Ordering::Release);
-        self.0.winding_down.cancel();
-    }
-
     /// Asks which node is at an address: connects, reads the hello and disconnects. `None` if no node of this cluster
     /// answers within `timeout`.
     ///
@@ -396,30 +376,5 @@ impl ConnectionPool {
             heard
         };
         tokio::time::timeout(timeout, ask).await.ok().flatten()
-    }
-
-    /// Drains, waits up to `timeout` for open streams and for the data of finished ones, then closes every link and the
-    /// transport. Returns whether everything ended by itself in time, and no finished stream was cut. A second call does
-    /// nothing. Telling the peers may take 0.2 s beyond `timeout`.
-    ///
-    /// # Cancel safety
-    /// Safe, but what is still open stays open until the next call.
-    pub async fn close(&self, timeout: Duration) -> bool {
-        let cut_before = self.cut_streams();
-        self.drain();
-        let shared = &self.0;
-        // tokio's timer takes a timeout that would overflow the clock.
-        let deadline = tokio::time::sleep(timeout).deadline();
-        let drained = tokio::time::timeout_at(deadline, shared.users_are_done()).await.is_ok();
-        let leaves = shared.leaves();
-        shared.stop.cancel();
-        shared.transport.close(CloseCode::SHUTDOWN);
-        shared.tasks.close();
-        let ended = tokio::time::timeout_at(deadline, shared.tasks.wait()).await.is_ok();
-        // Without the close frames, callers would wait for their idle timeout.
-        let left = deadline.saturating_duration_since(tokio::time::Instant::now()) + CLOSE_WAIT_LATE;
-        let _ = tokio::time::timeout(leaves.min(left), shared.transport.wait_idle()).await;
-        shared.transport.release();
-        drained && ended && self.cut_streams() == cut_before
     }
 }

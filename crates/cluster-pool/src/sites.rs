@@ -8,8 +8,9 @@ cluster_sites::sites! {
     REQUEST_TIMED_OUT: Sometimes "a control request times out";
     // handler/delivery_log.rs
     RECOGNISED: Reachable "a message resent on another link is recognised as a duplicate";
-    // peer/requests.rs
+    // flow/limiter.rs
     REQUESTS_BUSY: Reachable "a request waits because too many are in flight";
+    // peer/requests.rs
     BULK_SHARES: Reachable "a large transfer shares the link because it cannot get a dedicated one";
     // peer/driver/lane.rs
     WINDOW_OF_ONE: Buggify "a lane is full with one message in flight";
@@ -36,9 +37,12 @@ cluster_sites::sites! {
     SILENT_LINK: Reachable "an unresponsive link is closed";
     // pool/tasks/accept.rs
     PROOF_ASKED_FOR: Reachable "a dialling peer must validate its address because many handshakes are in flight";
+    // pool/tasks/link_task.rs
     END_TOLD_LATE: Buggify "the end of a link is reported late";
+    // pool/tasks/maintenance.rs
     IDLE_EVICTED_EARLY: Buggify "an idle link is closed long before its idle timeout";
     IDLE_EVICTED: Reachable "an idle link is closed";
+    // pool/tasks/accept.rs
     REFUSED_DRAINING: Reachable "a node that is shutting down rejects a link";
     REFUSED_FULL: Sometimes "an inbound link is rejected because the pool is full";
     // pool/shared.rs

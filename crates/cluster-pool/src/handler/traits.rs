@@ -295,3 +295,7 @@ where
 {
     std::sync::Arc::new(Function(handle))
 }
+
+/// The name in version 0.1.
+#[deprecated(since = "0.2.0", note = "use `HandlerError`")]
+pub type Turned = HandlerError;

@@ -1,6 +1,47 @@
 //! The rotation of priorities. While all three have messages waiting, six of ten are high, three normal and one low, so
 //! that none starves.
 
+use cluster_transport::transport::StreamPriority;
+
+/// Which messages go first. Messages of the same priority are sent in order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Priority {
+    /// Sent when nothing else waits. While all priorities have messages waiting, one in ten is low.
+    Low,
+    /// The default; three in ten.
+    #[default]
+    Normal,
+    /// Sent before the others; six in ten.
+    High,
+}
+
+impl Priority {
+    /// All priorities, the highest first.
+    pub const ALL: [Self; 3] = [Self::High, Self::Normal, Self::Low];
+
+    /// Its index in [`ALL`](Self::ALL), which is its number on the wire.
+    pub(crate) const fn index(self) -> usize {
+        match self {
+            Self::High => 0,
+            Self::Normal => 1,
+            Self::Low => 2,
+        }
+    }
+
+    /// The priority of its stream among the other streams of a link.
+    pub(crate) const fn of_stream(self) -> StreamPriority {
+        match self {
+            Self::High => StreamPriority::High,
+            Self::Normal => StreamPriority::Normal,
+            Self::Low => StreamPriority::Low,
+        }
+    }
+}
+
+/// The index of the lane for items with a key, after those of the priorities.
+pub(crate) const KEYED_LANE: usize = Priority::ALL.len();
+pub(crate) const LANES: usize = KEYED_LANE + 1;
+
 /// The order while all three priorities have messages waiting: indices of [`Priority::ALL`].
 const ORDER: [usize; 10] = [0, 1, 0, 0, 1, 0, 2, 0, 1, 0];
 

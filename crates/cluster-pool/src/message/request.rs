@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::Channel;
 use super::compression::Compression;
 use super::headers::Headers;
 use super::order_key::OrderKey;
-use super::outcome::Channel;
 
 /// A request, with its headers and settings.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -110,17 +110,6 @@ impl ConnectionPool {
         })
     }
 
-    /// Like [`drain`](Self::drain), but this side may still dial data links, for the calls of handlers that are running.
-    /// Returns when the work on the present links has ended.
-    ///
-    /// # Cancel safety
-    /// Safe: the pool goes on draining.
-    pub async fn drain_inbound(&self) {
-        self.0.draining.store(true, Ordering::Release);
-        self.0.winding_down.cancel();
-        self.0.streams_ended().await;
-    }
-
     pub(crate) fn may_dial(&self) -> bool {
         !self.0.closing.is_cancelled()
     }

@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
-use std::time::Duration;
 
 use cluster_identity::Revocations;
 use cluster_sites::{reachable, sometimes};
@@ -24,7 +23,6 @@ use super::table::handshake_limits::HandshakeLimits;
 use super::table::permits::{Full, Limits};
 use super::table::registry::Registry;
 use super::table::slots::Slots;
-use super::tasks::accept;
 use crate::link::credit::Credit;
 use crate::link::{Link, LinkId, Terms};
 use crate::message::compression;
@@ -33,18 +31,6 @@ use crate::sync::latest::Latest;
 use crate::sync::rate_limited_log::RateLimitedLog;
 use crate::wire::hello::Hello;
 use crate::{sites, wire};
-
-/// How long peers have to confirm that they have received everything, in addition to four round trips; and the maximum
-/// in all.
-const FLUSH_GRACE: Duration = Duration::from_millis(20);
-const FLUSH_GRACE_MAX: Duration = Duration::from_millis(500);
-
-/// How long connections have to send their close frames: three probe timeouts on a path without latency, and the
-/// maximum for the longest path.
-const CLOSE_WAIT_MIN: Duration = Duration::from_millis(150);
-const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
-/// The same when the pool has used up its time.
-pub(super) const CLOSE_WAIT_LATE: Duration = Duration::from_millis(200);
 
 /// State shared by the pool's tasks.
 #[derive(Debug)]
@@ -185,54 +171,6 @@ impl Shared {
         }
     }
 
-    /// Waits until no data link that is winding down has an open stream.
-    pub(super) async fn streams_ended(&self) {
-        let is_busy = |link: &Link| link.is_winding_down() && !link.is_dead() && link.active_streams() > 0;
-        while let Some(busy) = self.open.of_users().into_iter().find(is_busy) {
-            tokio::select! {
-                biased;
-                () = busy.wait_idle() => {}
-                // The link has ended, and its streams with it, even if handles to them remain.
-                _over = busy.closed() => {}
-            }
-        }
-    }
-
-    /// Waits until no data link has an open stream, then until the last data has arrived: a close frame would overtake
-    /// it.
-    pub(super) async fn users_are_done(&self) {
-        // A lane of requests counts as open only once its task has seen the drain, and may hold unsent replies.
-        let is_answering = |link: &Link| !link.is_dead() && link.is_answering();
-        self.flush().await;
-        while self.open.of_users().iter().any(is_answering) {
-            self.flush().await;
-        }
-    }
-
-    async fn flush(&self) {
-        self.streams_ended().await;
-        let links = self.open.of_users();
-        for link in links.iter().filter(|_| !self.config.has_loss(Loss::CutsFinishedStreams)) {
-            link.acknowledged().await;
-        }
-        let Some(rtt) = links.iter().map(Link::rtt).max() else { return };
-        // Links close by themselves when both sides are done. A peer that does not answer is not waited for.
-        let closed = async {
-            for link in &links {
-                link.closed().await;
-            }
-        };
-        let _all_or_late = tokio::time::timeout((4 * rtt + FLUSH_GRACE).min(FLUSH_GRACE_MAX), closed).await;
-    }
-
-    /// How long connections have to send their close frame, and to repeat it to peers that have not received it: three
-    /// probe timeouts (RFC 9000, 10.2) on the longest path. quinn may take seconds after an abandoned dial, and is not
-    /// waited for.
-    pub(super) fn leaves(&self) -> Duration {
-        let longest = self.open.all().iter().map(Link::rtt).max().unwrap_or_default();
-        (CLOSE_WAIT_MIN + 8 * longest).min(CLOSE_WAIT_MAX)
-    }
-
     /// What the pool passes to a new link.
     pub(super) fn for_a_link(&self, outbound: bool) -> Terms {
         let is_client = self.hello.read().unwrap_or_else(PoisonError::into_inner).client;
@@ -262,22 +200,6 @@ impl Shared {
             Some(there) if class != LinkClass::Control => there.spawn(Box::pin(self.tasks.track_future(task))),
             _ => self.spawn(task),
         }
-    }
-
-    /// Starts the task of a link, and its connection's own task in the same place.
-    pub(super) fn run_link(self: &Arc<Self>, link: &Link) {
-        if let Some(there) = &self.links
-            && link.class() != LinkClass::Control
-        {
-            // Not before: with control links alone, every packet would wake two threads, and the stand-in would poll.
-            if !self.receives_with_links.swap(true, Ordering::AcqRel) {
-                self.transport.receive_on(Arc::clone(there));
-                self.spawn(accept::stand_in(Arc::clone(self)));
-            }
-            link.connection().run_on(Arc::clone(there));
-        }
-        let running = accept::Running::new(Arc::clone(self), link.clone());
-        self.spawn_for(link.class(), accept::run_link(running));
     }
 
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {

@@ -6,4 +6,6 @@ pub(super) mod dial;
 mod drain;
 mod heartbeat;
 pub(super) mod install;
+mod link_task;
+pub(super) mod maintenance;
 mod streams;

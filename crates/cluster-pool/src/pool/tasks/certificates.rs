@@ -15,7 +15,8 @@ use cluster_identity::Standing;
 use cluster_sites::reachable;
 use cluster_transport::transport::{CloseCode, LinkClass};
 
-use super::{accept, dial};
+use super::dial;
+use super::install::{install, retire};
 use crate::link::{Link, LinkId};
 use crate::pool::DialTarget;
 use crate::pool::shared::Shared;
@@ -71,7 +72,7 @@ async fn end(shared: Arc<Shared>, link: Link) {
         if link.class() == LinkClass::Control {
             succeed(&shared, &link).await;
         }
-        accept::retire(Arc::clone(&shared), link.clone(), CloseCode::EXPIRED).await;
+        retire(Arc::clone(&shared), link.clone(), CloseCode::EXPIRED).await;
         link.closed().await;
     };
     tokio::select! {
@@ -89,7 +90,7 @@ async fn succeed(shared: &Arc<Shared>, link: &Link) {
     }
     let target = DialTarget { addr: link.remote().addr, node: Some(link.node().clone()) };
     match dial::attempt(shared, LinkClass::Control, &target).await {
-        Ok(successor) => drop(accept::install(shared, successor, None).await),
+        Ok(successor) => drop(install(shared, successor, None).await),
         Err(error) => {
             tracing::debug!(target: "cluster_pool::pool::standing", peer = %link.node(), error = %error.chain(), "a link could not be replaced")
         }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use cluster_transport::transport::{CloseCode, LinkClass};
 
-use super::accept::{code_of_loser, retire};
+use super::link_task;
 use crate::link::Link;
+use crate::planted::Bug;
 use crate::pool::event::PoolEvent;
 use crate::pool::shared::Shared;
 use crate::pool::table::slots::{Arriving, Installed};
@@ -43,7 +44,7 @@ pub(crate) async fn install(shared: &Arc<Shared>, link: Link, kept: Option<Arriv
     let is_one_way = link.class() == LinkClass::Data && link.remote().draining && !link.is_outbound();
     if !link.class().is_shared() || link.remote().client || is_one_way {
         // Unshared links take no slot, nor do those of clients, which are never dialled.
-        shared.run_link(&link);
+        link_task::spawn(shared, &link);
         return link;
     }
     match shared.slots(link.class()).install(&own, &link, kept) {
@@ -55,7 +56,7 @@ pub(crate) async fn install(shared: &Arc<Shared>, link: Link, kept: Option<Arriv
                 // The receiver is gone only during shutdown.
                 let _ = shared.events.send(PoolEvent::LinkUp(link.clone())).await;
             }
-            shared.run_link(&link);
+            link_task::spawn(shared, &link);
             link
         }
         Installed::Duplicate { winner } => {
@@ -64,9 +65,51 @@ pub(crate) async fn install(shared: &Arc<Shared>, link: Link, kept: Option<Arriv
                 // Another process of that name has just connected: check that the one that seems newer is still there.
                 shared.spawn(end_if_silent(Arc::clone(shared), winner.clone()));
             }
-            shared.run_link(&link);
+            link_task::spawn(shared, &link);
             shared.spawn(retire(Arc::clone(shared), link, code));
             winner
         }
     }
+}
+
+/// The code that tells the peer why a link lost to `winner`.
+fn code_of_loser(winner: &Link, loser: &Link) -> CloseCode {
+    if winner.life() == loser.life() { CloseCode::DUPLICATE } else { CloseCode::SUPERSEDED }
+}
+
+/// A replaced control link is closed after it has had no streams for this long. By then, any streams that the peer
+/// opened before it knew have arrived.
+const LOSER_GRACE: Duration = Duration::from_millis(500);
+
+/// A replaced control link is closed after this time at the latest, even if it has streams.
+const LOSER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Lets a replaced link finish its streams. Then it is closed: a data link by its own task.
+pub(crate) async fn retire(shared: Arc<Shared>, loser: Link, code: CloseCode) {
+    if shared.config.has(Bug::KeepLoser) {
+        return;
+    }
+    loser.wind_down(code);
+    if shared.config.has(Bug::DropLoserStreams) {
+        return loser.close(code);
+    }
+    if loser.class() != LinkClass::Control {
+        return;
+    }
+    let drained = async {
+        loop {
+            loser.wait_idle().await;
+            tokio::time::sleep(LOSER_GRACE).await;
+            if loser.active_streams() == 0 {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = shared.stop.cancelled() => {}
+        _ = loser.connection().closed() => {}
+        _done_or_late = tokio::time::timeout(LOSER_TIMEOUT, drained) => {}
+    }
+    loser.close(code);
 }

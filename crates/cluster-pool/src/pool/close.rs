@@ -1,0 +1,134 @@
+//! Closes a pool.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cluster_transport::transport::CloseCode;
+use tokio_util::sync::CancellationToken;
+
+use super::ConnectionPool;
+use super::shared::Shared;
+use crate::link::Link;
+use crate::planted::Loss;
+
+/// How long peers have to confirm that they have received everything, in addition to four round trips; and the maximum
+/// in all.
+const FLUSH_GRACE: Duration = Duration::from_millis(20);
+const FLUSH_GRACE_MAX: Duration = Duration::from_millis(500);
+
+/// How long connections have to send their close frames: three probe timeouts on a path without latency, and the
+/// maximum for the longest path.
+const CLOSE_WAIT_MIN: Duration = Duration::from_millis(150);
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The same when the pool has used up its time.
+const CLOSE_WAIT_LATE: Duration = Duration::from_millis(200);
+
+impl ConnectionPool {
+    /// Whether the pool accepts no new work.
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
+        self.0.draining.load(Ordering::Acquire)
+    }
+
+    /// Whoever begins to stop the owner cancels this. Peers that dial then hear that it drains, but are still served.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stopping(&self) -> &CancellationToken {
+        &self.0.stopping
+    }
+
+    /// Like [`drain`](Self::drain), but this side may still dial data links, for the calls of handlers that are running.
+    /// Returns when the work on the present links has ended.
+    ///
+    /// # Cancel safety
+    /// Safe: the pool goes on draining.
+    pub async fn drain_inbound(&self) {
+        self.0.draining.store(true, Ordering::Release);
+        self.0.winding_down.cancel();
+        self.0.streams_ended().await;
+    }
+
+    /// Accepts no new work: hellos tell it to peers, dials fail, and users of a link learn it from
+    /// [`Link::winding_down`].
+    pub fn drain(&self) {
+        self.0.closing.cancel();
+        self.0.draining.store(true, Ordering::Release);
+        self.0.winding_down.cancel();
+    }
+
+    /// Drains, waits up to `timeout` for open streams and for the data of finished ones, then closes every link and the
+    /// transport. Returns whether everything ended by itself in time, and no finished stream was cut. A second call does
+    /// nothing. Telling the peers may take 0.2 s beyond `timeout`.
+    ///
+    /// # Cancel safety
+    /// Safe, but what is still open stays open until the next call.
+    pub async fn close(&self, timeout: Duration) -> bool {
+        let cut_before = self.cut_streams();
+        self.drain();
+        let shared = &self.0;
+        // tokio's timer takes a timeout that would overflow the clock.
+        let deadline = tokio::time::sleep(timeout).deadline();
+        let drained = tokio::time::timeout_at(deadline, shared.users_are_done()).await.is_ok();
+        let leaves = shared.leaves();
+        shared.stop.cancel();
+        shared.transport.close(CloseCode::SHUTDOWN);
+        shared.tasks.close();
+        let ended = tokio::time::timeout_at(deadline, shared.tasks.wait()).await.is_ok();
+        // Without the close frames, callers would wait for their idle timeout.
+        let left = deadline.saturating_duration_since(tokio::time::Instant::now()) + CLOSE_WAIT_LATE;
+        let _ = tokio::time::timeout(leaves.min(left), shared.transport.wait_idle()).await;
+        shared.transport.release();
+        drained && ended && self.cut_streams() == cut_before
+    }
+}
+
+impl Shared {
+    /// Waits until no data link that is winding down has an open stream.
+    async fn streams_ended(&self) {
+        let is_busy = |link: &Link| link.is_winding_down() && !link.is_dead() && link.active_streams() > 0;
+        while let Some(busy) = self.open.of_users().into_iter().find(is_busy) {
+            tokio::select! {
+                biased;
+                () = busy.wait_idle() => {}
+                // The link has ended, and its streams with it, even if handles to them remain.
+                _over = busy.closed() => {}
+            }
+        }
+    }
+
+    /// Waits until no data link has an open stream, then until the last data has arrived: a close frame would overtake
+    /// it.
+    async fn users_are_done(&self) {
+        // A lane of requests counts as open only once its task has seen the drain, and may hold unsent replies.
+        let is_answering = |link: &Link| !link.is_dead() && link.is_answering();
+        self.flush().await;
+        while self.open.of_users().iter().any(is_answering) {
+            self.flush().await;
+        }
+    }
+
+    async fn flush(&self) {
+        self.streams_ended().await;
+        let links = self.open.of_users();
+        for link in links.iter().filter(|_| !self.config.has_loss(Loss::CutsFinishedStreams)) {
+            link.acknowledged().await;
+        }
+        let Some(rtt) = links.iter().map(Link::rtt).max() else { return };
+        // Links close by themselves when both sides are done. A peer that does not answer is not waited for.
+        let closed = async {
+            for link in &links {
+                link.closed().await;
+            }
+        };
+        let _all_or_late = tokio::time::timeout((4 * rtt + FLUSH_GRACE).min(FLUSH_GRACE_MAX), closed).await;
+    }
+
+    /// How long connections have to send their close frame, and to repeat it to peers that have not received it: three
+    /// probe timeouts (RFC 9000, 10.2) on the longest path. quinn may take seconds after an abandoned dial, and is not
+    /// waited for.
+    pub(super) fn leaves(&self) -> Duration {
+        let longest = self.open.all().iter().map(Link::rtt).max().unwrap_or_default();
+        (CLOSE_WAIT_MIN + 8 * longest).min(CLOSE_WAIT_MAX)
+    }
+}

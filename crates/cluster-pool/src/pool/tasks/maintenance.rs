@@ -1,0 +1,66 @@
+//! Background tasks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_sites::{buggify, reachable};
+use cluster_transport::transport::CloseCode;
+
+use crate::link::Link;
+use crate::pool::event::PoolEvent;
+use crate::pool::limit_counters::Limit;
+use crate::pool::shared::Shared;
+use crate::sites;
+
+/// Closes data connections that have been unused for too long.
+pub(crate) async fn close_idle(shared: Arc<Shared>) {
+    loop {
+        tokio::select! {
+            biased;
+            () = shared.stop.cancelled() => return,
+            () = tokio::time::sleep(shared.config.idle_check_interval) => {}
+        }
+        let unused = |link: &Link| {
+            let timeout = shared.config.idle_timeout;
+            // Not at once: a close frame overtakes the last data.
+            let timeout = if buggify!(sites::IDLE_EVICTED_EARLY) { timeout / 8 } else { timeout };
+            link.is_idle() && link.last_used().elapsed() >= timeout
+        };
+        for link in shared.evictable().into_iter().filter(unused) {
+            reachable!(sites::IDLE_EVICTED);
+            shared.evict(&link, CloseCode::DONE);
+        }
+    }
+}
+
+/// A firewall may refuse every packet. One refusal is reported per interval.
+const REFUSED_EVERY: Duration = Duration::from_millis(200);
+
+/// Reports addresses that the system refuses to send to.
+pub(crate) async fn report_refused(shared: Arc<Shared>) {
+    loop {
+        let addr = tokio::select! {
+            biased;
+            () = shared.stop.cancelled() => return,
+            addr = shared.transport.send_refused() => addr,
+        };
+        // This is a hint: if the owner's queue is full, it is dropped.
+        if shared.events.try_send(PoolEvent::SendRefused { addr }).is_err() {
+            shared.reached.note(Limit::UnreachableHints);
+        }
+        tokio::select! {
+            biased;
+            () = shared.stop.cancelled() => return,
+            () = tokio::time::sleep(REFUSED_EVERY) => {}
+        }
+    }
+}
+
+/// Receives packets while the spawner of the data links does not, so blocking or overloading it stops no probe.
+pub(crate) async fn stand_in(shared: Arc<Shared>) {
+    tokio::select! {
+        biased;
+        () = shared.stop.cancelled() => {}
+        () = shared.transport.stand_in() => {}
+    }
+}

@@ -1,0 +1,70 @@
+//! Runs the handler of a message.
+
+use cluster_transport::transport::CloseCode;
+use cluster_types::NodeId;
+use tokio::time::Instant;
+
+use super::stats::add;
+use super::{Messages, Router, refusal};
+use crate::flow::stalls::{REPORT_AFTER, StallKind};
+use crate::flow::start_limit::Starts;
+use crate::handler::context::{Context, Work};
+use crate::handler::placement::{RUNTIME_ENDED, in_task};
+use crate::message::{Channel, Detail, Received};
+
+impl Router {
+    /// Passes a message to its handler. Returns why it was not taken, if so. A caller whose task runs other handlers
+    /// too passes its `starts`.
+    pub(crate) async fn take(&self, context: &Context, received: Received, starts: Option<&Starts>) -> Detail {
+        let Some(messages) = self.0.messages.get(context.channel(), context.headers()) else {
+            return self.unserved(context.node(), context.channel());
+        };
+        let Some(starts) = starts.filter(|_| messages.placement.takes_task()) else {
+            return self.take_here(&messages, context, received).await;
+        };
+        let start = starts.acquire(context.channel()).await;
+        let router = self.clone();
+        let context = context.clone();
+        let threads = messages.placement.threads();
+        let taking = Box::pin(async move { router.take_here(&messages, &context, received).await });
+        in_task(Some(start), Some(threads), taking).await.unwrap_or_else(|| refusal(CloseCode::FAILED, RUNTIME_ENDED))
+    }
+
+    async fn take_here(&self, messages: &Messages, context: &Context, received: Received) -> Detail {
+        let Messages { handler, placement } = messages;
+        add(&self.0.counters.messages);
+        let handled = tokio::select! {
+            biased;
+            handled = self.guarded(context, Work::Message, Some(placement), handler.handle_message(context, received)) => handled,
+            never = self.report_stall(context) => match never {},
+        };
+        match handled {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) => {
+                self.note_handler_error(&error);
+                refusal(error.code(), error.words())
+            }
+            Err(panicked) => {
+                self.note_panic(context, &panicked);
+                refusal(CloseCode::FAILED, "the handler panicked")
+            }
+        }
+    }
+
+    async fn report_stall(&self, context: &Context) -> std::convert::Infallible {
+        let since = Instant::now();
+        tokio::time::sleep(REPORT_AFTER).await;
+        let _stalled =
+            self.activity().stalls.hold(StallKind::IncomingMessages, context.node(), context.channel(), since);
+        std::future::pending().await
+    }
+
+    /// Counts and logs a message that nobody takes, and returns its refusal.
+    pub(crate) fn unserved(&self, peer: &NodeId, channel: Channel) -> Detail {
+        add(&self.0.counters.refused);
+        self.0.unserved_log.say(|held_back| {
+            tracing::warn!(target: "cluster_pool::router", %peer, held_back, "refused a message: this node has no handler for {channel}");
+        });
+        refusal(CloseCode::UNSUPPORTED, &format!("it has no handler for {channel}"))
+    }
+}
