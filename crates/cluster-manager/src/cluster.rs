@@ -28,16 +28,16 @@ use cluster_pool::{Authority, CloseCode, Credentials, Lease, Link, LinkClass, Pk
 use cluster_types::{ClusterName, Event, Life, Metadata, MetadataError, NodeId, Subscription};
 use tokio::sync::{Mutex as AsyncMutex, SetOnce, oneshot};
 
-use crate::clock::unix_ms;
 use crate::config::Profile;
 use crate::driver::Command;
-use crate::keys::Keys;
-use crate::layers::Layers;
-use crate::metadata_change::MetadataChange;
-use crate::node_thread::NodeThread;
+use crate::driver::metadata_change::MetadataChange;
+use crate::machine::clock::unix_ms;
 use crate::problem::Slots;
-use crate::shutdown::ShutdownReport;
+use crate::report::layers::Layers;
+use crate::services::keys::Keys;
+use crate::start::node_thread::NodeThread;
 use crate::start::{Handles, Parts};
+use shutdown::ShutdownReport;
 use weak::OwnHandle;
 
 pub use asking::Replies;
@@ -187,7 +187,10 @@ impl Cluster {
     /// # Cancel safety
     /// Safe.
     pub async fn from_token(token: TokenSource, profile: Profile) -> Result<ClusterBuilder, PkiError> {
-        Ok(Self::from_source(Arc::new(token), profile).await?.bind(crate::address::everywhere()).find_address([]))
+        Ok(Self::from_source(Arc::new(token), profile)
+            .await?
+            .bind(crate::joining::address::everywhere())
+            .find_address([]))
     }
 
     /// Builds a node for use on one machine: a free port of 127.0.0.1, short timeouts, and credentials from an

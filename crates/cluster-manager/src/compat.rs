@@ -1,7 +1,9 @@
 //! What version 0.1 offered under other names. Programs written for it keep compiling; new ones use the new names.
 
+use crate::cluster::Cluster;
+use crate::error::JoinError;
+use crate::joining::join::{JoinReport, Seed as JoinSeed};
 use crate::planted::Bug;
-use crate::{Cluster, JoinError, JoinReport, JoinSeed};
 
 impl Bug {
     /// The name in version 0.1.

@@ -19,7 +19,7 @@ use humantime::format_duration;
 use serde::{Deserialize, Deserializer};
 
 use crate::planted::Bug;
-use crate::readiness::Readiness;
+use readiness::Readiness;
 
 pub use file::{FileError, Tuning};
 

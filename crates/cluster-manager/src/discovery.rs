@@ -21,11 +21,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use cluster_types::{Blame, Blamed};
 
-use crate::join::{Seed, SeedError};
+use crate::joining::join::{Seed, SeedError};
 
-pub use crate::health::DiscoveryStatus;
 #[doc(hidden)]
 pub use crate::joining::lookups::Lookups;
+pub use crate::report::health::DiscoveryStatus;
 pub(crate) use context::SearchContext;
 #[cfg(feature = "dns")]
 pub use dns::DnsDiscovery;

@@ -24,28 +24,27 @@ use std::time::Duration;
 use cluster_failure::GapRule;
 use cluster_gossip::swim::LeaveProgress;
 use cluster_gossip::{ForgetError, RequestToken, SharedNodeRegistry};
-use cluster_pool::{ConnectionPool, Link, PoolEvent, Spawner};
+use cluster_pool::{ConnectionPool, Link, PoolEvent, Resolver, Spawner};
 use cluster_types::{EventKind, Incarnation, Instant, Life, NodeId};
 use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
-use crate::clock::Clock;
 use crate::engine::{Engine, HEARTBEAT};
-use crate::join::JoinReport;
+use crate::joining::join::JoinReport;
 use crate::joining::lookups::Lookups;
-use crate::keys::Keys;
-use crate::lifelines::OwnLifelines;
+use crate::machine::clock::Clock;
+use crate::machine::lifelines::OwnLifelines;
+use crate::machine::quota::Withheld;
 use crate::planted::Bug;
-use crate::quota::Withheld;
-use crate::seal::CertificateSeal;
-use crate::standing::OwnStanding;
-use cluster_pool::Resolver;
+use crate::services::keys::Keys;
 pub(crate) use command::{COMMANDS_MAX, Command};
 pub(crate) use join_progress::JoinProgress;
 pub(crate) use lease_keeper::LeaseKeeper;
 use lifeline_set::{LifelineSet, Report};
 use log::log;
 use reach::Reach;
+use seal::CertificateSeal;
+use standing::OwnStanding;
 pub(crate) use whereabouts::Whereabouts;
 
 /// The number of answers to this node's requests that may wait for the loop; more wait in their tasks.

@@ -27,10 +27,10 @@ use features::FeatureWatch;
 pub(crate) use features::reported_features;
 use leases::Leases;
 
-use crate::health::Health;
-use crate::join::{Join, Seed as JoinSeed};
+use crate::joining::join::{Join, Seed as JoinSeed};
+use crate::joining::link_plan::LinkPlan;
 use crate::joining::seed_dials::SeedDials;
-use crate::link_plan::LinkPlan;
+use crate::report::health::Health;
 
 /// While a silence is being timed, the loop runs at least this often, so that the length of a gap is known.
 pub const HEARTBEAT: Duration = Duration::from_millis(100);

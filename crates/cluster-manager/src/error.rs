@@ -3,9 +3,9 @@
 use cluster_pool::{BindError, Fate, HandlerError, PeerError, PkiError, Rejected, TypedError, in_words};
 use cluster_types::{Blame, Blamed, IdError, MetadataError, NodeId};
 
-use crate::address::AddressError;
 use crate::config::InvalidConfig;
-use crate::join::{JoinReport, SeedError, SeedOutcome};
+use crate::joining::address::AddressError;
+use crate::joining::join::{JoinReport, SeedError, SeedOutcome};
 
 /// Why a node did not start. No thread, socket or task is left behind.
 ///

@@ -33,23 +33,17 @@ pub mod sites;
 mod start;
 mod state;
 
-// A module within a group is named by its short path, inside this crate and outside.
+// These paths are for users. Inside the crate, an import names the folder that an item lies in.
 #[doc(hidden)]
 pub use cluster::shutdown;
 pub use config::readiness;
-use driver::{metadata_change, seal, standing};
 pub use joining::address;
-use joining::{clock_skew, join, link_plan, name_guard};
-use machine::{clock, quota};
 pub use machine::{host, lifelines, storage};
 #[doc(hidden)]
 pub use report::layers;
 pub use report::{explain, health, metrics};
 pub use services::keys;
-use services::{leading, peers, placement};
-use start::{certificate, node_thread, tcp_port};
 pub use state::state_file;
-use state::{absentees, peer_cache};
 
 pub use cluster::{
     Change, Cluster, ClusterBuilder, Events, LeaderWatch, MemberInfo, MemberService, Observer, Outcomes, PLACE_KEY,
@@ -59,23 +53,23 @@ pub use config::{ClusterConfig, InvalidConfig, Profile};
 #[cfg(feature = "dns")]
 pub use discovery::DnsDiscovery;
 pub use discovery::{Discovery, DiscoveryError, DiscoveryStatus, FileDiscovery, FixedDiscovery};
+pub use driver::standing::Standing;
 #[doc(hidden)]
 pub use engine::Engine;
 pub use error::{JoinError, MessageError, StartError};
 pub use explain::{ExplainError, Explanation, LinkReport};
 pub use health::{Health, Quorum};
 pub use host::{Host, WallClock};
-pub use join::{JoinReport, Seed as JoinSeed, SeedError, SeedFailure, SeedOutcome};
+pub use joining::join::{JoinReport, Seed as JoinSeed, SeedError, SeedFailure, SeedOutcome};
 pub use keys::{KeyEntry, KeyEvent, KeyObserver, KeyWatch, Keys};
-pub use leading::{LeadError, Leader, StopReason, Term};
 pub use lifelines::{LifelineEnded, Lifelines};
 pub use metrics::Metrics;
-pub use placement::{Placement, PlacementId};
 pub use problem::{Problem, ProblemKind, ProblemSlot, Severity};
 pub use readiness::Readiness;
+pub use services::leading::{LeadError, Leader, StopReason, Term};
+pub use services::placement::{Placement, PlacementId};
 pub use services::shards;
 pub use shutdown::{Phase, PhaseReport, ShutdownError, ShutdownReport};
-pub use standing::Standing;
 #[doc(hidden)]
 pub use state_file::StateFile;
 pub use storage::{Storage, SystemStorage};

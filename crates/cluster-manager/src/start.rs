@@ -19,23 +19,23 @@ use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use crate::certificate::{Certificate, Revoked, Users};
-use crate::clock::Clock;
 use crate::config::ClusterConfig;
 use crate::discovery::{Discovery, Searches};
+use crate::driver::standing::OwnStanding;
 use crate::driver::{COMMANDS_MAX, Command, Driver, DriverContext, Ended, JoinProgress};
 use crate::error::StartError;
-use crate::host::Host;
-use crate::join::Seed as JoinSeed;
 use crate::joining::address_search::Found;
 use crate::joining::first_join::FirstJoin;
-use crate::keys::{KeySpace, Keys};
-use crate::leading::Leading;
-use crate::peer_cache::PeerCache;
-use crate::peers::Peers;
-use crate::standing::OwnStanding;
-use crate::tcp_port::TcpPort;
+use crate::joining::join::Seed as JoinSeed;
+use crate::machine::clock::Clock;
+use crate::machine::host::Host;
+use crate::services::keys::{KeySpace, Keys};
+use crate::services::leading::Leading;
+use crate::services::peers::Peers;
+use crate::state::peer_cache::PeerCache;
 use assembly::Assembly;
+use certificate::{Certificate, Revoked, Users};
+use tcp_port::TcpPort;
 
 /// What a started node passes to its handle.
 pub(crate) struct Parts {

@@ -12,17 +12,16 @@ use cluster_pool::{Credentials, Identity, PkiError, Revocations, Router, Runtime
 use cluster_types::{Facts, Feature, Features, Instant, Life, Metadata, MetadataError};
 use tokio::sync::oneshot;
 
-use super::observer;
 use super::weak::{OwnHandle, Served};
-use super::{Cluster, Events, Running};
-use crate::certificate::Revoked;
+use super::{Cluster, Events, Running, observer};
 use crate::config::{ClusterConfig, Profile};
 use crate::discovery::Discovery;
 use crate::error::StartError;
-use crate::host::Host;
-use crate::join::{Seed, SeedError};
 use crate::joining::address_search::{AddressSearch, Found};
-use crate::node_thread::NodeThread;
+use crate::joining::join::{Seed, SeedError};
+use crate::machine::host::Host;
+use crate::start::certificate::Revoked;
+use crate::start::node_thread::NodeThread;
 use crate::start::{Options, assemble, io_thread};
 
 /// Collects what a node needs to start.

@@ -11,13 +11,14 @@ use tokio::sync::oneshot;
 
 use super::Cluster;
 use crate::config::ClusterConfig;
+use crate::config::readiness::Readiness;
 use crate::driver::Command;
-use crate::explain::{ExplainError, Explanation, LinkReport, RECENT_MAX};
-use crate::health::Health;
-use crate::metrics::{Metrics, Sources};
+use crate::driver::standing::Standing;
 use crate::problem::{ProblemKind, ProblemSlot};
-use crate::readiness::Readiness;
-use crate::standing::Standing;
+use crate::report::explain::{ExplainError, Explanation, LinkReport, RECENT_MAX};
+use crate::report::health::Health;
+use crate::report::layers::Layers;
+use crate::report::metrics::{Metrics, Sources};
 
 /// A loop that works answers within microseconds.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -147,14 +148,10 @@ impl Cluster {
             peer_events_missed: peers.events_missed,
             router: self.0.peers.router().stats(),
         });
-        for layer in self.layers().all() {
+        for layer in self.0.layers.all() {
             metrics.add_group(layer.group(), layer.metrics());
         }
         metrics
-    }
-
-    pub(crate) fn layers(&self) -> &crate::layers::Layers {
-        &self.0.layers
     }
 
     /// The health of this node. Answers within a second, even if the membership loop does not.
@@ -225,5 +222,14 @@ impl Cluster {
             state_set_aside: self.0.peer_cache.set_aside(),
             ..health
         }
+    }
+}
+
+// Here, so that the reports do not depend on the handle that collects them.
+impl Layers {
+    /// Those of this node.
+    #[must_use]
+    pub fn of(cluster: &Cluster) -> &Self {
+        &cluster.0.layers
     }
 }

@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::Cluster;
+use super::shutdown::{Phase, PhaseReport, ShutdownReport};
 use crate::driver::Command;
-use crate::shutdown::{Phase, PhaseReport, ShutdownReport};
 
 /// The time that closing takes in addition to waiting for open streams. It is granted even if no time is left:
 /// otherwise the peers would wait for the idle timeout, and the port would stay in use.

@@ -10,9 +10,9 @@ use tracing::Instrument;
 use super::Cluster;
 use crate::driver::Command;
 use crate::error::JoinError;
-use crate::join::{JoinReport, Seed as JoinSeed};
+use crate::joining::join::{JoinReport, Seed as JoinSeed};
 use crate::problem::Severity;
-use crate::state_file::Remembered;
+use crate::state::state_file::Remembered;
 
 /// The first and the longest pause between two looks at the health, whose many inputs announce no change.
 const LOOK_FIRST: Duration = Duration::from_millis(2);

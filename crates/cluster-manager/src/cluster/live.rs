@@ -10,7 +10,7 @@ use futures_util::stream::{self, Stream};
 
 use super::seats::by_place;
 use super::{Cluster, Events, MemberInfo};
-use crate::placement::Placement;
+use crate::services::placement::Placement;
 
 /// A change of the live set. A test makes one from [`MemberInfo::new`].
 #[derive(Debug, Clone, PartialEq, Eq)]

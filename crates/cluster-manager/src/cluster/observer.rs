@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::live::{Change, LiveSet};
 use super::{Cluster, MemberInfo};
-use crate::keys::{ObserveKeys, PREFIX_HEADER, send_changes};
+use crate::services::keys::{ObserveKeys, PREFIX_HEADER, send_changes};
 pub use follow::follow_members;
 
 /// The channel that serves observers; the application cannot use it.

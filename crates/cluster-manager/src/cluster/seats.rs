@@ -43,7 +43,7 @@ pub(super) fn by_place(members: impl IntoIterator<Item = MemberInfo>) -> BTreeMa
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placement::Placement;
+    use crate::services::placement::Placement;
     use cluster_types::{Features, Incarnation, Life, Metadata, State};
 
     /// A new machine replaces an old one: nothing moves while both are there, and then the new one gets all keys of the

@@ -8,7 +8,7 @@ use cluster_types::Delivery;
 
 use super::live::changed_member;
 use super::{Cluster, Events, MemberInfo};
-use crate::clock::Clock;
+use crate::machine::clock::Clock;
 
 /// The default time for which changes are collected.
 const WINDOW: Duration = Duration::from_millis(100);

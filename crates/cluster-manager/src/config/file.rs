@@ -10,9 +10,9 @@ use cluster_pool::in_words;
 use serde::Deserialize;
 
 pub use super::choices::{CongestionSetting, OverTcpSetting, OverflowSetting};
+use super::readiness::Readiness;
 pub use super::units::{Size, Span};
 use super::{ClusterConfig, InvalidConfig, Profile};
-use crate::readiness::Readiness;
 
 /// What [`ClusterConfig::from_toml`] reads.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]

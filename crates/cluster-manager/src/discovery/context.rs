@@ -11,11 +11,11 @@ use cluster_types::{Claim, Seed as RandomSeed};
 use futures_util::future::join_all;
 use tokio::sync::mpsc;
 
-use crate::address::OwnAddrs;
-use crate::clock::Clock;
 use crate::driver::Command;
-use crate::join::Seed;
+use crate::joining::address::OwnAddrs;
+use crate::joining::join::Seed;
 use crate::joining::lookups::Lookups;
+use crate::machine::clock::Clock;
 
 /// The timeout for resolving a name in an answer. It does not affect the other names.
 const NAME_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,7 +11,7 @@ use hickory_resolver::proto::rr::{RData, RecordType};
 
 use super::name_servers::{Miss, NameServers};
 use super::{Discovery, DiscoveryError};
-use crate::join::Seed;
+use crate::joining::join::Seed;
 
 /// The number of targets of one SRV record that are resolved: a name server may return any number.
 const TARGETS_MAX: usize = 256;

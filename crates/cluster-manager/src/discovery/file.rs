@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use cluster_pool::input;
 
 use super::{Discovery, DiscoveryError};
-use crate::join::Seed;
+use crate::joining::join::Seed;
 
 /// A longer file is not a list of seeds, in MiB.
 const FILE_MIB_MAX: u64 = 1;

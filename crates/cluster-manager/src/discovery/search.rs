@@ -18,8 +18,8 @@ use super::seed_watch::SeedWatch;
 use super::unknown_addrs::UnknownAddresses;
 use super::{Discovery, DiscoveryError};
 use crate::driver::{Command, Whereabouts};
-use crate::health::DiscoveryStatus;
-use crate::join::{Seed, Watched};
+use crate::joining::join::{Seed, Watched};
+use crate::report::health::DiscoveryStatus;
 
 /// The timeout of one query.
 const FIND_TIMEOUT: Duration = Duration::from_secs(10);

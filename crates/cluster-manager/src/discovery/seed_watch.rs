@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 
 use super::context::SearchContext;
 use crate::driver::{Command, Whereabouts};
-use crate::join::Seed;
+use crate::joining::join::Seed;
 
 /// The first pause after a change, and the one that it doubles to. With the jitter, a lookup and a handshake, a
 /// change is found within 30 s.

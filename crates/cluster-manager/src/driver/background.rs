@@ -10,7 +10,7 @@ use cluster_types::NodeId;
 use cluster_types::limits::CONTROL_FRAME_LEN_MAX;
 
 use super::Driver;
-use crate::join::Seed;
+use crate::joining::join::Seed;
 
 /// A request to a peer fails if it is not answered within this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

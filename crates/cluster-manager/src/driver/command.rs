@@ -7,9 +7,9 @@ use cluster_gossip::{BroadcastError, ForgetError, Grounds};
 use cluster_types::{Instant, NodeId};
 use tokio::sync::oneshot;
 
-use crate::health::Health;
-use crate::join::{JoinReport, Seed};
-use crate::metadata_change::MetadataChange;
+use super::metadata_change::MetadataChange;
+use crate::joining::join::{JoinReport, Seed};
+use crate::report::health::Health;
 
 /// The number of commands that may wait for the loop. They are rare and short; further callers wait.
 pub(crate) const COMMANDS_MAX: usize = 64;

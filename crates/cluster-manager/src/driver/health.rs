@@ -3,7 +3,7 @@
 use cluster_pool::Way;
 
 use super::Driver;
-use crate::health::Health;
+use crate::report::health::Health;
 
 impl Driver {
     pub(super) fn health(&self) -> Health {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::engine::Engine;
 use crate::joining::first_join::FirstJoin;
-use crate::keys::Keys;
+use crate::services::keys::Keys;
 
 pub(crate) struct JoinProgress {
     first_join: Arc<FirstJoin>,

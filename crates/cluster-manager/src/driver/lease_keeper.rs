@@ -9,11 +9,11 @@ use cluster_failure::lease::{Decision, Era, Lease, Record, RecoveryError};
 use cluster_types::{Instant, NodeId};
 
 use crate::engine::Engine;
-use crate::health::Health;
-use crate::peer_cache::RecordWriter;
 use crate::problem::{Problem, ProblemKind};
+use crate::report::health::Health;
 use crate::services::keys::{KeyWatch, Keys};
 use crate::services::leading::{Leading, VoterNotice};
+use crate::state::peer_cache::RecordWriter;
 use hearsay::{Hearsay, missing_voters};
 
 /// A write that takes longer is reported.

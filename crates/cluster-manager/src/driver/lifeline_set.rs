@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Driver;
-use crate::lifelines::{Lifelines, OwnLifelines};
+use crate::machine::lifelines::{Lifelines, OwnLifelines};
 
 /// The number of kernel reports that may wait for the loop; more wait in their tasks. A machine that hosts many of the
 /// observed members seldom dies.

@@ -9,9 +9,9 @@ use cluster_pool::{CloseCode, DialError, Hello, HelloError, InboundRequest, Link
 use cluster_types::{EventKind, Instant, JoinFailure, NodeId};
 
 use super::{Driver, reach};
-use crate::clock_skew;
 use crate::engine::DialFailure;
-use crate::join::SeedFailure;
+use crate::joining::clock_skew;
+use crate::joining::join::SeedFailure;
 use crate::planted::Bug;
 
 impl Driver {

@@ -7,7 +7,7 @@ use cluster_gossip::seal::{CertificateTag, Checked, Proof};
 use cluster_pool::identity::{Signature, SignatureCheck, Signatures};
 use cluster_types::NodeId;
 
-use crate::host::WallClock;
+use crate::machine::host::WallClock;
 
 /// Signs and checks with the credentials in use.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ mod tests {
     use cluster_pool::identity::{Authority, Validity};
 
     use super::*;
-    use crate::clock::{SystemWallClock, unix_ms};
+    use crate::machine::clock::{SystemWallClock, unix_ms};
 
     #[test]
     fn a_statement_is_proven_once_the_certificate_of_its_signer_is_learnt() {

@@ -8,8 +8,8 @@ use cluster_gossip::Standing as Known;
 use cluster_types::{Instant, NodeId};
 use tokio::sync::Notify;
 
-use crate::clock::Clock;
 use crate::engine::Engine;
+use crate::machine::clock::Clock;
 
 /// Whether a majority has answered a node recently. Only with a roster does that rule out that another has taken over. See
 /// [`Cluster::standing`](crate::Cluster::standing).

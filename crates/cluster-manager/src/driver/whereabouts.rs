@@ -6,9 +6,9 @@ use std::sync::Arc;
 use cluster_pool::{DialError, HelloError, Link};
 use cluster_types::{JoinFailure, NodeId};
 
-use crate::absentees::Absentees;
 use crate::engine::Engine;
-use crate::join::{Seed, SeedFailure, Watched};
+use crate::joining::join::{Seed, SeedFailure, Watched};
+use crate::state::absentees::Absentees;
 
 /// Both are shared with the task that looks at them again.
 #[derive(Debug, Default, Clone)]

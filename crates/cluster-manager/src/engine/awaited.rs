@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use cluster_types::NodeId;
 
-use crate::address::OwnAddrs;
-use crate::join::Seed;
+use crate::joining::address::OwnAddrs;
+use crate::joining::join::Seed;
 
 /// The number of seeds that are remembered as leading to this node. It waits for any others.
 const MIRRORS_MAX: usize = 256;

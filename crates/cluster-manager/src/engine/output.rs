@@ -7,7 +7,7 @@ use cluster_gossip::{RequestToken, Statement};
 use cluster_pool::DialTarget;
 use cluster_types::{Claim, EventKind, JoinFailure, Life, NodeId};
 
-use crate::join::{JoinReport, SeedFailure};
+use crate::joining::join::{JoinReport, SeedFailure};
 
 /// An action for the driver.
 #[derive(Debug, PartialEq)]

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 pub use super::address_search::AddressError;
 use super::address_search::{AddressSearch, is_host_local};
 use super::interfaces;
-use crate::join::Seed;
+use super::join::Seed;
 
 /// The default port on every interface: of both families, if the system has IPv6.
 #[must_use]

@@ -12,7 +12,7 @@ use cluster_pool::DialTarget;
 use cluster_sites::{reachable, sometimes};
 use cluster_types::{Instant, JoinFailure, NodeId, Seed};
 
-use crate::join::SeedFailure;
+use super::join::SeedFailure;
 use crate::sites;
 
 /// The number of dials in flight. Others wait for the next comparison, which spreads a mass join over a few round

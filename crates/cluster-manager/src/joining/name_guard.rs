@@ -17,8 +17,8 @@ use cluster_types::{Claim, Life, NodeId};
 use futures_util::future::join_all;
 use tokio::sync::SetOnce;
 
-use crate::clock::Clock;
-use crate::clock_skew;
+use super::clock_skew;
+use crate::machine::clock::Clock;
 
 /// How long the present holder of a name has to answer.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -2,12 +2,11 @@
 //! time. Unlike tokio's, it keeps running while the machine is suspended: a node that was away for a minute has to know
 //! it.
 
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
+use std::{fmt, io};
 
 use cluster_types::Instant;
 
@@ -184,7 +183,7 @@ impl WallClock for SystemWallClock {
 
     #[cfg(target_os = "linux")]
     fn withheld(&self) -> Duration {
-        crate::quota::withheld_by_the_system()
+        super::quota::withheld_by_the_system()
     }
 }
 

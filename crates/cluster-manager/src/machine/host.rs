@@ -6,11 +6,11 @@ use std::sync::Arc;
 use cluster_pool::{Resolver, RuntimeSpawner, Spawner, SystemResolver, Transport};
 
 #[cfg(feature = "mock")]
-pub use crate::clock::MockWallClock;
-use crate::clock::SystemWallClock;
-pub use crate::clock::WallClock;
-use crate::lifelines::Lifelines;
-use crate::storage::{Storage, SystemStorage};
+pub use super::clock::MockWallClock;
+use super::clock::SystemWallClock;
+pub use super::clock::WallClock;
+use super::lifelines::Lifelines;
+use super::storage::{Storage, SystemStorage};
 
 /// What a node needs from its machine.
 #[derive(Debug, Clone)]

@@ -15,9 +15,9 @@ use cluster_pool::identity::RenewalStatus;
 use cluster_pool::{Stall, Way};
 use cluster_types::NodeId;
 
-use crate::keys::KeyStatus;
+use crate::config::readiness::Readiness;
 use crate::problem::{Problem, Severity};
-use crate::readiness::Readiness;
+use crate::services::keys::KeyStatus;
 use crate::services::shards::{ShardGroup, ShardStats};
 pub use discovery::DiscoveryStatus;
 pub use quorum::Quorum;

@@ -9,8 +9,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::Cluster;
-use crate::metrics::{Definition, Kind};
+use super::metrics::{Definition, Kind};
 
 /// What one layer does for one group of shards on this node.
 #[async_trait]
@@ -70,18 +69,12 @@ pub struct Layers {
 }
 
 impl Layers {
-    /// Those of this node.
-    #[must_use]
-    pub fn of(cluster: &Cluster) -> &Self {
-        cluster.layers()
-    }
-
     fn lock(&self) -> MutexGuard<'_, Vec<Weak<dyn Layer>>> {
         self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The node's one value of this type, in which a layer keeps what its groups share. The node owns it, so it must
-    /// not hold a [`Cluster`].
+    /// not hold a [`Cluster`](crate::Cluster).
     #[must_use]
     pub fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
         let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);

@@ -33,7 +33,7 @@ pub use servers::{DurableStats, ShardStats};
 pub use session::{RenewalStart, Session};
 pub use term::{StopReason, Term};
 
-use crate::clock::Clock;
+use crate::machine::clock::Clock;
 use crate::services::keys::Keys;
 use directory::Directory;
 use seats::{Seat, Seats};

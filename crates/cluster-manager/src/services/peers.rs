@@ -13,6 +13,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use self::breaker::PublishedBreaker;
+use self::itself::{Itself, Place};
+use self::ledger::Ledger;
 use cluster_failure::BreakerState;
 use cluster_gossip::SharedNodeRegistry;
 use cluster_pool::{
@@ -23,11 +26,8 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use self::breaker::PublishedBreaker;
-use self::itself::{Itself, Place};
-use self::ledger::Ledger;
-use crate::clock::Clock;
 use crate::error::MessageError;
+use crate::machine::clock::Clock;
 
 /// How long the queued messages of a dropped node get, of the half second that it takes to end.
 const DROP_TIMEOUT: Duration = Duration::from_millis(300);

@@ -13,28 +13,28 @@ use cluster_types::{Claim, ClusterName, Incarnation, Life, NodeId, Seed};
 use tokio::sync::{SetOnce, mpsc};
 
 use super::Options;
-use crate::address::OwnAddrs;
-use crate::certificate::{Certificate, Revoked, Users};
-use crate::clock::Clock;
+use super::certificate::{Certificate, Revoked, Users};
 use crate::config::ClusterConfig;
+use crate::config::readiness::Readiness;
 use crate::discovery::SearchContext;
+use crate::driver::seal::CertificateSeal;
 use crate::driver::{Command, LeaseKeeper, Whereabouts};
 use crate::engine::{Engine, LEASES, LeaseSetup};
 use crate::error::StartError;
-use crate::host::Host;
-use crate::join::Seed as JoinSeed;
+use crate::joining::address::OwnAddrs;
 use crate::joining::address_search::Found;
 use crate::joining::first_join::FirstJoin;
+use crate::joining::join::Seed as JoinSeed;
 use crate::joining::lookups::Lookups;
-use crate::keys::{ANNOUNCEMENTS, KeyContext, KeySpace, Keys};
-use crate::leading::Leading;
-use crate::name_guard::NameGuard;
-use crate::peer_cache::PeerCache;
-use crate::peers::{PeerContext, Peers};
+use crate::joining::name_guard::NameGuard;
+use crate::machine::clock::Clock;
+use crate::machine::host::Host;
 use crate::planted::Bug;
-use crate::readiness::Readiness;
-use crate::seal::CertificateSeal;
-use crate::state_file::Remembered;
+use crate::services::keys::{ANNOUNCEMENTS, KeyContext, KeySpace, Keys};
+use crate::services::leading::Leading;
+use crate::services::peers::{PeerContext, Peers};
+use crate::state::peer_cache::PeerCache;
+use crate::state::state_file::Remembered;
 
 /// Who the node is, and what it runs on.
 pub(super) struct Assembly {

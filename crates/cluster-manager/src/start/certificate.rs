@@ -9,7 +9,7 @@ use cluster_pool::{Credentials, ReloadError, Revocations, WeakPool};
 use tokio::sync::{Notify, mpsc};
 
 use crate::driver::Command;
-use crate::host::WallClock;
+use crate::machine::host::WallClock;
 
 /// The users of the credentials. References are weak where they would keep an abandoned node alive.
 #[derive(Debug)]

@@ -13,8 +13,8 @@ use cluster_lifeline::{Acceptor, Keys, Lifeline, Visitors};
 use cluster_pool::quic::OVER_TCP_WORD;
 use cluster_pool::{QuicTransport, in_words};
 
-use crate::health::Health;
-use crate::lifelines::{LifelineEnded, Lifelines};
+use crate::machine::lifelines::{LifelineEnded, Lifelines};
+use crate::report::health::Health;
 
 /// The time between two attempts to listen.
 const LISTEN_EVERY: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@ use cluster_gossip::MemberTable;
 use cluster_types::{Member, NodeId};
 use tokio::sync::Notify;
 
-use crate::state_file::{Remembered, Saved};
+use super::state_file::{Remembered, Saved};
 
 #[derive(Debug, Default)]
 pub(crate) struct Absentees {

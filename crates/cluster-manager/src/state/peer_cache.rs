@@ -16,11 +16,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::absentees::{Absentees, boot_ms};
+use super::absentees::{Absentees, boot_ms};
+use super::state_file::{self, Remembered, Saved, StateFile};
 use crate::error::StartError;
+use crate::machine::storage::Storage;
 use crate::planted::Bug;
-use crate::state_file::{self, Remembered, Saved, StateFile};
-use crate::storage::Storage;
 
 /// The shortest time between two writes, however much changes.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -16,7 +16,7 @@ use cluster_pool::input;
 use cluster_types::{ClusterName, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::storage::{self, Storage, SystemStorage};
+use crate::machine::storage::{self, Storage, SystemStorage};
 use lease::SavedLease;
 
 const VERSION: u32 = 1;

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{AGAIN, CONNECT_TIMEOUT, Observed, Observer, Update};
-use crate::MemberInfo;
+use crate::cluster::MemberInfo;
 
 /// How long [`follow_members`] waits for the first list.
 const FIRST_LIST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -191,7 +191,7 @@ async fn try_observing(client: ConnectionManager, node: NodeId) -> Option<(Obser
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Life;
+    use cluster_types::Life;
 
     #[test]
     fn a_process_without_its_metadata_stays_in_or_out() {

@@ -7,8 +7,8 @@ use cluster_failure::lease::Roster;
 use cluster_gossip::Swim;
 use cluster_types::NodeId;
 
-use crate::health::Quorum;
 use crate::problem::{Problem, ProblemKind};
+use crate::report::health::Quorum;
 use crate::services::keys::ANNOUNCEMENTS;
 use crate::services::leading::VoterNotice;
 

@@ -4,16 +4,15 @@
 
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::{fs, io};
 
 use super::files::{Files, OpenFile};
 use super::replacing::{Temporary, remove_unfinished, replace};
 use super::{Storage, SystemFiles, SystemStorage};
-use crate::state_file::{Loaded, Remembered, StateFile};
+use crate::state::state_file::{Loaded, Remembered, StateFile};
 
 const NAME: &str = "state.json";
 

@@ -6,8 +6,8 @@ use cluster_gossip::keys::Lack;
 use cluster_pool::Way;
 
 use super::Health;
-use crate::keys::KEYS_AWAITED;
 use crate::problem::{Problem, ProblemKind as Kind, Severity};
+use crate::services::keys::KEYS_AWAITED;
 
 /// How soon an expiry is reported: a week ahead, to leave more time than a weekend. Certificates that last a day or an
 /// hour are reported in their last quarter; in their last twentieth if they are renewed automatically, because some

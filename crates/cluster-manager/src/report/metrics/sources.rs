@@ -1,11 +1,12 @@
 //! What the metrics are read from.
 
 use cluster_pool::peer::PeerMetrics;
-use cluster_pool::{LinkClass, PeerStats, PoolStats, StallKind, router::RouterStats};
+use cluster_pool::router::RouterStats;
+use cluster_pool::{LinkClass, PeerStats, PoolStats, StallKind};
 use cluster_types::{EventKind, State};
 
 use super::value::{Number, Value, by};
-use crate::health::{DiscoveryStatus, Health};
+use crate::report::health::{DiscoveryStatus, Health};
 use crate::services::shards::{DurableStats, ShardMember};
 
 /// The number of members with series of their own: each series costs the metrics database something.

@@ -8,7 +8,7 @@ use cluster_pool::{LinkClass, PoolStats};
 use cluster_types::{NodeId, State};
 
 use super::*;
-use crate::health::{Health, Quorum};
+use crate::report::health::{Health, Quorum};
 use crate::services::shards::{DurableStats, ShardGroup, ShardMember, ShardStats};
 
 fn sources() -> Sources {
@@ -252,13 +252,13 @@ fn loop_metrics_are_omitted_while_the_loop_is_unresponsive() {
 
 #[test]
 fn the_hash_of_the_settings_differs_where_the_shared_ones_do() {
-    let hash = |change: fn(&mut crate::ClusterConfig)| {
-        let mut config = crate::ClusterConfig::new(crate::Profile::Lan);
+    let hash = |change: fn(&mut crate::config::ClusterConfig)| {
+        let mut config = crate::config::ClusterConfig::new(crate::config::Profile::Lan);
         change(&mut config);
         Metrics::from_sources(Sources { config_hash: config.shared_hash(), ..sources() })
             .value("cluster_config_hash", "")
     };
     assert_eq!(hash(|_| {}), hash(|config| config.bind.set_port(7_000)));
     assert_ne!(hash(|_| {}), hash(|config| config.swim.observers = 9));
-    assert_ne!(hash(|_| {}), hash(|config| config.swim = crate::Profile::Wan.swim()));
+    assert_ne!(hash(|_| {}), hash(|config| config.swim = crate::config::Profile::Wan.swim()));
 }

@@ -10,8 +10,8 @@ use cluster_types::{Instant, Life, NodeId};
 use tokio::sync::Notify;
 
 use super::space::KeySpace;
-use crate::clock::Clock;
 use crate::joining::first_join::FirstJoin;
+use crate::machine::clock::Clock;
 
 /// The messages that may wait for the task. A neighbour has one in flight, so only a seed that hundreds join through at
 /// once gets this many. More are refused, and their senders begin again.

@@ -11,7 +11,7 @@ use cluster_failure::lease::{Held, Name};
 use cluster_types::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::Clock;
+use crate::machine::clock::Clock;
 
 /// How often within the pause budget a job's task shows that it still runs.
 const CONFIRMATIONS: u32 = 8;
