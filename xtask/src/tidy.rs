@@ -1,13 +1,15 @@
-//! What the compiler does not check: the dependency rule, cycles among modules, file headers; that
-//! guarantees name tests that run and commands that exist; that every snapshot belongs to a test, and that links lead
-//! to files.
+//! What the compiler does not check: the dependency rule, imports and cycles among modules, file headers; that
+//! guarantees name tests that run and commands that exist; that every snapshot belongs to a test, and that links and
+//! the code map lead to files.
 
 mod causes;
 mod circles;
 mod code;
+mod code_map;
 mod deps;
 mod files;
 mod guarantees;
+mod imports;
 mod links;
 mod logs;
 mod selects;
@@ -60,6 +62,7 @@ fn check(root: &Path) -> Result<Vec<String>, String> {
     let packages = packages(root)?;
     let mut findings = deps::check(&packages);
     findings.extend(circles::check(&sources));
+    findings.extend(imports::check(&sources));
     findings.extend(files::check(&sources));
     findings.extend(selects::check(&sources));
     findings.extend(watches::check(&sources));
@@ -67,5 +70,6 @@ fn check(root: &Path) -> Result<Vec<String>, String> {
     findings.extend(logs::check(&sources));
     findings.extend(snapshots::check(root, &sources)?);
     findings.extend(links::check(root)?);
+    findings.extend(code_map::check(root)?);
     Ok(findings)
 }

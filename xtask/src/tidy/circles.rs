@@ -2,7 +2,7 @@
 //!
 //! A module counts together with the files below it. These may use their parent: that is how Rust spreads one type over
 //! several files. Only paths are followed, so a method call on that type, or a name that the parent re-exports, is no
-//! edge. A module that the root imports from its group, as in `pub use links::pool`, counts as that of the group.
+//! edge. A name that the root of the crate re-exports counts as one of the module that it comes from.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,7 +16,7 @@ use super::files::Source;
 type Uses = BTreeMap<String, BTreeSet<String>>;
 
 /// The path of a module or an item, beginning with its crate.
-type Place = Vec<String>;
+pub(super) type Place = Vec<String>;
 
 /// A finding for each cycle.
 pub(super) fn check(sources: &[Source]) -> Vec<String> {
@@ -26,7 +26,7 @@ pub(super) fn check(sources: &[Source]) -> Vec<String> {
         let Some(module) = place(&source.path) else { continue };
         // Unit tests may use any module.
         for item in used(&module, source.without_tests()) {
-            let item = in_its_group(item, &imported);
+            let item = true_path(item, &imported);
             let Some(fork) = module.iter().zip(&item).position(|(a, b)| a != b) else { continue };
             let siblings = parents.entry(module[..fork].join("::")).or_default();
             siblings.entry(module[fork].clone()).or_default().insert(item[fork].clone());
@@ -44,7 +44,7 @@ pub(super) fn check(sources: &[Source]) -> Vec<String> {
 }
 
 /// The module in a file; `None` for tests, and for the root of a crate.
-fn place(path: &Path) -> Option<Place> {
+pub(super) fn place(path: &Path) -> Option<Place> {
     let parts: Vec<&str> = path.iter().filter_map(|part| Some(part.to_str()?.trim_end_matches(".rs"))).collect();
     let (["crates", name, "src", modules @ ..] | [name @ "xtask", "src", modules @ ..]) = &parts[..] else {
         return None;
@@ -53,7 +53,7 @@ fn place(path: &Path) -> Option<Place> {
     (!modules.contains(&"tests") && !matches!(modules, ["lib" | "main"])).then(|| place.collect())
 }
 
-/// What the root of a crate imports from its modules, as crate, module and name.
+/// What the root of a crate imports.
 fn imported_by_root(source: &Source) -> Vec<Place> {
     let parts: Vec<&str> = source.path.iter().filter_map(|part| part.to_str()).collect();
     let ["crates", name, "src", "lib.rs"] = parts[..] else { return Vec::new() };
@@ -63,21 +63,22 @@ fn imported_by_root(source: &Source) -> Vec<Place> {
             read_path(&tokens[at + 1..], vec![name.to_owned()], &mut found);
         }
     }
-    // Modules, unlike types, are in lower case.
-    found.retain(|path| matches!(&path[..], [_, _, name] if name.starts_with(char::is_lowercase)));
+    // A function may have the name of its module, which it must not hide.
+    found.retain(|path| path.len() > 2 && path.get(1) != path.last());
     found
 }
 
-/// Inserts the group into a path that begins with the short name of a module.
-fn in_its_group(mut item: Place, imported: &[Place]) -> Place {
-    if let Some(path) = imported.iter().find(|path| path[0] == item[0] && item.get(1) == Some(&path[2])) {
-        item.insert(1, path[1].clone());
+/// Follows the root's imports to where an item lies. One import may build on another.
+fn true_path(mut item: Place, imported: &[Place]) -> Place {
+    let mut unused = Vec::from_iter(imported);
+    while let Some(at) = unused.iter().position(|path| path[0] == item[0] && item.get(1) == path.last()) {
+        item.splice(..2, unused.swap_remove(at).iter().cloned());
     }
     item
 }
 
 /// Everything that a module names by a path that begins with `crate` or `super`.
-fn used(module: &Place, text: &str) -> Vec<Place> {
+pub(super) fn used(module: &Place, text: &str) -> Vec<Place> {
     let mut found = Vec::new();
     // Comments would become attributes, which take most of the time.
     let text = Vec::from_iter(text.lines().filter(|line| !line.trim_start().starts_with("//"))).join("\n");
@@ -114,6 +115,10 @@ fn read_path<'t>(tokens: &'t [TokenTree], mut place: Place, found: &mut Vec<Plac
     match rest {
         [TokenTree::Punct(a), TokenTree::Punct(b), rest @ ..] if [a.as_char(), b.as_char()] == [':'; 2] => {
             read_path(rest, place, found)
+        }
+        [TokenTree::Ident(word), _alias, rest @ ..] if word == "as" => {
+            found.push(place);
+            rest
         }
         _ => {
             found.push(place);
@@ -177,6 +182,16 @@ mod tests {
         ];
         assert_eq!(check(&sources[..3]), Vec::<String>::new());
         assert_eq!(check(&sources), ["x::m has a module cycle: a, b, c"]);
+    }
+
+    #[test]
+    fn a_type_that_the_root_exports_leads_to_its_module() {
+        let sources = [
+            source("crates/x/src/lib.rs", "pub use handle::Handle; pub use report::layers; pub use layers::Layers;"),
+            source("crates/x/src/handle.rs", "use crate::Layers;"),
+            source("crates/x/src/report/layers.rs", "use crate::Handle;"),
+        ];
+        assert_eq!(check(&sources), ["x has a module cycle: handle, report"]);
     }
 
     #[test]

@@ -1,0 +1,62 @@
+//! Forbids imports through `lib.rs`. Its re-exports are for users: inside a crate, they hide the folder that an item lies
+//! in, and the layer that the import depends on.
+
+use std::collections::BTreeSet;
+
+use super::circles::{Place, place, used};
+use super::files::Source;
+
+/// The crates whose folders are layers.
+const LAYERED: [&str; 3] = ["cluster-pool", "cluster-manager", "cluster-durable"];
+
+/// A finding for each name that a file takes from the root of its crate, other than a module with a file there.
+pub(super) fn check(sources: &[Source]) -> Vec<String> {
+    let is_layered = |module: &Place| LAYERED.contains(&module[0].as_str());
+    let files = Vec::from_iter(sources.iter().filter_map(|it| Some((it, place(&it.path).filter(is_layered)?))));
+    let modules = BTreeSet::from_iter(files.iter().map(|(_, module)| &module[..]));
+    let mut findings = BTreeSet::new();
+    for (source, module) in &files {
+        for item in used(module, source.without_tests()) {
+            if let Some(first @ [_, name]) = item.get(..2)
+                && !modules.contains(first)
+            {
+                let path = source.path.display();
+                findings.insert(format!("{path} takes `{name}` from lib.rs: name the module or crate that it lies in"));
+            }
+        }
+    }
+    findings.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The names that are refused in a file `src/high.rs`, beside `src/low.rs` and `src/low/deep.rs`.
+    fn refused(name: &str, text: &str) -> Vec<String> {
+        let files = [("high", text), ("low", ""), ("low/deep", "")];
+        let sources =
+            files.map(|(file, text)| Source { path: format!("crates/{name}/src/{file}.rs").into(), text: text.into() });
+        check(&sources).iter().filter_map(|finding| Some(finding.split('`').nth(1)?.to_owned())).collect()
+    }
+
+    #[test]
+    fn a_name_from_the_root_is_found_however_it_is_written() {
+        for (text, name) in [
+            ("use crate::deep::Item;", "deep"),
+            ("use crate::{Item, low::deep};", "Item"),
+            ("use super::Item;", "Item"),
+            ("fn f() { m!(crate::transport::g()) }", "transport"),
+        ] {
+            assert_eq!(refused("cluster-pool", text), [name]);
+            assert_eq!(refused("cluster-types", text), [""; 0]);
+        }
+    }
+
+    #[test]
+    fn true_paths_aliases_comments_and_tests_pass() {
+        let text = "/// See [`crate::Item`].\npub(crate) use crate::low::deep::Item;\nuse crate::{low as other};\n\
+                    #[cfg(test)]\nmod tests { use crate::Item; }";
+        assert_eq!(refused("cluster-manager", text), [""; 0]);
+    }
+}
