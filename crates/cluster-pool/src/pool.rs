@@ -16,6 +16,7 @@ mod limit_counters;
 mod owner;
 pub(crate) mod renewal;
 mod shared;
+mod shutdown;
 mod stats;
 mod table;
 mod tasks;
@@ -30,7 +31,6 @@ use cluster_transport::spawn::{FallbackSpawner, RuntimeSpawner, Spawner};
 use cluster_transport::transport::{CloseCode, LinkClass, Transport};
 use cluster_types::{Life, NodeId};
 use tokio::sync::{Notify, Semaphore, mpsc};
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub use config::PoolConfig;
@@ -51,6 +51,7 @@ use limit_counters::{Limit, Reached};
 use owner::{Owned, Owner};
 use renewal::CredentialsUser;
 use shared::Shared;
+use shutdown::Shutdown;
 use stats::Counters;
 use table::addresses::Addresses;
 use table::handshake_limits::HandshakeLimits;
@@ -155,15 +156,11 @@ impl ConnectionPool {
             was_certificate_refused: AtomicBool::new(false),
             cut_streams: AtomicU64::new(0),
             reached: Reached::default(),
-            draining: AtomicBool::new(false),
-            stopping: CancellationToken::new(),
+            shutdown: Shutdown::default(),
             receives_with_links: AtomicBool::new(false),
             limited_log: RateLimitedLog::default(),
-            closing: CancellationToken::new(),
-            winding_down: CancellationToken::new(),
             revoked: Latest::new(Arc::default()),
             trust_changed: Notify::new(),
-            stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             spawner,
             links,

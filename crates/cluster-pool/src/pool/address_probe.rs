@@ -22,7 +22,7 @@ impl ConnectionPool {
                 let Some(second) = shared.second.of_target(&target).filter(|_| !first) else { return first };
                 shared.transport.is_anybody_at(second).await
             };
-            match shared.stop.run_until_cancelled(is_there).await {
+            match shared.shutdown.unless_stopped(is_there).await {
                 Some(true) => dial::run(shared, LinkClass::Control, target, None).await,
                 Some(false) => {
                     let outcome = Err(Arc::new(ConnectError::NoAnswer { addr: target.addr }.into()));

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use cluster_transport::transport::LinkClass;
 use cluster_types::NodeId;
@@ -85,7 +84,7 @@ impl ConnectionPool {
     /// # Cancel safety
     /// Safe: other callers that wait for the same dial still get its outcome.
     pub async fn get_or_create_at(&self, addr: SocketAddr) -> Result<Lease, PoolError> {
-        if self.0.draining.load(Ordering::Acquire) {
+        if self.0.shutdown.is_draining() {
             return Err(PoolError::Closing);
         }
         let shared = &self.0;
@@ -111,7 +110,7 @@ impl ConnectionPool {
     }
 
     pub(crate) fn may_dial(&self) -> bool {
-        !self.0.closing.is_cancelled()
+        self.0.shutdown.may_dial()
     }
 
     /// A node has a new address: its next caller must not wait for a dial of the old one.
@@ -156,7 +155,7 @@ impl ConnectionPool {
         node: &NodeId,
         addr: SocketAddr,
     ) -> Result<Lease, PoolError> {
-        if self.0.draining.load(Ordering::Acquire) {
+        if self.0.shutdown.is_draining() {
             return Err(PoolError::Closing);
         }
         let place = self.0.with_room(|| self.0.limits.reserve(holder.clone()));

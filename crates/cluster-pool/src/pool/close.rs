@@ -1,6 +1,5 @@
 //! Closes a pool.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_transport::transport::CloseCode;
@@ -28,14 +27,14 @@ impl ConnectionPool {
     /// Whether the pool accepts no new work.
     #[must_use]
     pub fn is_draining(&self) -> bool {
-        self.0.draining.load(Ordering::Acquire)
+        self.0.shutdown.is_draining()
     }
 
     /// Whoever begins to stop the owner cancels this. Peers that dial then hear that it drains, but are still served.
     #[doc(hidden)]
     #[must_use]
     pub fn stopping(&self) -> &CancellationToken {
-        &self.0.stopping
+        self.0.shutdown.announcement()
     }
 
     /// Like [`drain`](Self::drain), but this side may still dial data links, for the calls of handlers that are running.
@@ -44,17 +43,14 @@ impl ConnectionPool {
     /// # Cancel safety
     /// Safe: the pool goes on draining.
     pub async fn drain_inbound(&self) {
-        self.0.draining.store(true, Ordering::Release);
-        self.0.winding_down.cancel();
+        self.0.shutdown.drain_inbound();
         self.0.streams_ended().await;
     }
 
     /// Accepts no new work: hellos tell it to peers, dials fail, and users of a link learn it from
     /// [`Link::winding_down`].
     pub fn drain(&self) {
-        self.0.closing.cancel();
-        self.0.draining.store(true, Ordering::Release);
-        self.0.winding_down.cancel();
+        self.0.shutdown.drain();
     }
 
     /// Drains, waits up to `timeout` for open streams and for the data of finished ones, then closes every link and the
@@ -71,7 +67,7 @@ impl ConnectionPool {
         let deadline = tokio::time::sleep(timeout).deadline();
         let drained = tokio::time::timeout_at(deadline, shared.users_are_done()).await.is_ok();
         let leaves = shared.leaves();
-        shared.stop.cancel();
+        shared.shutdown.stop();
         shared.transport.close(CloseCode::SHUTDOWN);
         shared.tasks.close();
         let ended = tokio::time::timeout_at(deadline, shared.tasks.wait()).await.is_ok();

@@ -39,11 +39,11 @@ impl Deref for Owned {
 impl Drop for Owner {
     fn drop(&mut self) {
         let shared = &self.0;
-        if shared.stop.is_cancelled() {
+        if shared.shutdown.is_stopped() {
             return;
         }
         let leaves = shared.leaves();
-        shared.stop.cancel();
+        shared.shutdown.stop();
         shared.transport.close(CloseCode::SHUTDOWN);
         shared.tasks.close();
         // The close frames need a moment, and a runtime. Without a runtime they cannot be sent at all.

@@ -8,7 +8,6 @@ use cluster_sites::{reachable, sometimes};
 use cluster_transport::spawn::Spawner;
 use cluster_transport::transport::{CloseCode, LinkClass, Transport};
 use tokio::sync::{Notify, Semaphore, mpsc};
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::Serving;
@@ -17,6 +16,7 @@ use super::error::DialError;
 use super::event::PoolEvent;
 use super::happy_eyeballs::SecondAddresses;
 use super::limit_counters::Reached;
+use super::shutdown::Shutdown;
 use super::stats::{Counted, Counters};
 use super::table::addresses::Addresses;
 use super::table::handshake_limits::HandshakeLimits;
@@ -62,20 +62,13 @@ pub(super) struct Shared {
     /// while it was draining open streams.
     pub(super) cut_streams: AtomicU64,
     pub(super) reached: Reached,
-    pub(super) draining: AtomicBool,
-    /// Cancelled when the owner has begun to stop, which may be long before it drains.
-    pub(super) stopping: CancellationToken,
+    pub(super) shutdown: Shutdown,
     /// Whether packets are received where the data links run.
     pub(super) receives_with_links: AtomicBool,
     pub(super) limited_log: RateLimitedLog,
-    /// Cancelled when nothing new may begin; each link has a child token.
-    pub(super) winding_down: CancellationToken,
-    /// The same for links that this side dials, which its handlers may need until they end.
-    pub(super) closing: CancellationToken,
     pub(super) revoked: Latest<Arc<Revocations>>,
     /// Signals that a peer accepted so far may no longer be.
     pub(super) trust_changed: Notify,
-    pub(super) stop: CancellationToken,
     pub(super) tasks: TaskTracker,
     pub(super) spawner: Arc<dyn Spawner>,
     /// Runs the data links, if `spawner` does not.
@@ -90,17 +83,13 @@ impl Shared {
 
     pub(super) fn hello(&self) -> Hello {
         let hello = self.hello.read().unwrap_or_else(PoisonError::into_inner).clone();
-        Hello {
-            draining: self.draining.load(Ordering::Acquire),
-            unpacks: compression::BUILT_IN | wire::COUNTS_BYTES,
-            ..hello
-        }
+        Hello { draining: self.shutdown.is_draining(), unpacks: compression::BUILT_IN | wire::COUNTS_BYTES, ..hello }
     }
 
     /// The hello for a peer that dials. A process that is stopping says so, because its successor may be asking.
     pub(super) fn hello_to_dialler(&self) -> Hello {
         let hello = self.hello();
-        Hello { draining: hello.draining || self.stopping.is_cancelled(), ..hello }
+        Hello { draining: hello.draining || self.shutdown.announcement().is_cancelled(), ..hello }
     }
 
     /// Counts a link that has ended.
@@ -175,9 +164,8 @@ impl Shared {
     pub(super) fn for_a_link(&self, outbound: bool) -> Terms {
         let is_client = self.hello.read().unwrap_or_else(PoisonError::into_inner).client;
         let credit = Credit::new(self.config.open_streams_max, is_client);
-        let parent = if outbound && self.winding_down.is_cancelled() { &self.closing } else { &self.winding_down };
         Terms {
-            winding_down: parent.child_token(),
+            winding_down: self.shutdown.token_for_link(outbound),
             credit,
             bug: self.config.planted(),
             writes_stop_handlers: self.config.has_loss(Loss::WritesStopHandlers),

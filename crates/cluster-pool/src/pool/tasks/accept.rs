@@ -23,7 +23,7 @@ pub(crate) async fn accept_loop(shared: Arc<Shared>) {
     loop {
         let incoming = tokio::select! {
             biased;
-            () = shared.stop.cancelled() => return,
+            () = shared.shutdown.stopped() => return,
             incoming = shared.transport.accept() => incoming,
         };
         let Some(mut incoming) = incoming else { return };
@@ -56,7 +56,6 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
     }
     let from = incoming.remote_addr;
     let timeout = shared.config.dial_timeout;
-    let stop = shared.stop.clone();
     let greeted = async {
         let connected = incoming.handshake.await.map_err(crate::pool::error::DialError::from);
         let connection = connected.inspect_err(|error| shared.note_failure(error)).map_err(|error| error.chain())?;
@@ -85,7 +84,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
     };
     let outcome = tokio::select! {
         biased;
-        () = stop.cancelled() => return,
+        () = shared.shutdown.stopped() => return,
         timed = tokio::time::timeout(timeout, greeted) => timed,
     };
     match outcome {
@@ -134,7 +133,7 @@ enum Place {
 #[async_trait]
 impl Admission for Gate {
     async fn admit(&self, hello: &Hello, class: LinkClass) -> Result<(), Refusal> {
-        if self.shared.draining.load(Ordering::Acquire) {
+        if self.shared.shutdown.is_draining() {
             reachable!(sites::REFUSED_DRAINING);
             return Err(Refusal::Draining);
         }

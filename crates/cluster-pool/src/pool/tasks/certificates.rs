@@ -38,7 +38,7 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
     loop {
         tokio::select! {
             biased;
-            () = shared.stop.cancelled() => return,
+            () = shared.shutdown.stopped() => return,
             () = shared.trust_changed.notified() => {}
             () = tokio::time::sleep(LOOK_EVERY) => {}
         }
@@ -77,7 +77,7 @@ async fn end(shared: Arc<Shared>, link: Link) {
     };
     tokio::select! {
         biased;
-        () = shared.stop.cancelled() => {}
+        () = shared.shutdown.stopped() => {}
         _ended_or_late = tokio::time::timeout(DRAIN_TIMEOUT, in_time) => link.close(CloseCode::EXPIRED),
     }
 }

@@ -71,7 +71,7 @@ const TURN: Duration = Duration::from_secs(1);
 pub(crate) async fn attempt(shared: &Shared, class: LinkClass, target: &DialTarget) -> Result<Link, DialError> {
     tokio::select! {
         biased;
-        () = shared.stop.cancelled() => Err(DialError::Closing),
+        () = shared.shutdown.stopped() => Err(DialError::Closing),
         dialled = in_turn(shared, class, target) => dialled.inspect_err(|error| shared.note_failure(error)),
     }
 }

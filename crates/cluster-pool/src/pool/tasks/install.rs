@@ -23,7 +23,7 @@ async fn end_if_silent(shared: Arc<Shared>, link: Link) {
         let (sent, received) = link.bytes();
         tokio::select! {
             biased;
-            () = shared.stop.cancelled() => return,
+            () = shared.shutdown.stopped() => return,
             _over = link.closed() => return,
             () = tokio::time::sleep(SIGN_OF_LIFE) => {}
         }
@@ -107,7 +107,7 @@ pub(crate) async fn retire(shared: Arc<Shared>, loser: Link, code: CloseCode) {
     };
     tokio::select! {
         biased;
-        () = shared.stop.cancelled() => {}
+        () = shared.shutdown.stopped() => {}
         _ = loser.connection().closed() => {}
         _done_or_late = tokio::time::timeout(LOSER_TIMEOUT, drained) => {}
     }

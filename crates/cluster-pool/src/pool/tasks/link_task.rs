@@ -58,7 +58,7 @@ async fn run_link(running: Running) {
     // Each of these futures lives as long as the link: none is created per message.
     let ended = tokio::select! {
         biased;
-        () = shared.stop.cancelled() => {
+        () = shared.shutdown.stopped() => {
             link.close(CloseCode::SHUTDOWN);
             // The owner ends the link itself and needs no event.
             shared.slots(link.class()).remove(&link, false);

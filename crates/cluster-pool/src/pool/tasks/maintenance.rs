@@ -17,7 +17,7 @@ pub(crate) async fn close_idle(shared: Arc<Shared>) {
     loop {
         tokio::select! {
             biased;
-            () = shared.stop.cancelled() => return,
+            () = shared.shutdown.stopped() => return,
             () = tokio::time::sleep(shared.config.idle_check_interval) => {}
         }
         let unused = |link: &Link| {
@@ -41,7 +41,7 @@ pub(crate) async fn report_refused(shared: Arc<Shared>) {
     loop {
         let addr = tokio::select! {
             biased;
-            () = shared.stop.cancelled() => return,
+            () = shared.shutdown.stopped() => return,
             addr = shared.transport.send_refused() => addr,
         };
         // This is a hint: if the owner's queue is full, it is dropped.
@@ -50,7 +50,7 @@ pub(crate) async fn report_refused(shared: Arc<Shared>) {
         }
         tokio::select! {
             biased;
-            () = shared.stop.cancelled() => return,
+            () = shared.shutdown.stopped() => return,
             () = tokio::time::sleep(REFUSED_EVERY) => {}
         }
     }
@@ -60,7 +60,7 @@ pub(crate) async fn report_refused(shared: Arc<Shared>) {
 pub(crate) async fn stand_in(shared: Arc<Shared>) {
     tokio::select! {
         biased;
-        () = shared.stop.cancelled() => {}
+        () = shared.shutdown.stopped() => {}
         () = shared.transport.stand_in() => {}
     }
 }

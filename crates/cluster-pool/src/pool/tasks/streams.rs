@@ -2,7 +2,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_transport::transport::{CloseCode, ConnectionError, LinkClass};
@@ -52,9 +51,8 @@ enum Inbound {
 
 async fn serve_stream(shared: Arc<Shared>, served: Served, stream: Inbound) {
     let link = served.link();
-    let stop = shared.stop.clone();
     let streams = &shared.serving.streams;
-    if shared.draining.load(Ordering::Acquire)
+    if shared.shutdown.is_draining()
         && link.class() != LinkClass::Control
         && let Inbound::Bi(stream) = stream
     {
@@ -74,7 +72,7 @@ async fn serve_stream(shared: Arc<Shared>, served: Served, stream: Inbound) {
         biased;
         // `work` comes first: if it completes at once, the end of the pool need not be watched.
         () = work => {}
-        () = stop.cancelled() => {}
+        () = shared.shutdown.stopped() => {}
     }
 }
 
