@@ -65,23 +65,23 @@ pub trait StreamingCall: Send + 'static {
 
 /// A sending half, shared by the code that sends items and the code that watches for the reader's end.
 #[derive(Clone)]
-struct Half(
+struct SharedSend(
     /// Locked only during a poll.
-    Arc<Mutex<HalfState>>,
+    Arc<Mutex<SendState>>,
 );
 
-struct HalfState {
+struct SendState {
     half: Box<dyn SendHalf>,
     /// A frame has been written in part.
     is_torn: bool,
 }
 
-impl Half {
+impl SharedSend {
     fn new(half: Box<dyn SendHalf>) -> Self {
-        Self(Arc::new(Mutex::new(HalfState { half, is_torn: false })))
+        Self(Arc::new(Mutex::new(SendState { half, is_torn: false })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, HalfState> {
+    fn lock(&self) -> MutexGuard<'_, SendState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -107,7 +107,7 @@ impl Half {
 
 /// Sends this side's items. If the caller drops it without calling [`finish`](Self::finish), the call is cancelled.
 pub struct ItemSender<T> {
-    half: Half,
+    half: SharedSend,
     /// The call's name.
     name: &'static str,
     encoding: Encoding,
@@ -123,7 +123,7 @@ impl<T> std::fmt::Debug for ItemSender<T> {
 }
 
 impl<T: Serialize> ItemSender<T> {
-    fn new<C: StreamingCall>(half: Half, ends_stream: bool) -> Self {
+    fn new<C: StreamingCall>(half: SharedSend, ends_stream: bool) -> Self {
         Self { half, name: C::name(), encoding: C::ENCODING, ends_stream, of: PhantomData }
     }
 
@@ -244,7 +244,7 @@ pub fn begin<C: StreamingCall>(
     LinkStream { send, recv }: LinkStream,
     ends: Option<Instant>,
 ) -> (ItemSender<C::Request>, ItemReceiver<C::Reply>) {
-    (ItemSender::new::<C>(Half::new(send), true), ItemReceiver::new::<C>(recv, ends, true))
+    (ItemSender::new::<C>(SharedSend::new(send), true), ItemReceiver::new::<C>(recv, ends, true))
 }
 
 impl Peer {
@@ -352,7 +352,7 @@ where
     D: Future<Output = Result<(), HandlerError>> + Send + 'static,
 {
     stream_fn(move |context: Context, LinkStream { send, recv }| {
-        let half = Half::new(send);
+        let half = SharedSend::new(send);
         let requests = ItemReceiver::new::<C>(recv, None, false);
         let handled = handle(context, requests, ItemSender::new::<C>(half.clone(), false));
         async move {
@@ -364,7 +364,7 @@ where
             };
             let outcome = match outcome {
                 Ok(()) => wire::refusal(CloseCode::DONE, ""),
-                Err(turned) => wire::refusal(turned.code(), turned.words()),
+                Err(error) => wire::refusal(error.code(), error.words()),
             };
             if half.lock().is_torn {
                 // The outcome would follow a torn frame and could not be read.

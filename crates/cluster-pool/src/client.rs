@@ -28,7 +28,7 @@ use cluster_transport::spawn::{RuntimeSpawner, Spawner};
 use cluster_transport::transport::Transport;
 use cluster_types::{Incarnation, Life, NodeId, Seed};
 use futures_util::stream::{Stream, StreamExt};
-use tokio::time::Instant as Moment;
+use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
 pub use config::{ConnectionConfig, Policy};
@@ -46,7 +46,7 @@ use crate::resolver::{Resolver, SystemResolver};
 use crate::sync::deadline::after;
 use crate::wire::hello::Hello;
 use attempts::Attempts;
-use driver::{Driver, passing};
+use driver::{Driver, sleep_until_some};
 use retry_budget::RetryAccount;
 use table::HostId;
 
@@ -321,22 +321,22 @@ impl Inner {
     }
 
     /// That of a call which begins now.
-    fn deadline(&self) -> Option<Moment> {
-        self.config.deadline.map(|deadline| after(Moment::now(), deadline))
+    fn deadline(&self) -> Option<Instant> {
+        self.config.deadline.map(|deadline| after(Instant::now(), deadline))
     }
 
     async fn connect(
         &self,
         preferred: Option<&NodeId>,
         tried: &[HostId],
-        deadline: Option<Moment>,
+        deadline: Option<Instant>,
     ) -> Result<ManagedConnection, ClientError> {
         tokio::select! {
             biased;
             connected = self.driver.connect(&self.pool, preferred, tried) => {
                 connected.map(|(lease, chosen)| ManagedConnection::new(lease, &chosen, Arc::clone(&self.driver)))
             }
-            () = passing(deadline) => Err(ClientError::Deadline { failures: self.driver.update(|table, _| table.failures()) }),
+            () = sleep_until_some(deadline) => Err(ClientError::Deadline { failures: self.driver.update(|table, _| table.failures()) }),
         }
     }
 }

@@ -24,7 +24,7 @@ use cluster_identity::{Fingerprint, Identity};
 use cluster_transport::transport::{CloseCode, Connection, ConnectionError, LinkClass, PathStats, Way};
 use cluster_types::{Life, NodeId};
 use tokio::sync::Notify;
-use tokio::time::Instant as Moment;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::flow::read_budget::Sender;
@@ -37,11 +37,11 @@ use drain::Drain;
 use ended_streams::Writers;
 pub use error::RequestError;
 use request_lane::Requests;
-pub(crate) use stream::{InUse, Kept, OneWay};
+pub(crate) use stream::{AnyGuard, InUse, OneWay};
 pub use stream::{LinkRecv, LinkSend, LinkStream};
-use stripe_assembler::Gathering;
-use unacknowledged::Finished;
-pub(crate) use unread::Holder;
+use stripe_assembler::StripeAssembler;
+use unacknowledged::Unacknowledged;
+pub(crate) use unread::StreamRole;
 use unread::Unread;
 
 /// Tells apart the links to one peer, so that the late end of one cannot affect its successor.
@@ -56,7 +56,7 @@ struct Inner {
     class: LinkClass,
     outbound: bool,
     /// When the link came up.
-    since: Moment,
+    since: Instant,
     dead: AtomicBool,
     /// Streams open in either direction.
     active: AtomicUsize,
@@ -64,31 +64,31 @@ struct Inner {
     /// Number of leases.
     leases: AtomicUsize,
     /// When the link was last in use, unless it is in use now. Locked only for a copy.
-    last_used: Mutex<Moment>,
+    last_used: Mutex<Instant>,
     /// How often callers got this link because it was already there, since the counter was last taken.
     reuses: AtomicU64,
     /// The pool place of a link that has its own, released as soon as the link ends. For the other links, the peer's
     /// slot holds the place.
-    place: Mutex<Option<Kept>>,
+    permit: Mutex<Option<AnyGuard>>,
     /// Cancelled when the link accepts nothing new any more.
     winding_down: CancellationToken,
-    parting: Drain,
+    drain: Drain,
     /// The streams of a large transfer that the peer has begun.
-    stripes: Gathering,
+    stripe_assembler: StripeAssembler,
     /// Small requests, which share a stream.
     requests: Requests,
     credit: Credit,
     clock: LinkClock,
     unread: Unread,
     writers: Writers,
-    finished: Finished,
+    unacknowledged: Unacknowledged,
     /// Planted bugs.
     bug: Option<Bug>,
     writes_stop_handlers: bool,
 }
 
 /// What a pool gives a new link.
-pub(crate) struct Terms {
+pub(crate) struct LinkOptions {
     pub(crate) winding_down: CancellationToken,
     pub(crate) credit: Credit,
     pub(crate) bug: Option<Bug>,
@@ -113,11 +113,11 @@ impl Link {
         remote: Hello,
         class: LinkClass,
         outbound: bool,
-        Terms { winding_down, credit, bug, writes_stop_handlers }: Terms,
+        LinkOptions { winding_down, credit, bug, writes_stop_handlers }: LinkOptions,
     ) -> Self {
         let (dead, active, idle) = (AtomicBool::new(false), AtomicUsize::new(0), Notify::new());
-        let since = Moment::now();
-        let (leases, last_used, place) = (AtomicUsize::new(0), Mutex::new(since), Mutex::default());
+        let since = Instant::now();
+        let (leases, last_used, permit) = (AtomicUsize::new(0), Mutex::new(since), Mutex::default());
         Self(Arc::new(Inner {
             id,
             connection,
@@ -131,16 +131,16 @@ impl Link {
             leases,
             last_used,
             reuses: AtomicU64::new(0),
-            place,
+            permit,
             winding_down,
-            parting: Drain::default(),
-            stripes: Gathering::new(),
+            drain: Drain::default(),
+            stripe_assembler: StripeAssembler::new(),
             requests: Requests::default(),
             credit,
             clock: LinkClock::new(since),
             unread: Unread::default(),
             writers: Writers::default(),
-            finished: Finished::default(),
+            unacknowledged: Unacknowledged::default(),
             bug,
             writes_stop_handlers,
         }))
@@ -238,8 +238,8 @@ impl Link {
 
     /// Whether closing the link frees a place in the pool. A client's link may hold a place of its own; a member's is
     /// held by the peer's slot.
-    pub(crate) fn holds_place(&self) -> bool {
-        !self.0.remote.client || self.0.place.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    pub(crate) fn holds_permit(&self) -> bool {
+        !self.0.remote.client || self.0.permit.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
     /// Waits until nothing new should begin on the link.
@@ -305,7 +305,7 @@ impl Link {
     /// Streams opened so far, by this side and by the peer. Small requests share one.
     #[must_use]
     pub fn streams(&self) -> (u64, u64) {
-        self.0.parting.streams()
+        self.0.drain.streams()
     }
 
     /// Statistics of the path, or `None` if the transport has none.
@@ -321,29 +321,29 @@ impl Link {
     }
 
     /// When the link was last in use.
-    pub(crate) fn last_used(&self) -> Moment {
+    pub(crate) fn last_used(&self) -> Instant {
         *self.0.last_used.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn touch(&self) {
-        *self.0.last_used.lock().unwrap_or_else(PoisonError::into_inner) = Moment::now();
+        *self.0.last_used.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
     fn end(&self) {
         self.0.dead.store(true, Ordering::Release);
-        self.release_place();
+        self.release_permit();
         self.0.requests.end_unopened();
         self.abandon_transfer(CloseCode::CANCELLED);
     }
 
     /// Releases the link's place in the pool, though the link has not ended.
-    pub(crate) fn release_place(&self) {
-        drop(self.0.place.lock().unwrap_or_else(PoisonError::into_inner).take());
+    pub(crate) fn release_permit(&self) {
+        drop(self.0.permit.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 
     /// Stores the link's own place in the pool.
-    pub(crate) fn hold_place(&self, place: Kept) {
-        *self.0.place.lock().unwrap_or_else(PoisonError::into_inner) = Some(place);
+    pub(crate) fn hold_permit(&self, permit: AnyGuard) {
+        *self.0.permit.lock().unwrap_or_else(PoisonError::into_inner) = Some(permit);
     }
 
     /// Counts a new lease.

@@ -35,7 +35,7 @@ use std::sync::{Arc, Mutex};
 use cluster_transport::transport::{CloseCode, LinkClass};
 use cluster_types::{Life, NodeId, Seed};
 use tokio::sync::{Notify, broadcast};
-use tokio::time::Instant as Moment;
+use tokio::time::Instant;
 
 pub use crate::message::{
     Channel, Compression, HEADERS_LEN_MAX, HeaderError, Headers, Message, NotSent, OrderKey, Outcome, Priority,
@@ -138,8 +138,8 @@ impl Peer {
             addr,
             queue: SendQueue::new(bounds),
             flows: Flows::default(),
-            lines: Default::default(),
-            course: Lifecycle::new(&config),
+            wait_lists: Default::default(),
+            lifecycle: Lifecycle::new(&config),
             metrics: PeerMetrics::default(),
             callers: 0,
             reconnect: false,
@@ -150,10 +150,10 @@ impl Peer {
             series: pool.number(),
             node,
             pool: pool.clone(),
-            origin: Moment::now(),
+            origin: Instant::now(),
             state: Mutex::new(state),
             wake: Notify::new(),
-            flow_lines: KeyOrder::default(),
+            flow_order: KeyOrder::default(),
             queued: Notify::new(),
             ended: Notify::new(),
             status: Latest::new(PeerState::Idle),
@@ -161,7 +161,7 @@ impl Peer {
             admission: Admission::new(&config, pool.has_loss(Loss::RequestsSharePermits)),
             router: router.clone(),
             inbox,
-            listens: AtomicBool::new(true),
+            has_inbox: AtomicBool::new(true),
             config,
         });
         Ok((OwnedPeer(Self(Arc::new(Handle(Arc::clone(&shared))))), PeerDriver::new(shared)))
@@ -200,7 +200,7 @@ impl Peer {
     /// The peer's current state.
     #[must_use]
     pub fn state(&self) -> PeerState {
-        match self.shared().state().course.state() {
+        match self.shared().state().lifecycle.state() {
             // An idle peer holds no link, but the pool may have one.
             PeerState::Idle if self.link_now().is_some() => PeerState::Connected,
             state => state,
@@ -216,7 +216,7 @@ impl Peer {
     /// The life of the process on the other side of the current link, if there is one.
     #[must_use]
     pub fn life(&self) -> Option<Life> {
-        let of_session = self.shared().state().course.life();
+        let of_session = self.shared().state().lifecycle.life();
         of_session.or_else(|| self.link_now().map(|link| link.life()))
     }
 
@@ -284,10 +284,10 @@ impl Peer {
     /// duplicates.
     pub fn reconnect(&self) {
         let shared = self.shared();
-        shared.steer(|course, _| course.handle_alive());
+        shared.update_lifecycle(|lifecycle, _| lifecycle.handle_alive());
         let in_use = {
             let mut state = shared.state();
-            let in_use = state.course.state() == PeerState::Connected;
+            let in_use = state.lifecycle.state() == PeerState::Connected;
             state.reconnect = in_use;
             in_use
         };
@@ -299,7 +299,7 @@ impl Peer {
 
     /// Tells the peer that its node is alive: closes the breaker and allows the next attempt at once.
     pub fn note_alive(&self) {
-        self.shared().steer(|course, _| course.handle_alive());
+        self.shared().update_lifecycle(|lifecycle, _| lifecycle.handle_alive());
         self.shared().wake.notify_one();
     }
 
@@ -307,7 +307,7 @@ impl Peer {
     #[must_use]
     pub fn events(&self) -> PeerEvents {
         let (shared, events) = (self.shared(), self.shared().events.subscribe());
-        PeerEvents { events, ended: shared.state().course.state() == PeerState::Closed }
+        PeerEvents { events, ended: shared.state().lifecycle.state() == PeerState::Closed }
     }
 
     /// The peer's counters and current queue.
@@ -317,7 +317,7 @@ impl Peer {
         PeerMetrics {
             queue_len: state.queue.len(),
             queue_bytes: state.queue.bytes(),
-            breaker: state.course.breaker(),
+            breaker: state.lifecycle.breaker(),
             ..state.metrics.clone()
         }
     }

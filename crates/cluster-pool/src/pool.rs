@@ -47,7 +47,7 @@ use crate::sync::latest::Latest;
 use crate::sync::rate_limited_log::RateLimitedLog;
 use crate::wire::hello::{Hello, read_hello};
 use happy_eyeballs::SecondAddresses;
-use limit_counters::{Limit, Reached};
+use limit_counters::{Limit, LimitCounters};
 use owner::{Owned, Owner};
 use renewal::CredentialsUser;
 use shared::Shared;
@@ -155,10 +155,10 @@ impl ConnectionPool {
             refused_handshakes: AtomicU64::new(0),
             was_certificate_refused: AtomicBool::new(false),
             cut_streams: AtomicU64::new(0),
-            reached: Reached::default(),
+            limit_counters: LimitCounters::default(),
             shutdown: Shutdown::default(),
             receives_with_links: AtomicBool::new(false),
-            limited_log: RateLimitedLog::default(),
+            rate_limited_log: RateLimitedLog::default(),
             revoked: Latest::new(Arc::default()),
             trust_changed: Notify::new(),
             tasks: TaskTracker::new(),
@@ -284,13 +284,13 @@ impl ConnectionPool {
         self.0.remove_dead();
         let places = self.0.limits.taken();
         let counted = self.0.counters.with(&self.0.data.all());
-        let limits = self.0.reached.read(counted.limits.peer_counts, self.0.transport.drops());
+        let limits = self.0.limit_counters.read(counted.limits.peer_counts, self.0.transport.drops());
         PoolStats { places, limits, ..counted }
     }
 
     /// Counts a caller that was rejected because the pool is full.
     fn note_full(&self) {
-        self.0.reached.note(Limit::Callers);
+        self.0.limit_counters.note(Limit::Callers);
     }
 
     /// Dials a control link; the outcome comes as [`PoolEvent::Dialled`].

@@ -39,7 +39,7 @@ use crate::handler::context::{Context, Origin, Owner, Work};
 use crate::handler::inbox::Inbox;
 use crate::handler::panics;
 use crate::handler::placement::Placement;
-use crate::handler::spawned::Elsewhere;
+use crate::handler::spawned::Spawned;
 pub use crate::handler::traits::{
     Handled, HandlerError, MessageHandler, RequestHandler, StreamHandler, message_fn, request_fn, stream_fn,
 };
@@ -87,18 +87,18 @@ struct Table {
     requests: Handlers<Requests>,
     streams: Handlers<dyn StreamHandler>,
     /// Where handlers run, if not in the links' own tasks.
-    elsewhere: Option<Arc<dyn Spawner>>,
+    handler_spawner: Option<Arc<dyn Spawner>>,
     inboxes: DashMap<NodeId, Arc<Inbox>>,
-    turns: lane_order::OrderingQueues,
+    lane_order: lane_order::LaneOrder,
     violation_log: RateLimitedLog,
     blocked_log: RateLimitedLog,
     unserved_log: RateLimitedLog,
     memory: Memory,
     /// Memory for data that has been read but not handled yet.
-    room: ReadBudget,
-    /// The same for unpacked bodies. It is taken only while holding `room` for the packed form, never the other way
+    read_budget: ReadBudget,
+    /// The same for unpacked bodies. It is taken only while holding `read_budget` for the packed form, never the other way
     /// round, which rules out a deadlock.
-    unpacked: ReadBudget,
+    unpacked_budget: ReadBudget,
     counters: Counters,
 }
 
@@ -125,8 +125,8 @@ impl Router {
     /// # Errors
     /// The channel already has a handler for messages.
     pub fn on_message(&self, channel: Channel, handler: Arc<dyn MessageHandler>) -> Result<(), ChannelTaken> {
-        let handler = match &self.0.elsewhere {
-            Some(there) => Arc::new(Elsewhere::new(handler, Arc::clone(there))),
+        let handler = match &self.0.handler_spawner {
+            Some(there) => Arc::new(Spawned::new(handler, Arc::clone(there))),
             None => handler,
         };
         self.0.messages.add(channel, Arc::new(Messages { handler, placement: Placement::new() }))
@@ -152,8 +152,8 @@ impl Router {
         handler: Arc<dyn RequestHandler>,
         at_once: usize,
     ) -> Result<(), ChannelTaken> {
-        let handler = match &self.0.elsewhere {
-            Some(there) => Arc::new(Elsewhere::new(handler, Arc::clone(there))),
+        let handler = match &self.0.handler_spawner {
+            Some(there) => Arc::new(Spawned::new(handler, Arc::clone(there))),
             None => handler,
         };
         let limit = (at_once != UNLIMITED).then(|| Limiter::new(at_once));
@@ -167,8 +167,8 @@ impl Router {
     pub fn on_stream(&self, channel: Channel, handler: Arc<dyn StreamHandler>) -> Result<(), ChannelTaken> {
         self.0.streams.add(
             channel,
-            match &self.0.elsewhere {
-                Some(there) => Arc::new(Elsewhere::new(handler, Arc::clone(there))),
+            match &self.0.handler_spawner {
+                Some(there) => Arc::new(Spawned::new(handler, Arc::clone(there))),
                 None => handler,
             },
         )
@@ -214,16 +214,16 @@ impl Router {
     /// Drops the replies that are kept for the next link of members' processes which have ended.
     #[doc(hidden)]
     pub fn drop_replies(&self, has_ended: impl Fn(&NodeId, Life) -> bool) {
-        self.0.turns.drop_replies(has_ended);
+        self.0.lane_order.drop_replies(has_ended);
     }
 
     /// Frees what is kept about members that have been reaped. A sender repeats a message for `repeats_for` at most.
     #[doc(hidden)]
     pub fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool, repeats_for: Duration) {
         self.drop_replies(|node, _| is_reaped(node));
-        self.0.turns.forget(is_reaped, repeats_for);
-        self.0.room.prune();
-        self.0.unpacked.prune();
+        self.0.lane_order.forget(is_reaped, repeats_for);
+        self.0.read_budget.prune();
+        self.0.unpacked_budget.prune();
     }
 
     pub(crate) fn activity(&self) -> &Activity {
@@ -234,13 +234,13 @@ impl Router {
         !self.0.messages.is_empty()
     }
 
-    pub(crate) fn room(&self) -> &ReadBudget {
-        &self.0.room
+    pub(crate) fn read_budget(&self) -> &ReadBudget {
+        &self.0.read_budget
     }
 
     /// The longest frame that is read. Requests have the longest ones.
     fn frame_len_max(&self) -> usize {
-        self.0.room.limits.message_len_max + wire::HEAD_LEN_MAX
+        self.0.read_budget.limits.message_len_max + wire::HEAD_LEN_MAX
     }
 
     /// The inbox for a node's messages, shared by all its peers here.
@@ -281,7 +281,7 @@ impl Router {
     }
 
     /// The context for something that a node sent to itself.
-    pub(crate) fn context_here(
+    pub(crate) fn context_for_self(
         &self,
         (own, winding_down): (&NodeId, &CancellationToken),
         channel: Channel,
@@ -297,7 +297,7 @@ impl Router {
     }
 
     fn is_too_long(&self, body: &Bytes) -> bool {
-        body.len() > self.0.room.limits.message_len_max
+        body.len() > self.0.read_budget.limits.message_len_max
     }
 
     /// Refuses a stream whose purpose only later versions know.
@@ -307,7 +307,7 @@ impl Router {
     }
 
     /// Runs a handler in isolation: if it panics, the result is `Err` with the panic's message.
-    async fn guarded<T>(
+    async fn run_handler<T>(
         &self,
         context: &Context,
         work: Work,
@@ -320,12 +320,12 @@ impl Router {
             if let Some(placement) = placement {
                 placement.note_poll(held);
             }
-            if held < panics::HELD_MAX {
+            if held < panics::POLL_TIME_MAX {
                 return;
             }
             add(&self.0.counters.blocked);
             let (peer, channel) = (context.node(), context.channel());
-            self.0.blocked_log.say(|held_back| {
+            self.0.blocked_log.log(|held_back| {
                 tracing::warn!(target: "cluster_pool::router", %peer, %channel, ?held, held_back, "a handler blocked its thread, delaying other tasks");
             });
         };
@@ -339,7 +339,7 @@ impl Router {
             tracing::info_span!(target: "cluster_pool::router", "handle", %peer, %channel, %trace_id)
         });
         let handled =
-            panics::guarded(spans::follow(context.clone().run(handler), span, context.headers()), note_held).await;
+            panics::catch_panics(spans::follow(context.clone().run(handler), span, context.headers()), note_held).await;
         if let Some(placement) = placement {
             placement.note_return(longest_poll);
         }
@@ -351,7 +351,7 @@ impl Router {
         let emit = |held_back| {
             tracing::warn!(target: "cluster_pool::router", peer = %link.node(), %what, held_back, "a peer sent something that is not understood");
         };
-        self.0.violation_log.say(emit);
+        self.0.violation_log.log(emit);
     }
 }
 

@@ -24,16 +24,16 @@ use crate::peer::{Peer, PeerError, Reply};
 /// [`PeerError::fate`] tells whether a failed request is safe to repeat.
 pub struct PeerService {
     peer: Peer,
-    places: PollSemaphore,
+    permits: PollSemaphore,
     /// Held from readiness until the call.
-    place: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Peer {
     /// This peer as a tower service.
     #[must_use]
     pub fn service(&self) -> PeerService {
-        PeerService { peer: self.clone(), places: PollSemaphore::new(self.places()), place: None }
+        PeerService { peer: self.clone(), permits: PollSemaphore::new(self.request_permits()), permit: None }
     }
 }
 
@@ -60,16 +60,16 @@ impl Service<Request> for PeerService {
     type Future = Replying<Reply, PeerError>;
 
     fn poll_ready(&mut self, cx: &mut TaskContext<'_>) -> Poll<Result<(), PeerError>> {
-        if self.place.is_none() {
+        if self.permit.is_none() {
             // The semaphore is never closed.
-            self.place = ready!(self.places.poll_acquire(cx));
+            self.permit = ready!(self.permits.poll_acquire(cx));
         }
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        let (peer, place) = (self.peer.clone(), self.place.take());
-        Box::pin(async move { peer.call_at(request, place).await })
+        let (peer, permit) = (self.peer.clone(), self.permit.take());
+        Box::pin(async move { peer.call_with_permit(request, permit).await })
     }
 }
 

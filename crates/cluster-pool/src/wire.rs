@@ -40,11 +40,11 @@ pub(crate) const COUNTS_BYTES: u8 = 1 << 7;
 pub(crate) const REASON_MAX: usize = 1_024;
 
 /// A frame with its head and its contents.
-fn framed(kind: u16, head: &[&[u8]], carried: &[u8]) -> Bytes {
+fn framed(kind: u16, head: &[&[u8]], payload: &[u8]) -> Bytes {
     let len: usize = head.iter().map(|field| field.len()).sum();
     // A head has a few bytes.
     let len = [len as u8];
-    let parts: Vec<&[u8]> = [&len[..]].into_iter().chain(head.iter().copied()).chain([carried]).collect();
+    let parts: Vec<&[u8]> = [&len[..]].into_iter().chain(head.iter().copied()).chain([payload]).collect();
     frame_of(kind, &parts)
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn number(next: u64) -> Bytes {
 
 /// What begins a stream for a handler.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Opened {
+pub(crate) struct StreamHeader {
     pub(crate) channel: Channel,
     pub(crate) headers: Headers,
     /// Until the caller stops waiting for the stream's end, or 0.
@@ -67,7 +67,7 @@ pub(crate) struct Opened {
     pub(crate) open: u32,
 }
 
-pub(crate) fn stream(Opened { channel, headers, deadline_ms, open }: &Opened) -> Bytes {
+pub(crate) fn stream(StreamHeader { channel, headers, deadline_ms, open }: &StreamHeader) -> Bytes {
     let open = if *open > 0 { &open.to_le_bytes()[..] } else { &[] };
     let head = [&channel.0.to_le_bytes()[..], &len_of(headers), &deadline_ms.to_le_bytes(), open];
     framed(KIND_STREAM, &head, headers.as_bytes())
@@ -78,9 +78,9 @@ fn len_of(headers: &Headers) -> [u8; 2] {
     (headers.as_bytes().len() as u16).to_le_bytes()
 }
 
-pub(crate) fn stripe(place: usize) -> Bytes {
+pub(crate) fn stripe(index: usize) -> Bytes {
     // There are only a few dozen.
-    framed(KIND_STRIPE, &[&[place as u8]], &[])
+    framed(KIND_STRIPE, &[&[index as u8]], &[])
 }
 
 /// A frame in the pieces in which it is written.
@@ -137,15 +137,15 @@ pub(crate) fn reply_in_pieces(kind: u16, body: &Bytes) -> Pieces {
 }
 
 /// Appends a frame with a number at the end of its head.
-fn numbered(out: &mut BytesMut, kind: u16, head: &[u8], number: u64, carried: &[u8]) {
+fn numbered(out: &mut BytesMut, kind: u16, head: &[u8], number: u64, payload: &[u8]) {
     let head_len = head.len() + size_of::<u64>();
-    out.reserve(HEADER_LEN + 1 + head_len + carried.len());
-    out.extend_from_slice(&envelope::header(kind, 1 + head_len + carried.len()));
+    out.reserve(HEADER_LEN + 1 + head_len + payload.len());
+    out.extend_from_slice(&envelope::header(kind, 1 + head_len + payload.len()));
     // A head has a few bytes.
     out.put_u8(head_len as u8);
     out.extend_from_slice(head);
     out.put_u64_le(number);
-    out.extend_from_slice(carried);
+    out.extend_from_slice(payload);
 }
 
 pub(crate) fn requests() -> Bytes {
@@ -167,7 +167,14 @@ pub(crate) fn stamp(out: &mut BytesMut, stamp: u64) {
 }
 
 /// Appends a request for a lane.
-pub(crate) fn ask(out: &mut BytesMut, number: u64, channel: Channel, deadline_ms: u32, headers: &Headers, body: &[u8]) {
+pub(crate) fn lane_request(
+    out: &mut BytesMut,
+    number: u64,
+    channel: Channel,
+    deadline_ms: u32,
+    headers: &Headers,
+    body: &[u8],
+) {
     let mut head = [0; 16];
     head[..2].copy_from_slice(&channel.0.to_le_bytes());
     head[2..6].copy_from_slice(&deadline_ms.to_le_bytes());
@@ -183,26 +190,26 @@ pub(crate) fn ask(out: &mut BytesMut, number: u64, channel: Channel, deadline_ms
     out.extend_from_slice(body);
 }
 
-pub(crate) fn give_up(out: &mut BytesMut, number: u64) {
+pub(crate) fn cancel_request(out: &mut BytesMut, number: u64) {
     numbered(out, KIND_GIVEN_UP, &[], number, &[]);
 }
 
 /// Appends a reply for a lane.
-pub(crate) fn answer(out: &mut BytesMut, number: u64, body: &[u8]) {
+pub(crate) fn lane_reply(out: &mut BytesMut, number: u64, body: &[u8]) {
     numbered(out, KIND_REPLY, &[], number, body);
 }
 
 /// Appends a refusal for a lane.
-pub(crate) fn no_answer(out: &mut BytesMut, number: u64, code: CloseCode, words: &str) {
-    numbered(out, KIND_REFUSAL, &code.0.to_le_bytes(), number, cut(words));
+pub(crate) fn lane_refusal(out: &mut BytesMut, number: u64, code: CloseCode, reason: &str) {
+    numbered(out, KIND_REFUSAL, &code.0.to_le_bytes(), number, truncate_reason(reason));
 }
 
 /// A mismatch goes as a refusal with a bit in the head: 0.2.0 would take its code for "maybe delivered".
 pub(crate) fn settled(settled: &[(u64, CloseCode)]) -> Bytes {
     let (mut pairs, mut mismatches) = (Vec::with_capacity(settled.len() * 12), 0_u64);
-    for (place, (number, code)) in (0..).zip(settled) {
+    for (index, (number, code)) in (0..).zip(settled) {
         let is_mismatch = *code == CloseCode::MISMATCH;
-        mismatches |= u64::from(is_mismatch).unbounded_shl(place);
+        mismatches |= u64::from(is_mismatch).unbounded_shl(index);
         pairs.extend_from_slice(&number.to_le_bytes());
         pairs.extend_from_slice(&if is_mismatch { CloseCode::REFUSED } else { *code }.0.to_le_bytes());
     }
@@ -215,13 +222,13 @@ pub(crate) fn go_away() -> Bytes {
 }
 
 /// The bytes of a text, cut to the whole characters that fit.
-fn cut(words: &str) -> &[u8] {
-    let fitting = words.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= REASON_MAX);
-    &words.as_bytes()[..fitting.last().unwrap_or(0)]
+fn truncate_reason(reason: &str) -> &[u8] {
+    let fitting = reason.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= REASON_MAX);
+    &reason.as_bytes()[..fitting.last().unwrap_or(0)]
 }
 
-pub(crate) fn refusal(code: CloseCode, words: &str) -> Bytes {
-    framed(KIND_REFUSAL, &[&code.0.to_le_bytes()], cut(words))
+pub(crate) fn refusal(code: CloseCode, reason: &str) -> Bytes {
+    framed(KIND_REFUSAL, &[&code.0.to_le_bytes()], truncate_reason(reason))
 }
 
 const fn malformed(what: &'static str, reason: String) -> FrameError {
@@ -234,7 +241,7 @@ fn short(what: &'static str, len: usize) -> FrameError {
 
 /// Splits a frame's body into the first `KNOWN` bytes of the head, which are the known fields, and the contents.
 fn split<const KNOWN: usize>(what: &'static str, body: Bytes) -> Result<([u8; KNOWN], Bytes), FrameError> {
-    split_head(what, body).map(|(known, _later, carried)| (known, carried))
+    split_head(what, body).map(|(known, _later, payload)| (known, payload))
 }
 
 /// The same, with the rest of the head between them.
@@ -247,23 +254,23 @@ fn split_head<const KNOWN: usize>(
     if len < 1 + head_len || head_len < KNOWN {
         return Err(short(what, len));
     }
-    let carried = body.split_off(1 + head_len);
+    let payload = body.split_off(1 + head_len);
     body.advance(1);
     let mut known = [0; KNOWN];
     body.copy_to_slice(&mut known);
-    Ok((known, body, carried))
+    Ok((known, body, payload))
 }
 
 /// Takes the headers off the front of a frame's contents; the first release had none.
-fn take_headers(what: &'static str, later: &mut Bytes, carried: &mut Bytes) -> Result<Headers, FrameError> {
+fn take_headers(what: &'static str, later: &mut Bytes, payload: &mut Bytes) -> Result<Headers, FrameError> {
     let len = later.try_get_u16_le().map_or(0, usize::from);
     if len == 0 {
         return Ok(Headers::new());
     }
-    if len > carried.len() {
-        return Err(malformed(what, format!("{len} bytes of headers were announced, but {} arrived", carried.len())));
+    if len > payload.len() {
+        return Err(malformed(what, format!("{len} bytes of headers were announced, but {} arrived", payload.len())));
     }
-    Headers::from_bytes(carried.split_to(len)).ok_or_else(|| malformed(what, "its headers are malformed".into()))
+    Headers::from_bytes(payload.split_to(len)).ok_or_else(|| malformed(what, "its headers are malformed".into()))
 }
 
 /// The priority and the series of a lane; `None` if the priority is unknown here.
@@ -279,49 +286,49 @@ pub(crate) fn read_number(body: Bytes) -> Result<u64, FrameError> {
 
 /// The index of a stream among those of a large transfer.
 pub(crate) fn read_stripe(body: Bytes) -> Result<usize, FrameError> {
-    split("a part of a large transfer", body).map(|([place], _)| usize::from(place))
+    split("a part of a large transfer", body).map(|([index], _)| usize::from(index))
 }
 
 /// The channel, headers and body of a message.
 pub(crate) fn read_message(body: Bytes) -> Result<(Channel, Headers, Bytes), FrameError> {
-    let (channel, mut later, mut carried) = split_head("a message", body)?;
-    let headers = take_headers("a message", &mut later, &mut carried)?;
-    Ok((Channel(u16::from_le_bytes(channel)), headers, carried))
+    let (channel, mut later, mut payload) = split_head("a message", body)?;
+    let headers = take_headers("a message", &mut later, &mut payload)?;
+    Ok((Channel(u16::from_le_bytes(channel)), headers, payload))
 }
 
-pub(crate) fn read_stream(body: Bytes) -> Result<Opened, FrameError> {
-    let (channel, mut later, mut carried) = split_head("a stream", body)?;
-    let headers = take_headers("a stream", &mut later, &mut carried)?;
+pub(crate) fn read_stream(body: Bytes) -> Result<StreamHeader, FrameError> {
+    let (channel, mut later, mut payload) = split_head("a stream", body)?;
+    let headers = take_headers("a stream", &mut later, &mut payload)?;
     let [deadline_ms, open] = [(); 2].map(|()| later.try_get_u32_le().unwrap_or(0));
-    Ok(Opened { channel: Channel(u16::from_le_bytes(channel)), headers, deadline_ms, open })
+    Ok(StreamHeader { channel: Channel(u16::from_le_bytes(channel)), headers, deadline_ms, open })
 }
 
 /// The contents of a request.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct RequestFrame {
     pub(crate) channel: Channel,
     pub(crate) deadline_ms: u32,
     pub(crate) headers: Headers,
     pub(crate) body: Bytes,
 }
 
-pub(crate) fn read_request(body: Bytes) -> Result<Asked, FrameError> {
+pub(crate) fn read_request(body: Bytes) -> Result<RequestFrame, FrameError> {
     let ([c0, c1, d0, d1, d2, d3], mut later, mut body) = split_head("a request", body)?;
     let headers = take_headers("a request", &mut later, &mut body)?;
     let (channel, deadline_ms) = (u16::from_le_bytes([c0, c1]), u32::from_le_bytes([d0, d1, d2, d3]));
-    Ok(Asked { channel: Channel(channel), deadline_ms, headers, body })
+    Ok(RequestFrame { channel: Channel(channel), deadline_ms, headers, body })
 }
 
 /// A request on a lane, and its number.
-pub(crate) fn read_ask(body: Bytes) -> Result<(u64, Asked), FrameError> {
+pub(crate) fn read_lane_request(body: Bytes) -> Result<(u64, RequestFrame), FrameError> {
     let what = "a request on a lane";
     let ([c0, c1, d0, d1, d2, d3, number @ ..], mut later, mut body) = split_head::<14>(what, body)?;
     let headers = take_headers(what, &mut later, &mut body)?;
     let (channel, deadline_ms) = (u16::from_le_bytes([c0, c1]), u32::from_le_bytes([d0, d1, d2, d3]));
-    Ok((u64::from_le_bytes(number), Asked { channel: Channel(channel), deadline_ms, headers, body }))
+    Ok((u64::from_le_bytes(number), RequestFrame { channel: Channel(channel), deadline_ms, headers, body }))
 }
 
-pub(crate) fn read_given_up(body: Bytes) -> Result<u64, FrameError> {
+pub(crate) fn read_cancellation(body: Bytes) -> Result<u64, FrameError> {
     split("a request cancellation", body).map(|(number, _)| u64::from_le_bytes(number))
 }
 
@@ -334,7 +341,7 @@ pub(crate) fn number_of_answer(kind: u16, body: &[u8]) -> Result<u64, FrameError
 }
 
 pub(crate) fn read_reply(body: Bytes) -> Result<Bytes, FrameError> {
-    split::<0>("a reply", body).map(|(_, carried)| carried)
+    split::<0>("a reply", body).map(|(_, payload)| payload)
 }
 
 pub(crate) fn read_settled(body: Bytes) -> Result<Vec<(u64, CloseCode)>, FrameError> {
@@ -355,8 +362,8 @@ pub(crate) fn read_settled(body: Bytes) -> Result<Vec<(u64, CloseCode)>, FrameEr
 }
 
 pub(crate) fn read_refusal(body: Bytes) -> Result<(CloseCode, String), FrameError> {
-    let (code, words) = split("a refusal", body)?;
-    Ok((CloseCode(u32::from_le_bytes(code)), String::from_utf8_lossy(&words).into_owned()))
+    let (code, reason) = split("a refusal", body)?;
+    Ok((CloseCode(u32::from_le_bytes(code)), String::from_utf8_lossy(&reason).into_owned()))
 }
 
 #[cfg(test)]

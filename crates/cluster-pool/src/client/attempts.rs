@@ -6,11 +6,10 @@ use std::sync::atomic::Ordering;
 
 use cluster_failure::Backoff;
 use cluster_types::Instant;
-use tokio::time::Instant as Moment;
 
 use super::Inner;
 use super::connection::ManagedConnection;
-use super::driver::passing;
+use super::driver::sleep_until_some;
 use super::error::{ClientError, RetryError};
 use super::health::CallOutcome;
 use super::retry::{MaybeUnsent, Retry};
@@ -22,7 +21,7 @@ const TRIED_MAX: usize = 64;
 pub(super) struct Attempts<'a> {
     client: &'a Inner,
     retry: Retry,
-    deadline: Option<Moment>,
+    deadline: Option<tokio::time::Instant>,
     delays: Backoff,
     count: u32,
     tried: Vec<HostId>,
@@ -60,26 +59,26 @@ impl<'a> Attempts<'a> {
         &mut self,
         connection: ManagedConnection,
         operation: &mut impl FnMut(Arc<ManagedConnection>) -> D,
-    ) -> Result<ControlFlow<T, Moment>, RetryError<E>> {
+    ) -> Result<ControlFlow<T, tokio::time::Instant>, RetryError<E>> {
         let attempts = self.count;
         let host = connection.host;
         let connection = Arc::new(connection);
-        let judged = connection.judge_as_one();
+        let tracked = connection.begin_operation();
         let result = tokio::select! {
             biased;
             result = operation(Arc::clone(&connection)) => result,
-            () = passing(self.deadline) => return Err(RetryError::Deadline { attempts }),
-            () = self.moving_from(&connection) => return Ok(ControlFlow::Continue(Moment::now())),
+            () = sleep_until_some(self.deadline) => return Err(RetryError::Deadline { attempts }),
+            () = self.moving_from(&connection) => return Ok(ControlFlow::Continue(tokio::time::Instant::now())),
         };
         let source = match result {
             Ok(done) => {
-                judged.finish(CallOutcome::Succeeded);
+                tracked.finish(CallOutcome::Succeeded);
                 return Ok(ControlFlow::Break(done));
             }
             Err(source) => source,
         };
         let is_callers_fault = source.is_callers_fault();
-        judged.finish(if is_callers_fault { CallOutcome::Inconclusive } else { CallOutcome::Failed });
+        tracked.finish(if is_callers_fault { CallOutcome::Inconclusive } else { CallOutcome::Failed });
         if self.tried.len() == TRIED_MAX {
             self.tried.clear();
         }
@@ -106,8 +105,8 @@ impl<'a> Attempts<'a> {
         self.count <= self.client.config.max_retries
     }
 
-    fn next_retry(&mut self) -> Option<Moment> {
-        let at = Moment::now() + self.delays.note_failure(Instant::ORIGIN);
+    fn next_retry(&mut self) -> Option<tokio::time::Instant> {
+        let at = tokio::time::Instant::now() + self.delays.note_failure(Instant::ORIGIN);
         (self.has_retry() && self.deadline.is_none_or(|deadline| at < deadline)).then_some(at)
     }
 

@@ -57,7 +57,7 @@ pub(super) struct Rules {
     pub(super) avoid: Duration,
     pub(super) resolve_interval: Duration,
     pub(super) idle_timeout: Duration,
-    pub(super) places: usize,
+    pub(super) connections_max: usize,
     pub(super) max_retries: u32,
     planted: Option<Loss>,
 }
@@ -125,7 +125,7 @@ impl ConnectionConfig {
             resolve_interval: self.resolve_interval,
             idle_timeout: self.pool.idle_timeout,
             // Without a place, a dial must still be begun, so that it fails.
-            places: self.pool.max_total.max(1),
+            connections_max: self.pool.max_total.max(1),
             max_retries: self.max_retries,
             planted: Loss::OF_CLIENTS.iter().copied().find(|loss| self.pool.has_loss(*loss)),
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_transport::transport::CloseCode;
 use cluster_types::NodeId;
-use tokio::time::Instant as Moment;
+use tokio::time::Instant;
 
 use super::driver::Driver;
 use super::health::{CallOutcome, CallStart};
@@ -17,7 +17,7 @@ use crate::flow::read_budget::MESSAGE_LEN_MAX;
 use crate::link::LinkStream;
 use crate::message::{Channel, Headers, Request};
 use crate::peer::requests::exchange;
-use crate::peer::requests::streams::Wanted;
+use crate::peer::requests::streams::StreamRequest;
 use crate::peer::{PeerConfigError, PeerError, Reply};
 use crate::pool::Lease;
 use crate::sync::deadline::after;
@@ -90,7 +90,7 @@ impl ManagedConnection {
             let reason = "a client's requests have no order: leave the key out, and await each reply";
             return Err(PeerConfigError { field: "order_key", value: "set".to_owned(), reason }.into());
         }
-        let deadline = after(Moment::now(), request.timeout);
+        let deadline = after(Instant::now(), request.timeout);
         let is_alone = self.operation().is_none();
         let tracked = is_alone.then(|| self.track());
         let reply = exchange::exchange(&self.lease, &request, deadline, MESSAGE_LEN_MAX).await;
@@ -109,7 +109,7 @@ impl ManagedConnection {
     }
 
     /// Until the result is dropped, all that happens on this connection counts as one call.
-    pub(super) fn judge_as_one(&self) -> Operation<'_> {
+    pub(super) fn begin_operation(&self) -> Operation<'_> {
         *self.operation() = Some(CallOutcome::Succeeded);
         Operation { connection: self, tracked: self.track() }
     }
@@ -137,10 +137,10 @@ impl ManagedConnection {
         &self,
         channel: Channel,
         headers: Headers,
-        ends: Option<Moment>,
+        ends: Option<Instant>,
         timeout: Duration,
     ) -> Result<LinkStream, PeerError> {
-        Wanted::new(channel, headers, ends, timeout).open(&self.lease).await
+        StreamRequest::new(channel, headers, ends, timeout).open(&self.lease).await
     }
 }
 

@@ -9,7 +9,6 @@ use cluster_transport::transport::LinkClass;
 use cluster_types::{Instant, NodeId, Seed};
 use futures_util::future::join_all;
 use tokio::sync::Notify;
-use tokio::time::Instant as Moment;
 use tokio_util::sync::CancellationToken;
 
 use super::config::ConnectionConfig;
@@ -27,7 +26,7 @@ const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Driver {
     /// Locked for one event or decision.
     table: Mutex<HostTable>,
-    origin: Moment,
+    origin: tokio::time::Instant,
     names: Vec<String>,
     pool: WeakPool,
     resolver: Arc<dyn Resolver>,
@@ -61,7 +60,7 @@ impl Driver {
         let found = look_up(&*resolver, &config.hosts).await?;
         Ok(Arc::new(Self {
             table: Mutex::new(HostTable::new(Instant::ORIGIN, config.rules(), seed, found)),
-            origin: Moment::now(),
+            origin: tokio::time::Instant::now(),
             names: config.hosts.clone(),
             pool: pool.downgrade(),
             resolver,
@@ -137,7 +136,7 @@ impl Driver {
                         biased;
                         () = self.closed.cancelled() => break,
                         () = changed => {}
-                        () = passing(until.map(|until| self.origin + until.since(Instant::ORIGIN))) => {}
+                        () = sleep_until_some(until.map(|until| self.origin + until.since(Instant::ORIGIN))) => {}
                     }
                 }
                 Choice::AllFailed => {
@@ -207,7 +206,7 @@ impl Driver {
 }
 
 /// Returns at that time, if there is one.
-pub(super) async fn passing(time: Option<Moment>) {
+pub(super) async fn sleep_until_some(time: Option<tokio::time::Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time).await,
         None => std::future::pending().await,

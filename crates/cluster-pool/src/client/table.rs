@@ -116,8 +116,8 @@ impl HostTable {
 
     pub(super) fn handle_outcome(&mut self, now: Instant, id: HostId, start: CallStart, outcome: CallOutcome) {
         let has_succeeded = outcome == CallOutcome::Succeeded;
-        let is_sound = |host: &Host| host.link == LinkState::Connected && host.reason().is_none();
-        let had_sound_host = self.hosts.iter().any(is_sound);
+        let is_healthy = |host: &Host| host.link == LinkState::Connected && host.reason().is_none();
+        let had_healthy_host = self.hosts.iter().any(is_healthy);
         let has_recovered = self.change(now, id, |host, rules| {
             let had_failed = host.health.failures() > 0;
             host.calls -= 1;
@@ -128,7 +128,7 @@ impl HostTable {
             had_failed && host.health.failures() == 0
         });
         // After a fault of all hosts, the first to recover would otherwise get all the load, and fail again.
-        if has_recovered == Some(true) && !had_sound_host && !self.rules.has(Loss::ClientLoadsOneHost) {
+        if has_recovered == Some(true) && !had_healthy_host && !self.rules.has(Loss::ClientLoadsOneHost) {
             self.hosts.iter_mut().for_each(|host| host.health.allow_trial(now));
         }
     }
@@ -154,7 +154,7 @@ impl HostTable {
     fn change<T>(&mut self, now: Instant, id: HostId, change: impl FnOnce(&mut Host, &Rules) -> T) -> Option<T> {
         let host = self.hosts.iter_mut().find(|host| host.id == id)?;
         let result = change(host, &self.rules);
-        self.outputs.extend(news_of(host, now));
+        self.outputs.extend(change_to_log(host, now));
         Some(result)
     }
 
@@ -162,13 +162,13 @@ impl HostTable {
     fn choose_subset(&mut self) {
         let mut ranked = Vec::from_iter(&mut self.hosts);
         ranked.sort_by_key(|host| (host.is_unreachable(), host.listing != Listing::Listed, host.subset_rank));
-        for (place, host) in ranked.into_iter().enumerate() {
-            host.is_in_subset = place < self.rules.places;
+        for (rank, host) in ranked.into_iter().enumerate() {
+            host.is_in_subset = rank < self.rules.connections_max;
         }
     }
 }
 
-fn news_of(host: &mut Host, now: Instant) -> Option<Output> {
+fn change_to_log(host: &mut Host, now: Instant) -> Option<Output> {
     let reason = host.reason();
     (std::mem::replace(&mut host.logged, reason) != reason).then(|| Output::Changed(Box::new(host.report(now))))
 }

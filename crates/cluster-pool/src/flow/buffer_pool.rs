@@ -8,33 +8,33 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use bytes::{Bytes, BytesMut};
 
 /// A sender's default share of the receiver's memory.
-const KEPT_MAX: usize = 32 << 20;
+const FREE_BYTES_MAX: usize = 32 << 20;
 
-/// A link's way to its [`Spares`]. It does not keep them: they go with the last request.
+/// A link's way to its [`BufferPool`]. It does not keep them: they go with the last request.
 #[derive(Debug, Default)]
-pub(crate) struct SparesSlot(Mutex<Weak<Spares>>);
+pub(crate) struct WeakBufferPool(Mutex<Weak<BufferPool>>);
 
-impl SparesSlot {
-    pub(crate) fn get(&self) -> Arc<Spares> {
+impl WeakBufferPool {
+    pub(crate) fn get(&self) -> Arc<BufferPool> {
         let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         slot.upgrade().unwrap_or_else(|| {
-            let spares = Arc::default();
-            *slot = Arc::downgrade(&spares);
-            spares
+            let buffers = Arc::default();
+            *slot = Arc::downgrade(&buffers);
+            buffers
         })
     }
 }
 
 /// Empty buffers, the latest last.
 #[derive(Debug, Default)]
-pub(crate) struct Spares(Mutex<VecDeque<BytesMut>>);
+pub(crate) struct BufferPool(Mutex<VecDeque<BytesMut>>);
 
-impl Spares {
+impl BufferPool {
     /// A buffer for `len` bytes, and at most a quarter more: limits count a body by its length.
     pub(crate) fn take(&self, len: usize) -> Option<BytesMut> {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let fitting = kept.iter().rposition(|buffer| (len..=len + len / 4).contains(&buffer.capacity()))?;
-        kept.remove(fitting)
+        let mut free = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let fitting = free.iter().rposition(|buffer| (len..=len + len / 4).contains(&buffer.capacity()))?;
+        free.remove(fitting)
     }
 
     /// The bytes of a buffer that comes back here, unless no other request could use it.
@@ -42,13 +42,13 @@ impl Spares {
         if Arc::strong_count(self) == 1 {
             return buffer.freeze();
         }
-        Bytes::from_owner(Lent { buffer, spares: Arc::downgrade(self) })
+        Bytes::from_owner(Lent { buffer, buffers: Arc::downgrade(self) })
     }
 }
 
 struct Lent {
     buffer: BytesMut,
-    spares: Weak<Spares>,
+    buffers: Weak<BufferPool>,
 }
 
 impl AsRef<[u8]> for Lent {
@@ -59,12 +59,12 @@ impl AsRef<[u8]> for Lent {
 
 impl Drop for Lent {
     fn drop(&mut self) {
-        let Some(spares) = self.spares.upgrade() else { return };
+        let Some(buffers) = self.buffers.upgrade() else { return };
         self.buffer.clear();
-        let mut kept = spares.0.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.push_back(std::mem::take(&mut self.buffer));
-        while kept.iter().map(BytesMut::capacity).sum::<usize>() > KEPT_MAX {
-            kept.pop_front();
+        let mut free = buffers.0.lock().unwrap_or_else(PoisonError::into_inner);
+        free.push_back(std::mem::take(&mut self.buffer));
+        while free.iter().map(BytesMut::capacity).sum::<usize>() > FREE_BYTES_MAX {
+            free.pop_front();
         }
     }
 }
@@ -76,29 +76,29 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    async fn read(slot: &SparesSlot, body: &[u8]) -> Bytes {
+    async fn read(slot: &WeakBufferPool, body: &[u8]) -> Bytes {
         let wire = frame_of(1, &[body]);
         FrameBuffer::reusing(slot.get()).next(&mut &wire[..], MIB, None).await.unwrap().unwrap().1
     }
 
     #[tokio::test]
     async fn a_long_frame_is_read_into_the_buffer_of_a_dropped_one_and_shows_nothing_of_it() {
-        let slot = SparesSlot::default();
+        let slot = WeakBufferPool::default();
         let other_request = slot.get();
-        let kept = || other_request.0.lock().unwrap().len();
+        let free = || other_request.0.lock().unwrap().len();
         drop(read(&slot, &vec![1; MIB]).await);
-        assert_eq!(kept(), 1);
+        assert_eq!(free(), 1);
         let _too_short = read(&slot, &vec![2; MIB / 2]).await;
-        assert_eq!(kept(), 1);
+        assert_eq!(free(), 1);
         let body = vec![3; MIB - 1_000];
         let second = read(&slot, &body).await;
         assert!(second == body);
-        assert_eq!(kept(), 0);
+        assert_eq!(free(), 0);
     }
 
     #[test]
     fn spares_are_bounded_and_go_with_the_last_request() {
-        let slot = SparesSlot::default();
+        let slot = WeakBufferPool::default();
         let requests = [slot.get(), slot.get()];
         let lend = || requests[0].lend(BytesMut::with_capacity(MIB));
         (0..40).for_each(|_| drop(lend()));

@@ -11,48 +11,48 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use crate::message::LANES;
 
 #[derive(Debug)]
-pub(crate) struct Turns {
+pub(crate) struct HandlerLock {
     free: Arc<Semaphore>,
     /// By lane: the lender, and the number of the last message that may borrow from it. Locked for one look or change.
-    loans: Mutex<[(Weak<Turn>, u64); LANES]>,
+    loans: Mutex<[(Weak<HandlerGuard>, u64); LANES]>,
     lent: Notify,
 }
 
 /// It ends when its handler and those that have borrowed it have ended.
 #[derive(Debug)]
-pub(crate) struct Turn {
+pub(crate) struct HandlerGuard {
     _permit: OwnedSemaphorePermit,
     _lender: Option<Arc<Self>>,
     /// What its borrowers wait for.
     free: Arc<Semaphore>,
 }
 
-impl Turn {
+impl HandlerGuard {
     async fn after(free: &Arc<Semaphore>, lender: Option<Arc<Self>>) -> Arc<Self> {
         let permit = Arc::clone(free).acquire_owned().await.expect("nobody closes it");
         Arc::new(Self { _permit: permit, _lender: lender, free: Arc::new(Semaphore::new(1)) })
     }
 }
 
-impl Turns {
+impl HandlerLock {
     pub(crate) fn new() -> Self {
         Self { free: Arc::new(Semaphore::new(1)), loans: Mutex::default(), lent: Notify::new() }
     }
 
-    fn loans(&self) -> MutexGuard<'_, [(Weak<Turn>, u64); LANES]> {
+    fn loans(&self) -> MutexGuard<'_, [(Weak<HandlerGuard>, u64); LANES]> {
         self.loans.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// For the first message of a lane.
-    pub(crate) async fn take(&self, lane: usize, number: u64) -> Arc<Turn> {
+    pub(crate) async fn take(&self, lane: usize, number: u64) -> Arc<HandlerGuard> {
         tokio::select! {
             biased;
-            turn = Turn::after(&self.free, None) => turn,
-            turn = self.borrow(lane, number) => turn,
+            guard = HandlerGuard::after(&self.free, None) => guard,
+            guard = self.borrow(lane, number) => guard,
         }
     }
 
-    async fn borrow(&self, lane: usize, number: u64) -> Arc<Turn> {
+    async fn borrow(&self, lane: usize, number: u64) -> Arc<HandlerGuard> {
         loop {
             let lent = self.lent.notified();
             let (lender, last) = self.loans()[lane].clone();
@@ -64,7 +64,7 @@ impl Turns {
             tokio::select! {
                 biased;
                 () = lent => {}
-                turn = Turn::after(&free, Some(lender)) => return turn,
+                guard = HandlerGuard::after(&free, Some(lender)) => return guard,
             }
         }
     }
@@ -72,27 +72,27 @@ impl Turns {
 
 /// A handler's means to let one message run. Dropping it ends the loan for those that have not begun.
 pub(crate) struct Loan {
-    pub(crate) turns: Arc<Turns>,
+    pub(crate) handler_lock: Arc<HandlerLock>,
     pub(crate) lane: usize,
     pub(crate) number: u64,
 }
 
 impl Loan {
-    pub(crate) fn grant(&self, turn: Weak<Turn>) {
-        let loan = &mut self.turns.loans()[self.lane];
+    pub(crate) fn grant(&self, guard: Weak<HandlerGuard>) {
+        let loan = &mut self.handler_lock.loans()[self.lane];
         if loan.1 < self.number || loan.0.strong_count() == 0 {
-            *loan = (turn, self.number);
-            self.turns.lent.notify_waiters();
+            *loan = (guard, self.number);
+            self.handler_lock.lent.notify_waiters();
         }
     }
 }
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        let loan = &mut self.turns.loans()[self.lane];
+        let loan = &mut self.handler_lock.loans()[self.lane];
         if loan.1 == self.number {
             *loan = Default::default();
-            self.turns.lent.notify_waiters();
+            self.handler_lock.lent.notify_waiters();
         }
     }
 }

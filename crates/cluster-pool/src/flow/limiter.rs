@@ -36,8 +36,8 @@ struct Waiters {
 
 impl Waiters {
     fn take_due_before(&mut self, at: Instant) -> BTreeMap<(Instant, u64), oneshot::Sender<()>> {
-        let patient = self.by_deadline.split_off(&(at, 0));
-        std::mem::replace(&mut self.by_deadline, patient)
+        let later = self.by_deadline.split_off(&(at, 0));
+        std::mem::replace(&mut self.by_deadline, later)
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) const ITEM_OVERHEAD: usize = 1024;
 const SENDER_BYTES: usize = 32 * 1024 * 1024;
 
 /// Shorter messages are read as they come.
-pub(crate) const SHORT: usize = 4 * 1024;
+pub(crate) const SHORT_LEN_MAX: usize = 4 * 1024;
 
 /// The unit in which room is counted, in bytes.
 const UNIT: usize = 1024;
@@ -131,14 +131,14 @@ pub(crate) enum Share {
 #[derive(Debug)]
 pub(crate) struct ReadBudget {
     pub(crate) limits: ReadLimits,
-    all: Arc<Common>,
+    all: Arc<SharedMemory>,
     /// By certificate identity. Entries of senders that have gone are removed when there are many.
     senders: DashMap<(String, Share), Weak<Account>>,
 }
 
 /// What all senders draw on.
 #[derive(Debug)]
-struct Common {
+struct SharedMemory {
     units_max: u32,
     free: AtomicU32,
     freed: Notify,
@@ -146,7 +146,7 @@ struct Common {
     overdraft: Arc<Semaphore>,
 }
 
-impl Common {
+impl SharedMemory {
     /// Waits until so many units are free, besides those that the sender must leave to others.
     async fn take(&self, units: u32, sender: &Account) {
         // Ahead of the line, so that freed memory completes one frame, and is not spread over all that are half read.
@@ -154,7 +154,7 @@ impl Common {
             return;
         }
         cluster_sites::reachable!(crate::sites::LONG_WAITS_FOR_ROOM);
-        let _first = sender.line.acquire().await;
+        let _first = sender.wait_queue.acquire().await;
         loop {
             let freed = self.freed.notified();
             if self.try_take(units, sender) {
@@ -182,7 +182,7 @@ struct Account {
     /// Its units of the memory of all senders.
     arrived: AtomicU32,
     /// Held by the one of its frames that is woken when such units are freed.
-    line: Semaphore,
+    wait_queue: Semaphore,
 }
 
 /// With more shares than this, those that hold nothing are removed.
@@ -199,7 +199,8 @@ impl ReadBudget {
         limits.message_len_max = limits.message_len_max.min(MESSAGE_LEN_LIMIT);
         let units_max = units(limits.bytes_max);
         let overdraft = Arc::new(Semaphore::new(1));
-        let all = Arc::new(Common { units_max, free: AtomicU32::new(units_max), freed: Notify::new(), overdraft });
+        let all =
+            Arc::new(SharedMemory { units_max, free: AtomicU32::new(units_max), freed: Notify::new(), overdraft });
         Self { limits, all, senders: DashMap::default() }
     }
 
@@ -209,8 +210,8 @@ impl ReadBudget {
     }
 
     /// The room of one sender.
-    pub(crate) const fn of<'a>(&'a self, sender: &'a dyn Sender, share: Share) -> Room<'a> {
-        Room { budget: self, sender, share, waits: None }
+    pub(crate) const fn of<'a>(&'a self, sender: &'a dyn Sender, share: Share) -> SenderBudget<'a> {
+        SenderBudget { budget: self, sender, share, waits: None }
     }
 
     fn share_of(&self, sender: String, share: Share, bytes_max: usize) -> Arc<Account> {
@@ -220,7 +221,7 @@ impl ReadBudget {
         let mut entry = self.senders.entry((sender, share)).or_default();
         entry.upgrade().unwrap_or_else(|| {
             let announced = Arc::new(Semaphore::new(units(bytes_max) as usize));
-            let share = Arc::new(Account { announced, arrived: AtomicU32::new(0), line: Semaphore::new(1) });
+            let share = Arc::new(Account { announced, arrived: AtomicU32::new(0), wait_queue: Semaphore::new(1) });
             *entry = Arc::downgrade(&share);
             share
         })
@@ -229,7 +230,7 @@ impl ReadBudget {
 
 /// Where the frames of one stream take their memory.
 #[derive(Clone, Copy)]
-pub(crate) struct Room<'a> {
+pub(crate) struct SenderBudget<'a> {
     budget: &'a ReadBudget,
     sender: &'a dyn Sender,
     share: Share,
@@ -237,7 +238,7 @@ pub(crate) struct Room<'a> {
     pub(crate) waits: Option<&'a Gauge>,
 }
 
-impl Room<'_> {
+impl SenderBudget<'_> {
     fn bytes_max(self) -> usize {
         let limits = &self.budget.limits;
         let is_default = !limits.is_sender_limit_set && limits.sender_bytes_max == SENDER_BYTES;
@@ -265,7 +266,7 @@ impl Room<'_> {
 /// Memory that is reserved for one frame until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    all: Arc<Common>,
+    all: Arc<SharedMemory>,
     sender: Arc<Account>,
     of_all: u32,
     overdraft: Option<OwnedSemaphorePermit>,

@@ -62,22 +62,22 @@ impl ReplyBacklog {
     }
 
     /// Counts a reply until the result is dropped.
-    pub(crate) fn add(&self, channel: Channel, len: usize) -> Unsent<'_> {
+    pub(crate) fn add(&self, channel: Channel, len: usize) -> UnsentReply<'_> {
         self.bytes.fetch_add(len, Ordering::AcqRel);
         self.channels().entry(channel).or_default().weight += weight_of(len);
-        Unsent { all: self, channel, len }
+        UnsentReply { all: self, channel, len }
     }
 }
 
 /// A reply that its requester does not have yet.
 #[derive(Debug)]
-pub(crate) struct Unsent<'a> {
+pub(crate) struct UnsentReply<'a> {
     all: &'a ReplyBacklog,
     channel: Channel,
     len: usize,
 }
 
-impl Drop for Unsent<'_> {
+impl Drop for UnsentReply<'_> {
     fn drop(&mut self) {
         self.all.bytes.fetch_sub(self.len, Ordering::AcqRel);
         let mut channels = self.all.channels();

@@ -137,14 +137,14 @@ impl Stalls {
     }
 
     /// Lists messages that have not moved since that time, until the result is dropped.
-    pub(crate) fn hold(&self, kind: StallKind, node: &NodeId, channel: Channel, since: Instant) -> Stalled<'_> {
+    pub(crate) fn hold(&self, kind: StallKind, node: &NodeId, channel: Channel, since: Instant) -> StallGuard<'_> {
         let subject = (kind, node.clone(), channel);
         log(self.change(|entries| {
             let entry = entries.entry(subject.clone()).or_insert(Entry::new(since));
             entry.guards += 1;
             entry.report(&subject)
         }));
-        Stalled { stalls: self, subject }
+        StallGuard { stalls: self, subject }
     }
 
     /// Notes a request that timed out or found no room. One that merely takes long, such as a long poll, is no stall.
@@ -181,12 +181,12 @@ fn log(stall: Option<Stall>) {
 
 /// Keeps a stall listed.
 #[derive(Debug)]
-pub(crate) struct Stalled<'a> {
+pub(crate) struct StallGuard<'a> {
     stalls: &'a Stalls,
     subject: Subject,
 }
 
-impl Drop for Stalled<'_> {
+impl Drop for StallGuard<'_> {
     fn drop(&mut self) {
         self.stalls.change(|entries| match entries.get_mut(&self.subject) {
             Some(entry) if entry.guards > 1 => entry.guards -= 1,

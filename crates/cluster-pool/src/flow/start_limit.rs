@@ -14,9 +14,9 @@ const PER_THREAD: usize = 8;
 
 /// The permits of one sender, for each channel that has a handler.
 #[derive(Debug, Default)]
-pub(crate) struct Starts(Mutex<BTreeMap<Channel, Arc<Semaphore>>>);
+pub(crate) struct StartLimit(Mutex<BTreeMap<Channel, Arc<Semaphore>>>);
 
-impl Starts {
+impl StartLimit {
     pub(crate) async fn acquire(&self, channel: Channel) -> OwnedSemaphorePermit {
         let new = || Arc::new(Semaphore::new(PER_THREAD * Handle::current().metrics().num_workers()));
         let permit =

@@ -13,10 +13,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use cluster_types::NodeId;
-use tokio::time::Instant as Moment;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::flow::handler_lock::Turn;
+use crate::flow::handler_lock::HandlerGuard;
 use crate::link::Link;
 use crate::message::{Channel, Headers, TRACE, TraceParent, spans};
 
@@ -53,13 +53,13 @@ struct Inner {
     from: Origin,
     channel: Channel,
     headers: Headers,
-    deadline: Option<Moment>,
+    deadline: Option<Instant>,
     /// Whether the calls that the handler makes may go on after the deadline.
     is_detached: AtomicBool,
     /// Whether it holds room in the node's queue to itself.
-    is_queued_here: AtomicBool,
+    is_self_queued: AtomicBool,
     /// Set if it keeps the other messages without a key in that queue waiting.
-    turn: OnceLock<Weak<Turn>>,
+    guard: OnceLock<Weak<HandlerGuard>>,
     owner: Owner,
     /// Locked for a single look.
     end: Mutex<End>,
@@ -76,7 +76,7 @@ impl Context {
         (node, from): (&NodeId, Origin),
         channel: Channel,
         headers: Headers,
-        deadline: Option<Moment>,
+        deadline: Option<Instant>,
         owner: &Owner,
     ) -> Self {
         let (node, owner, end) = (node.clone(), owner.clone(), Mutex::new(End::NotYet(None)));
@@ -89,8 +89,8 @@ impl Context {
             headers,
             deadline,
             is_detached,
-            is_queued_here: AtomicBool::new(false),
-            turn: OnceLock::new(),
+            is_self_queued: AtomicBool::new(false),
+            guard: OnceLock::new(),
             owner,
             end,
         }))
@@ -126,14 +126,14 @@ impl Context {
     /// When the caller stops waiting. `None` for a message, which has no waiting caller, and for a stream without a
     /// deadline.
     #[must_use]
-    pub fn deadline(&self) -> Option<Moment> {
+    pub fn deadline(&self) -> Option<Instant> {
         self.0.deadline
     }
 
     /// How much longer the caller waits.
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
-        self.0.deadline.map(|deadline| deadline.saturating_duration_since(Moment::now()))
+        self.0.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
     /// The trace it belongs to, from its `traceparent` header. `None` if there is no such header or it is invalid.
@@ -195,26 +195,26 @@ impl Context {
         self.0.is_detached.store(true, Ordering::Relaxed);
     }
 
-    fn inherited_deadline(&self) -> Option<Moment> {
+    fn inherited_deadline(&self) -> Option<Instant> {
         if self.0.is_detached.load(Ordering::Relaxed) { None } else { self.0.deadline }
     }
 
-    pub(crate) fn note_queued_here(&self) {
-        self.0.is_queued_here.store(true, Ordering::Relaxed);
+    pub(crate) fn note_self_queued(&self) {
+        self.0.is_self_queued.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_queued_here(&self) -> bool {
-        self.0.is_queued_here.load(Ordering::Relaxed)
+    pub(crate) fn is_self_queued(&self) -> bool {
+        self.0.is_self_queued.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn note_turn(&self, turn: &Arc<Turn>) {
-        self.0.turn.get_or_init(|| Arc::downgrade(turn));
+    pub(crate) fn note_lock(&self, guard: &Arc<HandlerGuard>) {
+        self.0.guard.get_or_init(|| Arc::downgrade(guard));
     }
 
     /// Marks the handler as begun, and as over when the result is dropped.
-    pub(crate) fn begin(&self, work: Work) -> Ending {
+    pub(crate) fn begin(&self, work: Work) -> HandlerScope {
         self.0.work.get_or_init(|| work);
-        Ending(self.clone())
+        HandlerScope(self.clone())
     }
 }
 
@@ -231,9 +231,9 @@ impl fmt::Debug for Context {
 }
 
 /// When this is dropped, the handler is no longer wanted.
-pub(crate) struct Ending(Context);
+pub(crate) struct HandlerScope(Context);
 
-impl Drop for Ending {
+impl Drop for HandlerScope {
     fn drop(&mut self) {
         let end = std::mem::replace(&mut *self.0.0.end.lock().unwrap_or_else(PoisonError::into_inner), End::Over);
         if let End::NotYet(Some(token)) = end {
@@ -243,41 +243,41 @@ impl Drop for Ending {
 }
 
 /// What the handler that runs here was given. A task that a handler has spawned cannot be told from any other.
-pub(crate) fn work_here() -> Option<Work> {
+pub(crate) fn current_work() -> Option<Work> {
     CURRENT.try_with(|context| context.0.work.get().copied()).ok().flatten()
 }
 
 /// The turn of the handler that runs here, if it has a message without a key from its own node.
-pub(crate) fn turn_here() -> Option<Weak<Turn>> {
-    CURRENT.try_with(|context| context.0.turn.get().cloned()).ok().flatten()
+pub(crate) fn current_lock() -> Option<Weak<HandlerGuard>> {
+    CURRENT.try_with(|context| context.0.guard.get().cloned()).ok().flatten()
 }
 
 /// The deadline of a request made here: no later than that of the request being handled.
-pub(crate) fn deadline_here(deadline: Moment) -> Moment {
-    end_here(Some(deadline)).unwrap_or(deadline)
+pub(crate) fn inherit_deadline(deadline: Instant) -> Instant {
+    inherit_optional_deadline(Some(deadline)).unwrap_or(deadline)
 }
 
 /// The deadline that a request gets if it is made here and now.
 #[doc(hidden)]
 #[must_use]
-pub fn deadline_after(now: Moment, timeout: Duration) -> Moment {
-    deadline_here(crate::sync::deadline::after(now, timeout))
+pub fn deadline_after(now: Instant, timeout: Duration) -> Instant {
+    inherit_deadline(crate::sync::deadline::after(now, timeout))
 }
 
-/// The same as [`deadline_here`] for a call that needs no deadline.
-pub(crate) fn end_here(deadline: Option<Moment>) -> Option<Moment> {
+/// The same as [`inherit_deadline`] for a call that needs no deadline.
+pub(crate) fn inherit_optional_deadline(deadline: Option<Instant>) -> Option<Instant> {
     let of_handler = CURRENT.try_with(Context::inherited_deadline).ok().flatten();
     deadline.into_iter().chain(of_handler).min()
 }
 
 /// Adds the current trace to the headers, unless they name one already: from the entered span, or else from the request
 /// being handled. If the headers have no room for it, the trace ends here.
-pub(crate) fn trace_here(headers: &mut Headers) {
+pub(crate) fn inherit_trace(headers: &mut Headers) {
     if headers.get(TRACE[0]).is_some() {
         return;
     }
     let of_handler = |context: &Context| Some((context.trace()?, spans::trace_state(context.headers())));
-    let (parent, state) = match (spans::place(), CURRENT.try_with(of_handler).ok().flatten()) {
+    let (parent, state) = match (spans::current(), CURRENT.try_with(of_handler).ok().flatten()) {
         // OpenTelemetry drops a state that it cannot parse; other vendors may still want it.
         (Some((span, own)), Some((request, state))) if own.is_empty() && span.trace_id == request.trace_id => {
             (span, state)

@@ -14,7 +14,7 @@ use crate::wire;
 
 /// How many outcomes other than a normal delivery are remembered. A sender repeats only what was in flight on one link,
 /// which is less.
-const ODD_MAX: usize = 1_024;
+const UNDELIVERED_MAX: usize = 1_024;
 
 /// Bytes of unreported reasons and replies, beyond which only the outcomes are kept.
 const DETAILS_MAX: usize = 32 << 20;
@@ -29,11 +29,11 @@ pub(crate) const fn is_long_detail(detail: &[u8]) -> bool {
 #[derive(Debug, Default)]
 struct State {
     /// The highest number accepted so far.
-    taken: u64,
+    highest: u64,
     /// The accepted messages that still wait for the application.
     waiting: BTreeSet<u64>,
     /// The outcomes of messages that were not delivered.
-    odd: BTreeMap<u64, CloseCode>,
+    undelivered: BTreeMap<u64, CloseCode>,
     /// Some outcomes up to this number have been forgotten.
     forgotten: u64,
     /// The outcomes to report.
@@ -55,12 +55,12 @@ impl State {
     }
 
     fn settle(&mut self, number: u64, code: CloseCode) {
-        self.taken = self.taken.max(number);
+        self.highest = self.highest.max(number);
         self.waiting.remove(&number);
         if code != CloseCode::DONE {
-            self.odd.insert(number, code);
-            if self.odd.len() > ODD_MAX
-                && let Some((number, _)) = self.odd.pop_first()
+            self.undelivered.insert(number, code);
+            if self.undelivered.len() > UNDELIVERED_MAX
+                && let Some((number, _)) = self.undelivered.pop_first()
             {
                 self.forgotten = self.forgotten.max(number);
             }
@@ -71,15 +71,15 @@ impl State {
 
 /// The messages accepted, and the outcomes to report.
 #[derive(Debug, Default)]
-pub(crate) struct Settling {
+pub(crate) struct DeliveryLog {
     /// Locked for a few lines at a time.
     state: Mutex<State>,
-    some: Notify,
+    changed: Notify,
     /// Notified when a lane has taken outcomes to report.
     reported: Notify,
 }
 
-impl Settling {
+impl DeliveryLog {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -88,17 +88,17 @@ impl Settling {
     /// as it is known.
     pub(crate) fn is_new(&self, number: u64) -> bool {
         let mut state = self.state();
-        if number > state.taken {
+        if number > state.highest {
             return true;
         }
         cluster_sites::reachable!(crate::sites::RECOGNISED);
         if !state.waiting.contains(&number) {
             // For the oldest messages, it is no longer known whether they were delivered.
             let otherwise = if number <= state.forgotten { CloseCode::FAILED } else { CloseCode::DONE };
-            let code = state.odd.get(&number).copied().unwrap_or(otherwise);
+            let code = state.undelivered.get(&number).copied().unwrap_or(otherwise);
             state.settled.push_back((number, code));
             drop(state);
-            self.some.notify_waiters();
+            self.changed.notify_waiters();
         }
         false
     }
@@ -110,7 +110,7 @@ impl Settling {
         state.is_abandoned = false;
         let lane = state.lanes;
         drop(state);
-        self.some.notify_waiters();
+        self.changed.notify_waiters();
         lane
     }
 
@@ -129,30 +129,30 @@ impl Settling {
 
     /// Accepts a message, which is now on its way to the application. If the guard is dropped before the message has
     /// [arrived](Entering::arrived), the application has not seen it, and the sender may repeat it.
-    pub(crate) fn enter(&self, number: u64) -> Entering<'_> {
+    pub(crate) fn enter(&self, number: u64) -> PendingDelivery<'_> {
         let mut state = self.state();
-        state.taken = number;
+        state.highest = number;
         state.waiting.insert(number);
-        Entering { settling: self, number, is_there: false }
+        PendingDelivery { deliveries: self, number, is_there: false }
     }
 
     /// Marks the start of a handler. If the guard is dropped before the handler has [ended](Handling::ended), it is
     /// unknown what the handler did.
     pub(crate) const fn handle(&self, number: u64) -> Handling<'_> {
-        Handling { settling: self, number, code: CloseCode::FAILED }
+        Handling { deliveries: self, number, code: CloseCode::FAILED }
     }
 
     /// Records the outcome of a message, which is then reported to its sender.
     pub(crate) fn settle(&self, number: u64, code: CloseCode) {
         self.state().settle(number, code);
-        self.some.notify_waiters();
+        self.changed.notify_waiters();
     }
 
     /// Waits until this lane has outcomes to report; `false` if another lane reports them now.
-    pub(crate) async fn some(&self, lane: u64) -> bool {
+    pub(crate) async fn has_outcomes(&self, lane: u64) -> bool {
         loop {
-            let mut some = std::pin::pin!(self.some.notified());
-            some.as_mut().enable();
+            let mut changed = std::pin::pin!(self.changed.notified());
+            changed.as_mut().enable();
             {
                 let state = self.state();
                 if state.lanes != lane {
@@ -162,7 +162,7 @@ impl Settling {
                     return true;
                 }
             }
-            some.await;
+            changed.await;
         }
     }
 
@@ -215,32 +215,32 @@ impl Settling {
 
     fn take(&self, max: usize) -> Vec<(u64, CloseCode)> {
         let settled = &mut self.state().settled;
-        let taken = settled.len().min(max);
-        settled.drain(..taken).collect()
+        let count = settled.len().min(max);
+        settled.drain(..count).collect()
     }
 }
 
 /// A message on its way to the application.
 #[derive(Debug)]
-pub(crate) struct Entering<'a> {
-    settling: &'a Settling,
+pub(crate) struct PendingDelivery<'a> {
+    deliveries: &'a DeliveryLog,
     number: u64,
     is_there: bool,
 }
 
-impl Entering<'_> {
+impl PendingDelivery<'_> {
     pub(crate) fn arrived(mut self) {
         self.is_there = true;
     }
 }
 
-impl Drop for Entering<'_> {
+impl Drop for PendingDelivery<'_> {
     fn drop(&mut self) {
         if !self.is_there {
-            let mut state = self.settling.state();
+            let mut state = self.deliveries.state();
             state.waiting.remove(&self.number);
-            if state.taken == self.number {
-                state.taken -= 1;
+            if state.highest == self.number {
+                state.highest -= 1;
             }
         }
     }
@@ -249,7 +249,7 @@ impl Drop for Entering<'_> {
 /// A message that is being handled.
 #[derive(Debug)]
 pub(crate) struct Handling<'a> {
-    settling: &'a Settling,
+    deliveries: &'a DeliveryLog,
     number: u64,
     code: CloseCode,
 }
@@ -273,7 +273,7 @@ impl Handling<'_> {
     pub(crate) fn ended(mut self, detail: Detail) {
         self.code = CloseCode::DONE;
         if let Some((code, detail)) = detail.as_deref() {
-            self.settling.explain(self.number, *code, detail);
+            self.deliveries.explain(self.number, *code, detail);
             self.code = *code;
         }
     }
@@ -281,7 +281,7 @@ impl Handling<'_> {
 
 impl Drop for Handling<'_> {
     fn drop(&mut self) {
-        self.settling.settle(self.number, self.code);
+        self.deliveries.settle(self.number, self.code);
     }
 }
 
@@ -291,37 +291,37 @@ mod tests {
 
     #[test]
     fn a_duplicate_message_is_recognised_and_its_outcome_is_resent_once_known() {
-        let settling = Settling::default();
-        assert!(settling.is_new(5), "numbers begin anywhere");
-        settling.settle(5, CloseCode::DONE);
-        settling.settle(6, CloseCode::FAILED);
-        settling.enter(7).arrived();
-        assert_eq!(settling.take(10), [(5, CloseCode::DONE), (6, CloseCode::FAILED)]);
+        let deliveries = DeliveryLog::default();
+        assert!(deliveries.is_new(5), "numbers begin anywhere");
+        deliveries.settle(5, CloseCode::DONE);
+        deliveries.settle(6, CloseCode::FAILED);
+        deliveries.enter(7).arrived();
+        assert_eq!(deliveries.take(10), [(5, CloseCode::DONE), (6, CloseCode::FAILED)]);
         // The link ends, and the messages are repeated.
-        assert_eq!([5, 6, 7, 8].map(|number| settling.is_new(number)), [false, false, false, true]);
+        assert_eq!([5, 6, 7, 8].map(|number| deliveries.is_new(number)), [false, false, false, true]);
         assert_eq!(
-            settling.take(10),
+            deliveries.take(10),
             [(5, CloseCode::DONE), (6, CloseCode::FAILED)],
             "the application has not taken it yet"
         );
-        settling.settle(7, CloseCode::DONE);
-        assert_eq!(settling.take(10), [(7, CloseCode::DONE)]);
+        deliveries.settle(7, CloseCode::DONE);
+        assert_eq!(deliveries.take(10), [(7, CloseCode::DONE)]);
         // There was no room for it, so its sender may try again.
-        drop(settling.enter(8));
-        assert!(settling.is_new(8));
+        drop(deliveries.enter(8));
+        assert!(deliveries.is_new(8));
         // Its handler ended with the runtime that it ran on.
-        drop(settling.handle(8));
-        assert!(!settling.is_new(8));
-        assert_eq!(settling.take(1), [(8, CloseCode::FAILED)]);
+        drop(deliveries.handle(8));
+        assert!(!deliveries.is_new(8));
+        assert_eq!(deliveries.take(1), [(8, CloseCode::FAILED)]);
     }
 
     #[tokio::test]
     async fn the_last_lane_tells() {
-        let settling = Settling::default();
-        let first = settling.begin_lane();
-        let (told, second) = tokio::join!(settling.some(first), async { settling.begin_lane() });
+        let deliveries = DeliveryLog::default();
+        let first = deliveries.begin_lane();
+        let (told, second) = tokio::join!(deliveries.has_outcomes(first), async { deliveries.begin_lane() });
         assert!(!told, "another one has begun");
-        let (told, ()) = tokio::join!(settling.some(second), async { settling.settle(1, CloseCode::DONE) });
-        assert!(told && !settling.some(first).await);
+        let (told, ()) = tokio::join!(deliveries.has_outcomes(second), async { deliveries.settle(1, CloseCode::DONE) });
+        assert!(told && !deliveries.has_outcomes(first).await);
     }
 }

@@ -12,7 +12,7 @@ use cluster_transport::transport::CloseCode;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::delivery_log::Settling;
+use super::delivery_log::DeliveryLog;
 use crate::flow::read_budget::Reservation;
 use crate::message::{Channel, PriorityRotation, Received};
 
@@ -40,19 +40,19 @@ enum Reader {
 
 /// A received message, with the record that reports its outcome to the sender.
 #[derive(Debug)]
-pub(crate) struct Arrived {
+pub(crate) struct InboxEntry {
     pub(crate) received: Received,
     pub(crate) number: u64,
-    pub(crate) settling: Arc<Settling>,
+    pub(crate) deliveries: Arc<DeliveryLog>,
     /// The room reserved for a long message, until the application has it.
     pub(crate) _held: Option<Reservation>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct State {
     /// By index of the priority.
-    lanes: [VecDeque<Arrived>; 3],
-    turns: PriorityRotation,
+    lanes: [VecDeque<InboxEntry>; 3],
+    rotation: PriorityRotation,
     /// Peers that share this inbox.
     peers: usize,
     closed: bool,
@@ -62,14 +62,14 @@ struct Waiting {
     moved_at: Option<Instant>,
 }
 
-impl Waiting {
+impl State {
     fn len(&self) -> usize {
         self.lanes.iter().map(VecDeque::len).sum()
     }
 
-    fn next(&mut self) -> Option<Arrived> {
+    fn next(&mut self) -> Option<InboxEntry> {
         let waits = [0, 1, 2].map(|lane| !self.lanes[lane].is_empty());
-        let lane = self.turns.next(waits)?;
+        let lane = self.rotation.next(waits)?;
         self.lanes[lane].pop_front()
     }
 }
@@ -77,35 +77,35 @@ impl Waiting {
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     /// Locked for a push or a pop.
-    waiting: Mutex<Waiting>,
-    came: Notify,
+    state: Mutex<State>,
+    added: Notify,
     room: Notify,
     filled: Notify,
 }
 
 impl Inbox {
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a message when there is room. Returns the message if nobody is going to read it.
-    pub(crate) async fn put(&self, arrived: Arrived) -> Result<(), Arrived> {
+    pub(crate) async fn put(&self, entry: InboxEntry) -> Result<(), InboxEntry> {
         loop {
             let mut room = std::pin::pin!(self.room.notified());
             room.as_mut().enable();
             {
-                let mut waiting = self.waiting();
-                if waiting.closed || waiting.reader == Reader::Missing {
-                    return Err(arrived);
+                let mut state = self.state();
+                if state.closed || state.reader == Reader::Missing {
+                    return Err(entry);
                 }
-                if waiting.len() == 0 {
-                    waiting.moved_at = Some(Instant::now());
+                if state.len() == 0 {
+                    state.moved_at = Some(Instant::now());
                 }
-                let lane = &mut waiting.lanes[arrived.received.priority.index()];
+                let lane = &mut state.lanes[entry.received.priority.index()];
                 if lane.len() < INBOX_LEN_MAX {
-                    lane.push_back(arrived);
-                    drop(waiting);
-                    self.came.notify_one();
+                    lane.push_back(entry);
+                    drop(state);
+                    self.added.notify_one();
                     self.filled.notify_one();
                     return Ok(());
                 }
@@ -118,39 +118,39 @@ impl Inbox {
     /// queue.
     pub(crate) async fn receive(&self) -> Option<Received> {
         loop {
-            let mut came = std::pin::pin!(self.came.notified());
-            came.as_mut().enable();
+            let mut added = std::pin::pin!(self.added.notified());
+            added.as_mut().enable();
             {
-                let mut waiting = self.waiting();
-                waiting.reader = Reader::Present;
-                if let Some(arrived) = waiting.next() {
-                    waiting.moved_at = Some(Instant::now());
-                    let more = waiting.len() > 0;
-                    drop(waiting);
+                let mut state = self.state();
+                state.reader = Reader::Present;
+                if let Some(entry) = state.next() {
+                    state.moved_at = Some(Instant::now());
+                    let more = state.len() > 0;
+                    drop(state);
                     // All of them: they wait for room in different priorities.
                     self.room.notify_waiters();
                     // Wakes another receiver for the remaining messages.
                     if more {
-                        self.came.notify_one();
+                        self.added.notify_one();
                     }
-                    arrived.settling.settle(arrived.number, CloseCode::DONE);
-                    return Some(arrived.received);
+                    entry.deliveries.settle(entry.number, CloseCode::DONE);
+                    return Some(entry.received);
                 }
-                if waiting.closed {
-                    self.came.notify_one();
+                if state.closed {
+                    self.added.notify_one();
                     return None;
                 }
             }
-            came.await;
+            added.await;
         }
     }
 
     /// Notes whether the application has the peer, through which it could read.
     pub(crate) fn set_claimed(&self, is_claimed: bool) {
-        let mut waiting = self.waiting();
-        if waiting.reader != Reader::Present && !waiting.is_claimed {
-            waiting.reader = if is_claimed { Reader::Expected } else { Reader::Unexpected };
-            waiting.is_claimed = is_claimed;
+        let mut state = self.state();
+        if state.reader != Reader::Present && !state.is_claimed {
+            state.reader = if is_claimed { Reader::Expected } else { Reader::Unexpected };
+            state.is_claimed = is_claimed;
         }
     }
 
@@ -161,52 +161,52 @@ impl Inbox {
 
     /// The channel of a waiting message, and since when none has been taken.
     pub(crate) fn unread(&self) -> Option<(Channel, Instant)> {
-        let waiting = self.waiting();
-        Some((waiting.lanes.iter().find_map(VecDeque::front)?.received.channel, waiting.moved_at?))
+        let state = self.state();
+        Some((state.lanes.iter().find_map(VecDeque::front)?.received.channel, state.moved_at?))
     }
 
     /// Returns the messages to refuse, if the first reader has not come in time. A node without any handler for
     /// messages is likely to read here, and has no others that these could hold up.
-    pub(crate) fn expire(&self, has_handlers: bool) -> Vec<Arrived> {
-        let mut waiting = self.waiting();
-        let grace = match waiting.reader {
+    pub(crate) fn expire(&self, has_handlers: bool) -> Vec<InboxEntry> {
+        let mut state = self.state();
+        let grace = match state.reader {
             Reader::Present | Reader::Missing => return Vec::new(),
             Reader::Unexpected if has_handlers => GRACE_UNCLAIMED,
-            _ if waiting.len() >= INBOX_LEN_MAX => GRACE_FULL,
+            _ if state.len() >= INBOX_LEN_MAX => GRACE_FULL,
             _ => GRACE,
         };
-        if waiting.moved_at.is_none_or(|at| at.elapsed() < grace) {
+        if state.moved_at.is_none_or(|at| at.elapsed() < grace) {
             return Vec::new();
         }
-        waiting.reader = Reader::Missing;
-        let expired = waiting.lanes.iter_mut().flat_map(std::mem::take).collect();
-        drop(waiting);
+        state.reader = Reader::Missing;
+        let expired = state.lanes.iter_mut().flat_map(std::mem::take).collect();
+        drop(state);
         self.room.notify_waiters();
         expired
     }
 
     /// Adds a peer, unless the inbox is closed. Returns whether it was added.
     pub(crate) fn join(&self) -> bool {
-        let mut waiting = self.waiting();
-        waiting.peers += usize::from(!waiting.closed);
-        !waiting.closed
+        let mut state = self.state();
+        state.peers += usize::from(!state.closed);
+        !state.closed
     }
 
     /// Removes a peer. When the last one has left, closes the inbox and refuses the waiting messages. Returns whether
     /// the inbox is closed.
     pub(crate) fn leave(&self) -> bool {
-        let mut waiting = self.waiting();
-        waiting.peers -= 1;
-        if waiting.peers > 0 {
+        let mut state = self.state();
+        state.peers -= 1;
+        if state.peers > 0 {
             return false;
         }
-        waiting.closed = true;
-        let left: Vec<Arrived> = waiting.lanes.iter_mut().flat_map(std::mem::take).collect();
-        drop(waiting);
-        for arrived in left {
-            arrived.settling.settle(arrived.number, CloseCode::UNSUPPORTED);
+        state.closed = true;
+        let left: Vec<InboxEntry> = state.lanes.iter_mut().flat_map(std::mem::take).collect();
+        drop(state);
+        for entry in left {
+            entry.deliveries.settle(entry.number, CloseCode::UNSUPPORTED);
         }
-        self.came.notify_one();
+        self.added.notify_one();
         self.room.notify_waiters();
         true
     }

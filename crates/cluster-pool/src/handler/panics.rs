@@ -9,12 +9,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A handler that runs this long without yielding delays others by more than they expect of a network.
-pub(crate) const HELD_MAX: Duration = Duration::from_millis(100);
+pub(crate) const POLL_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// Runs a handler. If it panics, returns `Err` with the panic's message. State that it shares with others is the
 /// handler's own responsibility: a lock that it held is poisoned, as usual. `note_held` is called with the time
 /// that each poll has held its thread.
-pub(crate) async fn guarded<T>(
+pub(crate) async fn catch_panics<T>(
     handler: impl Future<Output = T>,
     mut note_held: impl FnMut(Duration),
 ) -> Result<T, String> {
@@ -46,9 +46,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_panic_is_words_and_a_result_is_itself() {
         let never = |held| assert_eq!(held, Duration::ZERO);
-        assert_eq!(guarded(async { 7 }, never).await, Ok(7));
+        assert_eq!(catch_panics(async { 7 }, never).await, Ok(7));
         let number = 3;
-        let panicked = guarded(
+        let panicked = catch_panics(
             async move {
                 tokio::task::yield_now().await;
                 assert!(number < 3, "{number} is too many");
@@ -67,7 +67,7 @@ mod tests {
                 tokio::time::advance(Duration::from_millis(ms)).await;
             }
         };
-        assert_eq!(guarded(works, |for_so_long| held.borrow_mut().push(for_so_long.as_millis())).await, Ok(()));
+        assert_eq!(catch_panics(works, |for_so_long| held.borrow_mut().push(for_so_long.as_millis())).await, Ok(()));
         assert_eq!(*held.borrow(), [99, 100, 3_000, 0]);
     }
 }

@@ -11,18 +11,18 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::context::Context;
-use super::panics::guarded;
+use super::panics::catch_panics;
 use super::traits::{Handled, HandlerError, MessageHandler, RequestHandler, StreamHandler};
 use crate::link::LinkStream;
 use crate::message::Received;
 
 /// A handler that runs on another spawner. Cancelling it here cancels it there.
-pub(crate) struct Elsewhere<H: ?Sized> {
+pub(crate) struct Spawned<H: ?Sized> {
     handler: Arc<H>,
     spawner: Arc<dyn Spawner>,
 }
 
-impl<H: ?Sized> Elsewhere<H> {
+impl<H: ?Sized> Spawned<H> {
     pub(crate) const fn new(handler: Arc<H>, spawner: Arc<dyn Spawner>) -> Self {
         Self { handler, spawner }
     }
@@ -42,7 +42,7 @@ impl<H: ?Sized> Elsewhere<H> {
                 biased;
                 () = given_up.cancelled() => {}
                 // Sending fails only if the caller has just gone. Blocking is allowed there, so it is not reported.
-                result = guarded(work, |_held| {}) => drop(done.send(result)),
+                result = catch_panics(work, |_held| {}) => drop(done.send(result)),
             }
         }));
         match outcome.await.ok()? {
@@ -52,7 +52,7 @@ impl<H: ?Sized> Elsewhere<H> {
     }
 }
 
-impl<H: fmt::Debug + ?Sized> fmt::Debug for Elsewhere<H> {
+impl<H: fmt::Debug + ?Sized> fmt::Debug for Spawned<H> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Elsewhere").field(&&*self.handler).finish()
     }
@@ -63,7 +63,7 @@ fn gone() -> HandlerError {
 }
 
 #[async_trait]
-impl MessageHandler for Elsewhere<dyn MessageHandler> {
+impl MessageHandler for Spawned<dyn MessageHandler> {
     async fn handle_message(&self, context: &Context, message: Received) -> Result<(), HandlerError> {
         let (handler, with) = (Arc::clone(&self.handler), context.clone());
         let work = async move { handler.handle_message(&with, message).await };
@@ -72,7 +72,7 @@ impl MessageHandler for Elsewhere<dyn MessageHandler> {
 }
 
 #[async_trait]
-impl RequestHandler for Elsewhere<dyn RequestHandler> {
+impl RequestHandler for Spawned<dyn RequestHandler> {
     async fn handle_request(&self, context: &Context, body: Bytes) -> Handled {
         let (handler, with) = (Arc::clone(&self.handler), context.clone());
         let work = async move { handler.handle_request(&with, body).await };
@@ -81,7 +81,7 @@ impl RequestHandler for Elsewhere<dyn RequestHandler> {
 }
 
 #[async_trait]
-impl StreamHandler for Elsewhere<dyn StreamHandler> {
+impl StreamHandler for Spawned<dyn StreamHandler> {
     async fn handle_stream(&self, context: &Context, stream: LinkStream) {
         let (handler, with) = (Arc::clone(&self.handler), context.clone());
         // If the runtime is gone, the stream is dropped with the task, which resets it.

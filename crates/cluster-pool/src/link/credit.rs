@@ -12,11 +12,11 @@ use cluster_transport::transport::LinkClass;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::Link;
-use crate::flow::buffer_pool::{Spares, SparesSlot};
-use crate::flow::read_budget::SHORT;
+use crate::flow::buffer_pool::{BufferPool, WeakBufferPool};
+use crate::flow::read_budget::SHORT_LEN_MAX;
 use crate::flow::reply_backlog::ReplyBacklog;
-use crate::flow::start_limit::Starts;
-use crate::sync::gauge::{Gauge, Raised};
+use crate::flow::start_limit::StartLimit;
+use crate::sync::gauge::{Gauge, GaugeGuard};
 pub(crate) use cluster_transport::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
 
 /// Requests that are opening a stream of their own. Towards a node that grants no further streams for them, also those
@@ -26,11 +26,11 @@ const REQUEST_STREAMS: usize = 80;
 /// Streams that a member is granted for its requests. Its budgets in bytes end long before.
 const REQUEST_STREAMS_GRANTED: usize = 1 << 17;
 
-/// How long requests take turns: those above `free` bytes count with at most `weight_max` against `total`, until the
+/// How long requests take turns: those above `exempt_len` bytes count with at most `weight_max` against `total`, until the
 /// other side has received them.
 #[derive(Debug, Clone, Copy)]
-struct Turns {
-    free: usize,
+struct SendWindow {
+    exempt_len: usize,
     weight_max: usize,
     total: usize,
     /// Whether a request waits also while the link carries nothing.
@@ -38,11 +38,13 @@ struct Turns {
 }
 
 /// Enough to fill a path. With more, all requests would arrive at the end together, and no reply would be sent meanwhile.
-const OF_MEMBERS: Turns = Turns { free: 64 << 10, weight_max: 1 << 20, total: 16 << 20, is_strict: false };
+const MEMBER_WINDOW: SendWindow =
+    SendWindow { exempt_len: 64 << 10, weight_max: 1 << 20, total: 16 << 20, is_strict: false };
 
 /// All streams of a client share the credit of one. Requests that wait for the server's memory must not use it up
 /// before those that have the memory are complete.
-const OF_CLIENTS: Turns = Turns { free: SHORT, weight_max: 512 << 10, total: 512 << 10, is_strict: true };
+const CLIENT_WINDOW: SendWindow =
+    SendWindow { exempt_len: SHORT_LEN_MAX, weight_max: 512 << 10, total: 512 << 10, is_strict: true };
 
 /// A link that sends less in this time, or in four round trips, is not busy.
 const BUSY: (u64, Duration) = (16 << 10, Duration::from_millis(100));
@@ -55,7 +57,7 @@ pub(crate) struct Credit {
     /// For the streams that this side opens to handlers.
     streams: Arc<Semaphore>,
     requests: Semaphore,
-    turns: Turns,
+    window: SendWindow,
     unreceived: Semaphore,
     unreceived_replies: Semaphore,
     /// The peer's streams that are being served, and how many of them have reached a handler.
@@ -64,7 +66,7 @@ pub(crate) struct Credit {
     freed: Notify,
     /// The limit that the transport was given last.
     granted: AtomicUsize,
-    spares: SparesSlot,
+    buffers: WeakBufferPool,
     /// The most streams of handlers that have been open.
     streams_peak: AtomicUsize,
     /// The peer's requests that have a stream of their own.
@@ -76,32 +78,32 @@ pub(crate) struct Credit {
     /// The memory of the peer's short requests and keyed messages, until they are handled.
     pub(crate) short_bytes: Gauge,
     pub(crate) replies: ReplyBacklog,
-    pub(crate) starts: Starts,
+    pub(crate) start_limit: StartLimit,
 }
 
 impl Credit {
     pub(crate) fn new(streams_max: usize, is_client: bool) -> Self {
-        let turns = if is_client { OF_CLIENTS } else { OF_MEMBERS };
+        let window = if is_client { CLIENT_WINDOW } else { MEMBER_WINDOW };
         Self {
             is_client,
             streams_max,
             streams: Arc::new(Semaphore::new(streams_max)),
             requests: Semaphore::new(REQUEST_STREAMS),
-            turns,
-            unreceived: Semaphore::new(turns.total),
-            unreceived_replies: Semaphore::new(OF_MEMBERS.total),
+            window,
+            unreceived: Semaphore::new(window.total),
+            unreceived_replies: Semaphore::new(MEMBER_WINDOW.total),
             served: AtomicUsize::new(0),
             handled: AtomicUsize::new(0),
             freed: Notify::new(),
             granted: AtomicUsize::new(STREAMS_AT_FIRST as usize),
-            spares: SparesSlot::default(),
+            buffers: WeakBufferPool::default(),
             streams_peak: AtomicUsize::new(0),
             request_streams: Gauge::default(),
             replied: AtomicUsize::new(0),
             answer_opening: Semaphore::new(1),
             short_bytes: Gauge::default(),
             replies: ReplyBacklog::default(),
-            starts: Starts::default(),
+            start_limit: StartLimit::default(),
         }
     }
 
@@ -159,18 +161,18 @@ impl Link {
         &self.0.credit
     }
 
-    pub(crate) fn spares(&self) -> Arc<Spares> {
-        self.credit().spares.get()
+    pub(crate) fn buffers(&self) -> Arc<BufferPool> {
+        self.credit().buffers.get()
     }
 
     /// Waits for a request's turn to be sent; a short one needs none.
-    pub(crate) async fn turn(&self, len: usize) -> Option<SemaphorePermit<'_>> {
-        self.turn_among(&self.credit().unreceived, self.credit().turns, len).await
+    pub(crate) async fn request_permit(&self, len: usize) -> Option<SemaphorePermit<'_>> {
+        self.acquire_window(&self.credit().unreceived, self.credit().window, len).await
     }
 
     /// The same for a reply. Otherwise all would arrive at the end together, and the requester would hold them all.
-    pub(crate) async fn reply_turn(&self, len: usize) -> Option<SemaphorePermit<'_>> {
-        self.turn_among(&self.credit().unreceived_replies, OF_MEMBERS, len).await
+    pub(crate) async fn reply_permit(&self, len: usize) -> Option<SemaphorePermit<'_>> {
+        self.acquire_window(&self.credit().unreceived_replies, MEMBER_WINDOW, len).await
     }
 
     /// How long it takes to see that something makes no progress on this link.
@@ -178,8 +180,13 @@ impl Link {
         BUSY.1.max(4 * self.rtt())
     }
 
-    async fn turn_among<'a>(&self, unreceived: &'a Semaphore, turns: Turns, len: usize) -> Option<SemaphorePermit<'a>> {
-        let weight = (len > turns.free).then(|| len.min(turns.weight_max))?;
+    async fn acquire_window<'a>(
+        &self,
+        unreceived: &'a Semaphore,
+        window: SendWindow,
+        len: usize,
+    ) -> Option<SemaphorePermit<'a>> {
+        let weight = (len > window.exempt_len).then(|| len.min(window.weight_max))?;
         let idle = async {
             loop {
                 let before = self.bytes().0;
@@ -191,9 +198,9 @@ impl Link {
         };
         tokio::select! {
             biased;
-            turn = unreceived.acquire_many(weight as u32) => turn.ok(),
+            permit = unreceived.acquire_many(weight as u32) => permit.ok(),
             // Those that have the turns wait for something else, such as being polled.
-            () = idle, if !turns.is_strict => None,
+            () = idle, if !window.is_strict => None,
         }
     }
 
@@ -215,7 +222,7 @@ impl Link {
     }
 
     /// Counts a served stream as a request's and grants another, so that requests which wait take none from others.
-    pub(crate) fn begin_request(&self) -> Raised<'_> {
+    pub(crate) fn begin_request(&self) -> GaugeGuard<'_> {
         let counted = self.credit().request_streams.raise(1);
         self.credit().freed.notify_one();
         self.grant(0);

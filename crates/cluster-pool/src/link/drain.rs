@@ -59,8 +59,8 @@ pub(super) struct Drain {
     opened: AtomicU64,
     seen: AtomicU64,
     /// The other side's last report. Locked only for a copy.
-    theirs: Mutex<Option<StreamCounts>>,
-    heard: Notify,
+    peer_report: Mutex<Option<StreamCounts>>,
+    report_received: Notify,
     /// Whether this side's last report had an open stream.
     was_busy: AtomicBool,
     /// The code that the link is closed with.
@@ -95,25 +95,28 @@ impl Drain {
         (self.opened.load(Ordering::Acquire), self.seen.load(Ordering::Acquire))
     }
 
-    fn say(&self, idle: bool) -> StreamCounts {
+    fn own_report(&self, idle: bool) -> StreamCounts {
         self.was_busy.store(!idle, Ordering::Release);
         let (opened, seen) = self.streams();
         StreamCounts { opened, seen, idle }
     }
 
-    fn hear(&self, report: StreamCounts) {
-        *self.theirs.lock().unwrap_or_else(PoisonError::into_inner) = Some(report);
-        self.heard.notify_one();
+    fn note_report(&self, report: StreamCounts) {
+        *self.peer_report.lock().unwrap_or_else(PoisonError::into_inner) = Some(report);
+        self.report_received.notify_one();
     }
 
     /// Waits for the other side's next report.
-    async fn heard(&self) {
-        self.heard.notified().await;
+    async fn report_received(&self) {
+        self.report_received.notified().await;
     }
 
     /// Whether nothing is in flight any more, given this side's report.
     fn is_settled(&self, own: StreamCounts) -> bool {
-        self.theirs.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|theirs| own.settles(theirs))
+        self.peer_report
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_some_and(|peer_report| own.settles(peer_report))
     }
 }
 
@@ -128,18 +131,18 @@ impl Link {
     /// Accepts nothing new from now on. A link that carries user data is closed with this code once nothing is in
     /// flight on it in either direction.
     pub(crate) fn wind_down(&self, code: CloseCode) {
-        self.0.parting.set_code(code);
+        self.0.drain.set_code(code);
         self.0.winding_down.cancel();
     }
 
     /// This side's report.
-    pub(crate) fn part(&self) -> StreamCounts {
-        self.0.parting.say(self.active_streams() == 0)
+    pub(crate) fn drain_report(&self) -> StreamCounts {
+        self.0.drain.own_report(self.active_streams() == 0)
     }
 
     /// Whether the link was winding down with open streams when it was last looked at.
     pub(crate) fn was_busy_draining(&self) -> bool {
-        self.0.parting.was_busy.load(Ordering::Acquire)
+        self.0.drain.was_busy.load(Ordering::Acquire)
     }
 
     /// Notes the other side's report.
@@ -148,34 +151,34 @@ impl Link {
         if report.opened < STRIPES as u64 {
             self.abandon_transfer(CloseCode::CANCELLED);
         }
-        self.0.parting.hear(report);
+        self.0.drain.note_report(report);
         self.wind_down(CloseCode::DONE);
     }
 
     /// Waits for the other side's next report.
-    pub(crate) async fn drain_heard(&self) {
-        self.0.parting.heard().await;
+    pub(crate) async fn drain_report_received(&self) {
+        self.0.drain.report_received().await;
     }
 
     /// Closes the link if nothing is in flight any more. Returns whether that was so.
-    pub(crate) fn close_if_settled(&self) -> bool {
-        let settled = self.0.parting.is_settled(self.part());
+    pub(crate) fn close_if_drained(&self) -> bool {
+        let settled = self.0.drain.is_settled(self.drain_report());
         if settled {
-            self.0.finished.clear();
-            self.close(self.0.parting.code());
+            self.0.unacknowledged.clear();
+            self.close(self.0.drain.code());
         }
         settled
     }
 
     /// The code that the link will be closed with.
     pub(crate) fn drain_code(&self) -> CloseCode {
-        self.0.parting.code()
+        self.0.drain.code()
     }
 
     /// Begins to open a stream, unless the link is winding down. The stream is counted before that check, so that any
     /// count taken after the announcement includes it.
-    pub(super) fn begin_stream(&self) -> Result<Opening<'_>, ConnectionError> {
-        let opening = Opening::new(&self.0.parting);
+    pub(super) fn begin_stream(&self) -> Result<PendingOpen<'_>, ConnectionError> {
+        let opening = PendingOpen::new(&self.0.drain);
         if self.is_winding_down() && self.class() != LinkClass::Control {
             return Err(ConnectionError::ClosedHere { code: CloseCode::DRAINING });
         }
@@ -184,12 +187,12 @@ impl Link {
 }
 
 /// A stream that is being opened. Taken out of the count if that fails.
-pub(super) struct Opening<'a>(&'a Drain, bool);
+pub(super) struct PendingOpen<'a>(&'a Drain, bool);
 
-impl<'a> Opening<'a> {
-    pub(super) fn new(parting: &'a Drain) -> Self {
-        parting.note_opened();
-        Self(parting, false)
+impl<'a> PendingOpen<'a> {
+    pub(super) fn new(drain: &'a Drain) -> Self {
+        drain.note_opened();
+        Self(drain, false)
     }
 
     pub(super) fn done(mut self) {
@@ -197,7 +200,7 @@ impl<'a> Opening<'a> {
     }
 }
 
-impl Drop for Opening<'_> {
+impl Drop for PendingOpen<'_> {
     fn drop(&mut self) {
         if !self.1 {
             self.0.note_unopened();
@@ -214,14 +217,14 @@ mod tests {
     fn a_link_is_settled_when_both_sides_have_seen_all_and_none_is_open() {
         let told = |opened, seen, idle| StreamCounts { opened, seen, idle };
         assert!(told(3, 1, true).settles(told(1, 3, true)));
-        for (own, theirs) in [
+        for (own, peer_report) in [
             (told(3, 1, true), told(1, 3, false)),
             (told(3, 1, false), told(1, 3, true)),
             // One stream of this side is still on its way, or one of the other side.
             (told(3, 1, true), told(1, 2, true)),
             (told(3, 1, true), told(2, 3, true)),
         ] {
-            assert!(!own.settles(theirs) && !theirs.settles(own), "{own:?} {theirs:?}");
+            assert!(!own.settles(peer_report) && !peer_report.settles(own), "{own:?} {peer_report:?}");
         }
     }
 

@@ -13,7 +13,7 @@ use cluster_transport::transport::{CloseCode, SendHalf, StreamEnded, StreamPrior
 use slab::Slab;
 use tokio::io::AsyncWrite;
 
-use super::unread::{Holder, lock};
+use super::unread::{StreamRole, lock};
 use super::{Link, LinkStream};
 
 /// The sending halves that the application has of one link. Locked for one change or copy.
@@ -22,12 +22,12 @@ pub(super) struct Writers(Mutex<Slab<Weak<Mutex<Writer>>>>);
 
 impl Link {
     /// Prepares a stream for the application, which may keep it for as long as it likes.
-    pub(crate) fn hand_out(&self, LinkStream { send, recv }: LinkStream, holder: Holder) -> LinkStream {
+    pub(crate) fn wrap_for_application(&self, LinkStream { send, recv }: LinkStream, role: StreamRole) -> LinkStream {
         let writer = Arc::new(Mutex::new(Writer { half: Ok(self.follow_finish(send)), waker: Waker::noop().clone() }));
         let key = lock(&self.0.writers.0).insert(Arc::downgrade(&writer));
         LinkStream {
             send: Box::new(SharedSend { link: self.clone(), key, writer }),
-            recv: self.limit_unread(recv, holder),
+            recv: self.limit_unread(recv, role),
         }
     }
 

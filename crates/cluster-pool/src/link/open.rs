@@ -8,10 +8,10 @@ use cluster_transport::transport::{CloseCode, ConnectionError, LinkClass};
 use tokio::io::AsyncWriteExt;
 
 use super::Link;
-use super::drain::Opening;
+use super::drain::PendingOpen;
 use super::error::RequestError;
-use super::stream::{Kept, LinkRecv, LinkSend, LinkStream, OneWay, OpenStream};
-use super::stripe_assembler::Gathering;
+use super::stream::{AnyGuard, LinkRecv, LinkSend, LinkStream, OneWay, OpenStream};
+use super::stripe_assembler::StripeAssembler;
 use crate::wire::frame::{Frame, FrameError, note_end, read_frame, write_frame};
 
 impl Link {
@@ -25,17 +25,17 @@ impl Link {
     /// # Cancel safety
     /// Safe.
     pub async fn open_bi(&self) -> Result<LinkStream, ConnectionError> {
-        let LinkStream { send, recv } = self.open_holding(None).await?;
+        let LinkStream { send, recv } = self.open_with_guard(None).await?;
         Ok(LinkStream { send: self.follow_finish(send), recv })
     }
 
-    /// Opens a stream for the pool's own use, and keeps `kept` for as long as it is open.
-    pub(crate) async fn open_holding(&self, kept: Option<Kept>) -> Result<LinkStream, ConnectionError> {
+    /// Opens a stream for the pool's own use, and keeps `guard` for as long as it is open.
+    pub(crate) async fn open_with_guard(&self, guard: Option<AnyGuard>) -> Result<LinkStream, ConnectionError> {
         let opening = self.begin_stream()?;
-        let guard = OpenStream::count(self, kept);
+        let counted = OpenStream::count(self, guard);
         let stream = self.0.connection.open_bi().await.map_err(|e| self.note_dead(e))?;
         opening.done();
-        Ok(LinkStream::new(stream, &guard))
+        Ok(LinkStream::new(stream, &counted))
     }
 
     /// Opens a stream on which only this side sends; otherwise like [`open_bi`](Self::open_bi).
@@ -54,10 +54,10 @@ impl Link {
     /// Opens a stream for a long answer to a request from a lane, even if the link is winding down.
     pub(crate) async fn open_answer(&self, number: u64) -> Result<LinkSend, ConnectionError> {
         let _next = self.credit().answer_opening.acquire().await;
-        self.open_uni_for(Opening::new(&self.0.parting), OneWay::Answer(number)).await
+        self.open_uni_for(PendingOpen::new(&self.0.drain), OneWay::Answer(number)).await
     }
 
-    async fn open_uni_for(&self, opening: Opening<'_>, what: OneWay) -> Result<LinkSend, ConnectionError> {
+    async fn open_uni_for(&self, opening: PendingOpen<'_>, what: OneWay) -> Result<LinkSend, ConnectionError> {
         let counted = self.count_stream();
         let send = self.0.connection.open_uni().await.map_err(|e| self.note_dead(e))?;
         opening.done();
@@ -71,7 +71,7 @@ impl Link {
     pub(crate) async fn accept_uni(&self) -> Result<LinkRecv, ConnectionError> {
         let half = self.0.connection.accept_uni().await.map_err(|e| self.note_dead(e))?;
         let counted = self.count_stream();
-        self.0.parting.note_seen();
+        self.0.drain.note_seen();
         Ok(LinkRecv { half: counted.watch_recv(half) })
     }
 
@@ -79,7 +79,7 @@ impl Link {
     pub(crate) async fn accept_bi(&self) -> Result<LinkStream, ConnectionError> {
         let stream = self.0.connection.accept_bi().await.map_err(|e| self.note_dead(e))?;
         let counted = self.count_stream();
-        self.0.parting.note_seen();
+        self.0.drain.note_seen();
         Ok(LinkStream::new(stream, &counted))
     }
 
@@ -98,7 +98,7 @@ impl Link {
         timeout: Duration,
     ) -> Result<Frame, RequestError> {
         let exchange = async {
-            let mut stream = self.open_holding(None).await?;
+            let mut stream = self.open_with_guard(None).await?;
             write_frame(&mut *stream.send, kind, body).await.map_err(FrameError::from)?;
             stream.send.finish();
             let answer = read_frame(&mut *stream.recv, answer_max).await?;
@@ -115,24 +115,24 @@ impl Link {
     }
 
     /// The streams of the large transfer that the peer begins, if this is a link for one.
-    pub(crate) fn gathering(&self) -> Option<&Gathering> {
-        (self.class() == LinkClass::Bulk).then_some(&self.0.stripes)
+    pub(crate) fn stripe_assembler(&self) -> Option<&StripeAssembler> {
+        (self.class() == LinkClass::Bulk).then_some(&self.0.stripe_assembler)
     }
 
     /// Ends the streams of a large transfer that has not reached its handler yet.
     pub(crate) fn abandon_transfer(&self, code: CloseCode) {
-        if let Some(gathering) = self.gathering() {
-            gathering.abandon(code);
+        if let Some(stripe_assembler) = self.stripe_assembler() {
+            stripe_assembler.abandon(code);
         }
     }
 
     /// Counts a new stream.
-    pub(super) fn note_stream(&self) {
+    pub(super) fn note_stream_opened(&self) {
         self.0.active.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Counts a closed stream.
-    pub(super) fn note_stream_over(&self) {
+    pub(super) fn note_stream_closed(&self) {
         if self.active_streams() == 1 && self.0.leases.load(Ordering::Acquire) == 0 {
             self.touch();
         }

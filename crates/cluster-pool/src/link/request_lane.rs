@@ -28,10 +28,10 @@ use crate::message::{Channel, Request};
 use crate::wire;
 
 /// Requests that may be in flight on a lane that is not wide. The answering side reads no more.
-pub(crate) const ASKED_MAX: usize = 256;
+pub(crate) const IN_FLIGHT_MAX: usize = 256;
 
 /// Longer requests get a stream of their own, where they are read once there is room for them.
-const REQUEST_LEN_MAX: usize = crate::flow::read_budget::SHORT;
+const REQUEST_LEN_MAX: usize = crate::flow::read_budget::SHORT_LEN_MAX;
 
 /// Longer answers get a stream of their own.
 pub(crate) const ANSWER_LEN_MAX: usize = 16 * 1024;
@@ -41,7 +41,7 @@ const UNWRITTEN_MAX: usize = 1024 * 1024;
 
 /// After a long answer, this many requests on its channel get streams of their own, since their answers are likely to
 /// be long, too.
-const LONG_FOR: u32 = 64;
+const OWN_STREAMS_AFTER_LONG: u32 = 64;
 
 /// The result of a request on a lane.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ pub(crate) enum Answer {
     /// A frame that answers it.
     Frame(u16, Bytes),
     /// The answer is long, and comes on this stream.
-    Alone(LinkRecv),
+    OwnStream(LinkRecv),
     /// The lane has ended without an answer.
     Lost {
         /// Whether the request was written in full. If not, the other side has not seen all of it.
@@ -66,7 +66,7 @@ enum Progress {
 }
 
 #[derive(Debug)]
-struct Asked {
+struct InFlight {
     number: u64,
     channel: Channel,
     /// Where the request's frame ends on the stream.
@@ -82,21 +82,21 @@ enum Stage {
     /// One request has been made. The next one asks for a lane.
     Used,
     /// A lane is being opened.
-    Wanted,
+    Opening,
     Open,
-    Over,
+    Closed,
 }
 
 #[derive(Debug, Default)]
 struct State {
     stage: Stage,
-    asked: Slab<Asked>,
+    in_flight: Slab<InFlight>,
     /// Numbers given out so far.
     numbers: u64,
     /// Bytes to write next.
     out: BytesMut,
     /// Bytes that were handed to the lane.
-    given: u64,
+    queued_bytes: u64,
     /// The last stamp among them.
     stamp: Option<u64>,
     /// The lane's writer, while it has nothing to write.
@@ -105,22 +105,22 @@ struct State {
     long: BTreeMap<Channel, u32>,
 }
 
-/// The low bits of a number are the request's place in `asked`.
-const PLACES: u64 = 1 << 24;
+/// The low bits of a number are the request's place in `in_flight`.
+const SLOTS: u64 = 1 << 24;
 
 impl State {
-    fn place_of(&self, number: u64) -> Option<usize> {
-        let place = (number % PLACES) as usize;
-        self.asked.get(place).is_some_and(|asked| asked.number == number).then_some(place)
+    fn slot_of(&self, number: u64) -> Option<usize> {
+        let slot = (number % SLOTS) as usize;
+        self.in_flight.get(slot).is_some_and(|in_flight| in_flight.number == number).then_some(slot)
     }
 
     /// Stores the result of a request. Returns the waker of its requester.
-    fn end(&mut self, place: usize, answer: Answer) -> Option<Waker> {
-        match std::mem::replace(&mut self.asked[place].progress, Progress::Ended(answer)) {
+    fn end(&mut self, slot: usize, answer: Answer) -> Option<Waker> {
+        match std::mem::replace(&mut self.in_flight[slot].progress, Progress::Ended(answer)) {
             Progress::Waits(waker) => waker,
             // The first result is kept.
             ended @ Progress::Ended(_) => {
-                self.asked[place].progress = ended;
+                self.in_flight[slot].progress = ended;
                 None
             }
         }
@@ -164,12 +164,12 @@ impl Requests {
     /// Stores an answer. It is ignored if the requester has given up.
     fn note_answer(&self, number: u64, answer: Answer) {
         let mut state = self.state();
-        let Some(place) = state.place_of(number) else { return };
-        if let Answer::Alone(_) = answer {
-            let channel = state.asked[place].channel;
-            state.long.insert(channel, LONG_FOR);
+        let Some(slot) = state.slot_of(number) else { return };
+        if let Answer::OwnStream(_) = answer {
+            let channel = state.in_flight[slot].channel;
+            state.long.insert(channel, OWN_STREAMS_AFTER_LONG);
         }
-        let waker = state.end(place, answer);
+        let waker = state.end(slot, answer);
         drop(state);
         waker.into_iter().for_each(Waker::wake);
     }
@@ -177,7 +177,7 @@ impl Requests {
     /// Ends the requests that wait for a lane which will not be opened any more.
     pub(super) fn end_unopened(&self) {
         let state = self.state();
-        if state.stage == Stage::Wanted {
+        if state.stage == Stage::Opening {
             Self::end_locked(state, 0, None);
         }
     }
@@ -188,14 +188,12 @@ impl Requests {
     }
 
     fn end_locked(mut state: MutexGuard<'_, State>, written: u64, code: Option<CloseCode>) {
-        state.stage = Stage::Over;
+        state.stage = Stage::Closed;
         state.out = BytesMut::new();
-        let places: Vec<(usize, bool)> =
-            state.asked.iter().map(|(place, asked)| (place, asked.end <= written)).collect();
-        let wakers: Vec<Waker> = places
-            .into_iter()
-            .filter_map(|(place, written)| state.end(place, Answer::Lost { written, code }))
-            .collect();
+        let slots: Vec<(usize, bool)> =
+            state.in_flight.iter().map(|(slot, in_flight)| (slot, in_flight.end <= written)).collect();
+        let wakers: Vec<Waker> =
+            slots.into_iter().filter_map(|(slot, written)| state.end(slot, Answer::Lost { written, code })).collect();
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
     }
@@ -204,7 +202,12 @@ impl Requests {
 impl Link {
     /// Sends a request on the lane. Returns `None` if there is no lane or the request does not suit it: it needs a
     /// stream of its own then.
-    pub(crate) fn ask(&self, request: &Request, now: Instant, deadline_ms: u32) -> Option<Asking<'_>> {
+    pub(crate) fn request_on_lane(
+        &self,
+        request: &Request,
+        now: Instant,
+        deadline_ms: u32,
+    ) -> Option<PendingRequest<'_>> {
         let Request { channel, headers, body, .. } = request;
         if body.len() + headers.size() > REQUEST_LEN_MAX || self.class() == LinkClass::Control {
             return None;
@@ -218,42 +221,42 @@ impl Link {
             Stage::Open => {}
             Stage::Unused => state.stage = Stage::Used,
             Stage::Used => {
-                state.stage = Stage::Wanted;
+                state.stage = Stage::Opening;
                 state.out.extend_from_slice(&if is_wide { wire::wide_requests() } else { wire::requests() });
-                state.given = state.out.len() as u64;
+                state.queued_bytes = state.out.len() as u64;
                 requests.wanted.notify_one();
                 return None;
             }
-            Stage::Wanted | Stage::Over => {}
+            Stage::Opening | Stage::Closed => {}
         }
-        if !matches!(state.stage, Stage::Wanted | Stage::Open)
+        if !matches!(state.stage, Stage::Opening | Stage::Open)
             || !self.is_usable()
-            || state.asked.len() >= if is_wide { PLACES as usize } else { ASKED_MAX }
+            || state.in_flight.len() >= if is_wide { SLOTS as usize } else { IN_FLIGHT_MAX }
             || state.out.len() >= UNWRITTEN_MAX
             || state.is_long(*channel)
         {
             return None;
         }
         let before = state.out.len();
-        let entry = state.asked.vacant_key() as u64;
+        let entry = state.in_flight.vacant_key() as u64;
         state.numbers += 1;
-        let number = state.numbers * PLACES + entry;
+        let number = state.numbers * SLOTS + entry;
         let stamp = self.clock().stamp(now);
         if is_wide && state.stamp.replace(stamp) != Some(stamp) {
             wire::stamp(&mut state.out, stamp);
         }
-        wire::ask(&mut state.out, number, *channel, deadline_ms, headers, body);
-        state.given += (state.out.len() - before) as u64;
-        let end = state.given;
-        let place = state.asked.insert(Asked { number, channel: *channel, end, progress: Progress::Waits(None) });
+        wire::lane_request(&mut state.out, number, *channel, deadline_ms, headers, body);
+        state.queued_bytes += (state.out.len() - before) as u64;
+        let end = state.queued_bytes;
+        let slot = state.in_flight.insert(InFlight { number, channel: *channel, end, progress: Progress::Waits(None) });
         let writer = state.writer.take();
         drop(state);
         writer.into_iter().for_each(Waker::wake);
-        Some(Asking { link: self, place, _in_use: in_use })
+        Some(PendingRequest { link: self, slot, _in_use: in_use })
     }
 
     /// Claims the answering of the other side's requests for one lane. Returns `None` if there is one already.
-    pub(crate) fn answer_requests(&self) -> Option<Answering<'_>> {
+    pub(crate) fn claim_request_lane(&self) -> Option<Answering<'_>> {
         let requests = &self.0.requests;
         (!requests.answering.swap(true, Ordering::AcqRel)).then(|| Answering(requests))
     }
@@ -265,30 +268,30 @@ impl Link {
 
     /// Notes a long answer, which comes on a stream of its own.
     pub(crate) fn note_long_answer(&self, number: u64, stream: LinkRecv) {
-        self.0.requests.note_answer(number, Answer::Alone(stream));
+        self.0.requests.note_answer(number, Answer::OwnStream(stream));
     }
 }
 
 /// A request in flight. If it is dropped before its answer, the other side stops, too.
 #[must_use = "dropping a request cancels it"]
-pub(crate) struct Asking<'a> {
+pub(crate) struct PendingRequest<'a> {
     link: &'a Link,
-    place: usize,
+    slot: usize,
     _in_use: InUse<'a>,
 }
 
-impl fmt::Debug for Asking<'_> {
+impl fmt::Debug for PendingRequest<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Asking").field("place", &self.place).finish_non_exhaustive()
+        f.debug_struct("PendingRequest").field("slot", &self.slot).finish_non_exhaustive()
     }
 }
 
-impl Future for Asking<'_> {
+impl Future for PendingRequest<'_> {
     type Output = Answer;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Answer> {
         let mut state = self.link.0.requests.state();
-        match &mut state.asked[self.place].progress {
+        match &mut state.in_flight[self.slot].progress {
             Progress::Waits(Some(waker)) if waker.will_wake(cx.waker()) => Poll::Pending,
             Progress::Waits(waker) => {
                 *waker = Some(cx.waker().clone());
@@ -302,19 +305,19 @@ impl Future for Asking<'_> {
     }
 }
 
-impl Drop for Asking<'_> {
+impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         let mut state = self.link.0.requests.state();
-        let asked = state.asked.remove(self.place);
-        let writer = match asked.progress {
-            Progress::Waits(_) if state.stage != Stage::Over => {
+        let in_flight = state.in_flight.remove(self.slot);
+        let writer = match in_flight.progress {
+            Progress::Waits(_) if state.stage != Stage::Closed => {
                 let before = state.out.len();
-                wire::give_up(&mut state.out, asked.number);
-                state.given += (state.out.len() - before) as u64;
+                wire::cancel_request(&mut state.out, in_flight.number);
+                state.queued_bytes += (state.out.len() - before) as u64;
                 state.writer.take()
             }
             // The lane ends after its last request.
-            _ if state.asked.is_empty() && self.link.is_winding_down() => state.writer.take(),
+            _ if state.in_flight.is_empty() && self.link.is_winding_down() => state.writer.take(),
             _ => None,
         };
         drop(state);

@@ -16,17 +16,17 @@ use super::Link;
 use crate::planted::Bug;
 
 /// Something that the pool releases with a link or a stream: a place or a lease.
-pub(crate) struct Kept(Box<dyn Send + Sync>);
+pub(crate) struct AnyGuard(Box<dyn Send + Sync>);
 
-impl Kept {
-    pub(crate) fn new(kept: impl Send + Sync + 'static) -> Self {
-        Self(Box::new(kept))
+impl AnyGuard {
+    pub(crate) fn new(guard: impl Send + Sync + 'static) -> Self {
+        Self(Box::new(guard))
     }
 }
 
-impl fmt::Debug for Kept {
+impl fmt::Debug for AnyGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Kept").field(&size_of_val(&*self.0)).finish()
+        f.debug_tuple("AnyGuard").field(&size_of_val(&*self.0)).finish()
     }
 }
 
@@ -34,13 +34,13 @@ impl fmt::Debug for Kept {
 pub(super) struct OpenStream {
     link: Link,
     /// Dropped with the stream, after the stream was taken out of the count.
-    _kept: Option<Kept>,
+    _guard: Option<AnyGuard>,
 }
 
 impl OpenStream {
-    pub(super) fn count(link: &Link, kept: Option<Kept>) -> Arc<Self> {
-        link.note_stream();
-        Arc::new(Self { link: link.clone(), _kept: kept })
+    pub(super) fn count(link: &Link, guard: Option<AnyGuard>) -> Arc<Self> {
+        link.note_stream_opened();
+        Arc::new(Self { link: link.clone(), _guard: guard })
     }
 
     pub(super) fn watch_send(self: &Arc<Self>, half: Box<dyn SendHalf>) -> Box<dyn SendHalf> {
@@ -54,7 +54,7 @@ impl OpenStream {
 
 impl Drop for OpenStream {
     fn drop(&mut self) {
-        self.link.note_stream_over();
+        self.link.note_stream_closed();
     }
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct InUse<'a>(&'a Link);
 
 impl Drop for InUse<'_> {
     fn drop(&mut self) {
-        self.0.note_stream_over();
+        self.0.note_stream_closed();
     }
 }
 
@@ -72,19 +72,19 @@ pub(crate) struct IdleGuard<'a>(&'a Link);
 
 impl Drop for IdleGuard<'_> {
     fn drop(&mut self) {
-        self.0.note_stream();
+        self.0.note_stream_opened();
     }
 }
 
 impl Link {
     pub(crate) fn in_use(&self) -> InUse<'_> {
-        self.note_stream();
+        self.note_stream_opened();
         InUse(self)
     }
 
     /// Excludes a stream that only waits for possible work from the count.
     pub(crate) fn set_aside(&self) -> IdleGuard<'_> {
-        self.note_stream_over();
+        self.note_stream_closed();
         IdleGuard(self)
     }
 }

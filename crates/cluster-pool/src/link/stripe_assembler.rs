@@ -16,13 +16,13 @@ type Arrived = Result<Vec<(usize, LinkStream)>, CloseCode>;
 
 /// Collects the streams of a transfer. A task of its own serves each until it is known what the stream belongs to.
 #[derive(Debug)]
-pub(crate) struct Gathering {
+pub(crate) struct StripeAssembler {
     /// Locked for one look or change.
     arrived: Mutex<Arrived>,
     changed: Notify,
 }
 
-impl Gathering {
+impl StripeAssembler {
     pub(super) const fn new() -> Self {
         Self { arrived: Mutex::new(Ok(Vec::new())), changed: Notify::const_new() }
     }
@@ -32,13 +32,13 @@ impl Gathering {
     }
 
     /// Adds a stream, or ends it if the transfer was abandoned. Returns it if its place is invalid or taken.
-    fn add(&self, place: usize, stripe: LinkStream) -> Result<(), LinkStream> {
+    fn add(&self, index: usize, stripe: LinkStream) -> Result<(), LinkStream> {
         let mut arrived = self.arrived();
         match &mut *arrived {
-            Ok(stripes) if !(1..STRIPES).contains(&place) || stripes.iter().any(|(taken, _)| *taken == place) => {
+            Ok(stripes) if !(1..STRIPES).contains(&index) || stripes.iter().any(|(taken, _)| *taken == index) => {
                 return Err(stripe);
             }
-            Ok(stripes) => stripes.push((place, stripe)),
+            Ok(stripes) => stripes.push((index, stripe)),
             &mut Err(code) => {
                 drop(arrived);
                 stripe.end(code);
@@ -66,7 +66,7 @@ impl Gathering {
             match &mut *self.arrived() {
                 Ok(stripes) if stripes.len() < STRIPES - 1 => {}
                 Ok(stripes) => {
-                    stripes.sort_by_key(|(place, _)| *place);
+                    stripes.sort_by_key(|(index, _)| *index);
                     return Ok(stripes.drain(..).map(|(_, stripe)| stripe).collect());
                 }
                 Err(code) => return Err(*code),
@@ -77,27 +77,27 @@ impl Gathering {
 }
 
 /// A stream of a bulk link that is not among the gathered ones. Dropping this abandons the transfer.
-pub(crate) struct Missing<'a>(Option<&'a Gathering>);
+pub(crate) struct PendingStripe<'a>(Option<&'a StripeAssembler>);
 
-impl<'a> Missing<'a> {
+impl<'a> PendingStripe<'a> {
     /// Without a gathering, on other links, this does nothing.
-    pub(crate) const fn of(gathering: Option<&'a Gathering>) -> Self {
-        Self(gathering)
+    pub(crate) const fn of(stripe_assembler: Option<&'a StripeAssembler>) -> Self {
+        Self(stripe_assembler)
     }
 
     /// Adds the stream to its transfer. Returns it if it belongs to none.
-    pub(crate) fn add(mut self, place: usize, stripe: LinkStream) -> Result<(), LinkStream> {
-        let Some(gathering) = self.0 else { return Err(stripe) };
-        gathering.add(place, stripe)?;
+    pub(crate) fn add(mut self, index: usize, stripe: LinkStream) -> Result<(), LinkStream> {
+        let Some(stripe_assembler) = self.0 else { return Err(stripe) };
+        stripe_assembler.add(index, stripe)?;
         self.0 = None;
         Ok(())
     }
 }
 
-impl Drop for Missing<'_> {
+impl Drop for PendingStripe<'_> {
     fn drop(&mut self) {
-        if let Some(gathering) = self.0 {
-            gathering.abandon(CloseCode::CANCELLED);
+        if let Some(stripe_assembler) = self.0 {
+            stripe_assembler.abandon(CloseCode::CANCELLED);
         }
     }
 }

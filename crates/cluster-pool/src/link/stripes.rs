@@ -18,22 +18,22 @@ use super::LinkStream;
 pub(crate) const STRIPES: usize = 32;
 
 /// Bytes per turn.
-const TURN: usize = 64 * 1024;
+const CHUNK_LEN: usize = 64 * 1024;
 
 /// The stream whose turn it is, and the bytes left in the turn.
 #[derive(Debug, Clone, Copy)]
-struct Turn {
+struct Cursor {
     stripe: usize,
     left: usize,
 }
 
-impl Turn {
-    const FIRST: Self = Self { stripe: 0, left: TURN };
+impl Cursor {
+    const FIRST: Self = Self { stripe: 0, left: CHUNK_LEN };
 
     const fn advance(&mut self, bytes: usize, stripes: usize) {
         self.left -= bytes;
         if self.left == 0 {
-            *self = Self { stripe: (self.stripe + 1) % stripes, left: TURN };
+            *self = Self { stripe: (self.stripe + 1) % stripes, left: CHUNK_LEN };
         }
     }
 }
@@ -46,7 +46,7 @@ pub(crate) fn join(stripes: Vec<LinkStream>) -> LinkStream {
 
 struct StripedSend {
     stripes: Vec<Box<dyn SendHalf>>,
-    turn: Turn,
+    cursor: Cursor,
     /// Stripes that the peer has received in full.
     done: Vec<bool>,
 }
@@ -54,17 +54,17 @@ struct StripedSend {
 impl StripedSend {
     fn new(stripes: Vec<Box<dyn SendHalf>>) -> Self {
         let done = vec![false; stripes.len()];
-        Self { stripes, turn: Turn::FIRST, done }
+        Self { stripes, cursor: Cursor::FIRST, done }
     }
 }
 
 impl AsyncWrite for StripedSend {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let Turn { stripe, left } = self.turn;
+        let Cursor { stripe, left } = self.cursor;
         let part = &bytes[..bytes.len().min(left)];
         let written = ready!(Pin::new(&mut *self.stripes[stripe]).poll_write(cx, part))?;
         let stripes = self.stripes.len();
-        self.turn.advance(written, stripes);
+        self.cursor.advance(written, stripes);
         Poll::Ready(Ok(written))
     }
 
@@ -120,14 +120,14 @@ impl SendHalf for StripedSend {
 
 struct StripedRecv {
     stripes: Vec<Box<dyn RecvHalf>>,
-    turn: Turn,
+    cursor: Cursor,
     /// Set once a stripe has ended: how many have ended so far.
     ended: Option<usize>,
 }
 
 impl StripedRecv {
     const fn new(stripes: Vec<Box<dyn RecvHalf>>) -> Self {
-        Self { stripes, turn: Turn::FIRST, ended: None }
+        Self { stripes, cursor: Cursor::FIRST, ended: None }
     }
 
     /// Reads the end of every stripe. Dropping one earlier would tell the peer that it was not read.
@@ -136,7 +136,7 @@ impl StripedRecv {
         while ended < stripes {
             let mut nothing = [0; 1];
             let mut rest = ReadBuf::new(&mut nothing);
-            let next = (self.turn.stripe + ended) % stripes;
+            let next = (self.cursor.stripe + ended) % stripes;
             ready!(Pin::new(&mut *self.stripes[next]).poll_read(cx, &mut rest))?;
             if !rest.filled().is_empty() {
                 let words = "a large transfer ended on one of its streams but continues on another";
@@ -157,7 +157,7 @@ impl AsyncRead for StripedRecv {
         if let Some(ended) = self.ended {
             return self.poll_ends(ended, cx);
         }
-        let Turn { stripe, left } = self.turn;
+        let Cursor { stripe, left } = self.cursor;
         let len = left.min(buf.remaining());
         let mut part = ReadBuf::new(buf.initialize_unfilled_to(len));
         ready!(Pin::new(&mut *self.stripes[stripe]).poll_read(cx, &mut part))?;
@@ -168,7 +168,7 @@ impl AsyncRead for StripedRecv {
         }
         buf.advance(read);
         let stripes = self.stripes.len();
-        self.turn.advance(read, stripes);
+        self.cursor.advance(read, stripes);
         Poll::Ready(Ok(()))
     }
 }

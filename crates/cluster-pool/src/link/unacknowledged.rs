@@ -21,7 +21,7 @@ const PRUNE_AFTER: usize = 8;
 
 /// Those of one link. Locked for one change or one look at each.
 #[derive(Default)]
-pub(super) struct Finished(Mutex<Streams>);
+pub(super) struct Unacknowledged(Mutex<Streams>);
 
 #[derive(Default)]
 struct Streams {
@@ -34,9 +34,9 @@ struct Streams {
     waker: Option<Waker>,
 }
 
-impl fmt::Debug for Finished {
+impl fmt::Debug for Unacknowledged {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Finished")
+        f.write_str("Unacknowledged")
     }
 }
 
@@ -56,7 +56,7 @@ impl Streams {
     }
 }
 
-impl Finished {
+impl Unacknowledged {
     fn add(&self, acknowledgement: Acknowledgement) -> u64 {
         let mut streams = lock(&self.0);
         if streams.unacknowledged.len() >= streams.prune_at {
@@ -92,7 +92,7 @@ impl Link {
     /// Waits until every finished stream has been acknowledged or cut.
     pub(crate) async fn acknowledged(&self) {
         std::future::poll_fn(|cx| {
-            let mut streams = lock(&self.0.finished.0);
+            let mut streams = lock(&self.0.unacknowledged.0);
             streams.waker = Some(cx.waker().clone());
             streams.prune();
             if streams.unacknowledged.is_empty() { Poll::Ready(()) } else { Poll::Pending }
@@ -102,7 +102,7 @@ impl Link {
 
     /// How many finished streams of a link that has ended were not acknowledged.
     pub(crate) fn cut_streams(&self) -> usize {
-        let mut streams = lock(&self.0.finished.0);
+        let mut streams = lock(&self.0.unacknowledged.0);
         streams.prune();
         streams.cut + streams.unacknowledged.len()
     }
@@ -125,7 +125,7 @@ struct FollowedSend {
 impl FollowedSend {
     fn note_finish(&mut self) {
         if self.phase == Phase::Open {
-            self.phase = Phase::Finished(self.half.acknowledgement().map(|it| self.link.0.finished.add(it)));
+            self.phase = Phase::Finished(self.half.acknowledgement().map(|it| self.link.0.unacknowledged.add(it)));
         }
     }
 }
@@ -153,7 +153,7 @@ impl SendHalf for FollowedSend {
     fn reset(&mut self, code: CloseCode) {
         self.half.reset(code);
         if let Phase::Finished(Some(number)) = std::mem::replace(&mut self.phase, Phase::Reset) {
-            self.link.0.finished.remove(number);
+            self.link.0.unacknowledged.remove(number);
         }
     }
 

@@ -25,7 +25,7 @@ use tokio::task::yield_now;
 
 use super::Link;
 use buffered::Buffered;
-pub(crate) use buffered::Holder;
+pub(crate) use buffered::StreamRole;
 
 /// The bound, in windows of a stream. A link with no more streams than this is never swept.
 const WINDOWS_MAX: usize = 256;
@@ -46,8 +46,8 @@ pub(super) struct Unread {
 
 impl Link {
     /// Puts a stream of the application under the bound.
-    pub(super) fn limit_unread(&self, recv: Box<dyn RecvHalf>, holder: Holder) -> Box<dyn RecvHalf> {
-        let half = Arc::new(Mutex::new(Buffered::new(recv, holder)));
+    pub(super) fn limit_unread(&self, recv: Box<dyn RecvHalf>, role: StreamRole) -> Box<dyn RecvHalf> {
+        let half = Arc::new(Mutex::new(Buffered::new(recv, role)));
         let mut streams = lock(&self.0.unread.streams);
         let key = streams.last_key_value().map_or(0, |(last, _)| last + 1);
         streams.insert(key, Arc::downgrade(&half));

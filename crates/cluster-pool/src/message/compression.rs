@@ -26,7 +26,7 @@ pub enum Compression {
 }
 
 /// Bodies up to this length are not compressed: they fit into a few packets.
-const SHORT: usize = 4 * 1024;
+const SHORT_LEN_MAX: usize = 4 * 1024;
 
 /// The methods that are built in, one bit each, as announced in the hello.
 pub(crate) const BUILT_IN: u8 = (cfg!(feature = "lz4") as u8) << 1 | (cfg!(feature = "zstd") as u8) << 2;
@@ -75,7 +75,7 @@ impl Compression {
 
 /// Packs a body for a peer that announced these bits; `None` if it is best sent as it is.
 pub(crate) fn pack(body: &Bytes, how: Option<Compression>, peer: u8) -> Option<Bytes> {
-    let how = how.filter(|how| how.is_known_to(peer) && body.len() > SHORT)?;
+    let how = how.filter(|how| how.is_known_to(peer) && body.len() > SHORT_LEN_MAX)?;
     let shorter = how.compress(body).filter(|packed| packed.len() <= body.len() / 8 * 7)?;
     Some(with_code(how.code(), &shorter))
 }
@@ -165,7 +165,7 @@ mod tests {
         let mut noise = cluster_types::Seed::new(1).stream();
         let noise: Bytes = (0..4_000).flat_map(|_| noise.next_u64().to_le_bytes()).collect::<Vec<u8>>().into();
         for way in ways() {
-            assert_eq!(pack(&rows.slice(..SHORT), Some(way), ALL), None, "short");
+            assert_eq!(pack(&rows.slice(..SHORT_LEN_MAX), Some(way), ALL), None, "short");
             assert_eq!(pack(&rows, Some(way), 0), None, "not known there");
             assert_eq!(pack(&noise, Some(way), ALL), None, "no shorter");
             let packed = pack(&rows, Some(way), ALL).unwrap();

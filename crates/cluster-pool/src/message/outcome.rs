@@ -156,9 +156,9 @@ impl fmt::Debug for Unresolved {
 const UNREPORTED: Outcome = Outcome::MaybeDelivered(Unknown::LinkLost);
 
 impl Ticket {
-    pub(crate) fn new() -> (Sender, Self) {
+    pub(crate) fn new() -> (OutcomeSender, Self) {
         let (ticket, outcome) = oneshot::channel();
-        (Sender { ticket, detail: None }, Self(Unresolved { outcome, on_wait: None }))
+        (OutcomeSender { ticket, detail: None }, Self(Unresolved { outcome, on_wait: None }))
     }
 
     /// Calls `on_wait` in each poll of the ticket.
@@ -190,12 +190,12 @@ impl Future for Ticket {
 
 /// The other end of a [`Ticket`].
 #[derive(Debug)]
-pub(crate) struct Sender {
+pub(crate) struct OutcomeSender {
     ticket: oneshot::Sender<(Outcome, Detail)>,
     pub(crate) detail: Detail,
 }
 
-impl Sender {
+impl OutcomeSender {
     pub(crate) fn resolve(self, outcome: Outcome) {
         // The ticket may have been dropped.
         let _ = self.ticket.send((outcome, self.detail));

@@ -9,7 +9,7 @@ use super::{Headers, TRACE, TraceParent};
 
 /// The trace context of the current span and its `tracestate`, for outgoing requests.
 #[cfg(feature = "opentelemetry")]
-pub(crate) fn place() -> Option<(TraceParent, String)> {
+pub(crate) fn current() -> Option<(TraceParent, String)> {
     use opentelemetry::trace::TraceContextExt;
     use tracing_opentelemetry::OpenTelemetrySpanExt;
 
@@ -17,19 +17,19 @@ pub(crate) fn place() -> Option<(TraceParent, String)> {
     let recorded = Some(Span::current().context()).filter(TraceContextExt::has_active_span);
     let context = recorded.unwrap_or_else(opentelemetry::Context::current);
     let span = context.span();
-    let place = span.span_context();
-    place.is_valid().then(|| {
+    let span_context = span.span_context();
+    span_context.is_valid().then(|| {
         let parent = TraceParent {
-            trace_id: u128::from_be_bytes(place.trace_id().to_bytes()),
-            parent_id: u64::from_be_bytes(place.span_id().to_bytes()),
-            flags: place.trace_flags().to_u8(),
+            trace_id: u128::from_be_bytes(span_context.trace_id().to_bytes()),
+            parent_id: u64::from_be_bytes(span_context.span_id().to_bytes()),
+            flags: span_context.trace_flags().to_u8(),
         };
-        (parent, place.trace_state().header())
+        (parent, span_context.trace_state().header())
     })
 }
 
 #[cfg(not(feature = "opentelemetry"))]
-pub(crate) const fn place() -> Option<(TraceParent, String)> {
+pub(crate) const fn current() -> Option<(TraceParent, String)> {
     None
 }
 
@@ -43,8 +43,8 @@ pub(crate) fn follow<F: Future>(handler: F, span: Span, headers: &Headers) -> im
     let Ok(Some(sender)) = headers.trace() else { return Either::Left(handler.instrument(span)) };
     let (trace, sent_by) = (TraceId::from(sender.trace_id), SpanId::from(sender.parent_id));
     let state = trace_state(headers).parse().unwrap_or_default();
-    let place = SpanContext::new(trace, sent_by, TraceFlags::new(sender.flags), true, state);
-    let remote = opentelemetry::Context::new().with_remote_span_context(place);
+    let span_context = SpanContext::new(trace, sent_by, TraceFlags::new(sender.flags), true, state);
+    let remote = opentelemetry::Context::new().with_remote_span_context(span_context);
     // A filter may hide the span from OpenTelemetry. The handler's own spans then find the sender's around them.
     let _ = span.set_parent(remote.clone());
     Either::Right(handler.instrument(span).with_context(remote))

@@ -8,10 +8,10 @@ use std::str::FromStr;
 /// ```
 /// use cluster_pool::{Headers, TraceParent, TraceParentError};
 ///
-/// let place: TraceParent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".parse()?;
+/// let parent: TraceParent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".parse()?;
 /// let mut headers = Headers::new();
-/// headers.insert("traceparent", place.to_string())?;
-/// assert_eq!(headers.trace()?, Some(place));
+/// headers.insert("traceparent", parent.to_string())?;
+/// assert_eq!(headers.trace()?, Some(parent));
 ///
 /// headers.insert("traceparent", "yesterday")?;
 /// let TraceParentError { text } = headers.trace().unwrap_err();
@@ -67,8 +67,8 @@ fn parse(text: &str) -> Option<TraceParent> {
         255 => false,
         _ => true,
     };
-    let place = TraceParent { trace_id, parent_id: u64::try_from(parent_id).ok()?, flags: u8::try_from(flags).ok()? };
-    (is_whole && place.trace_id != 0 && place.parent_id != 0).then_some(place)
+    let parent = TraceParent { trace_id, parent_id: u64::try_from(parent_id).ok()?, flags: u8::try_from(flags).ok()? };
+    (is_whole && parent.trace_id != 0 && parent.parent_id != 0).then_some(parent)
 }
 
 #[cfg(test)]
@@ -79,12 +79,12 @@ mod tests {
     #[test]
     fn a_traceparent_is_read_as_the_recommendation_has_it() {
         let text = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-        let place: TraceParent = text.parse().unwrap();
-        assert_eq!(place.trace_id, 0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c);
-        assert_eq!((place.parent_id, place.flags), (0xb7ad_6b71_6920_3331, 1));
-        assert_eq!(place.to_string(), text);
+        let parent: TraceParent = text.parse().unwrap();
+        assert_eq!(parent.trace_id, 0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c);
+        assert_eq!((parent.parent_id, parent.flags), (0xb7ad_6b71_6920_3331, 1));
+        assert_eq!(parent.to_string(), text);
         let later = "cc-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01-what-the-future-brings";
-        assert_eq!(later.parse::<TraceParent>(), Ok(place));
+        assert_eq!(later.parse::<TraceParent>(), Ok(parent));
         for wrong in [
             "",
             "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331",

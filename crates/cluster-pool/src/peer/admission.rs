@@ -31,7 +31,7 @@ pub(super) struct Admission {
 
 /// A request's part of `requests_max`.
 #[derive(Debug, Default)]
-pub(super) struct Counted {
+pub(super) struct CountPermit {
     pub(super) permit: Option<Permit>,
     _bare: Option<OwnedSemaphorePermit>,
 }
@@ -53,14 +53,14 @@ impl Admission {
     }
 
     /// Admits a request if nothing but its bytes counts, and they fit. This spares most requests the futures below.
-    pub(super) fn at_once(&self, channel: Channel, len: usize) -> Option<(Counted, Permit)> {
+    pub(super) fn at_once(&self, channel: Channel, len: usize) -> Option<(CountPermit, Permit)> {
         if self.is_count_set || self.shared_permits.is_some() {
             return None;
         }
-        let is_nested = context::work_here() == Some(Work::Request);
+        let is_nested = context::current_work() == Some(Work::Request);
         let budgets = self.budgets.lock().unwrap_or_else(PoisonError::into_inner);
         let budget = budgets.get(&(channel, is_nested)).filter(|budget| !budget.has_queue())?;
-        Some((Counted::default(), budget.try_acquire(len + ITEM_OVERHEAD)?))
+        Some((CountPermit::default(), budget.try_acquire(len + ITEM_OVERHEAD)?))
     }
 
     /// Waits until fewer than `requests_max` are in flight, unless the caller has a permit. `stalled` is called for
@@ -70,20 +70,20 @@ impl Admission {
         held: Option<OwnedSemaphorePermit>,
         deadline: Instant,
         stalled: impl Fn(),
-    ) -> Result<Counted, Denied> {
+    ) -> Result<CountPermit, Denied> {
         if let Some(permits) = self.shared_permits.clone() {
             let permit = tokio::time::timeout_at(deadline, permits.acquire_owned()).await;
-            return Ok(Counted { permit: None, _bare: permit.map_err(|_elapsed| Denied::Late)?.ok() });
+            return Ok(CountPermit { permit: None, _bare: permit.map_err(|_elapsed| Denied::Late)?.ok() });
         }
         if held.is_some() || !self.is_count_set {
-            return Ok(Counted { permit: None, _bare: held });
+            return Ok(CountPermit { permit: None, _bare: held });
         }
         // The limit is the application's, so a slow queue is not shed before a deadline has been missed.
         let is_stuck = |_| {
             stalled();
             false
         };
-        Ok(Counted { permit: Some(self.count.acquire(deadline, || 1, is_stuck).await?), _bare: None })
+        Ok(CountPermit { permit: Some(self.count.acquire(deadline, || 1, is_stuck).await?), _bare: None })
     }
 
     /// Takes the request's bytes from its budget, or returns how many are in flight. `len` is called once the request
@@ -95,7 +95,7 @@ impl Admission {
         mut len: impl FnMut() -> usize,
         is_stuck: impl Fn(Duration) -> bool,
     ) -> Result<Permit, usize> {
-        let is_nested = context::work_here() == Some(Work::Request);
+        let is_nested = context::current_work() == Some(Work::Request);
         let budget = self.budget(channel, is_nested);
         // The overhead stands in for a count, and must not undercut one that was set.
         let mut weigh = || len() + if self.is_count_set { 0 } else { ITEM_OVERHEAD };

@@ -47,9 +47,9 @@ impl PeerDriver {
     #[doc(hidden)]
     pub async fn resume(&mut self) {
         // Each does nothing unless an earlier call was dropped in that state.
-        self.0.steer(|course, _| {
-            course.handle_rested();
-            course.handle_abandoned();
+        self.0.update_lifecycle(|lifecycle, _| {
+            lifecycle.handle_rested();
+            lifecycle.handle_abandoned();
         });
         tokio::select! {
             biased;
@@ -63,7 +63,7 @@ impl PeerDriver {
         loop {
             self.0.expire();
             let wanted = self.0.state().wants_a_link();
-            match self.0.steer(|course, now| course.next(now, wanted)) {
+            match self.0.update_lifecycle(|lifecycle, now| lifecycle.next(now, wanted)) {
                 Next::Stop => return,
                 Next::Dial => self.connect().await,
                 Next::Rest => self.wait(None).await,
@@ -80,7 +80,7 @@ impl PeerDriver {
             () = shared.wake.notified() => {}
             // The peer has dialled this node.
             _link = shared.pool.link_to(LinkClass::Data, &shared.node), if until.is_some() => {
-                shared.steer(|course, _| course.handle_alive());
+                shared.update_lifecycle(|lifecycle, _| lifecycle.handle_alive());
             }
             () = sleep_until(until.into_iter().chain(expiry).min()) => {}
         }
@@ -92,10 +92,12 @@ impl PeerDriver {
         let Some(dialled) = self.dial().await else { return };
         match dialled {
             Ok(lease) => self.use_link(lease).await,
-            Err(error) if is_deferred(&error) => shared.steer(|course, now| course.handle_deferred(now, chain(&error))),
+            Err(error) if is_deferred(&error) => {
+                shared.update_lifecycle(|lifecycle, now| lifecycle.handle_deferred(now, chain(&error)))
+            }
             Err(error) => {
                 let reason = chain(&error);
-                shared.steer(|course, now| course.handle_failed(now, reason));
+                shared.update_lifecycle(|lifecycle, now| lifecycle.handle_failed(now, reason));
             }
         }
     }
@@ -119,7 +121,7 @@ impl PeerDriver {
                 dialled = &mut dial => return Some(dialled),
                 () = shared.wake.notified() => {
                     let mut state = shared.state();
-                    if state.course.state() == PeerState::Closed {
+                    if state.lifecycle.state() == PeerState::Closed {
                         return None;
                     }
                     // It is reconnecting already.
@@ -139,16 +141,16 @@ impl PeerDriver {
     async fn use_link(&self, lease: Lease) {
         let shared = &*self.0;
         let life = lease.life();
-        shared.steer(|course, now| course.handle_connected(now, life));
+        shared.update_lifecycle(|lifecycle, now| lifecycle.handle_connected(now, life));
         let end = Session::new(shared, lease).run().await;
         let (reason, orderly) = match end {
             End::Lost(reason, orderly) => (reason, orderly),
             End::WoundDown => ("the link was drained and closed".into(), true),
-            End::Rested => return shared.steer(|course, _| course.handle_rested()),
+            End::Rested => return shared.update_lifecycle(|lifecycle, _| lifecycle.handle_rested()),
             End::Reconnect => ("reconnected by its owner".into(), true),
             End::Closed => return,
         };
-        shared.steer(|course, now| course.handle_disconnected(now, reason, orderly));
+        shared.update_lifecycle(|lifecycle, now| lifecycle.handle_disconnected(now, reason, orderly));
     }
 }
 

@@ -13,7 +13,9 @@ use std::time::Duration;
 use cluster_sites::{always, sometimes};
 use cluster_types::{Instant, Life};
 
-use crate::message::{KEYED_LANE, LANES, Message, NotSent, Outcome, Priority, PriorityRotation, Sender, Unknown};
+use crate::message::{
+    KEYED_LANE, LANES, Message, NotSent, Outcome, OutcomeSender, Priority, PriorityRotation, Unknown,
+};
 use crate::sites;
 
 /// What happens to a message that finds the queue full.
@@ -33,9 +35,9 @@ pub enum Overflow {
 
 /// A queued message.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct QueuedMessage {
     pub(super) message: Message,
-    pub(super) outcome: Sender,
+    pub(super) outcome: OutcomeSender,
     pub(super) queued_at: Instant,
     pub(super) expires_at: Instant,
     /// Set if it was written in full on a link that has since ended.
@@ -49,7 +51,7 @@ pub(super) struct Sent {
     pub(super) number: u64,
 }
 
-impl Waiting {
+impl QueuedMessage {
     /// Bytes that it counts as: body, headers and the cost of a queue entry.
     fn weight(&self) -> usize {
         weight_of(&self.message)
@@ -86,15 +88,15 @@ pub(super) struct Bounds {
 
 /// The limits for one lane, and the messages and bytes that count against them.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct Occupancy {
     bounds: Bounds,
     pub(super) len: usize,
     pub(super) bytes: usize,
 }
 
-impl Room {
+impl Occupancy {
     /// What is left if more is taken.
-    pub(super) const fn without(self, len: usize, bytes: usize) -> Self {
+    pub(super) const fn plus(self, len: usize, bytes: usize) -> Self {
         Self { len: self.len + len, bytes: self.bytes + bytes, ..self }
     }
 
@@ -107,11 +109,11 @@ impl Room {
 #[derive(Debug)]
 pub(super) struct SendQueue {
     bounds: Bounds,
-    lanes: [VecDeque<Waiting>; LANES],
+    lanes: [VecDeque<QueuedMessage>; LANES],
     bytes: [usize; LANES],
     /// Nothing expires before this. Recomputed only once it has passed.
     earliest: Instant,
-    turns: PriorityRotation,
+    rotation: PriorityRotation,
     /// Whether each lane is in the order of its expiries, as it is unless times to live differ.
     is_sorted: [bool; LANES],
 }
@@ -123,7 +125,7 @@ impl SendQueue {
             lanes: Default::default(),
             bytes: [0; LANES],
             earliest: Instant::END,
-            turns: PriorityRotation::default(),
+            rotation: PriorityRotation::default(),
             is_sorted: [true; LANES],
         }
     }
@@ -145,12 +147,12 @@ impl SendQueue {
         self.bytes.iter().sum()
     }
 
-    pub(super) fn room(&self, lane: usize) -> Room {
+    pub(super) fn room(&self, lane: usize) -> Occupancy {
         let bounds = self.bounds;
         if bounds.is_per_lane {
-            Room { bounds, len: self.lanes[lane].len(), bytes: self.bytes[lane] }
+            Occupancy { bounds, len: self.lanes[lane].len(), bytes: self.bytes[lane] }
         } else {
-            Room { bounds, len: self.len(), bytes: self.bytes() }
+            Occupancy { bounds, len: self.len(), bytes: self.bytes() }
         }
     }
 
@@ -167,7 +169,7 @@ impl SendQueue {
 
     /// Removes messages to make room for a new one: the oldest of the lowest priorities, none above its own. If that is
     /// not enough, removes nothing and returns `None`.
-    pub(super) fn make_room_for(&mut self, message: &Message) -> Option<Vec<Waiting>> {
+    pub(super) fn make_room_for(&mut self, message: &Message) -> Option<Vec<QueuedMessage>> {
         if weight_of(message) > self.bounds.bytes_max && !self.is_empty() {
             // It has to wait alone, and must not push out all the others.
             return None;
@@ -178,69 +180,69 @@ impl SendQueue {
             let lowest = (message.priority.index()..3).rev().chain(keyed).find(|lane| !self.lanes[*lane].is_empty());
             let Some(oldest) = lowest.and_then(|lane| self.lanes[lane].pop_front()) else {
                 // Put them back, in their order.
-                for waiting in dropped.into_iter().rev() {
-                    self.push_front(waiting);
+                for queued in dropped.into_iter().rev() {
+                    self.push_front(queued);
                 }
                 return None;
             };
             self.bytes[oldest.message.lane()] -= oldest.weight();
             dropped.push(oldest);
         }
-        let place = message.priority.index();
-        sometimes!(sites::LOWER_GIVES_WAY, dropped.iter().any(|oldest| oldest.message.priority.index() > place));
+        let index = message.priority.index();
+        sometimes!(sites::LOWER_GIVES_WAY, dropped.iter().any(|oldest| oldest.message.priority.index() > index));
         Some(dropped)
     }
 
     /// Adds a message for which there is room, or reserve.
-    pub(super) fn push(&mut self, message: Message, outcome: Sender, now: Instant) {
+    pub(super) fn push(&mut self, message: Message, outcome: OutcomeSender, now: Instant) {
         let age = message.time_to_live.map_or(self.bounds.age_max, |ttl| ttl.min(self.bounds.age_max));
-        let waiting = Waiting { message, outcome, queued_at: now, expires_at: now + age, sent: None };
-        self.bytes[waiting.message.lane()] += waiting.weight();
-        self.earliest = self.earliest.min(waiting.expires_at);
-        let lane = waiting.message.lane();
+        let queued = QueuedMessage { message, outcome, queued_at: now, expires_at: now + age, sent: None };
+        self.bytes[queued.message.lane()] += queued.weight();
+        self.earliest = self.earliest.min(queued.expires_at);
+        let lane = queued.message.lane();
         let last = self.lanes[lane].back();
-        self.is_sorted[lane] = last.is_none_or(|last| self.is_sorted[lane] && last.expires_at <= waiting.expires_at);
-        self.lanes[lane].push_back(waiting);
+        self.is_sorted[lane] = last.is_none_or(|last| self.is_sorted[lane] && last.expires_at <= queued.expires_at);
+        self.lanes[lane].push_back(queued);
     }
 
     /// Puts back a message that was taken but must be sent again: it is the next of its priority. (This may exceed the
     /// limits by the messages that lanes had taken.)
-    pub(super) fn push_front(&mut self, waiting: Waiting) {
-        self.bytes[waiting.message.lane()] += waiting.weight();
-        self.earliest = self.earliest.min(waiting.expires_at);
-        let lane = &mut self.lanes[waiting.message.lane()];
-        always!(sites::PUT_BACK_IN_ORDER, lane.front().is_none_or(|next| waiting.queued_at <= next.queued_at));
-        self.is_sorted[waiting.message.lane()] &= lane.front().is_none_or(|next| waiting.expires_at <= next.expires_at);
-        lane.push_front(waiting);
+    pub(super) fn push_front(&mut self, queued: QueuedMessage) {
+        self.bytes[queued.message.lane()] += queued.weight();
+        self.earliest = self.earliest.min(queued.expires_at);
+        let lane = &mut self.lanes[queued.message.lane()];
+        always!(sites::PUT_BACK_IN_ORDER, lane.front().is_none_or(|next| queued.queued_at <= next.queued_at));
+        self.is_sorted[queued.message.lane()] &= lane.front().is_none_or(|next| queued.expires_at <= next.expires_at);
+        lane.push_front(queued);
     }
 
     /// The planted bug: puts it at the end.
-    pub(super) fn push_back_again(&mut self, waiting: Waiting) {
-        self.bytes[waiting.message.lane()] += waiting.weight();
-        self.lanes[waiting.message.lane()].push_back(waiting);
+    pub(super) fn push_back_again(&mut self, queued: QueuedMessage) {
+        self.bytes[queued.message.lane()] += queued.weight();
+        self.lanes[queued.message.lane()].push_back(queued);
     }
 
     /// The next message among the priorities that are ready for one. `next_is_ready` is given the length of its body.
-    pub(super) fn pop(&mut self, mut next_is_ready: impl FnMut(Priority, usize) -> bool) -> Option<Waiting> {
+    pub(super) fn pop(&mut self, mut next_is_ready: impl FnMut(Priority, usize) -> bool) -> Option<QueuedMessage> {
         let ready = Priority::ALL.map(|priority| {
             let next = self.lanes[priority.index()].front();
-            next.is_some_and(|waiting| next_is_ready(priority, waiting.message.body.len()))
+            next.is_some_and(|queued| next_is_ready(priority, queued.message.body.len()))
         });
-        let lane = self.turns.next(ready)?;
-        let waiting = self.lanes[lane].pop_front()?;
-        self.bytes[waiting.message.lane()] -= waiting.weight();
-        Some(waiting)
+        let lane = self.rotation.next(ready)?;
+        let queued = self.lanes[lane].pop_front()?;
+        self.bytes[queued.message.lane()] -= queued.weight();
+        Some(queued)
     }
 
     /// The next message with a key, if its lane is ready for a body of that length.
-    pub(super) fn pop_keyed(&mut self, is_ready: impl FnOnce(usize) -> bool) -> Option<Waiting> {
+    pub(super) fn pop_keyed(&mut self, is_ready: impl FnOnce(usize) -> bool) -> Option<QueuedMessage> {
         let lane = &mut self.lanes[KEYED_LANE];
         lane.front().filter(|next| is_ready(next.message.body.len()))?;
-        lane.pop_front().inspect(|waiting| self.bytes[waiting.message.lane()] -= waiting.weight())
+        lane.pop_front().inspect(|queued| self.bytes[queued.message.lane()] -= queued.weight())
     }
 
     /// Removes all expired messages.
-    pub(super) fn expire(&mut self, now: Instant) -> Vec<Waiting> {
+    pub(super) fn expire(&mut self, now: Instant) -> Vec<QueuedMessage> {
         if now < self.earliest {
             return Vec::new();
         }
@@ -248,18 +250,18 @@ impl SendQueue {
         self.earliest = Instant::END;
         for (lane, is_sorted) in self.lanes.iter_mut().zip(self.is_sorted) {
             if is_sorted {
-                expired.extend(lane.drain(..lane.partition_point(|waiting| waiting.expires_at <= now)));
-            } else if lane.iter().any(|waiting| waiting.expires_at <= now) {
-                let (gone, kept) = lane.drain(..).partition(|waiting: &Waiting| waiting.expires_at <= now);
+                expired.extend(lane.drain(..lane.partition_point(|queued| queued.expires_at <= now)));
+            } else if lane.iter().any(|queued| queued.expires_at <= now) {
+                let (gone, kept) = lane.drain(..).partition(|queued: &QueuedMessage| queued.expires_at <= now);
                 *lane = kept;
                 expired.extend::<VecDeque<_>>(gone);
             }
             let candidates = lane.iter().take(if is_sorted { 1 } else { lane.len() });
-            self.earliest = candidates.map(|waiting| waiting.expires_at).fold(self.earliest, Ord::min);
+            self.earliest = candidates.map(|queued| queued.expires_at).fold(self.earliest, Ord::min);
         }
         sometimes!(sites::EXPIRED_WAITING, !expired.is_empty());
-        for waiting in &expired {
-            self.bytes[waiting.message.lane()] -= waiting.weight();
+        for queued in &expired {
+            self.bytes[queued.message.lane()] -= queued.weight();
         }
         expired
     }
@@ -271,11 +273,11 @@ impl SendQueue {
 
     /// How long the oldest message has waited.
     pub(super) fn oldest(&self, now: Instant) -> Option<Duration> {
-        self.lanes.iter().filter_map(VecDeque::front).map(|waiting| now.since(waiting.queued_at)).max()
+        self.lanes.iter().filter_map(VecDeque::front).map(|queued| now.since(queued.queued_at)).max()
     }
 
     /// Removes all messages, in order.
-    pub(super) fn drain(&mut self) -> Vec<Waiting> {
+    pub(super) fn drain(&mut self) -> Vec<QueuedMessage> {
         self.bytes = [0; LANES];
         self.lanes.iter_mut().flat_map(|lane| lane.drain(..)).collect()
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_transport::transport::LinkClass;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant as Moment;
+use tokio::time::Instant;
 
 use super::Peer;
 use super::error::PeerError;
@@ -24,7 +24,7 @@ use crate::pool::Lease;
 use crate::sync::any_executor::anywhere;
 use call::Call;
 use exchange::Reply;
-use streams::Wanted;
+use streams::StreamRequest;
 
 impl Peer {
     /// Sends a request and waits for the reply. `timeout` covers everything: the wait for a link, for a place among the
@@ -57,30 +57,30 @@ impl Peer {
     /// # Cancel safety
     /// As for [`request`](Self::request).
     pub async fn call(&self, request: Request) -> Result<Reply, PeerError> {
-        self.call_at(request, None).await
+        self.call_with_permit(request, None).await
     }
 
     /// The semaphore for requests in flight.
-    pub(crate) fn places(&self) -> Arc<Semaphore> {
+    pub(crate) fn request_permits(&self) -> Arc<Semaphore> {
         self.shared().admission.semaphore()
     }
 
     /// Like [`call`](Self::call). The caller may already hold a place among the requests in flight.
-    pub(crate) async fn call_at(
+    pub(crate) async fn call_with_permit(
         &self,
         mut request: Request,
-        place: Option<OwnedSemaphorePermit>,
+        permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Reply, PeerError> {
         anywhere(pin!(async {
             let call = Call::begin(self, request.channel, request.timeout)?;
             call.check_len(&request.body)?;
             if let Some(key) = request.order_key {
-                return Box::pin(call.send_keyed(request, key, place)).await;
+                return Box::pin(call.send_keyed(request, key, permit)).await;
             }
             let len = request.body.len() + request.headers.size();
             let admitted = match self.shared().admission.at_once(request.channel, len) {
                 Some(admitted) => admitted,
-                None => Box::pin(call.admit(place, || len)).await?,
+                None => Box::pin(call.admit(permit, || len)).await?,
             };
             call.send(&mut request, admitted).await
         }))
@@ -145,16 +145,16 @@ impl Peer {
         &self,
         channel: Channel,
         headers: Headers,
-        ends: Option<Moment>,
+        ends: Option<Instant>,
         timeout: Duration,
     ) -> Result<LinkStream, PeerError> {
-        anywhere(pin!(self.open_shared(&Wanted::new(channel, headers, ends, timeout), timeout))).await
+        anywhere(pin!(self.open_shared(&StreamRequest::new(channel, headers, ends, timeout), timeout))).await
     }
 
-    async fn open_shared(&self, wanted: &Wanted, timeout: Duration) -> Result<LinkStream, PeerError> {
+    async fn open_shared(&self, request: &StreamRequest, timeout: Duration) -> Result<LinkStream, PeerError> {
         loop {
-            let lease = self.link_by(wanted.deadline(), timeout).await?;
-            match wanted.open(&lease).await {
+            let lease = self.wait_for_link(request.deadline(), timeout).await?;
+            match request.open(&lease).await {
                 // As in `finish_call`: nothing was sent.
                 Err(PeerError::Unwritten { .. }) if lease.is_winding_down() => {}
                 outcome => return outcome,
@@ -176,25 +176,25 @@ impl Peer {
     /// # Cancel safety
     /// Safe.
     pub async fn open_bulk(&self, channel: Channel, timeout: Duration) -> Result<LinkStream, PeerError> {
-        anywhere(pin!(self.open_apart(&Wanted::new(channel, Headers::new(), None, timeout), timeout))).await
+        anywhere(pin!(self.open_dedicated(&StreamRequest::new(channel, Headers::new(), None, timeout), timeout))).await
     }
 
-    async fn open_apart(&self, wanted: &Wanted, timeout: Duration) -> Result<LinkStream, PeerError> {
-        let deadline = wanted.deadline();
+    async fn open_dedicated(&self, request: &StreamRequest, timeout: Duration) -> Result<LinkStream, PeerError> {
+        let deadline = request.deadline();
         // Wait for the shared link first: its back-off and breaker then protect an unreachable peer from these dials,
         // too.
-        let shared_link = self.link_by(deadline, timeout).await?;
+        let shared_link = self.wait_for_link(deadline, timeout).await?;
         let (pool, node, addr) = (&self.shared().pool, self.node(), self.addr());
         match tokio::time::timeout_at(deadline, pool.open_bulk(node, addr)).await {
             Ok(Ok(own)) => {
                 drop(shared_link);
-                wanted.open_bulk(own).await
+                request.open_bulk(own).await
             }
             Ok(Err(error)) => {
                 cluster_sites::reachable!(crate::sites::BULK_SHARES);
                 tracing::debug!(target: "cluster_pool::peer::asking", peer = %node, %error, "a large transfer shares the link");
                 drop(shared_link);
-                self.open_shared(wanted, timeout).await
+                self.open_shared(request, timeout).await
             }
             Err(_elapsed) => {
                 let last = "the connection for a large transfer was not ready in time".to_owned();
@@ -204,10 +204,10 @@ impl Peer {
     }
 
     /// A link to the peer: the current one, or else one from the driver.
-    pub(super) async fn link_by(&self, deadline: Moment, timeout: Duration) -> Result<Lease, PeerError> {
+    pub(super) async fn wait_for_link(&self, deadline: Instant, timeout: Duration) -> Result<Lease, PeerError> {
         let shared = self.shared();
         let there = || shared.pool.lease(&shared.node);
-        if shared.state().course.state() == PeerState::Closed {
+        if shared.state().lifecycle.state() == PeerState::Closed {
             return Err(PeerError::Closed { node: shared.node.clone() });
         }
         if let Some(lease) = there() {
@@ -234,7 +234,7 @@ impl Peer {
                 biased;
                 () = tokio::time::sleep_until(deadline) => {
                     let state = shared.state();
-                    return not_connected(state.course.last_error().unwrap_or("the first attempt has not ended"));
+                    return not_connected(state.lifecycle.last_error().unwrap_or("the first attempt has not ended"));
                 }
                 // The status and the pool live as long as this handle, so a change always wakes it.
                 _ = status.changed() => {}
@@ -248,9 +248,9 @@ impl Peer {
         let state = shared.state();
         PeerError::BreakerOpen {
             node: shared.node.clone(),
-            retry_in: state.course.retry_at().unwrap_or(now).since(now),
-            failures: state.course.failures(),
-            last: state.course.last_error().unwrap_or_default().to_owned(),
+            retry_in: state.lifecycle.retry_at().unwrap_or(now).since(now),
+            failures: state.lifecycle.failures(),
+            last: state.lifecycle.last_error().unwrap_or_default().to_owned(),
         }
     }
 }

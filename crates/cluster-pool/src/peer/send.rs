@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::Peer;
 use super::error::{RejectReason, Rejected};
 use super::lifecycle::PeerState;
-use super::queue::flows::{Flow, Jam};
+use super::queue::flows::{Bypass, Flow};
 use super::queue::{Overflow, weight_of};
 use super::shared::Shared;
 use crate::flow::key_order::Position;
@@ -67,84 +67,84 @@ impl Peer {
     ) -> Result<Result<Ticket, Rejected>, E> {
         let shared = self.shared();
         let waits = shared.config.overflow == Overflow::Wait;
-        let jammed = pin!(self.jammed(flow));
-        let mut jammed = pin!(anywhere(jammed));
+        let bypass_needed = pin!(self.bypass_needed(flow));
+        let mut bypass_needed = pin!(anywhere(bypass_needed));
         // First come, first served: a later caller must not take room that an earlier one has waited for.
-        let position = shared.flow_lines.enter(flow);
-        let mut jam = tokio::select! {
+        let position = shared.flow_order.enter(flow);
+        let mut bypass = tokio::select! {
             biased;
             () = position.first() => None,
-            jam = &mut jammed, if waits => Some(jam),
+            bypass = &mut bypass_needed, if waits => Some(bypass),
         };
-        if let (Some(_), Flow::Key(_)) = (jam, flow) {
+        if let (Some(_), Flow::Key(_)) = (bypass, flow) {
             // Nothing may overtake within a key, so those before this caller must stop waiting too.
-            shared.state().flows.set_jam(flow, Jam::Everybody);
+            shared.state().flows.set_bypass(flow, Bypass::Everybody);
             position.first().await;
         }
         let (mut message, plain) = self.pack(make.await?);
-        let mut turn = None;
+        let mut entry = None;
         loop {
             message.time_to_live = deadline.map(|deadline| deadline - Instant::now()).or(message.time_to_live);
-            match self.enqueue(message, turn.take(), jam) {
-                Err(Rejected { reason: RejectReason::Full { .. }, message: back, .. }) if waits && jam.is_none() => {
+            match self.enqueue(message, entry.take(), bypass) {
+                Err(Rejected { reason: RejectReason::Full { .. }, message: back, .. }) if waits && bypass.is_none() => {
                     message = back;
                 }
                 outcome => return Ok(outcome.map_err(|rejected| self.hand_back(rejected, plain))),
             }
             tokio::select! {
                 biased;
-                found = &mut jammed => jam = Some(found),
-                granted = self.room_for(&message, &position) => turn = granted,
+                found = &mut bypass_needed => bypass = Some(found),
+                granted = self.room_for(&message, &position) => entry = granted,
             }
         }
     }
 
     /// Waits for room in the message's key, and only then in its lane: a full key must not hold up the lane's line.
     /// Returns `None` if the peer is closed.
-    async fn room_for(&self, message: &Message, in_flow: &Position<Flow>) -> Option<Turn<'_>> {
+    async fn room_for(&self, message: &Message, in_flow: &Position<Flow>) -> Option<WaitListEntry<'_>> {
         let shared = self.shared();
         let fits_key = || {
             let state = shared.state();
-            state.course.state() == PeerState::Closed || state.flows.full(message).is_none()
+            state.lifecycle.state() == PeerState::Closed || state.flows.full(message).is_none()
         };
         if !fits_key() {
             in_flow.until(fits_key).await;
         }
         let lane = message.lane();
         let (wakeup, woken) = oneshot::channel();
-        let turn = {
+        let entry = {
             let mut state = shared.state();
-            if state.course.state() == PeerState::Closed {
+            if state.lifecycle.state() == PeerState::Closed {
                 return None;
             }
-            Turn { shared, lane, number: state.lines[lane].enter(weight_of(message), wakeup) }
+            WaitListEntry { shared, lane, number: state.wait_lists[lane].enter(weight_of(message), wakeup) }
         };
         shared.queued.notify_one();
         shared.offer_room();
         let _dropped = woken.await;
-        Some(turn)
+        Some(entry)
     }
 
     /// Returns when the caller must stop waiting for a flow that does not move, because that may be waiting for it.
-    async fn jammed(&self, flow: Flow) -> Jam {
+    async fn bypass_needed(&self, flow: Flow) -> Bypass {
         let shared = self.shared();
         if shared.pool.has_loss(Loss::HandlersWaitToSend) {
             return std::future::pending().await;
         }
-        let (jam, timeout) = match context::work_here() {
-            Some(Work::Message | Work::Request) => (Jam::Handlers, STALL_TIMEOUT),
-            Some(Work::Stream) | None => (Jam::Everybody, REPORT_AFTER),
+        let (bypass, timeout) = match context::current_work() {
+            Some(Work::Message | Work::Request) => (Bypass::Handlers, STALL_TIMEOUT),
+            Some(Work::Stream) | None => (Bypass::Everybody, REPORT_AFTER),
         };
         // Any task may be what a stuck handler waits for, as an actor with a full mailbox is.
         let is_handler_stuck = || shared.router.stalls().iter().any(|stall| stall.kind == StallKind::IncomingMessages);
         loop {
             let (known, moved_at, is_empty) = {
                 let flows = &shared.state().flows;
-                (flows.jam(flow), flows.moved_at(flow), !flows.has(flow))
+                (flows.bypass(flow), flows.moved_at(flow), !flows.has(flow))
             };
             let still_for = moved_at.map_or(Duration::ZERO, |at| shared.now().since(at));
-            if known >= Some(jam) || still_for >= timeout && (jam == Jam::Handlers || is_handler_stuck()) {
-                return jam;
+            if known >= Some(bypass) || still_for >= timeout && (bypass == Bypass::Handlers || is_handler_stuck()) {
+                return bypass;
             }
             // Nobody declares a jam in an empty flow, and there may be very many of them.
             let quiet_for = if is_empty { timeout.saturating_sub(still_for) } else { Duration::ZERO };
@@ -184,10 +184,15 @@ impl Peer {
         rejected
     }
 
-    /// A sender that has waited has a `turn`. In a jam, the message may use the reserve.
-    fn enqueue(&self, mut message: Message, turn: Option<Turn<'_>>, jam: Option<Jam>) -> Result<Ticket, Rejected> {
+    /// A sender that has waited has a `entry`. In a jam, the message may use the reserve.
+    fn enqueue(
+        &self,
+        mut message: Message,
+        entry: Option<WaitListEntry<'_>>,
+        bypass: Option<Bypass>,
+    ) -> Result<Ticket, Rejected> {
         let shared = self.shared();
-        context::trace_here(&mut message.headers);
+        context::inherit_trace(&mut message.headers);
         let reject = |reason, message| Err(Rejected { node: shared.node.clone(), reason, message });
         let (len, max) = (message.body.len(), shared.config.message_len_max);
         if len > max {
@@ -197,19 +202,19 @@ impl Peer {
         let mut state = shared.state();
         let full_key = state.flows.full(&message);
         let room = state.queue.room(message.lane());
-        let line = &mut state.lines[message.lane()];
-        let has_room =
-            turn.as_ref().is_some_and(|turn| line.leave(turn.number)) || line.admits(weight_of(&message), room);
+        let wait_list = &mut state.wait_lists[message.lane()];
+        let has_room = entry.as_ref().is_some_and(|entry| wait_list.leave(entry.number))
+            || wait_list.admits(weight_of(&message), room);
         let (len, bytes) = full_key.unwrap_or((room.len, room.bytes));
         let full = RejectReason::Full { len, bytes };
-        if state.course.state() == PeerState::Closed {
+        if state.lifecycle.state() == PeerState::Closed {
             return reject(RejectReason::Closed, message);
         }
         let mut dropped = Vec::new();
         if full_key.is_some() || !has_room {
-            let made = match (shared.config.overflow, jam) {
-                (_, Some(jam)) => {
-                    state.flows.set_jam(Flow::of(&message), jam);
+            let made = match (shared.config.overflow, bypass) {
+                (_, Some(bypass)) => {
+                    state.flows.set_bypass(Flow::of(&message), bypass);
                     let reserve = shared.config.queue_reserve_bytes;
                     // One key takes half of it at most, and so leaves room for others in the window of their lane.
                     let fits_key = full_key.is_none() || bytes < reserve / 2;
@@ -234,7 +239,7 @@ impl Peer {
         let wake = first || state.queue.next_expiry() < expiry;
         state.metrics.queued += 1;
         drop(state);
-        shared.end_all(dropped, Outcome::NotSent(NotSent::Dropped));
+        shared.resolve_all(dropped, Outcome::NotSent(NotSent::Dropped));
         if was_idle {
             shared.queued.notify_one();
         }
@@ -247,15 +252,15 @@ impl Peer {
 }
 
 /// A sender's place in the line of its lane, which is left by dropping this.
-struct Turn<'a> {
+struct WaitListEntry<'a> {
     shared: &'a Shared,
     lane: usize,
     number: u64,
 }
 
-impl Drop for Turn<'_> {
+impl Drop for WaitListEntry<'_> {
     fn drop(&mut self) {
-        self.shared.state().lines[self.lane].leave(self.number);
+        self.shared.state().wait_lists[self.lane].leave(self.number);
         self.shared.offer_room();
     }
 }

@@ -8,15 +8,14 @@ use std::time::Duration;
 use cluster_sites::crossing;
 use cluster_types::{Instant, NodeId};
 use tokio::sync::{Notify, broadcast};
-use tokio::time::Instant as Moment;
 
 use super::admission::Admission;
 use super::config::PeerConfig;
 use super::lifecycle::{Lifecycle, PeerEvent, PeerState};
 use super::metrics::PeerMetrics;
 use super::queue::flows::{Flow, Flows};
-use super::queue::wait_list::Line;
-use super::queue::{SendQueue, Waiting};
+use super::queue::wait_list::WaitList;
+use super::queue::{QueuedMessage, SendQueue};
 use crate::flow::key_order::KeyOrder;
 use crate::handler::inbox::Inbox;
 use crate::message::{LANES, NotSent, Outcome, Unknown};
@@ -32,13 +31,13 @@ pub(super) struct Shared {
     pub(super) node: NodeId,
     pub(super) pool: ConnectionPool,
     pub(super) config: PeerConfig,
-    pub(super) origin: Moment,
+    pub(super) origin: tokio::time::Instant,
     /// Locked for a few lines at a time, never across an await.
     pub(super) state: Mutex<State>,
     /// Notified when the driver has something to do.
     pub(super) wake: Notify,
     /// Senders that are not queued yet, by flow. The first of each may wait for room in its key.
-    pub(super) flow_lines: KeyOrder<Flow>,
+    pub(super) flow_order: KeyOrder<Flow>,
     /// Notified when a message is queued and none was outstanding, or a sender begins to wait.
     pub(super) queued: Notify,
     /// Notified when a message has an outcome.
@@ -49,7 +48,7 @@ pub(super) struct Shared {
     pub(super) router: Router,
     pub(super) inbox: Arc<Inbox>,
     /// Cleared when the peer is closed.
-    pub(super) listens: AtomicBool,
+    pub(super) has_inbox: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -58,8 +57,8 @@ pub(super) struct State {
     pub(super) queue: SendQueue,
     pub(super) flows: Flows,
     /// The firsts of flows that wait for room in the queue, by lane.
-    pub(super) lines: [Line; LANES],
-    pub(super) course: Lifecycle,
+    pub(super) wait_lists: [WaitList; LANES],
+    pub(super) lifecycle: Lifecycle,
     pub(super) metrics: PeerMetrics,
     /// Requests that wait for a link.
     pub(super) callers: usize,
@@ -78,7 +77,7 @@ impl State {
 
     /// Whether any message has no outcome yet, or waits to be queued.
     pub(super) fn has_messages(&self) -> bool {
-        !self.flows.is_empty() || !self.lines.iter().all(Line::is_empty)
+        !self.flows.is_empty() || !self.wait_lists.iter().all(WaitList::is_empty)
     }
 
     /// The number for a message that is sent for the first time.
@@ -98,20 +97,20 @@ impl Shared {
         Instant::after_origin(self.origin.elapsed())
     }
 
-    pub(super) fn at(&self, instant: Instant) -> Moment {
+    pub(super) fn at(&self, instant: Instant) -> tokio::time::Instant {
         // More than a day from now counts as never.
         self.origin + instant.since_origin().min(self.origin.elapsed() + Duration::from_secs(86_400))
     }
 
     /// Changes the course, and publishes the resulting state and events.
-    pub(super) fn steer<T>(&self, change: impl FnOnce(&mut Lifecycle, Instant) -> T) -> T {
+    pub(super) fn update_lifecycle<T>(&self, change: impl FnOnce(&mut Lifecycle, Instant) -> T) -> T {
         crossing!();
         let now = self.now();
         let mut state = self.state();
-        let result = change(&mut state.course, now);
-        let events = state.course.take_events();
+        let result = change(&mut state.lifecycle, now);
+        let events = state.lifecycle.take_events();
         events.iter().for_each(|event| state.metrics.note_event(event));
-        let status = state.course.state();
+        let status = state.lifecycle.state();
         // Published under the lock, so that changes are seen in order. Neither call blocks.
         self.status.change(|published| std::mem::replace(published, status) != status);
         for event in events {
@@ -124,9 +123,9 @@ impl Shared {
     }
 
     /// Reports the outcome of messages.
-    pub(super) fn end_all(&self, ended: impl IntoIterator<Item = Waiting>, outcome: Outcome) {
+    pub(super) fn resolve_all(&self, ended: impl IntoIterator<Item = QueuedMessage>, outcome: Outcome) {
         let now = self.now();
-        let ended: Vec<Waiting> = ended.into_iter().collect();
+        let ended: Vec<QueuedMessage> = ended.into_iter().collect();
         if ended.is_empty() {
             return;
         }
@@ -138,16 +137,16 @@ impl Shared {
                     | Outcome::MaybeDelivered(Unknown::HandlerFailed)
             );
             let State { metrics, flows, .. } = &mut *self.state();
-            ended.iter().for_each(|waiting| flows.remove(&waiting.message, is_answer.then_some(now)));
-            let took = |waiting: &Waiting| now.since(waiting.queued_at);
-            ended.iter().for_each(|waiting| metrics.note_outcome(waiting.known(outcome), took(waiting)));
+            ended.iter().for_each(|queued| flows.remove(&queued.message, is_answer.then_some(now)));
+            let took = |queued: &QueuedMessage| now.since(queued.queued_at);
+            ended.iter().for_each(|queued| metrics.note_outcome(queued.known(outcome), took(queued)));
         }
-        for waiting in ended {
-            if let Some(key) = waiting.message.order_key {
-                self.flow_lines.wake_first(&Flow::Key(key));
+        for queued in ended {
+            if let Some(key) = queued.message.order_key {
+                self.flow_order.wake_first(&Flow::Key(key));
             }
-            let outcome = waiting.known(outcome);
-            waiting.outcome.resolve(outcome);
+            let outcome = queued.known(outcome);
+            queued.outcome.resolve(outcome);
         }
         self.offer_room();
         self.ended.notify_waiters();
@@ -157,11 +156,11 @@ impl Shared {
     pub(super) fn offer_room(&self) {
         let mut wakeups = Vec::new();
         let mut state = self.state();
-        let State { lines, queue, .. } = &mut *state;
-        for (lane, line) in lines.iter_mut().enumerate().filter(|(_, line)| !line.is_empty()) {
+        let State { wait_lists, queue, .. } = &mut *state;
+        for (lane, wait_list) in wait_lists.iter_mut().enumerate().filter(|(_, wait_list)| !wait_list.is_empty()) {
             let now = self.now();
-            line.revoke_unused(now);
-            wakeups.extend(std::iter::from_fn(|| line.grant(queue.room(lane), now)));
+            wait_list.revoke_unused(now);
+            wakeups.extend(std::iter::from_fn(|| wait_list.grant(queue.room(lane), now)));
         }
         drop(state);
         drop(wakeups);
@@ -172,7 +171,7 @@ impl Shared {
         crossing!();
         let now = self.now();
         let expired = self.state().queue.expire(now);
-        self.end_all(expired, Outcome::NotSent(NotSent::Expired));
+        self.resolve_all(expired, Outcome::NotSent(NotSent::Expired));
     }
 
     pub(super) fn close(&self) {
@@ -182,17 +181,17 @@ impl Shared {
     pub(super) fn close_and_linger(&self, lingers: bool) {
         {
             let mut state = self.state();
-            state.lingers = lingers && (state.lingers || state.course.state() != PeerState::Closed);
+            state.lingers = lingers && (state.lingers || state.lifecycle.state() != PeerState::Closed);
         }
-        self.steer(|course, _| course.handle_close());
+        self.update_lifecycle(|lifecycle, _| lifecycle.handle_close());
         crossing!();
-        let waiting = self.state().queue.drain();
-        self.end_all(waiting, Outcome::NotSent(NotSent::Closed));
-        if self.listens.swap(false, Ordering::AcqRel) {
+        let queued = self.state().queue.drain();
+        self.resolve_all(queued, Outcome::NotSent(NotSent::Closed));
+        if self.has_inbox.swap(false, Ordering::AcqRel) {
             self.router.leave_inbox(&self.node, &self.inbox);
         }
         self.wake.notify_one();
-        self.flow_lines.wake_all();
-        let _wakeups = std::mem::take(&mut self.state().lines);
+        self.flow_order.wake_all();
+        let _wakeups = std::mem::take(&mut self.state().wait_lists);
     }
 }

@@ -17,17 +17,17 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::requests::exchange::{refused, unserved};
 use super::{PeerError, RejectReason, Rejected, Reply};
-use crate::flow::handler_lock::{Loan, Turns};
+use crate::flow::handler_lock::{HandlerLock, Loan};
 use crate::flow::key_order::{KEY_BYTES_MAX, KeyOrder, Position};
 use crate::flow::limiter::{Limiter, Permit};
 use crate::flow::read_budget::ITEM_OVERHEAD;
 use crate::flow::stalls::REPORT_AFTER;
-use crate::flow::start_limit::Starts;
+use crate::flow::start_limit::StartLimit;
 use crate::handler::context::{self, Context};
 use crate::handler::placement::{RUNTIME_ENDED, has_threads, in_task};
 use crate::link::LinkStream;
 use crate::message::{
-    Channel, Headers, KEYED_LANE, LANES, Message, NotSent, OrderKey, Outcome, Received, Request, Sender, Ticket,
+    Channel, Headers, KEYED_LANE, LANES, Message, NotSent, OrderKey, Outcome, OutcomeSender, Received, Request, Ticket,
 };
 use crate::router::{Answer, Router};
 use crate::sync::any_executor::anywhere;
@@ -49,11 +49,11 @@ pub struct Own {
     node: Arc<NodeId>,
     life: Life,
     messages: mpsc::Sender<Queued>,
-    rooms: [Arc<Limiter>; LANES],
+    lane_limits: [Arc<Limiter>; LANES],
     reserve: Arc<Limiter>,
     keys: Arc<Mutex<KeyLimits>>,
     order: KeyOrder<Flow>,
-    turns: Arc<Turns>,
+    handler_lock: Arc<HandlerLock>,
     /// All messages that are not handled yet.
     unhandled: KeyOrder<()>,
     streams: mpsc::Sender<Opened>,
@@ -103,17 +103,18 @@ struct Queued {
 
 #[derive(Debug)]
 enum Item {
-    Message(Received, Sender),
+    Message(Received, OutcomeSender),
     Request(Bytes, oneshot::Sender<Answer>),
 }
 
 impl Queued {
-    async fn handle(self, router: &Router, starts: &Starts, turns: &Turns) {
-        let mut turn = None;
+    async fn handle(self, router: &Router, start_limit: &StartLimit, handler_lock: &HandlerLock) {
+        let mut guard = None;
         let is_next = async {
             self.position.first().await;
             if self.lane != KEYED_LANE {
-                self.context.note_turn(turn.insert(Box::pin(turns.take(self.lane, self.position.number())).await));
+                self.context
+                    .note_lock(guard.insert(Box::pin(handler_lock.take(self.lane, self.position.number())).await));
             }
         };
         let is_in_time = match self.expires_at {
@@ -129,16 +130,17 @@ impl Queued {
             Item::Request(_, caller) if !is_in_time => return drop(caller.send(Answer::Late)),
             Item::Message(received, mut outcome) => {
                 let life = received.life;
-                outcome.detail = Box::pin(router.take(&self.context, received, Some(starts))).await;
+                outcome.detail = Box::pin(router.handle_message(&self.context, received, Some(start_limit))).await;
                 let code = outcome.detail.as_ref().map_or(CloseCode::DONE, |detail| detail.0);
                 outcome.resolve(Outcome::of(code, life));
             }
             Item::Request(body, caller) => {
-                let answer = Box::pin(router.handle(&self.context, body, Instant::now(), Some(starts))).await;
+                let answer =
+                    Box::pin(router.handle_request(&self.context, body, Instant::now(), Some(start_limit))).await;
                 drop(caller.send(answer));
             }
         }
-        drop(turn);
+        drop(guard);
         self.permits.into_iter().for_each(Permit::succeed);
     }
 }
@@ -155,24 +157,24 @@ impl Own {
             node: Arc::new(node),
             life,
             messages,
-            rooms: std::array::from_fn(|_| Limiter::new(QUEUE_BYTES_MAX)),
+            lane_limits: std::array::from_fn(|_| Limiter::new(QUEUE_BYTES_MAX)),
             reserve: Limiter::new(QUEUE_BYTES_MAX),
             keys: Arc::default(),
             order: KeyOrder::default(),
-            turns: Arc::new(Turns::new()),
+            handler_lock: Arc::new(HandlerLock::new()),
             unhandled: KeyOrder::default(),
             streams,
             open: TaskTracker::new(),
             winding_down: CancellationToken::new(),
         };
         // They take no senders with them, or they would never end.
-        let handle = serve_messages(router.clone(), Arc::clone(&own.turns), queued);
+        let handle = serve_messages(router.clone(), Arc::clone(&own.handler_lock), queued);
         let serve = serve_streams(router.clone(), opened);
         (own, async move { _ = anywhere(pin!(async { tokio::join!(handle, serve) })).await })
     }
 
     fn context(&self, channel: Channel, headers: Headers, deadline: Option<Instant>) -> Context {
-        self.router.context_here((&self.node, &self.winding_down), channel, headers, deadline)
+        self.router.context_for_self((&self.node, &self.winding_down), channel, headers, deadline)
     }
 
     /// Whether the future that handles messages has been dropped.
@@ -207,24 +209,24 @@ impl Own {
     /// # Cancel safety
     /// Safe: the handler ends at its next await, unless the request has a key and has been queued.
     pub async fn call(&self, mut request: Request) -> Result<Reply, PeerError> {
-        let (len, max) = (request.body.len(), self.router.room().limits.message_len_max);
+        let (len, max) = (request.body.len(), self.router.read_budget().limits.message_len_max);
         if len > max {
             return Err(PeerError::TooLong { node: NodeId::clone(&self.node), len, max });
         }
-        let deadline = context::deadline_here(after(Instant::now(), request.timeout));
-        context::trace_here(&mut request.headers);
+        let deadline = context::inherit_deadline(after(Instant::now(), request.timeout));
+        context::inherit_trace(&mut request.headers);
         let channel = request.channel;
         let context = self.context(channel, request.headers, Some(deadline));
         let answer = async {
             match request.order_key {
                 Some(key) => Box::pin(self.call_in_order(key, context, request.body, deadline)).await,
-                None => Ok(self.router.handle(&context, request.body, Instant::now(), None).await),
+                None => Ok(self.router.handle_request(&context, request.body, Instant::now(), None).await),
             }
         };
         match anywhere(pin!(answer)).await? {
             Answer::Reply(body) => Ok(Reply { life: self.life, body }),
             Answer::Refusal(code, words) => Err(refused(&self.node, code, words)),
-            Answer::Nobody => Err(unserved(NodeId::clone(&self.node), channel)),
+            Answer::NoHandler => Err(unserved(NodeId::clone(&self.node), channel)),
             Answer::Late => Err(PeerError::Timeout { node: NodeId::clone(&self.node), timeout: request.timeout }),
         }
     }
@@ -257,7 +259,7 @@ impl Own {
         expires_at: Option<Instant>,
         permits: Vec<Permit>,
     ) -> Queued {
-        context.note_queued_here();
+        context.note_self_queued();
         Queued {
             context,
             item,
@@ -282,14 +284,14 @@ impl Own {
     /// Safe: a message whose ticket was not returned was not queued.
     pub async fn send(&self, mut message: Message) -> Result<Ticket, Rejected> {
         let reject = |reason, message| Rejected { node: NodeId::clone(&self.node), reason, message };
-        let (len, max) = (message.body.len(), self.router.room().limits.message_len_max);
+        let (len, max) = (message.body.len(), self.router.read_budget().limits.message_len_max);
         if len > max {
             return Err(reject(RejectReason::TooLong { len, max }, message));
         }
-        context::trace_here(&mut message.headers);
+        context::inherit_trace(&mut message.headers);
         let flow = (message.lane(), message.order_key);
         let Some(permits) = self.permits(flow, len + message.headers.size()).await else {
-            let bytes = self.rooms[message.lane()].in_use() + self.reserve.in_use();
+            let bytes = self.lane_limits[message.lane()].in_use() + self.reserve.in_use();
             return Err(reject(RejectReason::Full { len: self.unhandled.len(), bytes }, message));
         };
         let Ok(slot) = self.messages.reserve().await else { return Err(reject(RejectReason::Closed, message)) };
@@ -299,10 +301,14 @@ impl Own {
         let received = Received { channel, headers, body, priority, life: self.life };
         let (outcome, mut ticket) = Ticket::new();
         let queued = self.queued(flow, context, Item::Message(received, outcome), expires_at, permits);
-        if context::turn_here().is_some() {
-            let loan = Loan { turns: Arc::clone(&self.turns), lane: queued.lane, number: queued.position.number() };
+        if context::current_lock().is_some() {
+            let loan = Loan {
+                handler_lock: Arc::clone(&self.handler_lock),
+                lane: queued.lane,
+                number: queued.position.number(),
+            };
             // Not if a task follows the ticket, because that runs beside the handler.
-            ticket.on_wait(move || context::turn_here().into_iter().for_each(|turn| loan.grant(turn)));
+            ticket.on_wait(move || context::current_lock().into_iter().for_each(|guard| loan.grant(guard)));
         }
         slot.send(queued);
         Ok(ticket)
@@ -311,8 +317,8 @@ impl Own {
     async fn permits(&self, (lane, key): Flow, len: usize) -> Option<Vec<Permit>> {
         let weight = len + ITEM_OVERHEAD;
         let of_key = key.map(|key| self.keys.lock().unwrap_or_else(PoisonError::into_inner).of(key));
-        let limiters = of_key.iter().chain([&self.rooms[lane]]);
-        if Context::current().is_some_and(|context| context.is_queued_here()) {
+        let limiters = of_key.iter().chain([&self.lane_limits[lane]]);
+        if Context::current().is_some_and(|context| context.is_self_queued()) {
             // The queue waits for this handler.
             let at_once: Option<Vec<Permit>> = limiters.map(|limiter| limiter.try_acquire(weight)).collect();
             return at_once.or_else(|| Some(vec![self.reserve.try_acquire(weight)?]));
@@ -340,29 +346,29 @@ impl Own {
         ends: Option<Instant>,
         timeout: Duration,
     ) -> Result<LinkStream, PeerError> {
-        context::trace_here(&mut headers);
-        let context = self.context(channel, headers, context::end_here(ends));
-        let place = match anywhere(pin!(async { tokio::time::timeout(timeout, self.streams.reserve()).await })).await {
-            Ok(Ok(place)) => place,
+        context::inherit_trace(&mut headers);
+        let context = self.context(channel, headers, context::inherit_optional_deadline(ends));
+        let slot = match anywhere(pin!(async { tokio::time::timeout(timeout, self.streams.reserve()).await })).await {
+            Ok(Ok(slot)) => slot,
             Ok(Err(_ended)) => return Err(PeerError::Closed { node: NodeId::clone(&self.node) }),
             Err(_elapsed) => return Err(PeerError::Timeout { node: NodeId::clone(&self.node), timeout }),
         };
         let (here, there) = pipe::pair();
         let stream = |(send, recv)| LinkStream { send, recv };
-        place.send((context, stream(there), self.open.token()));
+        slot.send((context, stream(there), self.open.token()));
         Ok(stream(here))
     }
 }
 
 /// Handles each message in its turn, until no more can be sent.
-async fn serve_messages(router: Router, turns: Arc<Turns>, mut queued: mpsc::Receiver<Queued>) {
-    let starts = Starts::default();
+async fn serve_messages(router: Router, handler_lock: Arc<HandlerLock>, mut queued: mpsc::Receiver<Queued>) {
+    let start_limit = StartLimit::default();
     let mut running = FuturesUnordered::new();
     loop {
         tokio::select! {
             biased;
             Some(()) = running.next() => tokio::task::coop::consume_budget().await,
-            Some(next) = queued.recv() => running.push(next.handle(&router, &starts, &turns)),
+            Some(next) = queued.recv() => running.push(next.handle(&router, &start_limit, &handler_lock)),
             else => return,
         }
     }

@@ -10,13 +10,13 @@ use super::ConnectionPool;
 use super::error::{DialError, PoolError};
 use super::event::DialTarget;
 use super::lease::Lease;
-use super::stats::Counted;
+use super::stats::PeerCounter;
 use super::table::addresses::AddressLookup;
-use super::table::permits::Holder;
-use super::table::slots::Wanted;
+use super::table::permits::PermitOwner;
+use super::table::slots::SlotLookup;
 use super::tasks::dial;
 use super::tasks::install::install;
-use crate::link::Kept;
+use crate::link::AnyGuard;
 use crate::wire::hello::ConnectionLimit;
 
 impl ConnectionPool {
@@ -48,20 +48,20 @@ impl ConnectionPool {
         if !self.may_dial() {
             return Err(PoolError::Closing);
         }
-        let wanted = self.0.with_room(|| match self.0.data.lease_or_dial(node, &self.0.limits) {
-            Wanted::Full(full) => Err(full),
+        let lookup = self.0.evicting(|| match self.0.data.lease_or_dial(node, &self.0.limits) {
+            SlotLookup::Full(full) => Err(full),
             other => Ok(other),
         });
         let planted = self.has(crate::planted::Bug::CallerCancelsDial);
-        let dial = match wanted.inspect_err(|_| self.note_full())? {
-            Wanted::There(lease) => {
+        let dial = match lookup.inspect_err(|_| self.note_full())? {
+            SlotLookup::Linked(lease) => {
                 lease.note_reused();
                 return Ok(lease);
             }
-            Wanted::Dial(dial, None) => dial,
-            Wanted::Dial(dial, Some(place)) => {
+            SlotLookup::Dial(dial, None) => dial,
+            SlotLookup::Dial(dial, Some(permit)) => {
                 let target = DialTarget { addr, node: Some(node.clone()) };
-                let run = dial::run(Arc::clone(&self.0), LinkClass::Data, target, Some((Arc::clone(&dial), place)));
+                let run = dial::run(Arc::clone(&self.0), LinkClass::Data, target, Some((Arc::clone(&dial), permit)));
                 if planted {
                     run.await;
                 } else {
@@ -69,7 +69,7 @@ impl ConnectionPool {
                 }
                 dial
             }
-            Wanted::Full(full) => return Err(full.into()),
+            SlotLookup::Full(full) => return Err(full.into()),
         };
         let failed = |source| PoolError::Dial { node: node.clone(), addr, source };
         dial.outcome().await.map_err(failed)
@@ -88,15 +88,16 @@ impl ConnectionPool {
             return Err(PoolError::Closing);
         }
         let shared = &self.0;
-        let lease_or_dial = || shared.addresses.lease_or_dial(addr, &shared.data, &shared.limits, &shared.reached);
-        let dial = match shared.with_room(lease_or_dial).inspect_err(|_| self.note_full())? {
-            AddressLookup::There(lease) => {
+        let lease_or_dial =
+            || shared.addresses.lease_or_dial(addr, &shared.data, &shared.limits, &shared.limit_counters);
+        let dial = match shared.evicting(lease_or_dial).inspect_err(|_| self.note_full())? {
+            AddressLookup::Linked(lease) => {
                 lease.note_reused();
                 return Ok(lease);
             }
             AddressLookup::Dial(dial, None) => dial,
-            AddressLookup::Dial(dial, Some(place)) => {
-                self.0.spawn(dial::run_at(Arc::clone(&self.0), addr, Arc::clone(&dial), place));
+            AddressLookup::Dial(dial, Some(permit)) => {
+                self.0.spawn(dial::run_at(Arc::clone(&self.0), addr, Arc::clone(&dial), permit));
                 dial
             }
         };
@@ -133,7 +134,7 @@ impl ConnectionPool {
     /// # Cancel safety
     /// Safe: the dial is abandoned.
     pub async fn open_new(&self, node: &NodeId, addr: SocketAddr) -> Result<Lease, PoolError> {
-        self.open_own(LinkClass::Private, Holder::Node(node.clone()), node, addr).await
+        self.open_unshared(LinkClass::Private, PermitOwner::Node(node.clone()), node, addr).await
     }
 
     /// Like [`open_new`](Self::open_new), for one large transfer: with a flow-control window for long paths, and
@@ -145,28 +146,28 @@ impl ConnectionPool {
     /// # Cancel safety
     /// Safe: the dial is abandoned.
     pub async fn open_bulk(&self, node: &NodeId, addr: SocketAddr) -> Result<Lease, PoolError> {
-        self.open_own(LinkClass::Bulk, Holder::Bulk(node.clone()), node, addr).await
+        self.open_unshared(LinkClass::Bulk, PermitOwner::Bulk(node.clone()), node, addr).await
     }
 
-    async fn open_own(
+    async fn open_unshared(
         &self,
         class: LinkClass,
-        holder: Holder,
+        owner: PermitOwner,
         node: &NodeId,
         addr: SocketAddr,
     ) -> Result<Lease, PoolError> {
         if self.0.shutdown.is_draining() {
             return Err(PoolError::Closing);
         }
-        let place = self.0.with_room(|| self.0.limits.reserve(holder.clone()));
-        let place = place.inspect_err(|_| self.note_full())?;
+        let permit = self.0.evicting(|| self.0.limits.reserve(owner.clone()));
+        let permit = permit.inspect_err(|_| self.note_full())?;
         let target = DialTarget { addr, node: Some(node.clone()) };
-        self.0.counters.note(node, Counted::Dialled);
+        self.0.counters.note(node, PeerCounter::Dialled);
         let link = dial::attempt(&self.0, class, &target).await.map_err(|error| {
-            self.0.counters.note(node, Counted::Failed);
+            self.0.counters.note(node, PeerCounter::Failed);
             PoolError::Dial { node: node.clone(), addr, source: Arc::new(error) }
         })?;
-        link.hold_place(Kept::new(place));
+        link.hold_permit(AnyGuard::new(permit));
         // Leased first: a link without a lease could be closed at once.
         let lease = Lease::new(link.clone());
         install(&self.0, link, None).await;

@@ -66,14 +66,14 @@ impl ConnectionPool {
         // tokio's timer takes a timeout that would overflow the clock.
         let deadline = tokio::time::sleep(timeout).deadline();
         let drained = tokio::time::timeout_at(deadline, shared.users_are_done()).await.is_ok();
-        let leaves = shared.leaves();
+        let close_wait = shared.close_wait();
         shared.shutdown.stop();
         shared.transport.close(CloseCode::SHUTDOWN);
         shared.tasks.close();
         let ended = tokio::time::timeout_at(deadline, shared.tasks.wait()).await.is_ok();
         // Without the close frames, callers would wait for their idle timeout.
         let left = deadline.saturating_duration_since(tokio::time::Instant::now()) + CLOSE_WAIT_LATE;
-        let _ = tokio::time::timeout(leaves.min(left), shared.transport.wait_idle()).await;
+        let _ = tokio::time::timeout(close_wait.min(left), shared.transport.wait_idle()).await;
         shared.transport.release();
         drained && ended && self.cut_streams() == cut_before
     }
@@ -123,7 +123,7 @@ impl Shared {
     /// How long connections have to send their close frame, and to repeat it to peers that have not received it: three
     /// probe timeouts (RFC 9000, 10.2) on the longest path. quinn may take seconds after an abandoned dial, and is not
     /// waited for.
-    pub(super) fn leaves(&self) -> Duration {
+    pub(super) fn close_wait(&self) -> Duration {
         let longest = self.open.all().iter().map(Link::rtt).max().unwrap_or_default();
         (CLOSE_WAIT_MIN + 8 * longest).min(CLOSE_WAIT_MAX)
     }

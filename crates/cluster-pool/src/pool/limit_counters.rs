@@ -44,9 +44,9 @@ pub struct LimitsReached {
 
 /// The counters.
 #[derive(Debug, Default)]
-pub(super) struct Reached([AtomicU64; 6]);
+pub(super) struct LimitCounters([AtomicU64; 6]);
 
-impl Reached {
+impl LimitCounters {
     pub(super) fn note(&self, limit: Limit) {
         self.note_many(limit, 1);
     }

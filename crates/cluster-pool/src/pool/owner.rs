@@ -42,14 +42,14 @@ impl Drop for Owner {
         if shared.shutdown.is_stopped() {
             return;
         }
-        let leaves = shared.leaves();
+        let close_wait = shared.close_wait();
         shared.shutdown.stop();
         shared.transport.close(CloseCode::SHUTDOWN);
         shared.tasks.close();
         // The close frames need a moment, and a runtime. Without a runtime they cannot be sent at all.
         let left = Arc::clone(shared);
         shared.spawner.spawn(Box::pin(async move {
-            let _ = tokio::time::timeout(leaves, left.transport.wait_idle()).await;
+            let _ = tokio::time::timeout(close_wait, left.transport.wait_idle()).await;
             left.transport.release();
         }));
     }

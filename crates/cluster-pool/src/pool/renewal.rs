@@ -17,8 +17,8 @@ const PERIOD_MIN: Duration = Duration::from_secs(1);
 
 /// The source may be read while one of its three files is being replaced. A fault is therefore checked again after this
 /// time, and reported only after this many checks in a row.
-const AGAIN: Duration = Duration::from_secs(1);
-const DOUBTS: u32 = 3;
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+const FAILURES_TO_REPORT: u32 = 3;
 
 /// The state of renewal.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -47,10 +47,10 @@ impl Blamed for RenewalError {
 }
 
 /// A caller that waits for an immediate check.
-type Ask = oneshot::Sender<Result<bool, RenewalError>>;
+type CheckRequest = oneshot::Sender<Result<bool, RenewalError>>;
 
 /// Callers that may be queued at once.
-const ASKS_MAX: usize = 8;
+const REQUESTS_MAX: usize = 8;
 
 /// Uses the credentials and revocations that a source provides.
 #[doc(hidden)]
@@ -70,7 +70,7 @@ pub trait CredentialsUser: Send + Sync {
 #[doc(hidden)]
 pub struct Renewal {
     status: Arc<Mutex<RenewalStatus>>,
-    asks: mpsc::Sender<Ask>,
+    requests: mpsc::Sender<CheckRequest>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -97,14 +97,14 @@ impl Renewal {
     ) -> Self {
         // The first check reports a list that cannot be verified.
         let _ = revocations.succeed(&Revocations::none(), &credentials);
-        let (status, (asks, asked)) = (Arc::<Mutex<RenewalStatus>>::default(), mpsc::channel(ASKS_MAX));
+        let (status, (requests, requests_rx)) = (Arc::<Mutex<RenewalStatus>>::default(), mpsc::channel(REQUESTS_MAX));
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let watch = Watch { source, credentials, revocations, status: Arc::clone(&status), asked, user };
+        let watch = Watch { source, credentials, revocations, status: Arc::clone(&status), requests_rx, user };
         let until = stop.clone();
         spawner.spawn(Box::pin(tasks.track_future(async move {
             until.run_until_cancelled(watch.run(unix_s)).await;
         })));
-        Self { status, asks, stop, tasks }
+        Self { status, requests, stop, tasks }
     }
 
     /// The state of renewal.
@@ -122,9 +122,9 @@ impl Renewal {
     /// # Cancel safety
     /// Safe. A check that was requested is made even if this future is dropped.
     pub async fn look_now(&self) -> Result<bool, RenewalError> {
-        let (ask, answer) = oneshot::channel();
+        let (request, answer) = oneshot::channel();
         let ended = || RenewalError { reason: "this process is shutting down".into() };
-        self.asks.send(ask).await.map_err(|_ended| ended())?;
+        self.requests.send(request).await.map_err(|_ended| ended())?;
         answer.await.map_err(|_ended| ended())?
     }
 
@@ -149,37 +149,37 @@ struct Watch {
     credentials: Credentials,
     revocations: Revocations,
     status: Arc<Mutex<RenewalStatus>>,
-    asked: mpsc::Receiver<Ask>,
+    requests_rx: mpsc::Receiver<CheckRequest>,
     user: Arc<dyn CredentialsUser>,
 }
 
 impl Watch {
     async fn run(mut self, unix_s: impl Fn() -> u64) {
         // The number of failed checks in a row.
-        let mut doubts = 0;
+        let mut failures = 0;
         loop {
-            let wait = match doubts {
-                1..DOUBTS => AGAIN,
+            let wait = match failures {
+                1..FAILURES_TO_REPORT => RETRY_AFTER,
                 _ => period(self.credentials.validity()),
             };
-            let ask = tokio::select! {
+            let request = tokio::select! {
                 biased;
-                ask = self.asked.recv() => ask,
+                request = self.requests_rx.recv() => request,
                 () = tokio::time::sleep(wait) => None,
             };
-            let looked = self.look(unix_s()).await;
-            if let Some(ask) = ask {
+            let checked = self.check(unix_s()).await;
+            if let Some(request) = request {
                 // The caller may have gone away.
-                let _ = ask.send(looked.clone().map_err(|reason| RenewalError { reason }));
+                let _ = request.send(checked.clone().map_err(|reason| RenewalError { reason }));
             }
-            match looked {
+            match checked {
                 Ok(_) => {
-                    doubts = 0;
+                    failures = 0;
                     lock(&self.status).last_error = None;
                 }
                 Err(reason) => {
-                    doubts = (doubts + 1).min(DOUBTS);
-                    if doubts == DOUBTS {
+                    failures = (failures + 1).min(FAILURES_TO_REPORT);
+                    if failures == FAILURES_TO_REPORT {
                         self.note_failure(reason);
                     }
                 }
@@ -189,7 +189,7 @@ impl Watch {
 
     /// Returns whether there was something new. Both are updated independently: a damaged certificate must not keep a
     /// revoked peer in, nor bad revocations an old certificate in use.
-    async fn look(&mut self, unix_s: u64) -> Result<bool, String> {
+    async fn check(&mut self, unix_s: u64) -> Result<bool, String> {
         let (revoked, renewed) = (self.revoke().await, self.renew(unix_s).await);
         // A new list may have come together with its authority.
         let revoked = if revoked.is_err() && renewed == Ok(true) { self.revoke().await } else { revoked };

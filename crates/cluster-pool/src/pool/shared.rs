@@ -15,16 +15,16 @@ use super::config::PoolConfig;
 use super::error::DialError;
 use super::event::PoolEvent;
 use super::happy_eyeballs::SecondAddresses;
-use super::limit_counters::Reached;
+use super::limit_counters::LimitCounters;
 use super::shutdown::Shutdown;
-use super::stats::{Counted, Counters};
+use super::stats::{Counters, PeerCounter};
 use super::table::addresses::Addresses;
 use super::table::handshake_limits::HandshakeLimits;
 use super::table::permits::{Full, Limits};
 use super::table::registry::Registry;
 use super::table::slots::Slots;
 use crate::link::credit::Credit;
-use crate::link::{Link, LinkId, Terms};
+use crate::link::{Link, LinkId, LinkOptions};
 use crate::message::compression;
 use crate::planted::Loss;
 use crate::sync::latest::Latest;
@@ -61,11 +61,11 @@ pub(super) struct Shared {
     /// The finished streams that were not acknowledged when their links ended, and one for each link that broke
     /// while it was draining open streams.
     pub(super) cut_streams: AtomicU64,
-    pub(super) reached: Reached,
+    pub(super) limit_counters: LimitCounters,
     pub(super) shutdown: Shutdown,
     /// Whether packets are received where the data links run.
     pub(super) receives_with_links: AtomicBool,
-    pub(super) limited_log: RateLimitedLog,
+    pub(super) rate_limited_log: RateLimitedLog,
     pub(super) revoked: Latest<Arc<Revocations>>,
     /// Signals that a peer accepted so far may no longer be.
     pub(super) trust_changed: Notify,
@@ -109,7 +109,7 @@ impl Shared {
     }
 
     /// Tries to take a place. If all are taken, the connection that has been idle longest makes room.
-    pub(super) fn with_room<T>(&self, take: impl Fn() -> Result<T, Full>) -> Result<T, Full> {
+    pub(super) fn evicting<T>(&self, take: impl Fn() -> Result<T, Full>) -> Result<T, Full> {
         loop {
             let full = match take() {
                 Ok(taken) => return Ok(taken),
@@ -144,7 +144,8 @@ impl Shared {
 
     /// A dead link if there is one, or else the link that has been idle longest.
     pub(super) fn longest_idle(&self) -> Option<Link> {
-        let idle = self.evictable().into_iter().filter(|link| link.holds_place() && (link.is_dead() || link.is_idle()));
+        let idle =
+            self.evictable().into_iter().filter(|link| link.holds_permit() && (link.is_dead() || link.is_idle()));
         idle.min_by_key(|link| (!link.is_dead(), link.last_used()))
     }
 
@@ -154,17 +155,17 @@ impl Shared {
         let gone = if link.remote().client { link.is_idle() } else { self.data.remove_idle(link) };
         sometimes!(sites::EVICTION_LOST_THE_RACE, !gone);
         if gone {
-            self.counters.note(link.node(), Counted::Evicted);
-            link.release_place();
+            self.counters.note(link.node(), PeerCounter::Evicted);
+            link.release_permit();
             link.wind_down(code);
         }
     }
 
     /// What the pool passes to a new link.
-    pub(super) fn for_a_link(&self, outbound: bool) -> Terms {
+    pub(super) fn link_options(&self, outbound: bool) -> LinkOptions {
         let is_client = self.hello.read().unwrap_or_else(PoisonError::into_inner).client;
         let credit = Credit::new(self.config.open_streams_max, is_client);
-        Terms {
+        LinkOptions {
             winding_down: self.shutdown.token_for_link(outbound),
             credit,
             bug: self.config.planted(),

@@ -69,7 +69,7 @@ pub struct PoolStats {
 
 /// An event that is counted when it happens.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Counted {
+pub(super) enum PeerCounter {
     Dialled,
     Failed,
     Evicted,
@@ -84,12 +84,12 @@ impl Counters {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn note(&self, peer: &NodeId, happened: Counted) {
+    pub(super) fn note(&self, peer: &NodeId, happened: PeerCounter) {
         let mut stats = self.lock();
         let count = |stats: &mut PeerStats| match happened {
-            Counted::Dialled => stats.dials += 1,
-            Counted::Failed => stats.failures += 1,
-            Counted::Evicted => stats.evictions += 1,
+            PeerCounter::Dialled => stats.dials += 1,
+            PeerCounter::Failed => stats.failures += 1,
+            PeerCounter::Evicted => stats.evictions += 1,
         };
         count(&mut stats.total);
         if stats.peers.len() < PEERS_MAX || stats.peers.contains_key(peer) {
@@ -159,8 +159,8 @@ mod tests {
     fn peers_beyond_the_stats_limit_count_in_the_totals_and_as_overflow() {
         let counters = Counters::default();
         let peer = |n: usize| format!("p{n}").parse().unwrap();
-        (0..PEERS_MAX + 2).for_each(|n| counters.note(&peer(n), Counted::Dialled));
-        counters.note(&peer(0), Counted::Failed);
+        (0..PEERS_MAX + 2).for_each(|n| counters.note(&peer(n), PeerCounter::Dialled));
+        counters.note(&peer(0), PeerCounter::Failed);
         counters.note_failed_addr();
         let stats = counters.with(&[]);
         assert_eq!((stats.total.dials, stats.total.failures), (PEERS_MAX as u64 + 3, 2));

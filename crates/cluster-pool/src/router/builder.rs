@@ -16,7 +16,7 @@ pub struct RouterBuilder {
     requests: Vec<(Channel, Arc<dyn RequestHandler>, usize)>,
     streams: Vec<(Channel, Arc<dyn StreamHandler>)>,
     limits: ReadLimits,
-    elsewhere: Option<Arc<dyn Spawner>>,
+    handler_spawner: Option<Arc<dyn Spawner>>,
 }
 
 impl RouterBuilder {
@@ -27,7 +27,7 @@ impl RouterBuilder {
     /// its `Handle::enter`.
     #[must_use]
     pub fn run_on(mut self, spawner: Arc<dyn Spawner>) -> Self {
-        self.elsewhere = Some(spawner);
+        self.handler_spawner = Some(spawner);
         self
     }
 
@@ -70,9 +70,14 @@ impl RouterBuilder {
     /// # Errors
     /// A channel was given two handlers of one kind.
     pub fn build(self) -> Result<Router, ChannelTaken> {
-        let (room, unpacked) = (ReadBudget::new(self.limits), ReadBudget::new(self.limits));
-        let table =
-            Table { room, unpacked, memory: Memory::new(self.limits), elsewhere: self.elsewhere, ..Table::default() };
+        let (read_budget, unpacked_budget) = (ReadBudget::new(self.limits), ReadBudget::new(self.limits));
+        let table = Table {
+            read_budget,
+            unpacked_budget,
+            memory: Memory::new(self.limits),
+            handler_spawner: self.handler_spawner,
+            ..Table::default()
+        };
         let router = Router(Arc::new(table), None, Arc::default());
         self.messages.into_iter().try_for_each(|(channel, handler)| router.on_message(channel, handler))?;
         let mut requests = self.requests.into_iter();

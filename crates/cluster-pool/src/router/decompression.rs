@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::Router;
-use crate::flow::read_budget::{Reservation, Room, SHORT, Share};
+use crate::flow::read_budget::{Reservation, SHORT_LEN_MAX, SenderBudget, Share};
 use crate::link::Link;
 use crate::message::{Compression, compression};
 use crate::wire;
@@ -20,7 +20,7 @@ pub(super) fn len_of(packed: &Bytes) -> Result<usize, FrameError> {
 
 /// Unpacks a body. Waits for the memory that it needs, and releases the memory of the packed form afterwards.
 pub(super) async fn unpack(
-    room: Room<'_>,
+    room: SenderBudget<'_>,
     packed: Bytes,
     held: Option<Reservation>,
 ) -> Result<(Bytes, Option<Reservation>), FrameError> {
@@ -28,7 +28,7 @@ pub(super) async fn unpack(
     if compression::is_plain(&packed) {
         return Ok((compression::unpack(&packed).map_err(unreadable)?, held));
     }
-    let mut room = if len > SHORT { Some(room.admit(len).await) } else { None };
+    let mut room = if len > SHORT_LEN_MAX { Some(room.admit(len).await) } else { None };
     if let Some(room) = &mut room {
         room.cover(len).await;
     }
@@ -40,7 +40,7 @@ pub(super) async fn unpack(
 /// A request that came packed.
 pub(super) enum Unpacked {
     /// The request, the compression wanted for its reply, and the memory that it holds.
-    Asked(wire::Asked, Option<Compression>, Option<Reservation>),
+    Request(wire::RequestFrame, Option<Compression>, Option<Reservation>),
     /// The request would have this length, and is not unpacked.
     TooLong(usize),
 }
@@ -53,16 +53,16 @@ impl Router {
         body: Bytes,
         held: Option<Reservation>,
     ) -> Result<Unpacked, String> {
-        let mut asked = wire::read_request(body).map_err(|e| e.to_string())?;
-        let (wanted, packed) = compression::split_request(&asked.body);
+        let mut request = wire::read_request(body).map_err(|e| e.to_string())?;
+        let (wanted, packed) = compression::split_request(&request.body);
         let len = compression::len_of(&packed)?;
-        if len > self.room().limits.message_len_max {
+        if len > self.read_budget().limits.message_len_max {
             return Ok(Unpacked::TooLong(len));
         }
-        asked.body = Bytes::new();
-        let room = self.0.unpacked.of(link, Share::Requests);
+        request.body = Bytes::new();
+        let room = self.0.unpacked_budget.of(link, Share::Requests);
         let (body, held) = unpack(room, packed, held).await.map_err(|e| e.to_string())?;
-        asked.body = body;
-        Ok(Unpacked::Asked(asked, wanted, held))
+        request.body = body;
+        Ok(Unpacked::Request(request, wanted, held))
     }
 }

@@ -13,22 +13,22 @@ use super::read_ahead::ReadAhead;
 use super::{Router, after_ms, keyed_lane, message_lane, request_lane};
 use crate::flow::read_budget::{STALL_TIMEOUT, Share};
 use crate::flow::stalls::REPORT_AFTER;
-use crate::link::stripe_assembler::Missing;
+use crate::link::stripe_assembler::PendingStripe;
 use crate::link::{Link, LinkStream};
 use crate::pool::StreamServer;
-use crate::sync::gauge::{Gauge, Raised};
+use crate::sync::gauge::{Gauge, GaugeGuard};
 use crate::wire;
 use crate::wire::frame::{FrameBuffer, FrameError};
 
 /// A stream up to the frame that says what it is.
-struct Opening<'a> {
+struct Preamble<'a> {
     router: &'a Router,
     link: &'a Link,
     /// If a stamp came first, a request follows: when that was due, and its count among the link's streams.
-    stamped: Option<(Instant, Raised<'a>)>,
+    stamped: Option<(Instant, GaugeGuard<'a>)>,
 }
 
-impl Opening<'_> {
+impl Preamble<'_> {
     /// The frame, or `None` if the stream was given up or refused before.
     async fn first_frame(
         &mut self,
@@ -37,7 +37,7 @@ impl Opening<'_> {
     ) -> Result<Option<(u16, Bytes)>, FrameError> {
         match self.next_frame(stream, reader).await? {
             Some((wire::KIND_STAMP, body)) if self.link.counts_bytes() => {
-                drop(reader.take_held());
+                drop(reader.take_reservation());
                 let due = self.link.clock().due(wire::read_number(body)?, Instant::now());
                 self.stamped = Some((due, self.link.begin_request()));
                 self.next_frame(stream, reader).await
@@ -53,7 +53,7 @@ impl Opening<'_> {
     ) -> Result<Option<(u16, Bytes)>, FrameError> {
         let max = self.router.frame_len_max();
         let waits = Gauge::default();
-        let mut room = self.router.0.room.of(self.link, Share::Requests);
+        let mut room = self.router.0.read_budget.of(self.link, Share::Requests);
         room.waits = Some(&waits);
         let is_stuck = tokio::select! {
             biased;
@@ -100,10 +100,10 @@ impl Opening<'_> {
 #[async_trait]
 impl StreamServer for Router {
     async fn serve(&self, link: &Link, mut stream: LinkStream) {
-        let missing = Missing::of(link.gathering());
-        let mut reader = FrameBuffer::reusing(link.spares());
-        let mut opening = Opening { router: self, link, stamped: None };
-        let first = opening.first_frame(&mut stream, &mut reader).await;
+        let stripe = PendingStripe::of(link.stripe_assembler());
+        let mut reader = FrameBuffer::reusing(link.buffers());
+        let mut preamble = Preamble { router: self, link, stamped: None };
+        let first = preamble.first_frame(&mut stream, &mut reader).await;
         let (kind, body) = match first {
             Ok(Some(frame)) => frame,
             // Opened and given up again.
@@ -119,25 +119,27 @@ impl StreamServer for Router {
             }
         };
         // Holds the memory until the request is handled.
-        let held = reader.take_held();
+        let held = reader.take_reservation();
         // Any other stream may last, and must not keep the spares.
-        let _spares = reader.take_spares().filter(|_| kind == wire::KIND_REQUEST);
+        let _buffers = reader.take_buffers().filter(|_| kind == wire::KIND_REQUEST);
         let problem = match kind {
             wire::KIND_REQUEST => match wire::read_request(body) {
                 // The frame limit allows for a longer head than this one's.
-                Ok(asked) if self.is_too_long(&asked.body) => return self.refuse_long(stream, asked.body.len()).await,
-                Ok(asked) => return self.serve_request(link, stream, (asked, held), opening.due(), None).await,
+                Ok(request) if self.is_too_long(&request.body) => {
+                    return self.refuse_long(stream, request.body.len()).await;
+                }
+                Ok(request) => return self.serve_request(link, stream, (request, held), preamble.due(), None).await,
                 Err(error) => error.to_string(),
             },
             wire::KIND_PACKED_REQUEST => {
                 let unpacked = tokio::select! {
                     biased;
                     unpacked = self.read_packed(link, body, held) => unpacked,
-                    () = opening.stuck(|| true) => return self.refuse_stuck(&mut *stream.send, &mut *stream.recv).await,
+                    () = preamble.stuck(|| true) => return self.refuse_stuck(&mut *stream.send, &mut *stream.recv).await,
                 };
                 match unpacked {
-                    Ok(Unpacked::Asked(asked, wanted, held)) => {
-                        return self.serve_request(link, stream, (asked, held), opening.due(), wanted).await;
+                    Ok(Unpacked::Request(request, wanted, held)) => {
+                        return self.serve_request(link, stream, (request, held), preamble.due(), wanted).await;
                     }
                     Ok(Unpacked::TooLong(len)) => return self.refuse_long(stream, len).await,
                     Err(problem) => problem,
@@ -155,7 +157,7 @@ impl StreamServer for Router {
             },
             wire::KIND_REQUESTS => return request_lane::serve(self, link, stream, reader, wire::is_wide(&body)).await,
             wire::KIND_STREAM => match wire::read_stream(body) {
-                Ok(wire::Opened { channel, headers, deadline_ms, open }) => {
+                Ok(wire::StreamHeader { channel, headers, deadline_ms, open }) => {
                     drop(held);
                     let _handled = link.begin_handling(open as usize);
                     let deadline = (deadline_ms > 0).then(|| after_ms(Instant::now(), deadline_ms));
@@ -165,9 +167,9 @@ impl StreamServer for Router {
                 Err(error) => error.to_string(),
             },
             wire::KIND_STRIPE => match wire::read_stripe(body) {
-                Ok(place) => {
+                Ok(index) => {
                     stream.recv = Box::new(ReadAhead::new(reader.rest(), stream.recv));
-                    match missing.add(place, stream) {
+                    match stripe.add(index, stream) {
                         Ok(()) => return,
                         Err(back) => {
                             self.note_violation(link, &"a part of an unknown large transfer");

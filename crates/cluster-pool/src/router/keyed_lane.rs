@@ -21,8 +21,8 @@ use super::requests::Answer;
 use super::{Router, add, after_ms, decompression, refusal};
 use crate::flow::key_order::Position;
 use crate::flow::read_budget::{Reservation, Share};
-use crate::handler::delivery_log::{Handling, Settling};
-use crate::handler::inbox::Arrived;
+use crate::handler::delivery_log::{DeliveryLog, Handling};
+use crate::handler::inbox::InboxEntry;
 use crate::link::{Link, LinkStream};
 use crate::message::{Detail, KEYED_LANE, OrderKey, Received};
 use crate::wire;
@@ -34,14 +34,14 @@ use reporter::Reporter;
 const UNREPORTED_MAX: usize = 1 << 16;
 
 pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, reader: FrameBuffer, series: u64) {
-    let turn = tokio::select! {
+    let guard = tokio::select! {
         biased;
         _over = link.closed() => return,
-        turn = router.0.turns.take(link, KEYED_LANE, series) => turn,
+        guard = router.0.lane_order.take(link, KEYED_LANE, series) => guard,
     };
-    let settling = Arc::clone(&turn.settling);
-    let reporter = Reporter::begin(&settling);
-    let receiver = Receiver { router, link, settling: &settling, reporter: &reporter };
+    let deliveries = Arc::clone(&guard.deliveries);
+    let reporter = Reporter::begin(&deliveries);
+    let receiver = Receiver { router, link, deliveries: &deliveries, reporter: &reporter };
     let mut lane = Lane { receiver, reader, number: 0, running: FuturesUnordered::new() };
     match lane.run(&mut stream).await {
         Ok(()) => stream.send.finish(),
@@ -52,7 +52,7 @@ pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, 
         }
     }
     // The next lane may begin at once: its items queue behind these, and it reports their outcomes.
-    drop((turn, lane.reader));
+    drop((guard, lane.reader));
     while lane.running.next().await.is_some() {}
 }
 
@@ -80,11 +80,11 @@ impl Lane<'_> {
     }
 
     async fn read_and_handle(&mut self, recv: &mut dyn RecvHalf) -> Result<(), FrameError> {
-        let Receiver { router, link, settling, .. } = self.receiver;
-        let room = Some(router.0.room.of(link, Share::Keyed));
+        let Receiver { router, link, deliveries, .. } = self.receiver;
+        let room = Some(router.0.read_budget.of(link, Share::Keyed));
         loop {
             let frame = async {
-                settling.unreported_below(UNREPORTED_MAX).await;
+                deliveries.unreported_below(UNREPORTED_MAX).await;
                 self.reader.next(recv, router.frame_len_max(), room).await
             };
             tokio::select! {
@@ -104,7 +104,7 @@ impl Lane<'_> {
     }
 
     fn handle_frame(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
-        let held = self.reader.take_held();
+        let held = self.reader.take_reservation();
         match kind {
             wire::KIND_NUMBER => self.number = wire::read_number(body)?.saturating_sub(1).min(u64::MAX / 2),
             wire::KIND_KEYED => self.accept(read_item(body)?, held)?,
@@ -119,20 +119,20 @@ impl Lane<'_> {
     /// The number of the item that has arrived, unless it is a duplicate.
     fn next_number(&mut self) -> Option<u64> {
         self.number += 1;
-        self.receiver.settling.is_new(self.number).then_some(self.number)
+        self.receiver.deliveries.is_new(self.number).then_some(self.number)
     }
 
     fn refuse(&mut self, code: CloseCode, reason: &str) {
         if let Some(number) = self.next_number() {
             add(&self.receiver.router.0.counters.refused);
-            self.receiver.settling.handle(number).ended(refusal(code, reason));
+            self.receiver.deliveries.handle(number).ended(refusal(code, reason));
         }
     }
 
     fn accept(&mut self, item: Item, held: Option<Reservation>) -> Result<(), FrameError> {
-        let receiver @ Receiver { router, link, settling, .. } = self.receiver;
+        let receiver @ Receiver { router, link, deliveries, .. } = self.receiver;
         let len = if item.is_packed { decompression::len_of(&item.body)? } else { item.body.len() };
-        if len > router.0.room.limits.message_len_max {
+        if len > router.0.read_budget.limits.message_len_max {
             self.refuse(CloseCode::TOO_LARGE, TOO_LONG);
             return Ok(());
         }
@@ -141,8 +141,8 @@ impl Lane<'_> {
             return Ok(());
         };
         let Some(number) = self.next_number() else { return Ok(()) };
-        settling.enter(number).arrived();
-        let handling = settling.handle(number);
+        deliveries.enter(number).arrived();
+        let handling = deliveries.handle(number);
         let position = router.activity().keys.enter((link.node().clone(), item.key));
         let due = link.clock().due(item.stamp, Instant::now());
         self.running.push(Box::pin(async move {
@@ -161,7 +161,7 @@ const TOO_LONG: &str = "it is longer than the receiver's `message_len_max`";
 struct Receiver<'a> {
     router: &'a Router,
     link: &'a Link,
-    settling: &'a Arc<Settling>,
+    deliveries: &'a Arc<DeliveryLog>,
     reporter: &'a Reporter<'a>,
 }
 
@@ -174,17 +174,18 @@ impl Receiver<'_> {
         due: Instant,
         mut held: Option<Reservation>,
     ) {
-        let Self { router, link, settling, reporter } = self;
+        let Self { router, link, deliveries, reporter } = self;
         let Item { channel, priority, deadline_ms, headers, mut body, .. } = item;
         if item.is_packed {
-            (body, held) = match decompression::unpack(router.0.unpacked.of(link, Share::Keyed), body, held).await {
-                Ok(unpacked) => unpacked,
-                Err(error) => return handling.ended(refusal(CloseCode::MISMATCH, &error.to_string())),
-            };
+            (body, held) =
+                match decompression::unpack(router.0.unpacked_budget.of(link, Share::Keyed), body, held).await {
+                    Ok(unpacked) => unpacked,
+                    Err(error) => return handling.ended(refusal(CloseCode::MISMATCH, &error.to_string())),
+                };
         }
         if deadline_ms > 0 {
             let mut answer =
-                router.answer_on(link, wire::Asked { channel, deadline_ms, headers, body }, due, due).await;
+                router.answer_on(link, wire::RequestFrame { channel, deadline_ms, headers, body }, due, due).await;
             let _unsent = router.hold_reply(link, channel, &mut answer);
             drop((position, held));
             let detail = detail_of(answer, item.reply_len_max as usize);
@@ -193,10 +194,10 @@ impl Receiver<'_> {
         let context = router.context(link, channel, headers.clone(), None);
         let received = Received { channel, headers, body, priority, life: link.life() };
         let Some(inbox) = router.inbox(link).filter(|_| !router.0.messages.takes(channel, &received.headers)) else {
-            return handling.ended(router.take(&context, received, Some(&link.credit().starts)).await);
+            return handling.ended(router.handle_message(&context, received, Some(&link.credit().start_limit)).await);
         };
         match inbox
-            .put(Arrived { received, number: handling.number(), settling: Arc::clone(settling), _held: held })
+            .put(InboxEntry { received, number: handling.number(), deliveries: Arc::clone(deliveries), _held: held })
             .await
         {
             Ok(()) => {
@@ -216,7 +217,7 @@ fn detail_of(answer: Answer, reply_len_max: usize) -> Detail {
         }
         Answer::Reply(reply) => Some(Box::new((CloseCode::DONE, reply))),
         Answer::Refusal(code, reason) => refusal(code, &reason),
-        Answer::Nobody => refusal(CloseCode::UNSUPPORTED, ""),
+        Answer::NoHandler => refusal(CloseCode::UNSUPPORTED, ""),
         Answer::Late => refusal(CloseCode::DEADLINE, ""),
     }
 }

@@ -13,7 +13,7 @@ use dashmap::DashMap;
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 use tokio::time::Instant;
 
-use crate::handler::delivery_log::Settling;
+use crate::handler::delivery_log::DeliveryLog;
 use crate::link::{Link, LinkId};
 use crate::message::KEYED_LANE;
 
@@ -24,17 +24,17 @@ type Guard = Arc<OwnedMutexGuard<()>>;
 
 /// The turn of a link, shared by its lanes, with the state of the lane's messages.
 #[derive(Debug)]
-pub(super) struct Turn<'a> {
-    pub(super) settling: Arc<Settling>,
+pub(super) struct LaneGuard<'a> {
+    pub(super) deliveries: Arc<DeliveryLog>,
     _guard: Guard,
-    turns: &'a OrderingQueues,
+    lane_order: &'a LaneOrder,
     sender: Sender,
 }
 
-impl Drop for Turn<'_> {
+impl Drop for LaneGuard<'_> {
     fn drop(&mut self) {
-        self.settling.end_lanes();
-        if let Some(mut entry) = self.turns.0.get_mut(&self.sender) {
+        self.deliveries.end_lanes();
+        if let Some(mut entry) = self.lane_order.0.get_mut(&self.sender) {
             entry.used_at = Instant::now();
         }
     }
@@ -46,13 +46,13 @@ const SERIES_MAX: usize = 16;
 
 #[derive(Debug)]
 struct Entry {
-    turns: Arc<Mutex<()>>,
+    lock: Arc<Mutex<()>>,
     /// The link that has the turn, while one of its lanes holds it.
     held: Option<(LinkId, Weak<OwnedMutexGuard<()>>)>,
     /// Notified when a link gets the turn: it may be the waiting lane's own link.
     taken: Arc<Notify>,
     /// By series, the most recently begun last.
-    settling: Vec<(u64, Arc<Settling>)>,
+    deliveries: Vec<(u64, Arc<DeliveryLog>)>,
     used_at: Instant,
     /// The sender's name, unless it is a client.
     member: Option<NodeId>,
@@ -62,8 +62,8 @@ struct Entry {
 
 impl Default for Entry {
     fn default() -> Self {
-        let (turns, taken) = (Arc::default(), Arc::default());
-        Self { turns, held: None, taken, settling: Vec::new(), used_at: Instant::now(), member: None, kept_for: None }
+        let (lock, taken) = (Arc::default(), Arc::default());
+        Self { lock, held: None, taken, deliveries: Vec::new(), used_at: Instant::now(), member: None, kept_for: None }
     }
 }
 
@@ -74,53 +74,53 @@ impl Entry {
 
     /// Whether a lane holds the turn or waits for it.
     fn is_busy(&self) -> bool {
-        Arc::strong_count(&self.turns) > 1
+        Arc::strong_count(&self.lock) > 1
     }
 
-    fn settling(&mut self, series: u64) -> Arc<Settling> {
-        let known = self.settling.iter().position(|(known, _)| *known == series).map(|at| self.settling.remove(at));
-        let (_, settling) = known.unwrap_or_default();
-        self.settling.push((series, Arc::clone(&settling)));
-        let unused = |(_, settling): &(u64, Arc<Settling>)| Arc::strong_count(settling) == 1;
-        if self.settling.iter().filter(|known| unused(known)).count() > SERIES_MAX
-            && let Some(oldest) = self.settling.iter().position(unused)
+    fn deliveries(&mut self, series: u64) -> Arc<DeliveryLog> {
+        let known = self.deliveries.iter().position(|(known, _)| *known == series).map(|at| self.deliveries.remove(at));
+        let (_, deliveries) = known.unwrap_or_default();
+        self.deliveries.push((series, Arc::clone(&deliveries)));
+        let unused = |(_, deliveries): &(u64, Arc<DeliveryLog>)| Arc::strong_count(deliveries) == 1;
+        if self.deliveries.iter().filter(|known| unused(known)).count() > SERIES_MAX
+            && let Some(oldest) = self.deliveries.iter().position(unused)
         {
-            self.settling.remove(oldest);
+            self.deliveries.remove(oldest);
         }
-        settling
+        deliveries
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct OrderingQueues(DashMap<Sender, Entry>);
+pub(super) struct LaneOrder(DashMap<Sender, Entry>);
 
 /// With more entries than this, those of senders that have gone are removed.
 const SENDERS: usize = 1_024;
 
 /// Senders repeat messages only for as long as their queues keep them.
-const KEPT: Duration = Duration::from_secs(3_600);
+const ENTRY_TTL: Duration = Duration::from_secs(3_600);
 
-impl OrderingQueues {
+impl LaneOrder {
     /// Waits until the lane's link has the turn. It keeps the turn until the last of its lanes is dropped.
-    pub(super) async fn take(&self, link: &Link, lane: usize, series: u64) -> Turn<'_> {
+    pub(super) async fn take(&self, link: &Link, lane: usize, series: u64) -> LaneGuard<'_> {
         let sender = (link.remote_identity().uri(), link.life(), lane);
         if !self.0.contains_key(&sender) {
             self.make_room(&sender);
         }
         let guard = loop {
-            let (turns, taken) = {
+            let (lock, taken) = {
                 let entry = self.0.entry(sender.clone()).or_default();
-                (Arc::clone(&entry.turns), Arc::clone(&entry.taken))
+                (Arc::clone(&entry.lock), Arc::clone(&entry.taken))
             };
             let mut taken = std::pin::pin!(taken.notified());
             taken.as_mut().enable();
             if let Some(guard) = self.0.get(&sender).and_then(|entry| entry.of(link.id())) {
                 break guard;
             }
-            cluster_sites::sometimes!(crate::sites::LANE_WAITS_ITS_TURN, turns.try_lock().is_err());
+            cluster_sites::sometimes!(crate::sites::LANE_WAITS_ITS_TURN, lock.try_lock().is_err());
             tokio::select! {
                 biased;
-                guard = turns.lock_owned() => {
+                guard = lock.lock_owned() => {
                     let guard = Arc::new(guard);
                     let mut entry = self.0.entry(sender.clone()).or_default();
                     entry.held = Some((link.id(), Arc::downgrade(&guard)));
@@ -133,17 +133,17 @@ impl OrderingQueues {
         let mut entry = self.0.entry(sender.clone()).or_default();
         entry.member = (!link.remote().client).then(|| link.node().clone());
         entry.kept_for = None;
-        Turn { settling: entry.settling(series), _guard: guard, turns: self, sender }
+        LaneGuard { deliveries: entry.deliveries(series), _guard: guard, lane_order: self, sender }
     }
 
     pub(super) fn drop_replies(&self, has_ended: impl Fn(&NodeId, Life) -> bool) {
         for entry in &self.0 {
             let (_, life, lane) = *entry.key();
             if lane == KEYED_LANE && entry.member.as_ref().is_some_and(|member| has_ended(member, life)) {
-                for (_, settling) in &entry.settling {
-                    settling.abandon();
+                for (_, deliveries) in &entry.deliveries {
+                    deliveries.abandon();
                     if !entry.is_busy() {
-                        settling.end_lanes();
+                        deliveries.end_lanes();
                     }
                 }
             }
@@ -164,9 +164,9 @@ impl OrderingQueues {
     /// unused for long.
     fn make_room(&self, (name, life, lane): &Sender) {
         let many = self.0.len() > SENDERS;
-        self.0.retain(|(of, lived, place), entry| {
-            let is_former = of == name && place == lane && lived < life;
-            entry.is_busy() || !(is_former || many && entry.used_at.elapsed() >= KEPT)
+        self.0.retain(|(of, lived, of_lane), entry| {
+            let is_former = of == name && of_lane == lane && lived < life;
+            entry.is_busy() || !(is_former || many && entry.used_at.elapsed() >= ENTRY_TTL)
         });
     }
 }
@@ -179,13 +179,13 @@ mod tests {
     #[test]
     fn series_in_use_are_kept_and_of_the_others_the_latest() {
         let mut entry = Entry::default();
-        let in_use = entry.settling(0);
-        (1..=40).for_each(|series| drop(entry.settling(series)));
+        let in_use = entry.deliveries(0);
+        (1..=40).for_each(|series| drop(entry.deliveries(series)));
         // The last one was still in use when the others were counted.
         assert!(
-            entry.settling.iter().map(|(series, _)| *series).eq([0].into_iter().chain(40 - SERIES_MAX as u64..=40))
+            entry.deliveries.iter().map(|(series, _)| *series).eq([0].into_iter().chain(40 - SERIES_MAX as u64..=40))
         );
-        assert!(Arc::ptr_eq(&in_use, &entry.settling(0)));
+        assert!(Arc::ptr_eq(&in_use, &entry.deliveries(0)));
     }
 
     fn sender(name: &str, life: u64, priority: Priority) -> Sender {
@@ -197,8 +197,8 @@ mod tests {
         use Priority::{High, Low};
         let known = [("a", 1, Low), ("a", 2, Low), ("a", 3, Low), ("a", 4, Low), ("a", 1, High), ("b", 1, Low)];
         let known = known.map(|(name, life, priority)| sender(name, life, priority));
-        let queues = OrderingQueues(known.iter().map(|sender| (sender.clone(), Entry::default())).collect());
-        let _busy = Arc::clone(&queues.0.get(&known[1]).unwrap().turns);
+        let queues = LaneOrder(known.iter().map(|sender| (sender.clone(), Entry::default())).collect());
+        let _busy = Arc::clone(&queues.0.get(&known[1]).unwrap().lock);
         queues.make_room(&known[2]);
         assert_eq!(known.map(|sender| queues.0.contains_key(&sender)), [false, true, true, true, true, true]);
     }
@@ -208,7 +208,7 @@ mod tests {
         let minute = Duration::from_secs(60);
         let entry =
             |name: &str| (sender(name, 1, Priority::Low), Entry { member: name.parse().ok(), ..Entry::default() });
-        let queues = OrderingQueues(["a", "b", "c"].into_iter().map(entry).collect());
+        let queues = LaneOrder(["a", "b", "c"].into_iter().map(entry).collect());
         queues.forget(|node| node.as_str() == "a", minute);
         assert_eq!(queues.0.len(), 3);
         tokio::time::advance(minute).await;
@@ -220,13 +220,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn senders_are_forgotten_only_if_they_are_many_and_long_silent() {
         let nth = |n: usize| sender(&n.to_string(), 1, Priority::Low);
-        let queues = OrderingQueues((0..SENDERS).map(|n| (nth(n), Entry::default())).collect());
-        tokio::time::advance(KEPT).await;
+        let queues = LaneOrder((0..SENDERS).map(|n| (nth(n), Entry::default())).collect());
+        tokio::time::advance(ENTRY_TTL).await;
         queues.make_room(&nth(SENDERS));
         assert_eq!(queues.0.len(), SENDERS);
         queues.0.insert(nth(SENDERS), Entry::default());
         let guard = Arc::new(Arc::<Mutex<()>>::default().lock_owned().await);
-        drop(Turn { settling: Arc::default(), _guard: guard, turns: &queues, sender: nth(0) });
+        drop(LaneGuard { deliveries: Arc::default(), _guard: guard, lane_order: &queues, sender: nth(0) });
         queues.make_room(&nth(SENDERS + 1));
         assert_eq!(queues.0.len(), 2, "the new one, and the one whose lane has just ended");
     }

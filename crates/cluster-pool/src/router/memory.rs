@@ -1,10 +1,10 @@
 //! The memory of short requests and of replies. Unlike a long body, neither can wait for it: it is there already.
 
-use crate::flow::read_budget::{ITEM_OVERHEAD, ReadLimits, SHORT};
-use crate::flow::reply_backlog::Unsent;
+use crate::flow::read_budget::{ITEM_OVERHEAD, ReadLimits, SHORT_LEN_MAX};
+use crate::flow::reply_backlog::UnsentReply;
 use crate::link::Link;
 use crate::message::Channel;
-use crate::sync::gauge::{Gauge, Raised};
+use crate::sync::gauge::{Gauge, GaugeGuard};
 
 /// The reason given for a short item that finds no memory.
 pub(super) const NO_MEMORY: &str =
@@ -19,7 +19,7 @@ pub(super) struct Memory {
 }
 
 /// Counts a long reply until it is dropped.
-pub(super) type HeldReply<'a> = Option<(Raised<'a>, Unsent<'a>)>;
+pub(super) type HeldReply<'a> = Option<(GaugeGuard<'a>, UnsentReply<'a>)>;
 
 impl Memory {
     pub(super) fn new(limits: ReadLimits) -> Self {
@@ -27,10 +27,10 @@ impl Memory {
     }
 
     /// Counts an item, unless its link has as much as is still free. So a link that holds little always finds room.
-    pub(super) fn hold_item<'a>(&'a self, link: &'a Link, len: usize) -> Option<[Raised<'a>; 2]> {
+    pub(super) fn hold_item<'a>(&'a self, link: &'a Link, len: usize) -> Option<[GaugeGuard<'a>; 2]> {
         let of_link = &link.credit().short_bytes;
         // A long body has a reservation of its own.
-        let weight = ITEM_OVERHEAD + if len <= SHORT { len } else { 0 };
+        let weight = ITEM_OVERHEAD + if len <= SHORT_LEN_MAX { len } else { 0 };
         let free = self.limits.short_bytes_max.saturating_sub(self.short.get());
         (of_link.get() <= free).then(|| [of_link.raise(weight), self.short.raise(weight)])
     }
@@ -42,7 +42,7 @@ impl Memory {
         channel: Channel,
         len: usize,
     ) -> Result<HeldReply<'a>, String> {
-        if len <= SHORT {
+        if len <= SHORT_LEN_MAX {
             return Ok(None);
         }
         let backlog = &link.credit().replies;

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::{Router, add, decompression};
 use crate::flow::read_budget::Share;
-use crate::handler::delivery_log::Settling;
-use crate::handler::inbox::Arrived;
+use crate::handler::delivery_log::DeliveryLog;
+use crate::handler::inbox::InboxEntry;
 use crate::link::{Link, LinkStream};
 use crate::message::{Priority, Received};
 use crate::wire;
@@ -35,23 +35,23 @@ pub(super) async fn serve(
     if cluster_sites::buggify!(crate::sites::LANE_MEETS_DRAIN) {
         return stream.end(CloseCode::DRAINING);
     }
-    let turn = tokio::select! {
+    let guard = tokio::select! {
         biased;
         _over = link.closed() => return,
-        taken = router.0.turns.take(link, priority.index(), series) => taken,
+        taken = router.0.lane_order.take(link, priority.index(), series) => taken,
     };
-    let settling = Arc::clone(&turn.settling);
-    let place = settling.begin_lane();
+    let deliveries = Arc::clone(&guard.deliveries);
+    let generation = deliveries.begin_lane();
     // Reports are small, and senders keep their messages until they get them.
     stream.send.set_priority(StreamPriority::High);
-    let lane = Serving {
+    let lane = Lane {
         router,
         link,
         stream,
         reader,
         priority,
-        settling,
-        place,
+        deliveries,
+        generation,
         number: 0,
         unreported: 0,
         unwritten: Bytes::new(),
@@ -59,15 +59,15 @@ pub(super) async fn serve(
     lane.run().await;
 }
 
-struct Serving<'a> {
+struct Lane<'a> {
     router: &'a Router,
     link: &'a Link,
     stream: LinkStream,
     reader: FrameBuffer,
     priority: Priority,
-    settling: Arc<Settling>,
+    deliveries: Arc<DeliveryLog>,
     /// The number of this lane among the lanes for these messages.
-    place: u64,
+    generation: u64,
     /// The number of the last message.
     number: u64,
     /// Messages whose outcome has not been reported yet.
@@ -76,20 +76,20 @@ struct Serving<'a> {
     unwritten: Bytes,
 }
 
-impl Serving<'_> {
+impl Lane<'_> {
     async fn run(mut self) {
         let (mut ended, mut sent_go_away) = (false, false);
-        let settling = Arc::clone(&self.settling);
+        let deliveries = Arc::clone(&self.deliveries);
         let frame_len_max = self.router.frame_len_max();
-        let room = Some(self.router.0.room.of(self.link, Share::Messages));
+        let room = Some(self.router.0.read_budget.of(self.link, Share::Messages));
         loop {
             if ended && self.unreported == 0 {
                 return self.stream.send.finish();
             }
             tokio::select! {
                 biased;
-                settles_here = settling.some(self.place) => {
-                    if !settles_here {
+                is_latest = deliveries.has_outcomes(self.generation) => {
+                    if !is_latest {
                         // The sender has finished this lane and continues on another one.
                         return self.stream.send.finish();
                     }
@@ -104,7 +104,7 @@ impl Serving<'_> {
                     }
                 }
                 frame = self.reader.next(&mut *self.stream.recv, frame_len_max, room), if !ended => match frame {
-                    Ok(Some((kind, body))) => match self.take_all(kind, body).await {
+                    Ok(Some((kind, body))) => match self.handle_batch(kind, body).await {
                         Ok(()) => {}
                         Err(FrameError::Io(_)) => return,
                         Err(error) => {
@@ -132,7 +132,7 @@ impl Serving<'_> {
     }
 
     /// Handles one message, and those that have arrived with it.
-    async fn take_all(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
+    async fn handle_batch(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
         let began = Instant::now();
         let (mut next, mut taken) = (Some((kind, body)), 0);
         while let Some((kind, body)) = next {
@@ -140,7 +140,7 @@ impl Serving<'_> {
                 // The sender has given up on this lane, and may be sending the messages again elsewhere.
                 return Err(gone());
             }
-            self.take_one(kind, body).await?;
+            self.handle_frame(kind, body).await?;
             taken += 1;
             if taken >= ACK_BATCH_MAX || began.elapsed() >= ACK_DELAY_MAX {
                 break;
@@ -158,16 +158,16 @@ impl Serving<'_> {
     fn refuse_long(&mut self) {
         self.number += 1;
         self.unreported += 1;
-        if self.settling.is_new(self.number) {
+        if self.deliveries.is_new(self.number) {
             add(&self.router.0.counters.refused);
             tracing::debug!(target: "cluster_pool::router::lanes", peer = %self.link.node(), "a message exceeds this node's size limit");
-            self.settling.settle(self.number, CloseCode::TOO_LARGE);
+            self.deliveries.settle(self.number, CloseCode::TOO_LARGE);
         }
     }
 
-    async fn take_one(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
+    async fn handle_frame(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
         // Holds the memory until the message is handled or taken from the inbox.
-        let mut held = self.reader.take_held();
+        let mut held = self.reader.take_reservation();
         if kind == wire::KIND_NUMBER {
             // The next message adds one.
             self.number = wire::read_number(body)?.saturating_sub(1).min(u64::MAX / 2);
@@ -184,44 +184,45 @@ impl Serving<'_> {
         let (channel, headers, mut body) = wire::read_message(body)?;
         let is_packed = kind == wire::KIND_PACKED_MESSAGE;
         let len = if is_packed { decompression::len_of(&body)? } else { body.len() };
-        if len > self.router.0.room.limits.message_len_max {
+        if len > self.router.0.read_budget.limits.message_len_max {
             self.refuse_long();
             return Ok(());
         }
         self.number += 1;
         self.unreported += 1;
         let number = self.number;
-        if !self.settling.is_new(number) {
+        if !self.deliveries.is_new(number) {
             return Ok(());
         }
         if is_packed {
             // This may have to wait for memory.
-            let unpacked = decompression::unpack(self.router.0.unpacked.of(self.link, Share::Messages), body, held);
-            (body, held) = self.telling(unpacked).await??;
+            let unpacked =
+                decompression::unpack(self.router.0.unpacked_budget.of(self.link, Share::Messages), body, held);
+            (body, held) = self.while_reporting(unpacked).await??;
         }
         let received = Received { channel, headers, body, priority: self.priority, life: self.link.life() };
         if self.router.0.messages.takes(channel, &received.headers) {
-            let (router, settling) = (self.router, Arc::clone(&self.settling));
+            let (router, deliveries) = (self.router, Arc::clone(&self.deliveries));
             let context = router.context(self.link, channel, received.headers.clone(), None);
-            let handling = settling.handle(number);
+            let handling = deliveries.handle(number);
             let detail = tokio::select! {
                 biased;
-                detail = router.take(&context, received, None) => detail,
+                detail = router.handle_message(&context, received, None) => detail,
                 // The handler may be waiting for a caller that waits for the outcome of an earlier message.
                 never = self.keep_reporting() => match never {},
             };
             handling.ended(detail);
             return Ok(());
         }
-        let arrived = Arrived { received, number, settling: Arc::clone(&self.settling), _held: held };
+        let arrived = InboxEntry { received, number, deliveries: Arc::clone(&self.deliveries), _held: held };
         let Some(inbox) = self.router.inbox(self.link) else {
             self.reject(&arrived);
             return Ok(());
         };
         // Recorded before the application can take the message.
-        let settling = Arc::clone(&self.settling);
-        let entering = settling.enter(number);
-        let put = self.telling(inbox.put(arrived)).await?;
+        let deliveries = Arc::clone(&self.deliveries);
+        let entering = deliveries.enter(number);
+        let put = self.while_reporting(inbox.put(arrived)).await?;
         entering.arrived();
         match put {
             Ok(()) => add(&self.router.0.counters.messages),
@@ -232,17 +233,17 @@ impl Serving<'_> {
 
     /// Waits for a future and meanwhile reports outcomes: what it waits for may itself depend on the outcome of an
     /// earlier message.
-    async fn telling<T>(&mut self, something: impl Future<Output = T>) -> Result<T, FrameError> {
-        let settling = Arc::clone(&self.settling);
-        let mut something = pin!(something);
+    async fn while_reporting<T>(&mut self, work: impl Future<Output = T>) -> Result<T, FrameError> {
+        let deliveries = Arc::clone(&self.deliveries);
+        let mut work = pin!(work);
         loop {
             tokio::select! {
                 biased;
-                done = &mut something => return Ok(done),
+                done = &mut work => return Ok(done),
                 // The sender will send it again.
                 _over = self.link.closed() => return Err(gone()),
-                settles_here = settling.some(self.place) => {
-                    if !settles_here {
+                is_latest = deliveries.has_outcomes(self.generation) => {
+                    if !is_latest {
                         return Err(gone());
                     }
                     self.write_settled().await?;
@@ -251,19 +252,19 @@ impl Serving<'_> {
         }
     }
 
-    fn reject(&self, arrived: &Arrived) {
-        self.settling.handle(arrived.number).ended(self.router.unserved(self.link.node(), arrived.received.channel));
+    fn reject(&self, arrived: &InboxEntry) {
+        self.deliveries.handle(arrived.number).ended(self.router.unserved(self.link.node(), arrived.received.channel));
     }
 
     /// May be dropped in the middle of a report, if another outcome follows.
     async fn keep_reporting(&mut self) -> std::convert::Infallible {
-        while self.settling.some(self.place).await && self.write_settled().await.is_ok() {}
+        while self.deliveries.has_outcomes(self.generation).await && self.write_settled().await.is_ok() {}
         std::future::pending().await
     }
 
     async fn write_settled(&mut self) -> std::io::Result<()> {
         self.stream.send.write_all_buf(&mut self.unwritten).await?;
-        let (reported, frames) = self.settling.report(ACK_BATCH_MAX);
+        let (reported, frames) = self.deliveries.report(ACK_BATCH_MAX);
         // Some may belong to an earlier link.
         self.unreported = self.unreported.saturating_sub(reported as u64);
         self.unwritten = frames;

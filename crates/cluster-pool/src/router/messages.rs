@@ -7,35 +7,40 @@ use tokio::time::Instant;
 use super::stats::add;
 use super::{Messages, Router, refusal};
 use crate::flow::stalls::{REPORT_AFTER, StallKind};
-use crate::flow::start_limit::Starts;
+use crate::flow::start_limit::StartLimit;
 use crate::handler::context::{Context, Work};
 use crate::handler::placement::{RUNTIME_ENDED, in_task};
 use crate::message::{Channel, Detail, Received};
 
 impl Router {
     /// Passes a message to its handler. Returns why it was not taken, if so. A caller whose task runs other handlers
-    /// too passes its `starts`.
-    pub(crate) async fn take(&self, context: &Context, received: Received, starts: Option<&Starts>) -> Detail {
+    /// too passes its `start_limit`.
+    pub(crate) async fn handle_message(
+        &self,
+        context: &Context,
+        received: Received,
+        start_limit: Option<&StartLimit>,
+    ) -> Detail {
         let Some(messages) = self.0.messages.get(context.channel(), context.headers()) else {
             return self.unserved(context.node(), context.channel());
         };
-        let Some(starts) = starts.filter(|_| messages.placement.takes_task()) else {
-            return self.take_here(&messages, context, received).await;
+        let Some(start_limit) = start_limit.filter(|_| messages.placement.takes_task()) else {
+            return self.handle_message_inline(&messages, context, received).await;
         };
-        let start = starts.acquire(context.channel()).await;
+        let start = start_limit.acquire(context.channel()).await;
         let router = self.clone();
         let context = context.clone();
         let threads = messages.placement.threads();
-        let taking = Box::pin(async move { router.take_here(&messages, &context, received).await });
+        let taking = Box::pin(async move { router.handle_message_inline(&messages, &context, received).await });
         in_task(Some(start), Some(threads), taking).await.unwrap_or_else(|| refusal(CloseCode::FAILED, RUNTIME_ENDED))
     }
 
-    async fn take_here(&self, messages: &Messages, context: &Context, received: Received) -> Detail {
+    async fn handle_message_inline(&self, messages: &Messages, context: &Context, received: Received) -> Detail {
         let Messages { handler, placement } = messages;
         add(&self.0.counters.messages);
         let handled = tokio::select! {
             biased;
-            handled = self.guarded(context, Work::Message, Some(placement), handler.handle_message(context, received)) => handled,
+            handled = self.run_handler(context, Work::Message, Some(placement), handler.handle_message(context, received)) => handled,
             never = self.report_stall(context) => match never {},
         };
         match handled {
@@ -62,7 +67,7 @@ impl Router {
     /// Counts and logs a message that nobody takes, and returns its refusal.
     pub(crate) fn unserved(&self, peer: &NodeId, channel: Channel) -> Detail {
         add(&self.0.counters.refused);
-        self.0.unserved_log.say(|held_back| {
+        self.0.unserved_log.log(|held_back| {
             tracing::warn!(target: "cluster_pool::router", %peer, held_back, "refused a message: this node has no handler for {channel}");
         });
         refusal(CloseCode::UNSUPPORTED, &format!("it has no handler for {channel}"))

@@ -20,21 +20,21 @@ use tokio::time::Instant;
 use super::memory::NO_MEMORY;
 use super::requests::{Answer, send_answer};
 use super::{Router, add, after_ms};
-use crate::link::request_lane::{ANSWER_LEN_MAX, ASKED_MAX};
+use crate::link::request_lane::{ANSWER_LEN_MAX, IN_FLIGHT_MAX};
 use crate::link::{InUse, Link, LinkStream};
 use crate::wire;
 use crate::wire::frame::{FrameBuffer, FrameError};
 
 /// Requests started in a row before other tasks get their turn.
-const TOGETHER: usize = 64;
+const BATCH_LEN_MAX: usize = 64;
 /// The same as a time, for handlers that compute: the answers of a batch wait for its last one.
-const TOGETHER_FOR: Duration = Duration::from_millis(2);
+const BATCH_TIME_MAX: Duration = Duration::from_millis(2);
 
 /// Unread answers, in bytes, above which no more requests are started.
 const UNREAD_MAX: usize = 64 * 1024;
 
 pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, reader: FrameBuffer, is_wide: bool) {
-    let Some(_only) = link.answer_requests() else {
+    let Some(_only) = link.claim_request_lane() else {
         router.note_violation(link, &"a second lane of requests");
         return stream.end(CloseCode::PROTOCOL);
     };
@@ -43,7 +43,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         link,
         stream,
         reader,
-        in_flight_max: if is_wide && link.counts_bytes() { usize::MAX } else { ASKED_MAX },
+        in_flight_max: if is_wide && link.counts_bytes() { usize::MAX } else { IN_FLIGHT_MAX },
         due: None,
         ended: false,
         in_flight: FuturesUnordered::new(),
@@ -52,12 +52,12 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         writing: Bytes::new(),
     };
     // The link counts as in use while requests are in flight, not merely because more may come.
-    let aside = link.set_aside();
-    let (mut going, mut closed) = (pin!(link.winding_down()), pin!(link.closed()));
+    let idle = link.set_aside();
+    let (mut winding_down, mut closed) = (pin!(link.winding_down()), pin!(link.closed()));
     // From then on the link stays in use until the requester ends the lane: it has all answers by then.
     let mut in_use = None;
     let ended = std::future::poll_fn(|cx| {
-        if in_use.is_none() && going.as_mut().poll(cx).is_ready() {
+        if in_use.is_none() && winding_down.as_mut().poll(cx).is_ready() {
             in_use = Some(link.in_use());
         }
         // The reader would notice this, but with too many requests in flight nothing is read.
@@ -67,7 +67,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         lane.poll(cx)
     });
     let ended = ended.await;
-    drop(aside);
+    drop(idle);
     match ended {
         Ok(()) => {
             lane.stream.send.finish();
@@ -84,7 +84,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
 }
 
 /// A request in flight: resolves to its number and the answer for the lane, if any.
-type InFlight<'a> = Pin<Box<dyn Future<Output = (u64, Option<Answer>)> + Send + 'a>>;
+type Answering<'a> = Pin<Box<dyn Future<Output = (u64, Option<Answer>)> + Send + 'a>>;
 
 struct Lane<'a> {
     router: &'a Router,
@@ -98,19 +98,19 @@ struct Lane<'a> {
     /// The requester will send nothing more.
     ended: bool,
     /// Requests that were not answered at once.
-    in_flight: FuturesUnordered<Abortable<Counted<'a>>>,
+    in_flight: FuturesUnordered<Abortable<InFlightRequest<'a>>>,
     by_number: BTreeMap<u64, AbortHandle>,
     out: BytesMut,
     writing: Bytes,
 }
 
 /// Keeps the link in use.
-struct Counted<'a> {
-    work: InFlight<'a>,
+struct InFlightRequest<'a> {
+    work: Answering<'a>,
     _in_use: InUse<'a>,
 }
 
-impl Future for Counted<'_> {
+impl Future for InFlightRequest<'_> {
     type Output = (u64, Option<Answer>);
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -130,7 +130,7 @@ impl Lane<'_> {
             return Poll::Ready(Ok(()));
         }
         // More requests may be waiting in the buffer, and nothing else would wake this task.
-        if requests == Requests::More && !self.is_full() {
+        if requests == Backlog::More && !self.is_full() {
             cx.waker().wake_by_ref();
         }
         Poll::Pending
@@ -147,7 +147,7 @@ impl Lane<'_> {
             match ended {
                 Ok((number, answer)) => {
                     self.by_number.remove(&number);
-                    self.say(number, answer);
+                    self.write_answer(number, answer);
                 }
                 // Already removed from the map when it was cancelled.
                 Err(_aborted) => add(&self.router.0.counters.cancelled),
@@ -155,38 +155,38 @@ impl Lane<'_> {
         }
     }
 
-    fn say(&mut self, number: u64, answer: Option<Answer>) {
+    fn write_answer(&mut self, number: u64, answer: Option<Answer>) {
         match answer {
-            Some(Answer::Reply(reply)) => wire::answer(&mut self.out, number, &reply),
-            Some(Answer::Refusal(code, words)) => wire::no_answer(&mut self.out, number, code, &words),
-            Some(Answer::Nobody) => wire::no_answer(&mut self.out, number, CloseCode::UNSUPPORTED, ""),
-            Some(Answer::Late) => wire::no_answer(&mut self.out, number, CloseCode::DEADLINE, ""),
+            Some(Answer::Reply(reply)) => wire::lane_reply(&mut self.out, number, &reply),
+            Some(Answer::Refusal(code, words)) => wire::lane_refusal(&mut self.out, number, code, &words),
+            Some(Answer::NoHandler) => wire::lane_refusal(&mut self.out, number, CloseCode::UNSUPPORTED, ""),
+            Some(Answer::Late) => wire::lane_refusal(&mut self.out, number, CloseCode::DEADLINE, ""),
             None => {}
         }
     }
 
-    fn poll_requests(&mut self, cx: &mut Context<'_>) -> Result<Requests, FrameError> {
+    fn poll_requests(&mut self, cx: &mut Context<'_>) -> Result<Backlog, FrameError> {
         let mut began = None;
-        for taken in 1..=TOGETHER {
+        for taken in 1..=BATCH_LEN_MAX {
             if self.ended {
-                return Ok(Requests::Wait);
+                return Ok(Backlog::Wait);
             }
-            let is_slow = taken % 4 == 0 && began.get_or_insert_with(Instant::now).elapsed() >= TOGETHER_FOR;
+            let is_slow = taken % 4 == 0 && began.get_or_insert_with(Instant::now).elapsed() >= BATCH_TIME_MAX;
             if self.is_full() || is_slow {
-                return Ok(Requests::More);
+                return Ok(Backlog::More);
             }
-            match self.reader.take(crate::flow::read_budget::SHORT + wire::HEAD_LEN_MAX)? {
-                Some((kind, body)) => self.take_one(kind, body, cx)?,
+            match self.reader.take(crate::flow::read_budget::SHORT_LEN_MAX + wire::HEAD_LEN_MAX)? {
+                Some((kind, body)) => self.handle_frame(kind, body, cx)?,
                 None => match self.reader.poll_fill(cx, &mut *self.stream.recv) {
                     Poll::Ready(more) => self.ended = !more?,
-                    Poll::Pending => return Ok(Requests::Wait),
+                    Poll::Pending => return Ok(Backlog::Wait),
                 },
             }
         }
-        Ok(Requests::More)
+        Ok(Backlog::More)
     }
 
-    fn take_one(&mut self, kind: u16, body: Bytes, cx: &mut Context<'_>) -> Result<(), FrameError> {
+    fn handle_frame(&mut self, kind: u16, body: Bytes, cx: &mut Context<'_>) -> Result<(), FrameError> {
         match kind {
             wire::KIND_REQUEST => {}
             wire::KIND_STAMP => {
@@ -194,7 +194,7 @@ impl Lane<'_> {
                 return Ok(());
             }
             wire::KIND_GIVEN_UP => {
-                let given_up = self.by_number.remove(&wire::read_given_up(body)?);
+                let given_up = self.by_number.remove(&wire::read_cancellation(body)?);
                 given_up.into_iter().for_each(|request| request.abort());
                 return Ok(());
             }
@@ -206,29 +206,29 @@ impl Lane<'_> {
                 return Ok(());
             }
         }
-        let (number, asked) = wire::read_ask(body)?;
+        let (number, request) = wire::read_lane_request(body)?;
         let (router, link) = (self.router, self.link);
         let due = self.due.unwrap_or_else(Instant::now);
-        let deadline = after_ms(due, asked.deadline_ms);
-        let channel = asked.channel;
-        let mut work: InFlight<'_> = Box::pin(async move {
-            let Some(_memory) = router.0.memory.hold_item(link, asked.body.len() + asked.headers.size()) else {
+        let deadline = after_ms(due, request.deadline_ms);
+        let channel = request.channel;
+        let mut work: Answering<'_> = Box::pin(async move {
+            let Some(_memory) = router.0.memory.hold_item(link, request.body.len() + request.headers.size()) else {
                 return (number, Some(router.overloaded(NO_MEMORY)));
             };
-            let mut answer = router.answer_on(link, asked, due, due).await;
+            let mut answer = router.answer_on(link, request, due, due).await;
             let _unsent = router.hold_reply(link, channel, &mut answer);
             match answer {
                 Answer::Reply(reply) if reply.len() > ANSWER_LEN_MAX => {
-                    (number, Box::pin(send_alone(link, number, reply, deadline)).await)
+                    (number, Box::pin(send_on_own_stream(link, number, reply, deadline)).await)
                 }
                 answer => (number, Some(answer)),
             }
         });
         match work.as_mut().poll(cx) {
-            Poll::Ready((number, answer)) => self.say(number, answer),
+            Poll::Ready((number, answer)) => self.write_answer(number, answer),
             Poll::Pending => {
                 let (handle, registration) = AbortHandle::new_pair();
-                let counted = Counted { work, _in_use: link.in_use() };
+                let counted = InFlightRequest { work, _in_use: link.in_use() };
                 self.in_flight.push(Abortable::new(counted, registration));
                 self.by_number.insert(number, handle);
             }
@@ -255,13 +255,13 @@ impl Lane<'_> {
 
 /// Whether more requests may be ready to start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Requests {
+enum Backlog {
     More,
     Wait,
 }
 
 /// Sends a long answer on a stream of its own. Returns what to send on the lane if that fails.
-async fn send_alone(link: &Link, number: u64, reply: Bytes, deadline: Instant) -> Option<Answer> {
+async fn send_on_own_stream(link: &Link, number: u64, reply: Bytes, deadline: Instant) -> Option<Answer> {
     let opened = tokio::time::timeout_at(deadline, link.open_answer(number)).await;
     let Ok(Ok(mut stream)) = opened else { return Some(Answer::Late) };
     let pieces = wire::reply_in_pieces(wire::KIND_REPLY, &reply);

@@ -14,7 +14,7 @@ use super::memory::{HeldReply, NO_MEMORY};
 use super::{Requests, Router, StallKind, add, after_ms};
 use crate::flow::limiter::Denied;
 use crate::flow::read_budget::Reservation;
-use crate::flow::start_limit::Starts;
+use crate::flow::start_limit::StartLimit;
 use crate::handler::context::{Context, Work};
 use crate::handler::placement::{RUNTIME_ENDED, in_task};
 use crate::link::{Link, LinkStream};
@@ -29,7 +29,7 @@ pub(crate) enum Answer {
     Reply(Bytes),
     Refusal(CloseCode, String),
     /// No handler serves the channel.
-    Nobody,
+    NoHandler,
     /// The deadline has passed.
     Late,
 }
@@ -71,44 +71,50 @@ impl Router {
 
     /// Runs the handler of a request that came on a link. Its timeout counts from `due`, and it has been in a queue
     /// since `queued`.
-    pub(super) async fn answer_on(&self, link: &Link, asked: wire::Asked, due: Instant, queued: Instant) -> Answer {
-        let deadline = after_ms(due, asked.deadline_ms);
-        let context = self.context(link, asked.channel, asked.headers, Some(deadline));
-        self.handle(&context, asked.body, queued, Some(&link.credit().starts)).await
+    pub(super) async fn answer_on(
+        &self,
+        link: &Link,
+        request: wire::RequestFrame,
+        due: Instant,
+        queued: Instant,
+    ) -> Answer {
+        let deadline = after_ms(due, request.deadline_ms);
+        let context = self.context(link, request.channel, request.headers, Some(deadline));
+        self.handle_request(&context, request.body, queued, Some(&link.credit().start_limit)).await
     }
 
     /// Runs the handler of a request with a context from the caller.
-    pub(crate) async fn handle(
+    pub(crate) async fn handle_request(
         &self,
         context: &Context,
         body: Bytes,
         queued: Instant,
-        starts: Option<&Starts>,
+        start_limit: Option<&StartLimit>,
     ) -> Answer {
         if replies_are_full(context) {
             Box::pin(room_for_reply(context)).await;
         }
         let Some(requests) = self.0.requests.get(context.channel(), context.headers()) else {
             add(&self.0.counters.refused);
-            return Answer::Nobody;
+            return Answer::NoHandler;
         };
         if requests.placement.takes_task() {
-            return Box::pin(self.handle_in_task(requests, context.clone(), body, queued, starts)).await;
+            return Box::pin(self.handle_request_in_task(requests, context.clone(), body, queued, start_limit)).await;
         }
-        self.handle_here(&requests, context, body, queued).await
+        self.handle_request_inline(&requests, context, body, queued).await
     }
 
-    async fn handle_in_task(
+    async fn handle_request_in_task(
         &self,
         requests: Arc<Requests>,
         context: Context,
         body: Bytes,
         queued: Instant,
-        starts: Option<&Starts>,
+        start_limit: Option<&StartLimit>,
     ) -> Answer {
         let start = loop {
-            let Some(starts) = starts else { break None };
-            let start = starts.acquire(context.channel()).await;
+            let Some(start_limit) = start_limit else { break None };
+            let start = start_limit.acquire(context.channel()).await;
             // The handlers before this one have made their replies meanwhile.
             if !replies_are_full(&context) {
                 break Some(start);
@@ -120,13 +126,19 @@ impl Router {
         };
         let router = self.clone();
         let threads = requests.placement.threads();
-        let handling = Box::pin(async move { router.handle_here(&requests, &context, body, queued).await });
+        let handling = Box::pin(async move { router.handle_request_inline(&requests, &context, body, queued).await });
         in_task(start, Some(threads), handling)
             .await
             .unwrap_or_else(|| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned()))
     }
 
-    async fn handle_here(&self, requests: &Requests, context: &Context, body: Bytes, queued: Instant) -> Answer {
+    async fn handle_request_inline(
+        &self,
+        requests: &Requests,
+        context: &Context,
+        body: Bytes,
+        queued: Instant,
+    ) -> Answer {
         let now = Instant::now();
         let deadline = context.deadline().unwrap_or_else(|| after_ms(now, u32::MAX));
         let has_waited = is_stale(queued, now, deadline);
@@ -159,7 +171,7 @@ impl Router {
         };
         let handled = tokio::select! {
             biased;
-            handled = self.guarded(context, Work::Request, Some(placement), handler.handle_request(context, body)) => handled,
+            handled = self.run_handler(context, Work::Request, Some(placement), handler.handle_request(context, body)) => handled,
             // In a block, so that a handler which answers at once costs no timer. Unconstrained, so that a busy one
             // cannot keep it from firing.
             () = async { unconstrained(tokio::time::sleep_until(deadline)).await } => return self.late(),
@@ -179,7 +191,7 @@ impl Router {
     fn answer_of(&self, context: &Context, handled: Result<crate::handler::traits::Handled, String>) -> Answer {
         let counters = &self.0.counters;
         let channel = context.channel();
-        let max = self.0.room.limits.message_len_max;
+        let max = self.0.read_budget.limits.message_len_max;
         match handled {
             Ok(Ok(reply)) if reply.len() > max => {
                 add(&counters.replies_too_long);
@@ -188,9 +200,9 @@ impl Router {
                 Answer::Refusal(CloseCode::REPLY_TOO_LARGE, words)
             }
             Ok(Ok(reply)) => Answer::Reply(reply),
-            Ok(Err(turned)) => {
-                self.note_handler_error(&turned);
-                Answer::Refusal(turned.code(), turned.words().to_owned())
+            Ok(Err(error)) => {
+                self.note_handler_error(&error);
+                Answer::Refusal(error.code(), error.words().to_owned())
             }
             Err(panicked) => {
                 self.note_panic(context, &panicked);
@@ -214,17 +226,17 @@ impl Router {
         &self,
         link: &Link,
         mut stream: LinkStream,
-        (asked, held): (wire::Asked, Option<Reservation>),
+        (request, held): (wire::RequestFrame, Option<Reservation>),
         due: Instant,
         wanted: Option<Compression>,
     ) {
-        let deadline = after_ms(due, asked.deadline_ms);
-        let channel = asked.channel;
+        let deadline = after_ms(due, request.deadline_ms);
+        let channel = request.channel;
         note_end(&mut *stream.recv).await;
         let answering = async {
-            match self.0.memory.hold_item(link, asked.body.len() + asked.headers.size()) {
+            match self.0.memory.hold_item(link, request.body.len() + request.headers.size()) {
                 // The time that a long body took on the path was no wait in a queue.
-                Some(_memory) => self.answer_on(link, asked, due, Instant::now()).await,
+                Some(_memory) => self.answer_on(link, request, due, Instant::now()).await,
                 None => self.overloaded(NO_MEMORY),
             }
         };
@@ -247,7 +259,7 @@ impl Router {
                 None => wire::reply_in_pieces(wire::KIND_REPLY, &reply),
             },
             Answer::Refusal(code, words) => [wire::refusal(code, &words), Bytes::new()],
-            Answer::Nobody => return stream.end(CloseCode::UNSUPPORTED),
+            Answer::NoHandler => return stream.end(CloseCode::UNSUPPORTED),
             Answer::Late => return stream.end(CloseCode::DEADLINE),
         };
         send_answer(link, &mut *stream.send, pieces, deadline).await;
@@ -268,7 +280,7 @@ impl Router {
         add(&self.0.counters.refused);
         stream.recv.stop(CloseCode::TOO_LARGE);
         let words =
-            format!("a request of {len} bytes, but at most {} are accepted", self.0.room.limits.message_len_max);
+            format!("a request of {len} bytes, but at most {} are accepted", self.0.read_budget.limits.message_len_max);
         if stream.send.write_all(&wire::refusal(CloseCode::TOO_LARGE, &words)).await.is_ok() {
             stream.send.finish();
         }
@@ -287,19 +299,19 @@ async fn room_for_reply(context: &Context) -> bool {
 
 /// Writes an answer and finishes its stream, or resets it once the requester no longer waits.
 pub(super) async fn send_answer(link: &Link, send: &mut dyn SendHalf, [head, body]: wire::Pieces, deadline: Instant) {
-    let (len, mut turn) = (body.len(), None);
+    let (len, mut window_permit) = (body.len(), None);
     let write = async {
-        turn = tokio::select! {
+        window_permit = tokio::select! {
             biased;
-            turn = link.reply_turn(len) => turn,
+            window_permit = link.reply_permit(len) => window_permit,
             _gone = std::future::poll_fn(|cx| send.poll_stopped(cx)) => return false,
         };
         let mut write = pin!(async { send.write_shared(head).await.is_ok() && send.write_shared(body).await.is_ok() });
-        if turn.is_some() {
+        if window_permit.is_some() {
             match tokio::time::timeout(link.stall_timeout(), &mut write).await {
                 Ok(written) => return written,
                 // Its requester may not be reading, and must not hold up the replies to others.
-                Err(_elapsed) => turn = None,
+                Err(_elapsed) => window_permit = None,
             }
         }
         write.await

@@ -9,7 +9,7 @@ use super::read_ahead::ReadAhead;
 use super::stats::add;
 use crate::handler::context::{Context, Work};
 use crate::link::stripes::join;
-use crate::link::{Holder, Link, LinkStream};
+use crate::link::{Link, LinkStream, StreamRole};
 use crate::wire::frame::FrameBuffer;
 
 /// How long the streams of a large transfer may take to begin. They do so before any carries data.
@@ -26,18 +26,18 @@ impl Router {
         // Bytes that were read along with the first frame belong to the handler.
         stream.recv = Box::new(ReadAhead::new(read.rest(), stream.recv));
         stream.send.set_priority(StreamPriority::Bulk);
-        if let Some(gathering) = link.gathering() {
-            match tokio::time::timeout(GATHER_TIMEOUT, gathering.all()).await {
+        if let Some(stripe_assembler) = link.stripe_assembler() {
+            match tokio::time::timeout(GATHER_TIMEOUT, stripe_assembler.all()).await {
                 Ok(Ok(others)) => stream = join([stream].into_iter().chain(others).collect()),
                 Ok(Err(code)) => return stream.end(code),
                 Err(_elapsed) => {
                     self.note_violation(link, &"a large transfer of which a part is missing");
-                    gathering.abandon(CloseCode::PROTOCOL);
+                    stripe_assembler.abandon(CloseCode::PROTOCOL);
                     return stream.end(CloseCode::PROTOCOL);
                 }
             }
         }
-        self.handle_stream(context, link.hand_out(stream, Holder::Handler)).await;
+        self.handle_stream(context, link.wrap_for_application(stream, StreamRole::Handler)).await;
     }
 
     /// Passes a stream to its handler, until it returns or the deadline passes.
@@ -46,7 +46,7 @@ impl Router {
             add(&self.0.counters.refused);
             return stream.end(CloseCode::UNSUPPORTED);
         };
-        let handled = self.guarded(context, Work::Stream, None, handler.handle_stream(context, stream));
+        let handled = self.run_handler(context, Work::Stream, None, handler.handle_stream(context, stream));
         let ended = match context.deadline() {
             Some(deadline) => tokio::time::timeout_at(deadline, handled).await,
             None => Ok(handled.await),

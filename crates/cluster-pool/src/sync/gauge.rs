@@ -15,20 +15,20 @@ impl Gauge {
         self.0.load(Ordering::Acquire)
     }
 
-    pub(crate) fn raise(&self, by: usize) -> Raised<'_> {
+    pub(crate) fn raise(&self, by: usize) -> GaugeGuard<'_> {
         self.0.fetch_add(by, Ordering::AcqRel);
-        Raised { gauge: self, by }
+        GaugeGuard { gauge: self, by }
     }
 }
 
 /// Lowers its gauge again when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Raised<'a> {
+pub(crate) struct GaugeGuard<'a> {
     gauge: &'a Gauge,
     by: usize,
 }
 
-impl Drop for Raised<'_> {
+impl Drop for GaugeGuard<'_> {
     fn drop(&mut self) {
         self.gauge.0.fetch_sub(self.by, Ordering::AcqRel);
     }

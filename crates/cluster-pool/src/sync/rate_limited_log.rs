@@ -18,7 +18,7 @@ pub(crate) struct RateLimitedLog {
 impl RateLimitedLog {
     /// Calls `emit` unless a warning was logged less than a second ago. It receives the number suppressed before
     /// it, if any.
-    pub(crate) fn say(&self, emit: impl FnOnce(Option<u64>)) {
+    pub(crate) fn log(&self, emit: impl FnOnce(Option<u64>)) {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let (at, held_back) = &mut *last;
         if at.is_some_and(|at| at.elapsed() < INTERVAL) {
@@ -38,13 +38,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_a_second_goes_through_and_the_others_are_counted() {
-        let limited_log = RateLimitedLog::default();
+        let rate_limited_log = RateLimitedLog::default();
         let mut said = Vec::new();
         for _ in 0..5 {
-            limited_log.say(|held_back| said.push(held_back));
+            rate_limited_log.log(|held_back| said.push(held_back));
         }
         tokio::time::advance(INTERVAL).await;
-        limited_log.say(|held_back| said.push(held_back));
+        rate_limited_log.log(|held_back| said.push(held_back));
         assert_eq!(said, [None, Some(4)]);
     }
 }

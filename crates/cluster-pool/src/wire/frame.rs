@@ -13,8 +13,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::flow::buffer_pool::Spares;
-use crate::flow::read_budget::{Reservation, Room, SHORT};
+use crate::flow::buffer_pool::BufferPool;
+use crate::flow::read_budget::{Reservation, SHORT_LEN_MAX, SenderBudget};
 
 /// A frame read from a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -150,8 +150,8 @@ pub(crate) struct FrameBuffer {
     /// Bytes to skip as they come.
     to_skip: usize,
     /// Memory reserved for the next frame.
-    held: Option<Reservation>,
-    spares: Option<Arc<Spares>>,
+    reservation: Option<Reservation>,
+    buffers: Option<Arc<BufferPool>>,
 }
 
 impl FrameBuffer {
@@ -161,8 +161,8 @@ impl FrameBuffer {
     }
 
     /// A buffer that reads long frames into these spares, and keeps them alive.
-    pub(crate) fn reusing(spares: Arc<Spares>) -> Self {
-        Self { spares: Some(spares), ..Self::default() }
+    pub(crate) fn reusing(buffers: Arc<BufferPool>) -> Self {
+        Self { buffers: Some(buffers), ..Self::default() }
     }
 
     /// The next frame, if it has arrived in full.
@@ -180,8 +180,8 @@ impl FrameBuffer {
         }
         let rest = BytesMut::from(&self.read[HEADER_LEN + len..]);
         let frame = std::mem::replace(&mut self.read, rest);
-        let frame = match &self.spares {
-            Some(spares) => spares.lend(frame),
+        let frame = match &self.buffers {
+            Some(buffers) => buffers.lend(frame),
             None => frame.freeze(),
         };
         Ok(Some((kind, frame.slice(HEADER_LEN..HEADER_LEN + len))))
@@ -216,12 +216,12 @@ impl FrameBuffer {
     }
 
     /// The memory reserved for the last frame. Keep it until the frame is handled.
-    pub(crate) const fn take_held(&mut self) -> Option<Reservation> {
-        self.held.take()
+    pub(crate) const fn take_reservation(&mut self) -> Option<Reservation> {
+        self.reservation.take()
     }
 
-    pub(crate) const fn take_spares(&mut self) -> Option<Arc<Spares>> {
-        self.spares.take()
+    pub(crate) const fn take_buffers(&mut self) -> Option<Arc<BufferPool>> {
+        self.buffers.take()
     }
 
     /// Bytes read beyond the frames taken so far.
@@ -241,7 +241,7 @@ impl FrameBuffer {
         Poll::Ready(Ok(read > 0))
     }
 
-    /// The next frame, or `None` if the stream ends between two frames. With `room`, a long frame is read as there is
+    /// The next frame, or `None` if the stream ends between two frames. With `budget`, a long frame is read as there is
     /// memory for it.
     ///
     /// There is no time limit: a reader cannot tell a silent sender from one that waits for credit or for the path.
@@ -255,13 +255,13 @@ impl FrameBuffer {
         &mut self,
         from: &mut R,
         max: usize,
-        room: Option<Room<'_>>,
+        budget: Option<SenderBudget<'_>>,
     ) -> Result<Option<(u16, Bytes)>, FrameError> {
         loop {
             if let Some((_, len)) = self.announced(max)?
-                && len > SHORT
+                && len > SHORT_LEN_MAX
             {
-                self.make_room(len, room).await;
+                self.reserve_for(len, budget).await;
             }
             if let Some(frame) = self.take(max)? {
                 return Ok(Some(frame));
@@ -274,19 +274,19 @@ impl FrameBuffer {
     }
 
     /// Accounts for what has arrived of a long frame, and allocates for what comes next.
-    async fn make_room(&mut self, len: usize, room: Option<Room<'_>>) {
-        let _waits = room.and_then(|room| room.waits).map(|waits| waits.raise(1));
-        if let (None, Some(room)) = (&self.held, room) {
-            self.held = Some(room.admit(len).await);
+    async fn reserve_for(&mut self, len: usize, budget: Option<SenderBudget<'_>>) {
+        let _waits = budget.and_then(|budget| budget.waits).map(|waits| waits.raise(1));
+        if let (None, Some(budget)) = (&self.reservation, budget) {
+            self.reservation = Some(budget.admit(len).await);
         }
-        if let Some(held) = &mut self.held {
-            held.cover(self.read.len().min(len)).await;
+        if let Some(reservation) = &mut self.reservation {
+            reservation.cover(self.read.len().min(len)).await;
         }
         if let missing @ 1.. = (HEADER_LEN + len).saturating_sub(self.read.len()) {
-            let spares = self.spares.as_ref().filter(|_| self.read.capacity() < len);
-            if let Some(mut spare) = spares.and_then(|spares| spares.take(HEADER_LEN + len + FURTHER_READS)) {
-                spare.extend_from_slice(&self.read);
-                self.read = spare;
+            let buffers = self.buffers.as_ref().filter(|_| self.read.capacity() < len);
+            if let Some(mut reused) = buffers.and_then(|buffers| buffers.take(HEADER_LEN + len + FURTHER_READS)) {
+                reused.extend_from_slice(&self.read);
+                self.read = reused;
             }
             // A little more, for what a reader asks for beyond the frame.
             self.read.reserve(missing.min(READ_AHEAD) + FURTHER_READS);
@@ -298,9 +298,9 @@ impl FrameBuffer {
 const READ_AHEAD: usize = 1024 * 1024;
 
 /// The envelope of a frame whose body is written to the stream separately.
-pub(crate) fn head_of(kind: u16, head: &[u8], carried: usize) -> Bytes {
+pub(crate) fn head_of(kind: u16, head: &[u8], payload_len: usize) -> Bytes {
     let mut bytes = BytesMut::with_capacity(HEADER_LEN + head.len());
-    bytes.extend_from_slice(&envelope::header(kind, head.len() + carried));
+    bytes.extend_from_slice(&envelope::header(kind, head.len() + payload_len));
     bytes.extend_from_slice(head);
     bytes.freeze()
 }

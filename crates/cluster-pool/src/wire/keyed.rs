@@ -5,8 +5,8 @@ use cluster_transport::transport::CloseCode;
 
 use super::frame::FrameError;
 use super::{
-    KIND_DETAIL, KIND_KEYED, KIND_KEYED_LANE, Pieces, cut, framed, in_pieces, len_of, numbered, split, split_head,
-    take_headers,
+    KIND_DETAIL, KIND_KEYED, KIND_KEYED_LANE, Pieces, framed, in_pieces, len_of, numbered, split, split_head,
+    take_headers, truncate_reason,
 };
 use crate::message::{Channel, Headers, OrderKey, Priority};
 
@@ -64,18 +64,18 @@ pub(crate) fn read_item(body: Bytes) -> Result<Item, FrameError> {
 }
 
 /// As much of a reason as a detail may carry.
-pub(crate) fn reason(words: &str) -> Bytes {
-    Bytes::copy_from_slice(cut(words))
+pub(crate) fn reason(text: &str) -> Bytes {
+    Bytes::copy_from_slice(truncate_reason(text))
 }
 
 /// Appends the reply to an item, or the reason why it was not taken.
-pub(crate) fn detail(out: &mut BytesMut, number: u64, code: CloseCode, carried: &[u8]) {
-    numbered(out, KIND_DETAIL, &code.0.to_le_bytes(), number, carried);
+pub(crate) fn detail(out: &mut BytesMut, number: u64, code: CloseCode, payload: &[u8]) {
+    numbered(out, KIND_DETAIL, &code.0.to_le_bytes(), number, payload);
 }
 
 pub(crate) fn read_detail(body: Bytes) -> Result<(u64, CloseCode, Bytes), FrameError> {
-    let ([c0, c1, c2, c3, number @ ..], carried) = split::<12>("the detail of an outcome", body)?;
-    Ok((u64::from_le_bytes(number), CloseCode(u32::from_le_bytes([c0, c1, c2, c3])), carried))
+    let ([c0, c1, c2, c3, number @ ..], payload) = split::<12>("the detail of an outcome", body)?;
+    Ok((u64::from_le_bytes(number), CloseCode(u32::from_le_bytes([c0, c1, c2, c3])), payload))
 }
 
 #[cfg(test)]

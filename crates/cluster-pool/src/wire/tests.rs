@@ -33,8 +33,8 @@ fn request(channel: Channel, deadline_ms: u32, headers: &Headers, body: &[u8]) -
     request_in_pieces(KIND_REQUEST, channel, deadline_ms, headers, &Bytes::copy_from_slice(body)).concat().into()
 }
 
-fn opened(channel: Channel, headers: Headers, deadline_ms: u32, open: u32) -> Opened {
-    Opened { channel, headers, deadline_ms, open }
+fn opened(channel: Channel, headers: Headers, deadline_ms: u32, open: u32) -> StreamHeader {
+    StreamHeader { channel, headers, deadline_ms, open }
 }
 
 #[test]
@@ -62,11 +62,11 @@ fn golden_bytes() {
         ("a lane of requests", requests()),
         (
             "on it: number 7 asks hi on channel 5 within 3000 ms",
-            on_lane(|out| ask(out, 7, Channel(5), 3_000, &none(), b"hi")),
+            on_lane(|out| lane_request(out, 7, Channel(5), 3_000, &none(), b"hi")),
         ),
-        ("nobody waits for number 7", on_lane(|out| give_up(out, 7))),
-        ("number 7: ok", on_lane(|out| answer(out, 7, b"ok"))),
-        ("number 7: overloaded, later", on_lane(|out| no_answer(out, 7, CloseCode::OVERLOADED, "later"))),
+        ("nobody waits for number 7", on_lane(|out| cancel_request(out, 7))),
+        ("number 7: ok", on_lane(|out| lane_reply(out, 7, b"ok"))),
+        ("number 7: overloaded, later", on_lane(|out| lane_refusal(out, 7, CloseCode::OVERLOADED, "later"))),
         ("message hi on channel 0x0203", message(Channel(0x0203), b"hi")),
         ("1 taken, 2 unsupported", settled(&[(1, CloseCode::DONE), (2, CloseCode::UNSUPPORTED)])),
         ("go away", go_away()),
@@ -90,9 +90,9 @@ fn frames_of_the_first_release_are_understood() {
     assert_eq!(read_lane(lane).unwrap(), Some((Priority::Normal, 7)));
     assert_eq!(read_number(Bytes::from_static(&[8, 9, 0, 0, 0, 0, 0, 0, 0])).unwrap(), 9);
     let ask = Bytes::from_static(&[14, 3, 2, 0xb8, 0x0b, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, b'h', b'i']);
-    let asked = || Asked { channel, deadline_ms: 3_000, headers: none(), body: ok.clone() };
-    assert_eq!(read_ask(ask).unwrap(), (7, asked()));
-    assert_eq!(read_given_up(Bytes::from_static(&[8, 7, 0, 0, 0, 0, 0, 0, 0])).unwrap(), 7);
+    let asked = || RequestFrame { channel, deadline_ms: 3_000, headers: none(), body: ok.clone() };
+    assert_eq!(read_lane_request(ask).unwrap(), (7, asked()));
+    assert_eq!(read_cancellation(Bytes::from_static(&[8, 7, 0, 0, 0, 0, 0, 0, 0])).unwrap(), 7);
     assert_eq!(number_of_answer(KIND_REPLY, &[8, 7, 0, 0, 0, 0, 0, 0, 0, b'h']).unwrap(), 7);
     assert_eq!(number_of_answer(KIND_REFUSAL, &[12, 6, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0]).unwrap(), 7);
     assert_eq!(read_message(Bytes::from_static(&[2, 3, 2, b'h', b'i'])).unwrap(), (channel, none(), ok.clone()));
@@ -127,7 +127,7 @@ fn long_bodies_are_not_copied_and_are_read_as_short_ones() {
         }
         let [message, request, answer] = written.map(|pieces| Bytes::from(pieces.concat()).slice(HEADER_LEN..));
         assert_eq!(read_message(message).unwrap(), (Channel(3), some(), body.clone()));
-        let asked = Asked { channel: Channel(3), deadline_ms: 9, headers: some(), body: body.clone() };
+        let asked = RequestFrame { channel: Channel(3), deadline_ms: 9, headers: some(), body: body.clone() };
         assert_eq!(read_request(request).unwrap(), asked);
         assert_eq!(read_reply(answer).unwrap(), body);
     }
@@ -161,7 +161,7 @@ proptest! {
         let bytes = Bytes::from(bytes);
         let _ = (read_lane(bytes.clone()), read_message(bytes.clone()), read_request(bytes.clone()));
         let _ = read_stream(bytes.clone());
-        let _ = (read_ask(bytes.clone()), read_given_up(bytes.clone()), read_number(bytes.clone()));
+        let _ = (read_lane_request(bytes.clone()), read_cancellation(bytes.clone()), read_number(bytes.clone()));
         let _ = (number_of_answer(KIND_REPLY, &bytes), number_of_answer(KIND_REFUSAL, &bytes));
         let _ = (read_settled(bytes.clone()), read_refusal(bytes.clone()), read_stripe(bytes.clone()), read_reply(bytes));
     }
@@ -177,10 +177,10 @@ proptest! {
         let (channel, code) = (Channel(0x0203), CloseCode::OVERLOADED);
         let carried = Bytes::from(carried);
         prop_assert_eq!(read_lane(later(lane(Priority::Low, 5))).unwrap(), Some((Priority::Low, 5)));
-        let asked = || Asked { channel, deadline_ms: 77, headers: some(), body: carried.clone() };
-        let ask = later(on_lane(|out| ask(out, 3, channel, 77, &some(), &carried)));
-        prop_assert_eq!(read_ask(ask).unwrap(), (3, asked()));
-        let answered = later(on_lane(|out| no_answer(out, 3, code, "no")));
+        let asked = || RequestFrame { channel, deadline_ms: 77, headers: some(), body: carried.clone() };
+        let ask = later(on_lane(|out| lane_request(out, 3, channel, 77, &some(), &carried)));
+        prop_assert_eq!(read_lane_request(ask).unwrap(), (3, asked()));
+        let answered = later(on_lane(|out| lane_refusal(out, 3, code, "no")));
         prop_assert_eq!(number_of_answer(KIND_REFUSAL, &answered).unwrap(), 3);
         let sent = later(message(channel, &carried));
         prop_assert_eq!(read_message(sent).unwrap(), (channel, none(), carried.clone()));

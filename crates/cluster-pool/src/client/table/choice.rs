@@ -121,13 +121,13 @@ impl HostTable {
                 host.forget_old_dial_error(now);
             }
         }
-        let is_patient = preferred.is_some() || self.rules.has(Loss::ClientAwaitsDeadHost);
+        let waits_long = preferred.is_some() || self.rules.has(Loss::ClientAwaitsDeadHost);
         Search {
             preferred,
             tried,
             needs_untried_host: tried.len() >= self.rules.max_retries.min(2) as usize,
             began: now,
-            wait_max: if is_patient { PREFERRED_WAIT_MAX } else { WAIT_MAX },
+            wait_max: if waits_long { PREFERRED_WAIT_MAX } else { WAIT_MAX },
             dials_before: self.dials_ended,
             has_begun_look_up,
             awaits_look_up: has_begun_look_up && !has_look_up_failed && self.members.is_none(),
@@ -196,7 +196,8 @@ impl HostTable {
     /// With no usable host, a call waits for one dial of each, which it shares with the other calls.
     fn dial_all(&mut self, now: Instant, search: &mut Search<'_>) -> Choice {
         search.awaited = None;
-        let free = self.rules.places.saturating_sub(self.hosts.iter().filter(|host| host.is_dialling()).count());
+        let free =
+            self.rules.connections_max.saturating_sub(self.hosts.iter().filter(|host| host.is_dialling()).count());
         let mut untried =
             Vec::from_iter(self.hosts.iter_mut().filter(|host| !host.has_failed_after(search.dials_before)));
         let expects_addresses = search.has_begun_look_up && self.look_up == LookUp::Running;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster_types::{Instant, Life, NodeId};
 
 use super::host::{Host, HostId, LinkState, Listing};
-use super::{HostTable, Output, news_of};
+use super::{HostTable, Output, change_to_log};
 
 /// The pause between look-ups while they fail, or no host is usable.
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(1);
@@ -144,7 +144,7 @@ impl HostTable {
     /// Lets one host that has lost its place try again. Otherwise the last ones of a rolling restart would stay unused.
     fn readmit_to_subset(&mut self) {
         // Its dial takes a place for some seconds.
-        if self.rules.places == 1 {
+        if self.rules.connections_max == 1 {
             return;
         }
         let is_displaced =
@@ -164,6 +164,6 @@ impl HostTable {
 
     fn note_new_hosts(&mut self, now: Instant) {
         self.choose_subset();
-        self.outputs.extend(self.hosts.iter_mut().filter_map(|host| news_of(host, now)));
+        self.outputs.extend(self.hosts.iter_mut().filter_map(|host| change_to_log(host, now)));
     }
 }

@@ -192,7 +192,7 @@ fn retries_go_to_untried_hosts_without_errors_and_at_last_to_avoided_ones() {
 #[test]
 fn an_unreachable_host_gives_its_place_in_the_subset_to_another_and_gets_it_back() {
     let mut rig = Rig::connected(80);
-    rig.table.rules.places = 50;
+    rig.table.rules.connections_max = 50;
     rig.table.choose_subset();
     let before = rig.in_use();
     rig.fail_dial(before[0]);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_types::{Life, NodeId};
-use tokio::time::Instant as Moment;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{Context, Origin};
@@ -18,7 +18,7 @@ impl Context {
     /// To run handlers through their router, use [`Own`](crate::Own).
     #[must_use]
     pub fn for_test(from: &NodeId, channel: Channel, headers: Headers, timeout: Option<Duration>) -> Self {
-        let deadline = timeout.map(|timeout| after(Moment::now(), timeout));
+        let deadline = timeout.map(|timeout| after(Instant::now(), timeout));
         Self::new((from, Origin::Own(CancellationToken::new())), channel, headers, deadline, &None)
     }
 }

@@ -14,27 +14,27 @@ use crate::wire::frame::{FrameBuffer, FrameError};
 
 impl Link {
     /// Waits until enough requests are made to be worth a lane.
-    pub(crate) async fn requests_wanted(&self) {
+    pub(crate) async fn request_lane_wanted(&self) {
         self.0.requests.wanted.notified().await;
     }
 
     /// Opens the lane, and runs it until it ends.
-    pub(crate) async fn run_requests(&self) {
+    pub(crate) async fn run_request_lane(&self) {
         let requests = &self.0.requests;
-        let Ok(stream) = self.open_holding(None).await else { return requests.end_all(0, None) };
+        let Ok(stream) = self.open_with_guard(None).await else { return requests.end_all(0, None) };
         let reader = FrameBuffer::default();
         let mut lane = Lane { link: self, stream, reader, writing: Bytes::new(), written: 0, code: None };
         // The lane stays open for later requests, so it does not count as use of the link.
         let _aside = self.set_aside();
         match &mut requests.state().stage {
-            Stage::Over => return,
+            Stage::Closed => return,
             stage => *stage = Stage::Open,
         }
-        let mut going = pin!(self.winding_down());
-        let mut is_going = false;
+        let mut winding_down = pin!(self.winding_down());
+        let mut is_winding_down = false;
         let ended = std::future::poll_fn(|cx| {
-            is_going = is_going || going.as_mut().poll(cx).is_ready();
-            lane.poll(cx, is_going)
+            is_winding_down = is_winding_down || winding_down.as_mut().poll(cx).is_ready();
+            lane.poll(cx, is_winding_down)
         });
         match ended.await {
             Ok(()) => {}
@@ -64,15 +64,15 @@ impl Drop for Lane<'_> {
 }
 
 impl Lane<'_> {
-    fn poll(&mut self, cx: &mut Context<'_>, is_going: bool) -> Poll<Result<(), FrameError>> {
-        if let Poll::Ready(Err(error)) = self.poll_write(cx, is_going) {
+    fn poll(&mut self, cx: &mut Context<'_>, is_winding_down: bool) -> Poll<Result<(), FrameError>> {
+        if let Poll::Ready(Err(error)) = self.poll_write(cx, is_winding_down) {
             return Poll::Ready(Err(error.into()));
         }
         self.poll_read(cx)
     }
 
     /// Ready when the lane can no longer be written to.
-    fn poll_write(&mut self, cx: &mut Context<'_>, is_going: bool) -> Poll<io::Result<()>> {
+    fn poll_write(&mut self, cx: &mut Context<'_>, is_winding_down: bool) -> Poll<io::Result<()>> {
         loop {
             while !self.writing.is_empty() {
                 let written = ready!(Pin::new(&mut *self.stream.send).poll_write(cx, &self.writing))?;
@@ -81,9 +81,9 @@ impl Lane<'_> {
             }
             let mut state = self.link.0.requests.state();
             if state.out.is_empty() {
-                if is_going && state.asked.is_empty() {
+                if is_winding_down && state.in_flight.is_empty() {
                     // No more requests will come. The other side ends the lane when it sees that.
-                    state.stage = Stage::Over;
+                    state.stage = Stage::Closed;
                     self.stream.send.finish();
                     return Poll::Ready(Ok(()));
                 }

@@ -18,7 +18,7 @@ const EVICTED: &str = "the stream was stopped here: it was not read, and the unr
 
 /// Which end of a stream the application has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Holder {
+pub(crate) enum StreamRole {
     Opener,
     Handler,
 }
@@ -26,7 +26,7 @@ pub(crate) enum Holder {
 pub(super) struct Buffered {
     /// `None` once it is released.
     half: Option<Box<dyn RecvHalf>>,
-    holder: Holder,
+    role: StreamRole,
     /// The code with which the peer has reset it.
     reset: Option<CloseCode>,
     chunks: VecDeque<Bytes>,
@@ -48,10 +48,10 @@ enum Rest {
 }
 
 impl Buffered {
-    pub(super) fn new(half: Box<dyn RecvHalf>, holder: Holder) -> Self {
+    pub(super) fn new(half: Box<dyn RecvHalf>, role: StreamRole) -> Self {
         Self {
             half: Some(half),
-            holder,
+            role,
             reset: None,
             chunks: VecDeque::new(),
             len: 0,
@@ -98,7 +98,7 @@ impl Buffered {
     /// Drops the half if all has been read. A handler whose stream was finished may still be working on what it read.
     pub(super) fn release_if_ended(&mut self) {
         self.read_ahead(1);
-        let is_finished = matches!(self.rest, Rest::Ended(None) | Rest::Evicted) && self.holder == Holder::Opener;
+        let is_finished = matches!(self.rest, Rest::Ended(None) | Rest::Evicted) && self.role == StreamRole::Opener;
         if self.len == 0 && (self.reset.is_some() || is_finished) {
             self.half = None;
         }

@@ -12,7 +12,7 @@ use cluster_types::Instant;
 use crate::link::LinkStream;
 use crate::message::{Message, Priority, compression};
 use crate::peer::config::{PeerConfig, Window};
-use crate::peer::queue::Waiting;
+use crate::peer::queue::QueuedMessage;
 use crate::sync::deadline::millis;
 use crate::wire::frame::{FrameBuffer, FrameError};
 use crate::wire::{self, keyed};
@@ -21,7 +21,7 @@ use crate::wire::{self, keyed};
 const ACK_LEN_MAX: usize = 8 * 1024;
 
 /// Bytes of messages that are handed to a lane at once.
-const TOGETHER_MAX: u64 = 32 * 1024;
+const BATCH_BYTES_MAX: u64 = 32 * 1024;
 
 /// A lane's progress.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(super) enum Step {
     /// A message has been written: there may be room for the next.
     Written,
     /// The receiver's outcome for some messages.
-    Settled(Vec<(Waiting, CloseCode)>),
+    Settled(Vec<(QueuedMessage, CloseCode)>),
     /// The receiver accepts nothing new.
     GoAway,
     /// The lane has ended.
@@ -42,7 +42,7 @@ pub(super) struct Lane {
     /// Pieces to write next.
     pieces: VecDeque<Bytes>,
     /// Small frames that are written as one piece, after the current ones.
-    gathered: BytesMut,
+    batch: BytesMut,
     /// Messages not yet written in full, in order.
     writing: VecDeque<Writing>,
     /// Bytes of frames that were handed to this lane, and bytes that were written.
@@ -50,7 +50,7 @@ pub(super) struct Lane {
     written: u64,
     window: Window,
     /// Messages in flight, by ascending number. A settled one stays as `None` until all before it are settled, too.
-    in_flight: VecDeque<(u64, Option<Waiting>)>,
+    in_flight: VecDeque<(u64, Option<QueuedMessage>)>,
     /// How many of them are not settled.
     unsettled: usize,
     in_flight_bytes: usize,
@@ -65,7 +65,7 @@ pub(super) struct Lane {
 struct Writing {
     /// `None` if the receiver refused the message before it was complete. The rest is still written, and the receiver
     /// skips it.
-    waiting: Option<Waiting>,
+    queued: Option<QueuedMessage>,
     end: u64,
     number: u64,
 }
@@ -86,7 +86,7 @@ impl Lane {
             given: head.len() as u64,
             written: 0,
             pieces: VecDeque::from([head]),
-            gathered: BytesMut::new(),
+            batch: BytesMut::new(),
             writing: VecDeque::new(),
             window: config.window(index),
             reply_len_max,
@@ -107,55 +107,55 @@ impl Lane {
         let unwritten = self.given - self.written;
         // Little is handed over at a time, so that little has to be put back when the link ends. Long messages go
         // alone.
-        (self.writing.is_empty() || unwritten + (len as u64) < TOGETHER_MAX) && !full && (room || in_flight == 0)
+        (self.writing.is_empty() || unwritten + (len as u64) < BATCH_BYTES_MAX) && !full && (room || in_flight == 0)
     }
 
     /// Starts to write a message. Its number must be higher than all before it. `stamp` is `now` on the link's clock.
-    pub(super) fn write(&mut self, waiting: Waiting, number: u64, now: Instant, stamp: u64) {
-        let Message { channel, body, headers, is_packed, .. } = &waiting.message;
+    pub(super) fn write(&mut self, queued: QueuedMessage, number: u64, now: Instant, stamp: u64) {
+        let Message { channel, body, headers, is_packed, .. } = &queued.message;
         if number != self.next_number {
-            let word = wire::number(number);
-            self.given += word.len() as u64;
-            self.gathered.extend_from_slice(&word);
+            let frame = wire::number(number);
+            self.given += frame.len() as u64;
+            self.batch.extend_from_slice(&frame);
         }
         self.next_number = number + 1;
-        let before = self.gathered.len();
+        let before = self.batch.len();
         // It may have been packed for an earlier process of the peer, and this one may support fewer formats.
         let is_read = !is_packed || compression::is_read_by(body, self.unpacks);
         let plain = if is_read { None } else { compression::unpack(body).ok() };
         let kind = if *is_packed && plain.is_none() { wire::KIND_PACKED_MESSAGE } else { wire::KIND_MESSAGE };
-        let carried = plain.as_ref().unwrap_or(body);
-        let long = if let Some(key) = waiting.message.order_key {
-            let timeout = waiting.message.time_to_live.filter(|_| waiting.message.is_request);
+        let payload = plain.as_ref().unwrap_or(body);
+        let long = if let Some(key) = queued.message.order_key {
+            let timeout = queued.message.time_to_live.filter(|_| queued.message.is_request);
             let [head, long] = keyed::item(&keyed::Item {
                 channel: *channel,
-                priority: waiting.message.priority,
+                priority: queued.message.priority,
                 is_packed: kind == wire::KIND_PACKED_MESSAGE,
                 key,
                 stamp,
-                deadline_ms: timeout.map_or(0, |timeout| millis(timeout.saturating_sub(now.since(waiting.queued_at)))),
+                deadline_ms: timeout.map_or(0, |timeout| millis(timeout.saturating_sub(now.since(queued.queued_at)))),
                 reply_len_max: self.reply_len_max as u32,
                 headers: headers.clone(),
-                body: carried.clone(),
+                body: payload.clone(),
             });
-            self.gathered.extend_from_slice(&head);
+            self.batch.extend_from_slice(&head);
             (!long.is_empty()).then_some(long)
         } else {
-            wire::add_message(&mut self.gathered, kind, *channel, headers, carried)
+            wire::add_message(&mut self.batch, kind, *channel, headers, payload)
         };
-        self.given += (self.gathered.len() - before) as u64;
+        self.given += (self.batch.len() - before) as u64;
         if let Some(long) = long {
             self.given += long.len() as u64;
-            self.flush_gathered();
+            self.flush_batch();
             self.pieces.push_back(long);
         }
         self.in_flight_bytes += body.len();
-        self.writing.push_back(Writing { waiting: Some(waiting), end: self.given, number });
+        self.writing.push_back(Writing { queued: Some(queued), end: self.given, number });
     }
 
-    fn flush_gathered(&mut self) {
-        if !self.gathered.is_empty() {
-            self.pieces.push_back(self.gathered.split().freeze());
+    fn flush_batch(&mut self) {
+        if !self.batch.is_empty() {
+            self.pieces.push_back(self.batch.split().freeze());
         }
     }
 
@@ -176,9 +176,9 @@ impl Lane {
 
     /// Ends the lane. Returns the messages that were not written in full, which certainly did not arrive, and those in
     /// flight with their numbers; both in order.
-    pub(super) fn give_up(self) -> (Vec<Waiting>, Vec<(u64, Waiting)>) {
-        let in_flight = self.in_flight.into_iter().filter_map(|(number, waiting)| Some((number, waiting?)));
-        (self.writing.into_iter().filter_map(|writing| writing.waiting).collect(), in_flight.collect())
+    pub(super) fn into_unsettled(self) -> (Vec<QueuedMessage>, Vec<(u64, QueuedMessage)>) {
+        let in_flight = self.in_flight.into_iter().filter_map(|(number, queued)| Some((number, queued?)));
+        (self.writing.into_iter().filter_map(|writing| writing.queued).collect(), in_flight.collect())
     }
 
     /// Writes what there is to write, and reads the receiver's answers.
@@ -187,17 +187,17 @@ impl Lane {
             return Poll::Ready(step);
         }
         let outcome = self.poll_write(cx);
-        let mut some = false;
+        let mut has_written = false;
         while self.writing.front().is_some_and(|writing| writing.end <= self.written)
-            && let Some(Writing { waiting, number, .. }) = self.writing.pop_front()
+            && let Some(Writing { queued, number, .. }) = self.writing.pop_front()
         {
-            self.unsettled += usize::from(waiting.is_some());
-            self.in_flight.push_back((number, waiting));
-            some = true;
+            self.unsettled += usize::from(queued.is_some());
+            self.in_flight.push_back((number, queued));
+            has_written = true;
         }
         match outcome {
             Poll::Ready(Err(error)) => Poll::Ready(Step::Failed(error.into())),
-            _ if some => Poll::Ready(Step::Written),
+            _ if has_written => Poll::Ready(Step::Written),
             _ => Poll::Pending,
         }
     }
@@ -205,7 +205,7 @@ impl Lane {
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             if self.pieces.is_empty() {
-                self.flush_gathered();
+                self.flush_batch();
             }
             let Some(piece) = self.pieces.front_mut() else { break };
             let written = ready!(std::pin::Pin::new(&mut *self.stream.send).poll_write(cx, piece))?;
@@ -221,7 +221,7 @@ impl Lane {
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
         loop {
             match self.reader.take(ACK_LEN_MAX + self.reply_len_max) {
-                Ok(Some((kind, body))) => match self.word(kind, body) {
+                Ok(Some((kind, body))) => match self.handle_frame(kind, body) {
                     Some(step) => return Poll::Ready(step),
                     None => continue,
                 },
@@ -237,7 +237,7 @@ impl Lane {
     }
 
     /// Handles a frame from the receiver. `None` for a detail, and if this version does not know its kind.
-    fn word(&mut self, kind: u16, body: Bytes) -> Option<Step> {
+    fn handle_frame(&mut self, kind: u16, body: Bytes) -> Option<Step> {
         match kind {
             wire::KIND_SETTLED => Some(match wire::read_settled(body) {
                 // The receiver may by mistake name a number that is not in flight. That does no harm.
@@ -258,37 +258,37 @@ impl Lane {
     }
 
     fn note_detail(&mut self, (number, code, detail): (u64, CloseCode, Bytes)) {
-        let waiting = match self.in_flight.binary_search_by_key(&number, |(number, _)| *number) {
+        let queued = match self.in_flight.binary_search_by_key(&number, |(number, _)| *number) {
             Ok(at) => Some(&mut self.in_flight[at].1),
-            Err(_) => self.writing.iter_mut().find(|writing| writing.number == number).map(|it| &mut it.waiting),
+            Err(_) => self.writing.iter_mut().find(|writing| writing.number == number).map(|it| &mut it.queued),
         };
-        if let Some(Some(waiting)) = waiting {
-            waiting.outcome.detail = Some(Box::new((code, detail)));
+        if let Some(Some(queued)) = queued {
+            queued.outcome.detail = Some(Box::new((code, detail)));
         }
     }
 
-    fn settle(&mut self, number: u64, code: CloseCode) -> Option<(Waiting, CloseCode)> {
+    fn settle(&mut self, number: u64, code: CloseCode) -> Option<(QueuedMessage, CloseCode)> {
         if let Ok(at) = self.writing.binary_search_by_key(&number, |writing| writing.number) {
             // Refused because of its length, which the receiver reads first.
-            let waiting = self.writing[at].waiting.take()?;
-            self.in_flight_bytes -= waiting.message.body.len();
-            return Some((waiting, code));
+            let queued = self.writing[at].queued.take()?;
+            self.in_flight_bytes -= queued.message.body.len();
+            return Some((queued, code));
         }
         // Most are settled in order.
         let at = match self.in_flight.front() {
             Some((first, _)) if *first == number => 0,
             _ => self.in_flight.binary_search_by_key(&number, |(number, _)| *number).ok()?,
         };
-        let waiting = self.in_flight[at].1.take()?;
+        let queued = self.in_flight[at].1.take()?;
         self.unsettled -= 1;
-        while self.in_flight.front().is_some_and(|(_, waiting)| waiting.is_none()) {
+        while self.in_flight.front().is_some_and(|(_, queued)| queued.is_none()) {
             self.in_flight.pop_front();
         }
         // Behind one message that takes long, the settled ones would pile up.
         if self.in_flight.len() > 2 * self.unsettled + 64 {
-            self.in_flight.retain(|(_, waiting)| waiting.is_some());
+            self.in_flight.retain(|(_, queued)| queued.is_some());
         }
-        self.in_flight_bytes -= waiting.message.body.len();
-        Some((waiting, code))
+        self.in_flight_bytes -= queued.message.body.len();
+        Some((queued, code))
     }
 }

@@ -5,14 +5,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use cluster_transport::transport::{CloseCode, ConnectionError, stream_code};
-use tokio::time::Instant as Moment;
+use tokio::time::Instant;
 
 use super::lane::{Lane, Step};
 use crate::link::{Link, LinkStream};
 use crate::message::{KEYED_LANE, LANES, NotSent, Outcome, Unknown};
 use crate::peer::config::LANE_LABELS;
 use crate::peer::lifecycle::PeerState;
-use crate::peer::queue::{Sent, Waiting};
+use crate::peer::queue::{QueuedMessage, Sent};
 use crate::peer::shared::Shared;
 use crate::planted::Bug;
 use crate::pool::Lease;
@@ -36,18 +36,18 @@ pub(super) enum End {
 
 const NO_KEYS: &str = "it cannot order by key, which needs a member of version 0.4 or later";
 
-type Opening = Pin<Box<dyn Future<Output = Result<LinkStream, String>> + Send>>;
+type LaneOpening = Pin<Box<dyn Future<Output = Result<LinkStream, String>> + Send>>;
 
 pub(super) struct Session<'a> {
     shared: &'a Shared,
     lease: Lease,
     lanes: [Option<Lane>; LANES],
-    opening: Option<(usize, Opening)>,
-    used_at: Moment,
+    opening: Option<(usize, LaneOpening)>,
+    used_at: Instant,
     /// The lane that is polled first. It rotates, so that a busy lane does not starve the others.
     first: usize,
     /// The link is winding down: nothing new begins on it.
-    going: bool,
+    is_winding_down: bool,
 }
 
 impl<'a> Session<'a> {
@@ -57,16 +57,16 @@ impl<'a> Session<'a> {
             lease,
             lanes: [const { None }; LANES],
             opening: None,
-            used_at: Moment::now(),
+            used_at: Instant::now(),
             first: 0,
-            going: false,
+            is_winding_down: false,
         }
     }
 
     /// Uses the link until there is a reason to stop.
     pub(super) async fn run(mut self) -> End {
         let link = self.lease.link().clone();
-        let end = self.turn(&link).await;
+        let end = self.run_loop(&link).await;
         self.wrap_up(&end);
         if matches!(end, End::Reconnect) {
             link.close(CloseCode::RECONNECT);
@@ -74,7 +74,7 @@ impl<'a> Session<'a> {
         end
     }
 
-    async fn turn(&mut self, link: &Link) -> End {
+    async fn run_loop(&mut self, link: &Link) -> End {
         let shared = self.shared;
         let mut closed = std::pin::pin!(link.closed());
         let mut winding_down = std::pin::pin!(link.winding_down());
@@ -83,11 +83,11 @@ impl<'a> Session<'a> {
                 return end;
             }
             shared.expire();
-            if !self.going {
+            if !self.is_winding_down {
                 self.fill();
             }
             let quiet = self.lanes.iter().flatten().all(Lane::is_quiet);
-            if self.going && quiet {
+            if self.is_winding_down && quiet {
                 return End::WoundDown;
             }
             let rest_at = after(self.used_at, shared.config.rest_after);
@@ -96,7 +96,7 @@ impl<'a> Session<'a> {
                 self.opening = None;
             }
             let resting = quiet && self.opening.is_none();
-            if resting && Moment::now() >= rest_at {
+            if resting && Instant::now() >= rest_at {
                 return End::Rested;
             }
             let expiry = shared.state().queue.next_expiry().map(|at| shared.at(at));
@@ -104,7 +104,7 @@ impl<'a> Session<'a> {
             tokio::select! {
                 biased;
                 error = &mut closed => return End::Lost(error.to_string(), is_orderly(&error)),
-                () = &mut winding_down, if !self.going => self.going = true,
+                () = &mut winding_down, if !self.is_winding_down => self.is_winding_down = true,
                 opened = poll_opening(&mut self.opening), if self.opening.is_some() => {
                     if let Err(end) = self.note_opened(opened) {
                         return end;
@@ -122,8 +122,8 @@ impl<'a> Session<'a> {
 
     fn requested_end(&mut self) -> Option<End> {
         let mut state = self.shared.state();
-        if state.course.state() == PeerState::Closed {
-            self.going = true;
+        if state.lifecycle.state() == PeerState::Closed {
+            self.is_winding_down = true;
             return (!state.lingers).then_some(End::Closed);
         }
         std::mem::take(&mut state.reconnect).then_some(End::Reconnect)
@@ -135,7 +135,7 @@ impl<'a> Session<'a> {
         let now = self.shared.now();
         let stamp = self.lease.clock().stamp(self.shared.origin + now.since_origin());
         let mut state = self.shared.state();
-        let queued = state.queue.len();
+        let len_before = state.queue.len();
         let (mut without_lane, mut too_late) = (None, Vec::new());
         loop {
             let lanes = &self.lanes;
@@ -148,25 +148,25 @@ impl<'a> Session<'a> {
             };
             let popped = state.queue.pop(|it, len| is_ready(it.index(), len));
             let popped = popped.or_else(|| state.queue.pop_keyed(|len| is_ready(KEYED_LANE, len)));
-            let Some(waiting) = popped else { break };
-            if waiting.sent.is_some_and(|sent| sent.to != life) {
+            let Some(queued) = popped else { break };
+            if queued.sent.is_some_and(|sent| sent.to != life) {
                 // The process that knew the message's outcome is gone.
-                too_late.push(waiting);
+                too_late.push(queued);
                 continue;
             }
-            let index = waiting.message.lane();
+            let index = queued.message.lane();
             if let Some(lane) = &mut self.lanes[index] {
-                let number = waiting.sent.map_or_else(|| state.next_number(index), |sent| sent.number);
-                lane.write(waiting, number, now, stamp);
+                let number = queued.sent.map_or_else(|| state.next_number(index), |sent| sent.number);
+                lane.write(queued, number, now, stamp);
             }
         }
-        let has_taken = state.queue.len() < queued;
+        let has_taken = state.queue.len() < len_before;
         drop(state);
         if has_taken {
-            self.used_at = Moment::now();
+            self.used_at = Instant::now();
             self.shared.offer_room();
         }
-        self.shared.end_all(too_late, Outcome::MaybeDelivered(Unknown::Restarted));
+        self.shared.resolve_all(too_late, Outcome::MaybeDelivered(Unknown::Restarted));
         if let (Some(index), None) = (without_lane, &self.opening) {
             self.open(index);
         }
@@ -174,8 +174,9 @@ impl<'a> Session<'a> {
 
     fn open(&mut self, index: usize) {
         let link = self.lease.link().clone();
-        // No timeout is needed: the messages expire by themselves, and `turn` notices when the link ends.
-        self.opening = Some((index, Box::pin(async move { link.open_holding(None).await.map_err(|e| e.to_string()) })));
+        // No timeout is needed: the messages expire by themselves, and `run_loop` notices when the link ends.
+        self.opening =
+            Some((index, Box::pin(async move { link.open_with_guard(None).await.map_err(|e| e.to_string()) })));
     }
 
     fn note_opened(&mut self, (index, opened): (usize, Result<LinkStream, String>)) -> Result<(), End> {
@@ -195,34 +196,34 @@ impl<'a> Session<'a> {
         match step {
             Step::Written => {}
             Step::Settled(settled) => {
-                self.used_at = Moment::now();
-                self.shared.state().course.handle_proof();
+                self.used_at = Instant::now();
+                self.shared.state().lifecycle.handle_proof();
                 let mut settled = settled.into_iter().peekable();
                 while let Some((first, code)) = settled.next() {
                     // Most have the same outcome, and are reported together.
                     let alike = std::iter::from_fn(|| settled.next_if(|(_, next)| *next == code));
-                    let alike = [first].into_iter().chain(alike.map(|(waiting, _)| waiting));
-                    self.shared.end_all(alike, Outcome::of(code, self.lease.life()));
+                    let alike = [first].into_iter().chain(alike.map(|(queued, _)| queued));
+                    self.shared.resolve_all(alike, Outcome::of(code, self.lease.life()));
                 }
             }
-            Step::GoAway => self.go(link),
+            Step::GoAway => self.wind_down(link),
             Step::Failed(error) => self.lose_lane(index, &error, link),
         }
         let in_flight = self.lanes.iter().flatten().map(Lane::in_flight).sum();
         self.shared.state().metrics.in_flight = in_flight;
     }
 
-    /// The receiver ended one lane, or the link is over, which `turn` notices next.
+    /// The receiver ended one lane, or the link is over, which `run_loop` notices next.
     fn lose_lane(&mut self, index: usize, error: &FrameError, link: &Link) {
         let code = if let FrameError::Io(e) = error { stream_code(e) } else { None };
         tracing::debug!(target: "cluster_pool::peer::session", peer = %self.shared.node, lane = LANE_LABELS[index], %error, "a lane ended");
         let Some(lane) = self.lanes[index].take() else { return };
-        let (writing, in_flight) = lane.give_up();
+        let (writing, in_flight) = lane.into_unsettled();
         if code == Some(CloseCode::DRAINING) {
             cluster_sites::reachable!(crate::sites::LANE_REJECTED);
             // The lane was refused before any message was looked at: all of them go over another link, in order.
-            self.go(link);
-            let unread = in_flight.into_iter().map(|(_, waiting)| waiting).chain(writing).collect::<Vec<_>>();
+            self.wind_down(link);
+            let unread = in_flight.into_iter().map(|(_, queued)| queued).chain(writing).collect::<Vec<_>>();
             return self.put_back(unread);
         }
         if link.is_dead() {
@@ -232,43 +233,43 @@ impl<'a> Session<'a> {
         let refused = code == Some(CloseCode::UNSUPPORTED);
         let refusal = Outcome::NotSent(NotSent::Refused(CloseCode::UNSUPPORTED));
         let outcome = if refused { refusal } else { Outcome::MaybeDelivered(Unknown::LinkLost) };
-        let explain = |mut waiting: Waiting| {
+        let explain = |mut queued: QueuedMessage| {
             if refused && index == KEYED_LANE {
-                waiting.outcome.detail = Some(Box::new((CloseCode::UNSUPPORTED, NO_KEYS.into())));
+                queued.outcome.detail = Some(Box::new((CloseCode::UNSUPPORTED, NO_KEYS.into())));
             }
-            waiting
+            queued
         };
-        self.shared.end_all(in_flight.into_iter().map(|(_, waiting)| explain(waiting)), outcome);
+        self.shared.resolve_all(in_flight.into_iter().map(|(_, queued)| explain(queued)), outcome);
         if refused {
-            self.shared.end_all(writing.into_iter().map(explain), refusal);
+            self.shared.resolve_all(writing.into_iter().map(explain), refusal);
         } else {
             self.put_back(writing);
         }
     }
 
     /// Winds the link down for all its users.
-    fn go(&mut self, link: &Link) {
-        self.going = true;
+    fn wind_down(&mut self, link: &Link) {
+        self.is_winding_down = true;
         link.wind_down(CloseCode::DONE);
     }
 
     /// Puts the messages of a link that has ended at the front of the queue. The receiver recognises those that it has.
-    fn send_again(&self, writing: Vec<Waiting>, in_flight: Vec<(u64, Waiting)>) {
+    fn send_again(&self, writing: Vec<QueuedMessage>, in_flight: Vec<(u64, QueuedMessage)>) {
         let to = self.lease.life();
         let sent =
-            in_flight.into_iter().map(|(number, waiting)| Waiting { sent: Some(Sent { to, number }), ..waiting });
+            in_flight.into_iter().map(|(number, queued)| QueuedMessage { sent: Some(Sent { to, number }), ..queued });
         self.put_back(sent.chain(writing).collect());
     }
 
     /// Puts messages back as the next ones of their priority, in their order.
-    fn put_back(&self, writing: Vec<Waiting>) {
-        for waiting in writing.into_iter().rev() {
+    fn put_back(&self, writing: Vec<QueuedMessage>) {
+        for queued in writing.into_iter().rev() {
             cluster_sites::reachable!(crate::sites::PUT_BACK);
             let mut state = self.shared.state();
             if self.shared.pool.has(Bug::ReorderAfterReconnect) {
-                state.queue.push_back_again(waiting);
+                state.queue.push_back_again(queued);
             } else {
-                state.queue.push_front(waiting);
+                state.queue.push_front(queued);
             }
         }
     }
@@ -280,11 +281,11 @@ impl<'a> Session<'a> {
                 lane.finish();
                 continue;
             }
-            let (writing, in_flight) = lane.give_up();
+            let (writing, in_flight) = lane.into_unsettled();
             if matches!(end, End::Closed) {
-                let in_flight = in_flight.into_iter().map(|(_, waiting)| waiting);
-                self.shared.end_all(in_flight, Outcome::MaybeDelivered(Unknown::LinkLost));
-                self.shared.end_all(writing, Outcome::NotSent(NotSent::Closed));
+                let in_flight = in_flight.into_iter().map(|(_, queued)| queued);
+                self.shared.resolve_all(in_flight, Outcome::MaybeDelivered(Unknown::LinkLost));
+                self.shared.resolve_all(writing, Outcome::NotSent(NotSent::Closed));
             } else {
                 self.send_again(writing, in_flight);
             }
@@ -301,7 +302,7 @@ impl Drop for Session<'_> {
     }
 }
 
-async fn poll_opening(opening: &mut Option<(usize, Opening)>) -> (usize, Result<LinkStream, String>) {
+async fn poll_opening(opening: &mut Option<(usize, LaneOpening)>) -> (usize, Result<LinkStream, String>) {
     match opening {
         Some((index, opening)) => (*index, opening.await),
         None => std::future::pending().await,
@@ -309,17 +310,17 @@ async fn poll_opening(opening: &mut Option<(usize, Opening)>) -> (usize, Result<
 }
 
 fn poll_lanes(lanes: &mut [Option<Lane>; LANES], first: usize, cx: &mut Context<'_>) -> Poll<(usize, Step)> {
-    for place in (0..LANES).map(|n| (first + n) % LANES) {
-        if let Some(lane) = &mut lanes[place]
+    for index in (0..LANES).map(|n| (first + n) % LANES) {
+        if let Some(lane) = &mut lanes[index]
             && let Poll::Ready(step) = lane.poll_step(cx)
         {
-            return Poll::Ready((place, step));
+            return Poll::Ready((index, step));
         }
     }
     Poll::Pending
 }
 
-pub(super) async fn sleep_until(at: Option<Moment>) {
+pub(super) async fn sleep_until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,
         None => std::future::pending().await,

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use crate::flow::read_budget::STALL_TIMEOUT;
-use crate::flow::stalls::{REPORT_AFTER, StallKind, Stalled};
+use crate::flow::stalls::{REPORT_AFTER, StallGuard, StallKind};
 use crate::peer::shared::Shared;
 use crate::planted::Loss;
 
@@ -11,7 +11,7 @@ pub(super) async fn watch_queue(shared: &Shared) -> Infallible {
     let stalls = &shared.router.activity().stalls;
     loop {
         shared.queued.notified().await;
-        let mut _stalled: Vec<Stalled<'_>> = Vec::new();
+        let mut _stalled: Vec<StallGuard<'_>> = Vec::new();
         while shared.state().has_messages() {
             tokio::time::sleep(STALL_TIMEOUT).await;
             // Room that a sender has left unused goes to the next.
@@ -38,7 +38,7 @@ pub(super) async fn watch_inbox(shared: &Shared) -> Infallible {
                 continue;
             }
             for arrived in inbox.expire(router.handles_messages()) {
-                arrived.settling.handle(arrived.number).ended(router.unserved(node, arrived.received.channel));
+                arrived.deliveries.handle(arrived.number).ended(router.unserved(node, arrived.received.channel));
             }
         }
     }

@@ -7,7 +7,7 @@ fn at(ms: u64) -> Instant {
     Instant::after_origin(Duration::from_millis(ms))
 }
 
-fn course() -> Lifecycle {
+fn lifecycle() -> Lifecycle {
     Lifecycle::new(&PeerConfig::default())
 }
 
@@ -15,32 +15,32 @@ const FIRST: Life = Life::from_raw(1 << 20);
 const SECOND: Life = Life::from_raw(2 << 20);
 
 /// Fails this many attempts, each at the earliest time allowed.
-fn fail(course: &mut Lifecycle, mut now: Instant, times: usize) -> Instant {
+fn fail(lifecycle: &mut Lifecycle, mut now: Instant, times: usize) -> Instant {
     for _ in 0..times {
-        while let Next::Wait(until) = course.next(now, true) {
+        while let Next::Wait(until) = lifecycle.next(now, true) {
             now = until;
         }
-        assert_eq!(course.state(), PeerState::Connecting);
-        course.handle_failed(now, "no answer".into());
+        assert_eq!(lifecycle.state(), PeerState::Connecting);
+        lifecycle.handle_failed(now, "no answer".into());
     }
     now
 }
 
 #[test]
 fn nothing_is_dialled_until_something_is_wanted() {
-    let mut course = course();
-    assert_eq!((course.next(at(0), false), course.state()), (Next::Rest, PeerState::Idle));
-    assert_eq!((course.next(at(1), true), course.state()), (Next::Dial, PeerState::Connecting));
-    course.handle_connected(at(2), FIRST);
-    assert_eq!((course.state(), course.life()), (PeerState::Connected, Some(FIRST)));
-    assert_eq!(course.take_events(), [PeerEvent::Connected { life: FIRST }]);
+    let mut lifecycle = lifecycle();
+    assert_eq!((lifecycle.next(at(0), false), lifecycle.state()), (Next::Rest, PeerState::Idle));
+    assert_eq!((lifecycle.next(at(1), true), lifecycle.state()), (Next::Dial, PeerState::Connecting));
+    lifecycle.handle_connected(at(2), FIRST);
+    assert_eq!((lifecycle.state(), lifecycle.life()), (PeerState::Connected, Some(FIRST)));
+    assert_eq!(lifecycle.take_events(), [PeerEvent::Connected { life: FIRST }]);
 }
 
 #[test]
 fn five_failures_open_the_breaker_and_a_sign_of_life_closes_it() {
-    let mut course = course();
-    let now = fail(&mut course, at(0), 5);
-    let retry_in: Vec<Duration> = course
+    let mut lifecycle = lifecycle();
+    let now = fail(&mut lifecycle, at(0), 5);
+    let retry_in: Vec<Duration> = lifecycle
         .take_events()
         .into_iter()
         .filter_map(|e| if let PeerEvent::ConnectFailed { retry_in, .. } = e { Some(retry_in) } else { None })
@@ -51,55 +51,55 @@ fn five_failures_open_the_breaker_and_a_sign_of_life_closes_it() {
         assert!((nominal / 2..=nominal).contains(retry_in), "{retry_in:?} for {nominal:?}");
     }
     assert_eq!(retry_in[4], Duration::from_secs(30));
-    assert_eq!(course.breaker(), BreakerState::Open);
+    assert_eq!(lifecycle.breaker(), BreakerState::Open);
     let until = now + Duration::from_secs(30);
     let mut asked = now + Duration::from_secs(10);
-    while let Next::Wait(next) = course.next(asked, true) {
+    while let Next::Wait(next) = lifecycle.next(asked, true) {
         asked = next;
         if next == until {
             break;
         }
     }
-    assert_eq!((asked, course.state()), (until, PeerState::BreakerOpen));
-    course.handle_alive();
-    assert_eq!(course.breaker(), BreakerState::Closed);
-    assert_eq!(course.next(asked, true), Next::Dial);
+    assert_eq!((asked, lifecycle.state()), (until, PeerState::BreakerOpen));
+    lifecycle.handle_alive();
+    assert_eq!(lifecycle.breaker(), BreakerState::Closed);
+    assert_eq!(lifecycle.next(asked, true), Next::Dial);
 }
 
 #[test]
 fn one_that_accepts_and_closes_is_not_dialled_in_a_loop() {
-    let mut course = course();
+    let mut lifecycle = lifecycle();
     let mut now = at(0);
     let mut waited = Vec::new();
     for _ in 0..4 {
-        if let Next::Wait(until) = course.next(now, true) {
+        if let Next::Wait(until) = lifecycle.next(now, true) {
             waited.push(until.since(now));
             now = until;
-            assert_eq!(course.next(now, true), Next::Dial);
+            assert_eq!(lifecycle.next(now, true), Next::Dial);
         }
-        course.handle_connected(now, FIRST);
-        course.handle_disconnected(now, "closed by the peer".into(), false);
+        lifecycle.handle_connected(now, FIRST);
+        lifecycle.handle_disconnected(now, "closed by the peer".into(), false);
     }
     assert!(waited.len() == 3 && waited.windows(2).all(|w| w[0] < w[1]), "{waited:?}");
     // An answer proves the link, so the back-off starts over.
-    while let Next::Wait(until) = course.next(now, true) {
+    while let Next::Wait(until) = lifecycle.next(now, true) {
         now = until;
     }
-    course.handle_connected(now, FIRST);
-    course.handle_proof();
-    course.handle_disconnected(now, "closed by the peer".into(), false);
-    assert_eq!((course.failures(), course.next(now, true)), (0, Next::Dial));
+    lifecycle.handle_connected(now, FIRST);
+    lifecycle.handle_proof();
+    lifecycle.handle_disconnected(now, "closed by the peer".into(), false);
+    assert_eq!((lifecycle.failures(), lifecycle.next(now, true)), (0, Next::Dial));
 }
 
 #[test]
 fn another_life_is_reported_once() {
-    let mut course = course();
+    let mut lifecycle = lifecycle();
     for (life, told) in [(FIRST, None), (FIRST, None), (SECOND, Some((FIRST, SECOND))), (SECOND, None)] {
-        course.next(at(0), true);
-        course.handle_connected(at(0), life);
-        course.handle_proof();
-        course.handle_disconnected(at(0), "gone".into(), true);
-        let restarted = course.take_events().into_iter().find_map(|e| match e {
+        lifecycle.next(at(0), true);
+        lifecycle.handle_connected(at(0), life);
+        lifecycle.handle_proof();
+        lifecycle.handle_disconnected(at(0), "gone".into(), true);
+        let restarted = lifecycle.take_events().into_iter().find_map(|e| match e {
             PeerEvent::Restarted { from, to } => Some((from, to)),
             _ => None,
         });
@@ -109,53 +109,53 @@ fn another_life_is_reported_once() {
 
 #[test]
 fn events_after_closing_change_nothing() {
-    let mut course = course();
-    course.next(at(0), true);
-    course.handle_close();
-    assert_eq!(course.take_events(), [PeerEvent::Closed]);
-    course.handle_close();
-    course.handle_connected(at(1), FIRST);
-    course.handle_failed(at(1), "late".into());
-    course.handle_disconnected(at(1), "late".into(), false);
-    assert_eq!((course.next(at(2), true), course.state()), (Next::Stop, PeerState::Closed));
-    assert!(course.take_events().is_empty());
+    let mut lifecycle = lifecycle();
+    lifecycle.next(at(0), true);
+    lifecycle.handle_close();
+    assert_eq!(lifecycle.take_events(), [PeerEvent::Closed]);
+    lifecycle.handle_close();
+    lifecycle.handle_connected(at(1), FIRST);
+    lifecycle.handle_failed(at(1), "late".into());
+    lifecycle.handle_disconnected(at(1), "late".into(), false);
+    assert_eq!((lifecycle.next(at(2), true), lifecycle.state()), (Next::Stop, PeerState::Closed));
+    assert!(lifecycle.take_events().is_empty());
 }
 
 /// This side's own limits do not count as failures of the peer.
 #[test]
 fn a_dial_that_was_never_attempted_backs_off_without_affecting_the_breaker() {
-    let mut course = course();
+    let mut lifecycle = lifecycle();
     let mut now = at(0);
     for _ in 0..10 {
-        while let Next::Wait(until) = course.next(now, true) {
+        while let Next::Wait(until) = lifecycle.next(now, true) {
             now = until;
         }
-        course.handle_deferred(now, "the pool is full".into());
+        lifecycle.handle_deferred(now, "the pool is full".into());
     }
-    assert_eq!((course.breaker(), course.failures()), (BreakerState::Closed, 10));
+    assert_eq!((lifecycle.breaker(), lifecycle.failures()), (BreakerState::Closed, 10));
 }
 
 /// While a link is up or being dialled, nothing is dialled and nothing is forgotten, whatever the driver asks for.
 #[test]
 fn a_dial_while_connected_or_connecting_is_none() {
-    let mut course = course();
-    assert_eq!(course.next(at(0), true), Next::Dial);
+    let mut lifecycle = lifecycle();
+    assert_eq!(lifecycle.next(at(0), true), Next::Dial);
     for wanted in [true, false] {
-        assert_eq!((course.next(at(1), wanted), course.state()), (Next::Rest, PeerState::Connecting));
+        assert_eq!((lifecycle.next(at(1), wanted), lifecycle.state()), (Next::Rest, PeerState::Connecting));
     }
-    course.handle_connected(at(2), FIRST);
+    lifecycle.handle_connected(at(2), FIRST);
     for wanted in [true, false] {
-        assert_eq!((course.next(at(60_000), wanted), course.life()), (Next::Rest, Some(FIRST)));
+        assert_eq!((lifecycle.next(at(60_000), wanted), lifecycle.life()), (Next::Rest, Some(FIRST)));
     }
-    course.handle_failed(at(60_001), "of an attempt that was never made".into());
-    course.handle_deferred(at(60_001), "nor this one".into());
-    assert_eq!((course.life(), course.failures()), (Some(FIRST), 0));
-    assert_eq!(course.take_events(), [PeerEvent::Connected { life: FIRST }]);
+    lifecycle.handle_failed(at(60_001), "of an attempt that was never made".into());
+    lifecycle.handle_deferred(at(60_001), "nor this one".into());
+    assert_eq!((lifecycle.life(), lifecycle.failures()), (Some(FIRST), 0));
+    assert_eq!(lifecycle.take_events(), [PeerEvent::Connected { life: FIRST }]);
     // A link that comes up beside the current one replaces it, and both are reported in order.
-    course.handle_connected(at(60_002), SECOND);
+    lifecycle.handle_connected(at(60_002), SECOND);
     let over = PeerEvent::Disconnected { reason: "another link took its place".into() };
     let restarted = PeerEvent::Restarted { from: FIRST, to: SECOND };
-    assert_eq!(course.take_events(), [over, restarted, PeerEvent::Connected { life: SECOND }]);
+    assert_eq!(lifecycle.take_events(), [over, restarted, PeerEvent::Connected { life: SECOND }]);
 }
 
 /// The operations on a course. Each comes with a delay in milliseconds.
@@ -188,20 +188,20 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 /// Asks for the next step and checks the answer.
-fn next_is_right(course: &mut Lifecycle, now: Instant, wanted: bool) -> Result<(), TestCaseError> {
-    let (before, ready_at, life) = (course.state(), course.retry_at(), course.life());
+fn next_is_right(lifecycle: &mut Lifecycle, now: Instant, wanted: bool) -> Result<(), TestCaseError> {
+    let (before, ready_at, life) = (lifecycle.state(), lifecycle.retry_at(), lifecycle.life());
     let busy = matches!(before, PeerState::Connecting | PeerState::Connected);
-    match course.next(now, wanted) {
+    match lifecycle.next(now, wanted) {
         Next::Dial => {
             prop_assert!(wanted && !busy && before != PeerState::Closed, "a dial while {before}");
             prop_assert!(ready_at.is_none_or(|at| now >= at), "before its time");
-            prop_assert_eq!(course.state(), PeerState::Connecting);
+            prop_assert_eq!(lifecycle.state(), PeerState::Connecting);
         }
         Next::Wait(until) => prop_assert!(until > now && !busy),
         Next::Rest => prop_assert!(busy || !wanted, "nothing is done while {before}, and it is wanted"),
         Next::Stop => prop_assert_eq!(before, PeerState::Closed),
     }
-    prop_assert!(!busy || (course.state(), course.life()) == (before, life), "{before} was forgotten");
+    prop_assert!(!busy || (lifecycle.state(), lifecycle.life()) == (before, life), "{before} was forgotten");
     Ok(())
 }
 
@@ -210,22 +210,22 @@ proptest! {
     /// and each link reported as up is reported as over before the next.
     #[test]
     fn never_connecting_and_connected(steps in prop::collection::vec((any_step(), 0u64..5_000), 1..100)) {
-        let mut course = course();
+        let mut lifecycle = lifecycle();
         let (mut now, mut up) = (at(0), false);
         for (step, after) in steps {
             now += Duration::from_millis(after);
             match step {
-                Step::Next { wanted } => next_is_right(&mut course, now, wanted)?,
-                Step::Connected { life } => course.handle_connected(now, life),
-                Step::Proof => course.handle_proof(),
-                Step::Failed => course.handle_failed(now, "no".into()),
-                Step::NotTried => course.handle_deferred(now, "no room".into()),
-                Step::Lost { orderly } => course.handle_disconnected(now, "over".into(), orderly),
-                Step::Rested => course.handle_rested(),
-                Step::Alive => course.handle_alive(),
-                Step::Close => course.handle_close(),
+                Step::Next { wanted } => next_is_right(&mut lifecycle, now, wanted)?,
+                Step::Connected { life } => lifecycle.handle_connected(now, life),
+                Step::Proof => lifecycle.handle_proof(),
+                Step::Failed => lifecycle.handle_failed(now, "no".into()),
+                Step::NotTried => lifecycle.handle_deferred(now, "no room".into()),
+                Step::Lost { orderly } => lifecycle.handle_disconnected(now, "over".into(), orderly),
+                Step::Rested => lifecycle.handle_rested(),
+                Step::Alive => lifecycle.handle_alive(),
+                Step::Close => lifecycle.handle_close(),
             }
-            for event in course.take_events() {
+            for event in lifecycle.take_events() {
                 match event {
                     PeerEvent::Connected { .. } => { prop_assert!(!up, "up twice"); up = true; }
                     PeerEvent::Disconnected { .. } => { prop_assert!(up, "over twice"); up = false; }
@@ -234,7 +234,7 @@ proptest! {
                     _ => {}
                 }
             }
-            prop_assert!(up || course.state() != PeerState::Connected, "a link that nobody was told of");
+            prop_assert!(up || lifecycle.state() != PeerState::Connected, "a link that nobody was told of");
         }
     }
 }
@@ -254,46 +254,46 @@ fn states_have_words_of_their_own() {
 
 #[test]
 fn the_last_error_is_kept_until_a_link_proves_itself() {
-    let mut course = course();
-    assert_eq!((course.last_error(), course.failures(), course.retry_at()), (None, 0, None));
-    let now = fail(&mut course, at(0), 1);
-    assert_eq!((course.last_error(), course.failures()), (Some("no answer"), 1));
+    let mut lifecycle = lifecycle();
+    assert_eq!((lifecycle.last_error(), lifecycle.failures(), lifecycle.retry_at()), (None, 0, None));
+    let now = fail(&mut lifecycle, at(0), 1);
+    assert_eq!((lifecycle.last_error(), lifecycle.failures()), (Some("no answer"), 1));
     // No attempt is made too early, and one is made on time.
-    let Next::Wait(until) = course.next(now, true) else { panic!("it waits") };
-    assert_eq!((course.retry_at(), course.state()), (Some(until), PeerState::BackingOff));
-    assert_eq!(course.next(until, true), Next::Dial);
-    course.handle_connected(until, FIRST);
-    assert_eq!(course.last_error(), Some("no answer"), "a link alone proves nothing");
-    course.handle_proof();
-    assert_eq!((course.last_error(), course.failures()), (None, 0));
+    let Next::Wait(until) = lifecycle.next(now, true) else { panic!("it waits") };
+    assert_eq!((lifecycle.retry_at(), lifecycle.state()), (Some(until), PeerState::BackingOff));
+    assert_eq!(lifecycle.next(until, true), Next::Dial);
+    lifecycle.handle_connected(until, FIRST);
+    assert_eq!(lifecycle.last_error(), Some("no answer"), "a link alone proves nothing");
+    lifecycle.handle_proof();
+    assert_eq!((lifecycle.last_error(), lifecycle.failures()), (None, 0));
 }
 
 /// If a link is no longer wanted during the back-off, the peer waits to the end and then rests.
 #[test]
 fn an_unneeded_peer_goes_idle_when_its_backoff_ends() {
-    let mut course = course();
-    let now = fail(&mut course, at(0), 1);
-    let Next::Wait(until) = course.next(now, true) else { panic!("it waits") };
-    assert_eq!(course.next(now, false), Next::Wait(until));
-    assert_eq!((course.next(until, false), course.state()), (Next::Rest, PeerState::Idle));
+    let mut lifecycle = lifecycle();
+    let now = fail(&mut lifecycle, at(0), 1);
+    let Next::Wait(until) = lifecycle.next(now, true) else { panic!("it waits") };
+    assert_eq!(lifecycle.next(now, false), Next::Wait(until));
+    assert_eq!((lifecycle.next(until, false), lifecycle.state()), (Next::Rest, PeerState::Idle));
 }
 
 /// Releasing a link with nothing to send is no loss: no event is published, and the next dial is immediate.
 #[test]
 fn an_idle_link_is_neither_lost_nor_reported() {
-    let mut course = course();
-    assert_eq!(course.next(at(0), true), Next::Dial);
-    course.handle_connected(at(1), FIRST);
-    course.take_events();
-    course.handle_rested();
-    assert_eq!((course.state(), course.life()), (PeerState::Idle, None));
-    assert_eq!(course.next(at(2), false), Next::Rest);
-    assert_eq!(course.next(at(3), true), Next::Dial);
-    course.handle_connected(at(4), FIRST);
-    assert_eq!(course.take_events(), [], "the same life: it went on");
-    course.handle_rested();
-    assert_eq!(course.next(at(5), true), Next::Dial);
-    course.handle_connected(at(6), SECOND);
+    let mut lifecycle = lifecycle();
+    assert_eq!(lifecycle.next(at(0), true), Next::Dial);
+    lifecycle.handle_connected(at(1), FIRST);
+    lifecycle.take_events();
+    lifecycle.handle_rested();
+    assert_eq!((lifecycle.state(), lifecycle.life()), (PeerState::Idle, None));
+    assert_eq!(lifecycle.next(at(2), false), Next::Rest);
+    assert_eq!(lifecycle.next(at(3), true), Next::Dial);
+    lifecycle.handle_connected(at(4), FIRST);
+    assert_eq!(lifecycle.take_events(), [], "the same life: it went on");
+    lifecycle.handle_rested();
+    assert_eq!(lifecycle.next(at(5), true), Next::Dial);
+    lifecycle.handle_connected(at(6), SECOND);
     let restarted = PeerEvent::Restarted { from: FIRST, to: SECOND };
-    assert_eq!(course.take_events(), [restarted, PeerEvent::Connected { life: SECOND }]);
+    assert_eq!(lifecycle.take_events(), [restarted, PeerEvent::Connected { life: SECOND }]);
 }

@@ -23,7 +23,7 @@ impl Flow {
 
 /// The senders that must not wait for room in a flow, because the flow may be waiting for them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Jam {
+pub(crate) enum Bypass {
     Handlers,
     Everybody,
 }
@@ -35,7 +35,7 @@ struct Outstanding {
     bytes: usize,
     moved_at: Instant,
     /// With the number of outcomes after which it is over.
-    jam: Option<(Jam, usize)>,
+    bypass: Option<(Bypass, usize)>,
 }
 
 /// The flows that have messages without an outcome.
@@ -66,7 +66,7 @@ impl Flows {
     }
 
     pub(crate) fn add(&mut self, message: &Message, now: Instant) {
-        let new = || Outstanding { channels: VecDeque::new(), bytes: 0, moved_at: now, jam: None };
+        let new = || Outstanding { channels: VecDeque::new(), bytes: 0, moved_at: now, bypass: None };
         let flow = self.flows.entry(Flow::of(message)).or_insert_with(new);
         flow.channels.push_back(channel_of(message));
         flow.bytes += weight_of(message);
@@ -82,7 +82,7 @@ impl Flows {
         flow.channels.remove(index.unwrap_or(0));
         flow.bytes -= weight_of(message);
         flow.moved_at = answered_at.unwrap_or(flow.moved_at);
-        flow.jam = flow.jam.and_then(|(jam, left)| Some((jam, left.checked_sub(1)?)));
+        flow.bypass = flow.bypass.and_then(|(bypass, left)| Some((bypass, left.checked_sub(1)?)));
         if flow.channels.is_empty() {
             self.flows.remove(&Flow::of(message));
         }
@@ -93,14 +93,15 @@ impl Flows {
     }
 
     /// Declares a jam, which lasts until the messages that are outstanding now have their outcomes.
-    pub(crate) fn set_jam(&mut self, flow: Flow, jam: Jam) {
-        if let Some(flow) = self.flows.get_mut(&flow).filter(|flow| flow.jam.is_none_or(|(known, _)| known < jam)) {
-            flow.jam = Some((jam, flow.channels.len()));
+    pub(crate) fn set_bypass(&mut self, flow: Flow, bypass: Bypass) {
+        if let Some(flow) = self.flows.get_mut(&flow).filter(|flow| flow.bypass.is_none_or(|(known, _)| known < bypass))
+        {
+            flow.bypass = Some((bypass, flow.channels.len()));
         }
     }
 
-    pub(crate) fn jam(&self, flow: Flow) -> Option<Jam> {
-        Some(self.flows.get(&flow)?.jam?.0)
+    pub(crate) fn bypass(&self, flow: Flow) -> Option<Bypass> {
+        Some(self.flows.get(&flow)?.bypass?.0)
     }
 
     pub(crate) fn has(&self, flow: Flow) -> bool {

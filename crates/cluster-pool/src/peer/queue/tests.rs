@@ -21,8 +21,8 @@ fn push(queue: &mut SendQueue, message: Message, now: Instant) {
     queue.push(message, Ticket::new().0, now);
 }
 
-fn numbers(waiting: &[Waiting]) -> Vec<u16> {
-    waiting.iter().map(|w| w.message.channel.0).collect()
+fn numbers(queued: &[QueuedMessage]) -> Vec<u16> {
+    queued.iter().map(|w| w.message.channel.0).collect()
 }
 
 #[test]
@@ -164,7 +164,7 @@ proptest! {
             prop_assert!(queue.len() <= 8 && queue.bytes() <= 2_000);
             prop_assert_eq!(queue.bytes() == 0, queue.is_empty());
         }
-        let rest: usize = queue.drain().iter().map(Waiting::weight).sum();
+        let rest: usize = queue.drain().iter().map(QueuedMessage::weight).sum();
         prop_assert!(rest <= 2_000 && queue.is_empty());
     }
 }

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use cluster_types::Instant;
 use tokio::sync::oneshot;
 
-use super::Room;
+use super::Occupancy;
 use crate::flow::read_budget::STALL_TIMEOUT;
 
 /// Wakes a sender when it is dropped.
 pub(crate) type Wakeup = oneshot::Sender<()>;
 
 #[derive(Debug, Default)]
-pub(crate) struct Line {
+pub(crate) struct WaitList {
     numbers: u64,
     /// By number, with the weights of their messages.
     waiting: BTreeMap<u64, (usize, Wakeup)>,
@@ -24,18 +24,18 @@ pub(crate) struct Line {
     granted_bytes: usize,
 }
 
-impl Line {
+impl WaitList {
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.granted.is_empty()
     }
 
     /// Whether a newcomer need not wait.
-    pub(crate) fn admits(&self, weight: usize, room: Room) -> bool {
+    pub(crate) fn admits(&self, weight: usize, room: Occupancy) -> bool {
         self.waiting.is_empty() && self.fits(weight, room)
     }
 
-    fn fits(&self, weight: usize, room: Room) -> bool {
-        room.without(self.granted.len(), self.granted_bytes).fits(weight)
+    fn fits(&self, weight: usize, room: Occupancy) -> bool {
+        room.plus(self.granted.len(), self.granted_bytes).fits(weight)
     }
 
     /// Returns the sender's number.
@@ -52,7 +52,7 @@ impl Line {
     }
 
     /// Sets room aside for the first sender, if there is enough.
-    pub(crate) fn grant(&mut self, room: Room, now: Instant) -> Option<Wakeup> {
+    pub(crate) fn grant(&mut self, room: Occupancy, now: Instant) -> Option<Wakeup> {
         self.waiting.first_key_value().filter(|(_, (weight, _))| self.fits(*weight, room))?;
         let (number, (weight, wakeup)) = self.waiting.pop_first()?;
         self.granted.insert(number, (weight, now));

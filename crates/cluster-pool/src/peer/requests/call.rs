@@ -15,16 +15,16 @@ use crate::flow::stalls::{REPORT_AFTER, StallKind};
 use crate::handler::context::{self, Work};
 use crate::message::{Channel, Detail, Message, NotSent, OrderKey, Outcome, Request};
 use crate::peer::Peer;
-use crate::peer::admission::Counted;
+use crate::peer::admission::CountPermit;
 use crate::peer::error::{PeerError, RejectReason};
 use crate::peer::lifecycle::PeerState;
 use crate::peer::queue::flows::Flow;
 use crate::sync::deadline::after;
-use crate::sync::gauge::Raised;
+use crate::sync::gauge::GaugeGuard;
 
 /// A wait that may be circular gets this share of the request's timeout, so that the requests in the circle still have the
 /// time to fail as not sent.
-const PATIENCE_SHARE: u32 = 5;
+const STUCK_WAIT_DIVISOR: u32 = 5;
 
 pub(crate) struct Call<'a> {
     peer: &'a Peer,
@@ -32,22 +32,23 @@ pub(crate) struct Call<'a> {
     began: Instant,
     deadline: Instant,
     timeout: Duration,
-    _calling: Raised<'a>,
+    _calling: GaugeGuard<'a>,
 }
 
 impl<'a> Call<'a> {
     pub(crate) fn begin(peer: &'a Peer, channel: Channel, timeout: Duration) -> Result<Self, PeerError> {
         let shared = peer.shared();
         let began = Instant::now();
-        let deadline = context::deadline_here(after(began, timeout));
+        let deadline = context::inherit_deadline(after(began, timeout));
         let mut state = shared.state();
         state.metrics.requests += 1;
-        if state.course.state() == PeerState::Closed {
+        if state.lifecycle.state() == PeerState::Closed {
             return Err(PeerError::Closed { node: shared.node.clone() });
         }
         let timeout = deadline.saturating_duration_since(began);
         let activity = shared.router.activity();
-        let calls = if context::work_here() == Some(Work::Request) { &activity.forwarding } else { &activity.calling };
+        let calls =
+            if context::current_work() == Some(Work::Request) { &activity.forwarding } else { &activity.calling };
         Ok(Self { peer, channel, began, deadline, timeout, _calling: calls.raise(1) })
     }
 
@@ -66,14 +67,14 @@ impl<'a> Call<'a> {
         &self,
         held: Option<OwnedSemaphorePermit>,
         len: impl FnMut() -> usize,
-    ) -> Result<(Counted, Permit), PeerError> {
+    ) -> Result<(CountPermit, Permit), PeerError> {
         let shared = self.peer.shared();
         let counted = self.count(held).await?;
         // This may be a task that one of the running handlers has spawned and waits for. Most likely it is not.
-        let patience = REPORT_AFTER.min(self.timeout / PATIENCE_SHARE);
+        let stuck_after = REPORT_AFTER.min(self.timeout / STUCK_WAIT_DIVISOR);
         let is_stuck = |still_for| {
             self.note_failure();
-            still_for >= patience && shared.router.activity().answering.get() > 0
+            still_for >= stuck_after && shared.router.activity().answering.get() > 0
         };
         let permit = shared.admission.bytes(self.channel, self.deadline, len, is_stuck).await.map_err(|bytes| {
             self.note_busy();
@@ -85,7 +86,7 @@ impl<'a> Call<'a> {
         Ok((counted, permit))
     }
 
-    async fn count(&self, held: Option<OwnedSemaphorePermit>) -> Result<Counted, PeerError> {
+    async fn count(&self, held: Option<OwnedSemaphorePermit>) -> Result<CountPermit, PeerError> {
         let shared = self.peer.shared();
         shared.admission.count(held, self.deadline, || self.note_failure()).await.map_err(|denied| {
             self.note_busy();
@@ -98,15 +99,15 @@ impl<'a> Call<'a> {
     pub(crate) async fn send(
         &self,
         request: &mut Request,
-        (counted, permit): (Counted, Permit),
+        (counted, permit): (CountPermit, Permit),
     ) -> Result<Reply, PeerError> {
         let shared = self.peer.shared();
-        context::trace_here(&mut request.headers);
+        context::inherit_trace(&mut request.headers);
         request.timeout = self.timeout;
         let result = loop {
             let lease = match shared.pool.lease(&shared.node) {
                 Some(lease) => lease,
-                None => match Box::pin(self.peer.link_by(self.deadline, self.timeout)).await {
+                None => match Box::pin(self.peer.wait_for_link(self.deadline, self.timeout)).await {
                     Ok(lease) => lease,
                     Err(error) => break Err(error),
                 },
@@ -130,7 +131,7 @@ impl<'a> Call<'a> {
         if self.peer.state() == PeerState::BreakerOpen {
             return Err(self.peer.breaker_open());
         }
-        let mut counted = Counted::default();
+        let mut counted = CountPermit::default();
         let message = async {
             counted = self.count(held).await?;
             let message = Message::new(self.channel, request.body).with_headers(request.headers).with_order_key(key);
@@ -178,7 +179,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    fn finish(&self, result: Result<Reply, PeerError>, counted: Counted) -> Result<Reply, PeerError> {
+    fn finish(&self, result: Result<Reply, PeerError>, counted: CountPermit) -> Result<Reply, PeerError> {
         let shared = self.peer.shared();
         match &result {
             Err(error) if error.is_overloaded() => self.note_failure(),
@@ -191,7 +192,7 @@ impl<'a> Call<'a> {
         let reply = result?;
         counted.permit.into_iter().for_each(Permit::succeed);
         let mut state = shared.state();
-        state.course.handle_proof();
+        state.lifecycle.handle_proof();
         state.metrics.replies += 1;
         state.metrics.request_latency.note(self.began.elapsed());
         Ok(reply)

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use cluster_transport::transport::{CloseCode, ConnectionError, RecvHalf, StreamEnded, stream_code};
 use cluster_types::envelope::EnvelopeError;
 use cluster_types::{Life, NodeId};
-use tokio::time::Instant as Moment;
+use tokio::time::Instant;
 
 use crate::link::Link;
 use crate::link::request_lane::Answer;
@@ -37,12 +37,12 @@ impl Reply {
 pub(crate) async fn exchange(
     link: &Link,
     request: &Request,
-    deadline: Moment,
+    deadline: Instant,
     len_max: usize,
 ) -> Result<Reply, PeerError> {
-    match ask(link, request, deadline, len_max).await {
+    match send_request(link, request, deadline, len_max).await {
         Err(PeerError::Refused { node, code: CloseCode::UNSUPPORTED, .. }) => Err(unserved(node, request.channel)),
-        asked => asked,
+        exchange => exchange,
     }
 }
 
@@ -51,56 +51,56 @@ pub(crate) fn unserved(node: NodeId, channel: Channel) -> PeerError {
     PeerError::Refused { node, code: CloseCode::UNSUPPORTED, words: format!("the peer has no handler for {channel}") }
 }
 
-async fn ask(link: &Link, request: &Request, deadline: Moment, len_max: usize) -> Result<Reply, PeerError> {
+async fn send_request(link: &Link, request: &Request, deadline: Instant, len_max: usize) -> Result<Reply, PeerError> {
     let (len, timeout) = (request.body.len(), request.timeout);
     if len > len_max {
         return Err(PeerError::TooLong { node: link.node().clone(), len, max: len_max });
     }
-    let now = Moment::now();
+    let now = Instant::now();
     if now >= deadline {
         return Err(PeerError::Timeout { node: link.node().clone(), timeout });
     }
     // A packed request gets a stream of its own, since it or its reply is long.
     let packed = compression::pack_request(&request.body, request.compression, link.remote().unpacks);
-    let on_lane = if packed.is_none() { link.ask(request, now, millis(deadline - now)) } else { None };
-    if let Some(asking) = on_lane {
-        let asked = async {
-            let answer = asking.await;
-            heard(link, answer, timeout, len_max).await
+    let on_lane = if packed.is_none() { link.request_on_lane(request, now, millis(deadline - now)) } else { None };
+    if let Some(pending) = on_lane {
+        let exchange = async {
+            let answer = pending.await;
+            finish_on_lane(link, answer, timeout, len_max).await
         };
-        let timed = tokio::time::timeout_at(deadline, asked).await;
+        let timed = tokio::time::timeout_at(deadline, exchange).await;
         let body = timed.unwrap_or_else(|_elapsed| Err(PeerError::Timeout { node: link.node().clone(), timeout }))?;
         return Ok(Reply { life: link.life(), body });
     }
     // Boxed, so that the futures of short requests stay small.
-    Box::pin(ask_alone(link, request, packed, deadline, len_max)).await
+    Box::pin(send_on_own_stream(link, request, packed, deadline, len_max)).await
 }
 
 /// Sends a request on a stream of its own.
-async fn ask_alone(
+async fn send_on_own_stream(
     link: &Link,
     request: &Request,
     packed: Option<Bytes>,
-    deadline: Moment,
+    deadline: Instant,
     len_max: usize,
 ) -> Result<Reply, PeerError> {
     let timeout = request.timeout;
-    let began = Moment::now();
+    let began = Instant::now();
     let (kind, body) = match &packed {
         Some(packed) => (wire::KIND_PACKED_REQUEST, packed),
         None => (wire::KIND_REQUEST, &request.body),
     };
-    let (mut opened, mut waits_for) = (None, NO_TURN);
-    let asked = async {
-        let mut turn = link.turn(body.len() + request.headers.size()).await;
+    let (mut opened, mut waits_for) = (None, NO_WINDOW);
+    let exchange = async {
+        let mut window_permit = link.request_permit(body.len() + request.headers.size()).await;
         waits_for = NO_STREAM;
         let permit = link.credit().request_stream().await;
-        if is_stale(began, Moment::now(), deadline) {
-            return Err(refused(link.node(), CloseCode::OVERLOADED, NO_TURN.to_owned()));
+        if is_stale(began, Instant::now(), deadline) {
+            return Err(refused(link.node(), CloseCode::OVERLOADED, NO_WINDOW.to_owned()));
         }
-        let stream = opened.insert(link.open_holding(None).await.map_err(|e| unopened(link, &e))?);
+        let stream = opened.insert(link.open_with_guard(None).await.map_err(|e| open_error(link, &e))?);
         let _permit = (!link.counts_bytes()).then_some(permit);
-        let sent_at = Moment::now();
+        let sent_at = Instant::now();
         let mut stamp = BytesMut::new();
         if link.counts_bytes() {
             wire::stamp(&mut stamp, link.clock().stamp(sent_at));
@@ -108,24 +108,24 @@ async fn ask_alone(
         let [head, rest] =
             wire::request_in_pieces(kind, request.channel, millis(deadline - sent_at), &request.headers, body);
         for piece in [stamp.freeze(), head, rest] {
-            stream.send.write_shared(piece).await.map_err(|e| unwritten(link, &e))?;
+            stream.send.write_shared(piece).await.map_err(|e| write_error(link, &e))?;
         }
         stream.send.finish();
         let answer = {
             let mut answer = std::pin::pin!(read_answer(link, &mut *stream.recv, len_max));
             let answer = std::future::poll_fn(|cx| {
-                turn.take_if(|_| stream.send.poll_stopped(cx).is_ready());
+                window_permit.take_if(|_| stream.send.poll_stopped(cx).is_ready());
                 answer.as_mut().poll(cx)
             });
             answer.await
         };
         note_end(&mut *stream.recv).await;
-        answer.map_err(|e| unread(link.node(), e, timeout))
+        answer.map_err(|e| read_error(link.node(), e, timeout))
     };
-    match tokio::time::timeout_at(deadline, asked).await {
+    match tokio::time::timeout_at(deadline, exchange).await {
         Ok(answer) => {
             let life = link.life();
-            answered(link.node(), answer?, len_max).map(|body| Reply { life, body })
+            decode_answer(link.node(), answer?, len_max).map(|body| Reply { life, body })
         }
         Err(_elapsed) => match opened {
             Some(mut stream) => {
@@ -133,19 +133,19 @@ async fn ask_alone(
                 stream.recv.stop(CloseCode::DEADLINE);
                 Err(PeerError::Timeout { node: link.node().clone(), timeout })
             }
-            None => Err(unsent(link, timeout, waits_for)),
+            None => Err(wait_error(link, timeout, waits_for)),
         },
     }
 }
 
 /// The result of a request on a lane.
-async fn heard(link: &Link, answer: Answer, timeout: Duration, len_max: usize) -> Result<Bytes, PeerError> {
+async fn finish_on_lane(link: &Link, answer: Answer, timeout: Duration, len_max: usize) -> Result<Bytes, PeerError> {
     let (kind, body) = match answer {
         Answer::Frame(kind, body) => (kind, body),
-        Answer::Alone(mut stream) => {
+        Answer::OwnStream(mut stream) => {
             let answer = Box::pin(read_answer(link, &mut *stream.half, len_max)).await;
             note_end(&mut *stream.half).await;
-            return answered(link.node(), answer.map_err(|e| unread(link.node(), e, timeout))?, len_max);
+            return decode_answer(link.node(), answer.map_err(|e| read_error(link.node(), e, timeout))?, len_max);
         }
         Answer::Lost { written: false, .. } => {
             let reason = "the link ended".to_owned();
@@ -154,10 +154,10 @@ async fn heard(link: &Link, answer: Answer, timeout: Duration, len_max: usize) -
         Answer::Lost { code, .. } => {
             let gone = || std::io::ErrorKind::NotConnected.into();
             let error = code.map_or_else(gone, |code| StreamEnded(code).into());
-            return Err(unread(link.node(), FrameError::Io(error), timeout));
+            return Err(read_error(link.node(), FrameError::Io(error), timeout));
         }
     };
-    match answered(link.node(), Some((kind, body)), len_max) {
+    match decode_answer(link.node(), Some((kind, body)), len_max) {
         // The peer knows the deadline, too, and its clock ran a little faster.
         Err(PeerError::Refused { node, code: CloseCode::DEADLINE, .. }) => Err(PeerError::Timeout { node, timeout }),
         answer => answer,
@@ -167,7 +167,7 @@ async fn heard(link: &Link, answer: Answer, timeout: Duration, len_max: usize) -
 /// Reads the reply or refusal. Skips frames of a later version before it. A reply needs no room: its caller has asked for
 /// it, and may be a handler that holds room itself.
 async fn read_answer(link: &Link, recv: &mut dyn RecvHalf, len_max: usize) -> Result<Option<(u16, Bytes)>, FrameError> {
-    let mut reader = FrameBuffer::reusing(link.spares());
+    let mut reader = FrameBuffer::reusing(link.buffers());
     loop {
         // A refusal's text must fit even if replies are limited to less.
         match reader.next(recv, len_max.max(wire::REASON_MAX) + wire::HEAD_LEN_MAX, None).await? {
@@ -177,19 +177,19 @@ async fn read_answer(link: &Link, recv: &mut dyn RecvHalf, len_max: usize) -> Re
     }
 }
 
-pub(crate) fn unopened(link: &Link, error: &ConnectionError) -> PeerError {
+pub(crate) fn open_error(link: &Link, error: &ConnectionError) -> PeerError {
     PeerError::Unwritten { node: link.node().clone(), reason: error.to_string() }
 }
 
 pub(crate) const NO_STREAM: &str = "the peer granted no stream: it has reached its limit of concurrent streams";
-const NO_TURN: &str = "the long requests before this one are still being sent";
+const NO_WINDOW: &str = "the long requests before this one are still being sent";
 
-pub(crate) fn unsent(link: &Link, timeout: Duration, why: &str) -> PeerError {
+pub(crate) fn wait_error(link: &Link, timeout: Duration, why: &str) -> PeerError {
     PeerError::NotConnected { node: link.node().clone(), timeout, last: why.to_owned() }
 }
 
 /// The peer did not get the whole frame, so it did not look at the request.
-pub(crate) fn unwritten(link: &Link, error: &std::io::Error) -> PeerError {
+pub(crate) fn write_error(link: &Link, error: &std::io::Error) -> PeerError {
     let node = link.node().clone();
     match stream_code(error) {
         // It stopped reading before the end.
@@ -198,7 +198,7 @@ pub(crate) fn unwritten(link: &Link, error: &std::io::Error) -> PeerError {
     }
 }
 
-fn unread(node: &NodeId, error: FrameError, timeout: Duration) -> PeerError {
+fn read_error(node: &NodeId, error: FrameError, timeout: Duration) -> PeerError {
     let node = node.clone();
     match error {
         FrameError::Io(error) => match stream_code(&error) {
@@ -221,7 +221,7 @@ fn too_long(node: &NodeId, len: usize, max: usize) -> PeerError {
     PeerError::ReplyTooLong { node: node.clone(), words: format!("{len} bytes, but at most {max} are accepted here") }
 }
 
-fn answered(node: &NodeId, answer: Option<(u16, Bytes)>, len_max: usize) -> Result<Bytes, PeerError> {
+fn decode_answer(node: &NodeId, answer: Option<(u16, Bytes)>, len_max: usize) -> Result<Bytes, PeerError> {
     let malformed = |source| PeerError::Malformed { node: node.clone(), source };
     match answer {
         Some((wire::KIND_PACKED_REPLY, body)) => {

@@ -5,12 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_transport::transport::StreamPriority;
 use tokio::io::AsyncWriteExt;
-use tokio::time::{Instant as Moment, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-use super::exchange::{NO_STREAM, unopened, unsent, unwritten};
+use super::exchange::{NO_STREAM, open_error, wait_error, write_error};
 use crate::handler::context;
 use crate::link::stripes::{STRIPES, join};
-use crate::link::{Holder, Kept, Link, LinkStream};
+use crate::link::{AnyGuard, Link, LinkStream, StreamRole};
 use crate::message::{Channel, Headers};
 use crate::peer::error::PeerError;
 use crate::pool::Lease;
@@ -18,64 +18,64 @@ use crate::wire;
 
 /// A stream that is to be opened.
 #[derive(Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct StreamRequest {
     channel: Channel,
     headers: Headers,
-    ends: Option<Moment>,
+    ends: Option<Instant>,
     /// When to stop trying, and how long that is after the call.
-    deadline: Moment,
+    deadline: Instant,
     timeout: Duration,
 }
 
-impl Wanted {
-    pub(crate) fn new(channel: Channel, mut headers: Headers, ends: Option<Moment>, timeout: Duration) -> Self {
-        context::trace_here(&mut headers);
-        let deadline = crate::sync::deadline::after(Moment::now(), timeout);
-        Self { channel, headers, ends: context::end_here(ends), deadline, timeout }
+impl StreamRequest {
+    pub(crate) fn new(channel: Channel, mut headers: Headers, ends: Option<Instant>, timeout: Duration) -> Self {
+        context::inherit_trace(&mut headers);
+        let deadline = crate::sync::deadline::after(Instant::now(), timeout);
+        Self { channel, headers, ends: context::inherit_optional_deadline(ends), deadline, timeout }
     }
 
-    pub(crate) const fn deadline(&self) -> Moment {
+    pub(crate) const fn deadline(&self) -> Instant {
         self.deadline
     }
 
     /// Opens it on a link that others use, too.
     pub(crate) async fn open(&self, link: &Link) -> Result<LinkStream, PeerError> {
         let credit = link.credit();
-        let Ok(place) = timeout_at(self.deadline, credit.stream()).await else {
+        let Ok(permit) = timeout_at(self.deadline, credit.stream()).await else {
             let open = credit.streams_open();
             let why = format!("{open} streams are open to it, the limit of `[pool] open_streams_max`");
-            return Err(unsent(link, self.timeout, &why));
+            return Err(wait_error(link, self.timeout, &why));
         };
         link.grant(credit.streams_open());
-        let stream = self.begin(link, Kept::new(place), || self.head(credit.streams_open())).await?;
-        Ok(link.hand_out(stream, Holder::Opener))
+        let stream = self.begin(link, AnyGuard::new(permit), || self.head(credit.streams_open())).await?;
+        Ok(link.wrap_for_application(stream, StreamRole::Opener))
     }
 
     /// Opens the streams of a large transfer on a link of its own. The lease ends with the streams.
     pub(crate) async fn open_bulk(&self, own: Lease) -> Result<LinkStream, PeerError> {
         let mut stripes = Vec::with_capacity(STRIPES);
-        for place in 0..STRIPES {
-            let head = || if place == 0 { self.head(0) } else { wire::stripe(place) };
-            stripes.push(self.begin(own.link(), Kept::new(own.clone()), head).await?);
+        for index in 0..STRIPES {
+            let head = || if index == 0 { self.head(0) } else { wire::stripe(index) };
+            stripes.push(self.begin(own.link(), AnyGuard::new(own.clone()), head).await?);
         }
-        Ok(own.link().hand_out(join(stripes), Holder::Opener))
+        Ok(own.link().wrap_for_application(join(stripes), StreamRole::Opener))
     }
 
     fn head(&self, open: usize) -> Bytes {
-        let left = self.ends.map(|end| end.saturating_duration_since(Moment::now()).as_millis());
+        let left = self.ends.map(|end| end.saturating_duration_since(Instant::now()).as_millis());
         // 0 stands for no deadline. One that is too far off for the wire must not end the stream early.
         let deadline_ms = left.and_then(|ms| u32::try_from(ms.max(1)).ok()).unwrap_or(0);
         let (channel, headers) = (self.channel, self.headers.clone());
-        wire::stream(&wire::Opened { channel, headers, deadline_ms, open: open as u32 })
+        wire::stream(&wire::StreamHeader { channel, headers, deadline_ms, open: open as u32 })
     }
 
-    async fn begin(&self, link: &Link, kept: Kept, head: impl FnOnce() -> Bytes) -> Result<LinkStream, PeerError> {
-        let opened = timeout_at(self.deadline, link.open_holding(Some(kept))).await;
-        let opened = opened.map_err(|_elapsed| unsent(link, self.timeout, NO_STREAM))?;
-        let mut stream = opened.map_err(|e| unopened(link, &e))?;
+    async fn begin(&self, link: &Link, guard: AnyGuard, head: impl FnOnce() -> Bytes) -> Result<LinkStream, PeerError> {
+        let opened = timeout_at(self.deadline, link.open_with_guard(Some(guard))).await;
+        let opened = opened.map_err(|_elapsed| wait_error(link, self.timeout, NO_STREAM))?;
+        let mut stream = opened.map_err(|e| open_error(link, &e))?;
         let written = timeout_at(self.deadline, stream.send.write_all(&head())).await;
         let late = |_elapsed| PeerError::Timeout { node: link.node().clone(), timeout: self.timeout };
-        written.map_err(late)?.map_err(|e| unwritten(link, &e))?;
+        written.map_err(late)?.map_err(|e| write_error(link, &e))?;
         // Only now: until its head arrives, the stream takes a place of messages and requests on the other side.
         stream.send.set_priority(StreamPriority::Bulk);
         Ok(stream)

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use cluster_types::NodeId;
 use dashmap::DashMap;
 
-use super::permits::{Full, Holder, Limits, Permit};
+use super::permits::{Full, Limits, Permit, PermitOwner};
 use super::slots::{Dial, Slots};
 use crate::pool::lease::Lease;
-use crate::pool::limit_counters::{Limit, Reached};
+use crate::pool::limit_counters::{Limit, LimitCounters};
 use crate::wire::hello::ConnectionLimit;
 
 /// Addresses remembered. Any other address is dialled again, and its node is then found to be linked already.
@@ -29,7 +29,7 @@ struct Entry {
 #[derive(Debug)]
 pub(crate) enum AddressLookup {
     /// The existing link.
-    There(Lease),
+    Linked(Lease),
     /// The outcome of a dial. A permit means that the dial is new, and the caller must run it.
     Dial(Arc<Dial>, Option<Permit>),
 }
@@ -46,21 +46,21 @@ impl Addresses {
         addr: SocketAddr,
         slots: &Slots,
         limits: &Limits,
-        reached: &Reached,
+        limit_counters: &LimitCounters,
     ) -> Result<AddressLookup, Full> {
-        reached.note_many(Limit::Addresses, self.make_room());
+        limit_counters.note_many(Limit::Addresses, self.make_room());
         let mut entry = self.0.entry(addr).or_default();
         if let Some(lease) = entry.node.as_ref().and_then(|node| slots.lease(node)) {
-            return Ok(AddressLookup::There(lease));
+            return Ok(AddressLookup::Linked(lease));
         }
         if let Some(dial) = &entry.dial {
             return Ok(AddressLookup::Dial(Arc::clone(dial), None));
         }
-        let place = limits.reserve(Holder::At(addr))?;
+        let permit = limits.reserve(PermitOwner::At(addr))?;
         let dial = Arc::new(Dial::default());
         entry.limit = None;
         entry.dial = Some(Arc::clone(&dial));
-        Ok(AddressLookup::Dial(dial, Some(place)))
+        Ok(AddressLookup::Dial(dial, Some(permit)))
     }
 
     /// When there are too many addresses, forgets those that are not being dialled. Returns how many it forgot.
@@ -103,12 +103,12 @@ mod tests {
 
     #[test]
     fn addresses_that_are_forgotten_for_want_of_room_are_counted() {
-        let (addresses, slots, reached) = (Addresses::default(), Slots::default(), Reached::default());
+        let (addresses, slots, limit_counters) = (Addresses::default(), Slots::default(), LimitCounters::default());
         let max = crate::pool::table::permits::Max { total: 8, per_peer: 8, per_client: 8, bulk_per_peer: 8 };
         let limits = Limits::new(max);
         let addr = |n: usize| SocketAddr::from(([10, 0, 0, 1], 1_000 + n as u16));
-        let wanted = |n| addresses.lease_or_dial(addr(n), &slots, &limits, &reached);
-        let count = || reached.read(0, Default::default()).addresses;
+        let wanted = |n| addresses.lease_or_dial(addr(n), &slots, &limits, &limit_counters);
+        let count = || limit_counters.read(0, Default::default()).addresses;
         // Two are being dialled: they are not forgotten.
         let dials: Vec<AddressLookup> = (0..2).map(|n| wanted(n).unwrap()).collect();
         (2..ADDRESSES_MAX).for_each(|n| addresses.end_dial(addr(n), Some("a".parse().unwrap())));

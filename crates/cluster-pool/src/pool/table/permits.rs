@@ -27,7 +27,7 @@ impl From<Full> for PoolError {
 
 /// Who a place belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Holder {
+pub(crate) enum PermitOwner {
     /// A member.
     Node(NodeId),
     /// A large transfer, from or to a member.
@@ -48,12 +48,12 @@ pub(crate) struct Max {
 }
 
 impl Max {
-    const fn of(&self, holder: &Holder) -> usize {
-        match holder {
-            Holder::Node(_) => self.per_peer,
-            Holder::Client(_) => self.per_client,
-            Holder::Bulk(_) => self.bulk_per_peer,
-            Holder::At(_) => usize::MAX,
+    const fn of(&self, owner: &PermitOwner) -> usize {
+        match owner {
+            PermitOwner::Node(_) => self.per_peer,
+            PermitOwner::Client(_) => self.per_client,
+            PermitOwner::Bulk(_) => self.bulk_per_peer,
+            PermitOwner::At(_) => usize::MAX,
         }
     }
 }
@@ -61,23 +61,23 @@ impl Max {
 #[derive(Debug, Default)]
 struct Counts {
     total: usize,
-    by_holder: BTreeMap<Holder, usize>,
+    by_owner: BTreeMap<PermitOwner, usize>,
 }
 
 impl Counts {
-    fn of(&self, holder: &Holder) -> usize {
-        self.by_holder.get(holder).copied().unwrap_or(0)
+    fn of(&self, owner: &PermitOwner) -> usize {
+        self.by_owner.get(owner).copied().unwrap_or(0)
     }
 
-    fn add(&mut self, holder: &Holder) {
-        *self.by_holder.entry(holder.clone()).or_insert(0) += 1;
+    fn add(&mut self, owner: &PermitOwner) {
+        *self.by_owner.entry(owner.clone()).or_insert(0) += 1;
     }
 
-    fn take(&mut self, holder: &Holder) {
-        if let Some(count) = self.by_holder.get_mut(holder) {
+    fn take(&mut self, owner: &PermitOwner) {
+        if let Some(count) = self.by_owner.get_mut(owner) {
             *count -= 1;
             if *count == 0 {
-                self.by_holder.remove(holder);
+                self.by_owner.remove(owner);
             }
         }
     }
@@ -104,7 +104,7 @@ pub(crate) struct Limits(Arc<Inner>);
 #[derive(Debug)]
 pub(crate) struct Permit {
     limits: Limits,
-    holder: Holder,
+    owner: PermitOwner,
 }
 
 impl Limits {
@@ -114,18 +114,18 @@ impl Limits {
 
     /// Takes a place for one more connection. The error says which limit is reached: the holder's own is checked first,
     /// then the total.
-    pub(crate) fn reserve(&self, holder: Holder) -> Result<Permit, Full> {
+    pub(crate) fn reserve(&self, owner: PermitOwner) -> Result<Permit, Full> {
         let mut counts = self.0.counts();
-        let (of_holder, max) = (counts.of(&holder), self.0.max.of(&holder));
-        if of_holder >= max {
-            return Err(Full { current: of_holder, max, of_peer: true });
+        let (of_owner, max) = (counts.of(&owner), self.0.max.of(&owner));
+        if of_owner >= max {
+            return Err(Full { current: of_owner, max, of_peer: true });
         }
         if counts.total >= self.0.max.total {
             return Err(Full { current: counts.total, max: self.0.max.total, of_peer: false });
         }
         counts.total += 1;
-        counts.add(&holder);
-        Ok(Permit { limits: self.clone(), holder })
+        counts.add(&owner);
+        Ok(Permit { limits: self.clone(), owner })
     }
 
     /// The number of places taken.
@@ -136,16 +136,16 @@ impl Limits {
 
 impl Permit {
     /// Transfers the place to another holder, if that holder may have one more.
-    pub(crate) fn pass_to(mut self, holder: Holder) -> Result<Self, Full> {
+    pub(crate) fn pass_to(mut self, owner: PermitOwner) -> Result<Self, Full> {
         let mut counts = self.limits.0.counts();
-        let (of_holder, max) = (counts.of(&holder), self.limits.0.max.of(&holder));
-        if of_holder >= max {
-            return Err(Full { current: of_holder, max, of_peer: true });
+        let (of_owner, max) = (counts.of(&owner), self.limits.0.max.of(&owner));
+        if of_owner >= max {
+            return Err(Full { current: of_owner, max, of_peer: true });
         }
-        counts.take(&self.holder);
-        counts.add(&holder);
+        counts.take(&self.owner);
+        counts.add(&owner);
         drop(counts);
-        self.holder = holder;
+        self.owner = owner;
         Ok(self)
     }
 }
@@ -154,7 +154,7 @@ impl Drop for Permit {
     fn drop(&mut self) {
         let mut counts = self.limits.0.counts();
         counts.total -= 1;
-        counts.take(&self.holder);
+        counts.take(&self.owner);
     }
 }
 
@@ -163,8 +163,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn node(i: usize) -> Holder {
-        Holder::Node(format!("n{i}").parse().unwrap())
+    fn node(i: usize) -> PermitOwner {
+        PermitOwner::Node(format!("n{i}").parse().unwrap())
     }
 
     fn limits(total: usize, per_peer: usize) -> Limits {
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn a_slot_reserved_for_an_address_passes_to_the_node_that_answers() {
         let limits = limits(3, 1);
-        let at = Holder::At("127.0.0.1:9".parse().unwrap());
+        let at = PermitOwner::At("127.0.0.1:9".parse().unwrap());
         let first = limits.reserve(at.clone()).unwrap().pass_to(node(1)).unwrap();
         let second = limits.reserve(at.clone()).unwrap();
         assert_eq!(second.pass_to(node(1)).unwrap_err(), Full { current: 1, max: 1, of_peer: true });
@@ -182,7 +182,7 @@ mod tests {
         drop(first);
         assert_eq!(limits.taken(), 0);
         let clients: Vec<_> =
-            (0..3).map(|_| limits.reserve(Holder::Client(Fingerprint::from_bytes([1; 32])))).collect();
+            (0..3).map(|_| limits.reserve(PermitOwner::Client(Fingerprint::from_bytes([1; 32])))).collect();
         assert!(clients.iter().all(Result::is_ok), "a client has a limit of its own");
         assert!(limits.reserve(at).is_err());
     }

@@ -15,9 +15,9 @@ pub(crate) struct Registry(Arc<Mutex<Links>>);
 
 /// Removes its link when dropped.
 #[derive(Debug)]
-pub(crate) struct Entered(Registry, LinkId);
+pub(crate) struct Registration(Registry, LinkId);
 
-impl Drop for Entered {
+impl Drop for Registration {
     fn drop(&mut self) {
         let gone = self.0.links().remove(&self.1);
         // Dropped after the lock is released: it may be the last handle.
@@ -31,9 +31,9 @@ impl Registry {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn enter(&self, link: &Link) -> Entered {
+    pub(crate) fn enter(&self, link: &Link) -> Registration {
         self.links().insert(link.id(), link.clone());
-        Entered(self.clone(), link.id())
+        Registration(self.clone(), link.id())
     }
 
     /// The number of links of a class.

@@ -16,7 +16,7 @@ use dashmap::DashMap;
 use dashmap::mapref::one::RefMut;
 use tokio::sync::Notify;
 
-use super::permits::{Full, Holder, Limits, Permit};
+use super::permits::{Full, Limits, Permit, PermitOwner};
 use crate::link::Link;
 use crate::pool::error::DialError;
 use crate::pool::lease::Lease;
@@ -56,25 +56,25 @@ struct Slot {
     /// The slot's place among the data connections.
     permit: Option<Permit>,
     /// Links on their way, in either direction, for which the place is kept.
-    arriving: usize,
+    reservations: usize,
 }
 
 impl Slot {
     const fn is_empty(&self) -> bool {
-        self.current.is_none() && self.dial.is_none() && self.arriving == 0
+        self.current.is_none() && self.dial.is_none() && self.reservations == 0
     }
 
     /// Returns the place once the slot is empty, in the same step.
-    fn give_back_if_empty(&mut self) {
+    fn release_if_empty(&mut self) {
         if self.is_empty() {
             self.permit = None;
         }
     }
 
     /// Makes sure that the slot has a place.
-    fn take_place(&mut self, node: &NodeId, limits: &Limits) -> Result<(), Full> {
+    fn take_permit(&mut self, node: &NodeId, limits: &Limits) -> Result<(), Full> {
         if self.permit.is_none() {
-            self.permit = Some(limits.reserve(Holder::Node(node.clone()))?);
+            self.permit = Some(limits.reserve(PermitOwner::Node(node.clone()))?);
         }
         Ok(())
     }
@@ -82,11 +82,11 @@ impl Slot {
 
 /// What a caller that wants a link to a peer gets.
 #[derive(Debug)]
-pub(crate) enum Wanted {
+pub(crate) enum SlotLookup {
     /// The existing link.
-    There(Lease),
+    Linked(Lease),
     /// The outcome of a dial. With a place, the dial is new, and the caller must run it.
-    Dial(Arc<Dial>, Option<Arriving>),
+    Dial(Arc<Dial>, Option<SlotReservation>),
     /// There is no place.
     Full(Full),
 }
@@ -94,35 +94,35 @@ pub(crate) enum Wanted {
 /// A link to a peer on its way, in either direction. Keeps the slot's place until dropped, whatever other links come
 /// and go in the slot. If the link is installed by then, the place stays taken.
 #[derive(Debug)]
-pub(crate) struct Arriving {
+pub(crate) struct SlotReservation {
     slots: Arc<DashMap<NodeId, Slot>>,
     node: NodeId,
-    is_there: bool,
+    is_fulfilled: bool,
 }
 
-impl Arriving {
+impl SlotReservation {
     /// Registers a link on its way to a locked slot that has a place.
     fn in_slot(slots: &Arc<DashMap<NodeId, Slot>>, node: &NodeId, slot: &mut Slot) -> Self {
-        slot.arriving += 1;
-        Self { slots: Arc::clone(slots), node: node.clone(), is_there: false }
+        slot.reservations += 1;
+        Self { slots: Arc::clone(slots), node: node.clone(), is_fulfilled: false }
     }
 
     /// The link is in its slot. The slot stays locked, so that this becomes visible together with the link.
-    fn end_in(mut self, slot: &mut Slot) {
-        slot.arriving -= 1;
-        self.is_there = true;
+    fn fulfil(mut self, slot: &mut Slot) {
+        slot.reservations -= 1;
+        self.is_fulfilled = true;
     }
 }
 
-impl Drop for Arriving {
+impl Drop for SlotReservation {
     fn drop(&mut self) {
-        if self.is_there {
+        if self.is_fulfilled {
             return;
         }
         crossing!();
         if let Some(mut slot) = self.slots.get_mut(&self.node) {
-            slot.arriving -= 1;
-            slot.give_back_if_empty();
+            slot.reservations -= 1;
+            slot.release_if_empty();
         }
         drop_empty(&self.slots, &self.node);
     }
@@ -154,7 +154,7 @@ pub(crate) enum Installed {
 pub(crate) struct Slots {
     slots: Arc<DashMap<NodeId, Slot>>,
     /// Wakes tasks that wait for a link.
-    came: Notify,
+    link_installed: Notify,
 }
 
 impl Slots {
@@ -172,35 +172,35 @@ impl Slots {
     /// Waits for a link to a peer.
     pub(crate) async fn wait_for(&self, node: &NodeId) -> Link {
         loop {
-            let mut came = std::pin::pin!(self.came.notified());
-            came.as_mut().enable();
+            let mut link_installed = std::pin::pin!(self.link_installed.notified());
+            link_installed.as_mut().enable();
             if let Some(link) = self.current(node).filter(Link::is_usable) {
                 return link;
             }
-            came.await;
+            link_installed.await;
         }
     }
 
     /// Transfers the place taken for an address to the node that answered, unless its slot already has one.
-    pub(crate) fn settle(&self, node: &NodeId, place: Permit) -> Result<Arriving, Full> {
+    pub(crate) fn adopt(&self, node: &NodeId, permit: Permit) -> Result<SlotReservation, Full> {
         crossing!();
         let mut slot = self.slots.entry(node.clone()).or_default();
         let settled = match &slot.permit {
             Some(_) => Ok(()),
-            None => place.pass_to(Holder::Node(node.clone())).map(|place| slot.permit = Some(place)),
+            None => permit.pass_to(PermitOwner::Node(node.clone())).map(|permit| slot.permit = Some(permit)),
         };
-        self.arrive(node, slot, settled)
+        self.reserve_if_permitted(node, slot, settled)
     }
 
     /// Registers a link on its way if it got a place, and removes the slot if it did not.
-    fn arrive(
+    fn reserve_if_permitted(
         &self,
         node: &NodeId,
         mut slot: RefMut<'_, NodeId, Slot>,
         taken: Result<(), Full>,
-    ) -> Result<Arriving, Full> {
+    ) -> Result<SlotReservation, Full> {
         match taken {
-            Ok(()) => Ok(Arriving::in_slot(&self.slots, node, &mut slot)),
+            Ok(()) => Ok(SlotReservation::in_slot(&self.slots, node, &mut slot)),
             Err(full) => {
                 drop(slot);
                 drop_empty(&self.slots, node);
@@ -222,7 +222,7 @@ impl Slots {
             removed = current && (link.is_dead() || link.is_idle());
             if removed {
                 slot.current = None;
-                slot.give_back_if_empty();
+                slot.release_if_empty();
             }
         }
         drop_empty(&self.slots, link.node());
@@ -239,35 +239,35 @@ impl Slots {
 
     /// The link to a peer, leased; or else the dial in flight; or else a new one. Decided in one step, so concurrent
     /// callers get the same one. (The place is counted while the slot is locked; the counting never locks a slot.)
-    pub(crate) fn lease_or_dial(&self, node: &NodeId, limits: &Limits) -> Wanted {
+    pub(crate) fn lease_or_dial(&self, node: &NodeId, limits: &Limits) -> SlotLookup {
         crossing!();
         let mut slot = self.slots.entry(node.clone()).or_default();
         if let Some(link) = slot.current.as_ref().filter(|link| link.is_usable()) {
-            return Wanted::There(Lease::new(link.clone()));
+            return SlotLookup::Linked(Lease::new(link.clone()));
         }
         if let Some(dial) = &slot.dial {
             reachable!(sites::DIAL_SHARED);
-            return Wanted::Dial(Arc::clone(dial), None);
+            return SlotLookup::Dial(Arc::clone(dial), None);
         }
         // A dead link leaves its place to its successor.
-        if let Err(full) = slot.take_place(node, limits) {
+        if let Err(full) = slot.take_permit(node, limits) {
             drop(slot);
             drop_empty(&self.slots, node);
-            return Wanted::Full(full);
+            return SlotLookup::Full(full);
         }
         let dial = Arc::new(Dial::default());
         slot.dial = Some(Arc::clone(&dial));
         // From the start: an inbound link may answer the dial and end again before the dial has begun.
-        let place = Arriving::in_slot(&self.slots, node, &mut slot);
-        Wanted::Dial(dial, Some(place))
+        let permit = SlotReservation::in_slot(&self.slots, node, &mut slot);
+        SlotLookup::Dial(dial, Some(permit))
     }
 
     /// Keeps a place for an inbound link of a peer.
-    pub(crate) fn expect(&self, node: &NodeId, limits: &Limits) -> Result<Arriving, Full> {
+    pub(crate) fn reserve_inbound(&self, node: &NodeId, limits: &Limits) -> Result<SlotReservation, Full> {
         crossing!();
         let mut slot = self.slots.entry(node.clone()).or_default();
-        let taken = slot.take_place(node, limits);
-        self.arrive(node, slot, taken)
+        let taken = slot.take_permit(node, limits);
+        self.reserve_if_permitted(node, slot, taken)
     }
 
     /// Removes the dial from its slot, so that the next caller begins a new one. `leaks` is a planted bug.
@@ -280,7 +280,7 @@ impl Slots {
             if leaks {
                 std::mem::forget(slot.permit.take());
             }
-            slot.give_back_if_empty();
+            slot.release_if_empty();
         }
         drop_empty(&self.slots, node);
     }
@@ -293,11 +293,11 @@ impl Slots {
 
     /// Offers a new link, for which a place may have been kept. Callers that wait for a dial to that peer get the
     /// winner at once.
-    pub(crate) fn install(&self, own: &NodeId, link: &Link, kept: Option<Arriving>) -> Installed {
+    pub(crate) fn install(&self, own: &NodeId, link: &Link, reservation: Option<SlotReservation>) -> Installed {
         crossing!();
         let mut slot = self.slots.entry(link.node().clone()).or_default();
-        if let Some(arriving) = kept {
-            arriving.end_in(&mut slot);
+        if let Some(reservation) = reservation {
+            reservation.fulfil(&mut slot);
         }
         let installed = match slot.current.take() {
             Some(current) if current.is_usable() && !beats(own, link, &current) => {
@@ -320,7 +320,7 @@ impl Slots {
             dial.resolve(Ok(Lease::new(winner.clone())));
         }
         drop(slot);
-        self.came.notify_waiters();
+        self.link_installed.notify_waiters();
         installed
     }
 
@@ -332,7 +332,7 @@ impl Slots {
             && slot.current.as_ref().is_some_and(|current| whichever || current.id() == link.id())
         {
             slot.current = None;
-            slot.give_back_if_empty();
+            slot.release_if_empty();
             removed = true;
         }
         drop_empty(&self.slots, link.node());
@@ -369,11 +369,13 @@ mod tests {
         let (slots, limits) =
             (Slots::default(), Limits::new(Max { total: 1, per_peer: 1, per_client: 1, bulk_per_peer: 1 }));
         let [b, c]: [NodeId; 2] = ["b", "c"].map(|name| name.parse().unwrap());
-        let Wanted::Dial(dial, Some(place)) = slots.lease_or_dial(&b, &limits) else { panic!("a dial of its own") };
+        let SlotLookup::Dial(dial, Some(permit)) = slots.lease_or_dial(&b, &limits) else {
+            panic!("a dial of its own")
+        };
         // The state that this link leaves behind.
         slots.end_dial(&b, &dial, false);
-        assert!(matches!(slots.lease_or_dial(&c, &limits), Wanted::Full(_)));
-        drop(place);
-        assert!(matches!(slots.lease_or_dial(&c, &limits), Wanted::Dial(_, Some(_))));
+        assert!(matches!(slots.lease_or_dial(&c, &limits), SlotLookup::Full(_)));
+        drop(permit);
+        assert!(matches!(slots.lease_or_dial(&c, &limits), SlotLookup::Dial(_, Some(_))));
     }
 }

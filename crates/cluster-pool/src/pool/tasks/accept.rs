@@ -10,12 +10,12 @@ use cluster_transport::transport::{CloseCode, ConnectionError, Incoming, LinkCla
 
 use super::install::install;
 use crate::link::credit::STREAMS_AT_FIRST;
-use crate::link::{Kept, Link};
+use crate::link::{AnyGuard, Link};
 use crate::pool::limit_counters::Limit;
 use crate::pool::shared::Shared;
 use crate::pool::table::handshake_limits::HandshakeGuard;
-use crate::pool::table::permits::{Holder, Permit};
-use crate::pool::table::slots::Arriving;
+use crate::pool::table::permits::{Permit, PermitOwner};
+use crate::pool::table::slots::SlotReservation;
 use crate::sites;
 use crate::wire::hello::{Admission, ConnectionLimit, Hello, HelloError, LimitReached, Refusal, greet_naming_limit};
 
@@ -45,8 +45,8 @@ fn refuse(shared: &Shared, incoming: Incoming) {
     let from = incoming.remote_addr;
     shared.refused_handshakes.fetch_add(1, Ordering::Relaxed);
     shared
-        .limited_log
-        .say(|held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, held_back, "too many handshakes at once: refused"));
+        .rate_limited_log
+        .log(|held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, held_back, "too many handshakes at once: refused"));
     (incoming.refuse)();
 }
 
@@ -60,8 +60,12 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
         let connected = incoming.handshake.await.map_err(crate::pool::error::DialError::from);
         let connection = connected.inspect_err(|error| shared.note_failure(error)).map_err(|error| error.chain())?;
         let certificate = connection.remote_fingerprint();
-        let gate =
-            Gate { shared: Arc::clone(&shared), certificate, place: Mutex::default(), limit: LimitReached::new() };
+        let gate = PoolAdmission {
+            shared: Arc::clone(&shared),
+            certificate,
+            permit: Mutex::default(),
+            limit: LimitReached::new(),
+        };
         let greeted = greet_naming_limit(&*connection, &shared.hello_to_dialler(), &gate, &gate.limit).await;
         if let Some(limit) = gate.limit.get() {
             let peer = connection.remote_identity().uri();
@@ -78,9 +82,9 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
             connection.set_stream_limit(STREAMS_AT_FIRST);
         }
         connection.set_class(shared.settings_for(class));
-        let place = gate.place.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let for_link = shared.for_a_link(false);
-        Ok::<_, Option<String>>((Link::new(shared.new_link_id(), connection, remote, class, false, for_link), place))
+        let permit = gate.permit.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let for_link = shared.link_options(false);
+        Ok::<_, Option<String>>((Link::new(shared.new_link_id(), connection, remote, class, false, for_link), permit))
     };
     let outcome = tokio::select! {
         biased;
@@ -88,22 +92,22 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
         timed = tokio::time::timeout(timeout, greeted) => timed,
     };
     match outcome {
-        Ok(Ok((link, place))) => {
-            let kept = match place {
-                Some(Place::OfThePeer(arriving)) => Some(arriving),
-                Some(Place::OfItsOwn(permit)) => {
-                    link.hold_place(Kept::new(permit));
+        Ok(Ok((link, admitted))) => {
+            let reservation = match admitted {
+                Some(Admitted::InSlot(reservation)) => Some(reservation),
+                Some(Admitted::WithOwnPermit(permit)) => {
+                    link.hold_permit(AnyGuard::new(permit));
                     None
                 }
                 None => None,
             };
-            install(&shared, link, kept).await;
+            install(&shared, link, reservation).await;
         }
         Ok(Err(None)) => tracing::debug!(target: "cluster_pool::pool::serve", %from, "a peer only checked this node's identity, or dialled another node"),
         Ok(Err(Some(reason))) => shared
-            .limited_log
-            .say(|held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, %reason, held_back, "an incoming connection failed")),
-        Err(_elapsed) => shared.limited_log.say(
+            .rate_limited_log
+            .log(|held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, %reason, held_back, "an incoming connection failed")),
+        Err(_elapsed) => shared.rate_limited_log.log(
             |held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, ?timeout, held_back, "a peer began a handshake and did not finish it"),
         ),
     }
@@ -112,26 +116,26 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
 /// Refuses every peer while draining, and data connections for which there is no place. Otherwise the owner's admission
 /// decides.
 #[derive(Debug)]
-struct Gate {
+struct PoolAdmission {
     shared: Arc<Shared>,
     /// The certificate that the peer presented.
     certificate: Fingerprint,
     /// The place taken by the admitted connection.
-    place: Mutex<Option<Place>>,
+    permit: Mutex<Option<Admitted>>,
     limit: LimitReached,
 }
 
 /// Where an inbound data connection belongs.
 #[derive(Debug)]
-enum Place {
+enum Admitted {
     /// In its peer's slot, which keeps the place.
-    OfThePeer(Arriving),
+    InSlot(SlotReservation),
     /// In no slot: it is private.
-    OfItsOwn(Permit),
+    WithOwnPermit(Permit),
 }
 
 #[async_trait]
-impl Admission for Gate {
+impl Admission for PoolAdmission {
     async fn admit(&self, hello: &Hello, class: LinkClass) -> Result<(), Refusal> {
         if self.shared.shutdown.is_draining() {
             reachable!(sites::REFUSED_DRAINING);
@@ -139,32 +143,34 @@ impl Admission for Gate {
         }
         self.shared.serving.admission.admit(hello, class).await?;
         let (shared, node) = (&self.shared, &hello.node);
-        let place = match class {
+        let permit = match class {
             LinkClass::Control => return Ok(()),
             LinkClass::Data | LinkClass::Private | LinkClass::Bulk if hello.client => {
-                let holder = Holder::Client(self.certificate);
-                shared.with_room(|| shared.limits.reserve(holder.clone())).map(Place::OfItsOwn)
+                let owner = PermitOwner::Client(self.certificate);
+                shared.evicting(|| shared.limits.reserve(owner.clone())).map(Admitted::WithOwnPermit)
             }
-            LinkClass::Data => shared.with_room(|| shared.data.expect(node, &shared.limits)).map(Place::OfThePeer),
+            LinkClass::Data => {
+                shared.evicting(|| shared.data.reserve_inbound(node, &shared.limits)).map(Admitted::InSlot)
+            }
             LinkClass::Private => {
-                shared.with_room(|| shared.limits.reserve(Holder::Node(node.clone()))).map(Place::OfItsOwn)
+                shared.evicting(|| shared.limits.reserve(PermitOwner::Node(node.clone()))).map(Admitted::WithOwnPermit)
             }
             LinkClass::Bulk => {
-                shared.with_room(|| shared.limits.reserve(Holder::Bulk(node.clone()))).map(Place::OfItsOwn)
+                shared.evicting(|| shared.limits.reserve(PermitOwner::Bulk(node.clone()))).map(Admitted::WithOwnPermit)
             }
         };
-        sometimes!(sites::REFUSED_FULL, place.is_err());
-        let place = place.map_err(|full| {
+        sometimes!(sites::REFUSED_FULL, permit.is_err());
+        let permit = permit.map_err(|full| {
             self.limit.get_or_init(|| match class {
                 _ if !full.of_peer => ConnectionLimit::Total,
                 _ if hello.client => ConnectionLimit::PerClient,
                 LinkClass::Bulk => ConnectionLimit::BulkPerPeer,
                 _ => ConnectionLimit::PerPeer,
             });
-            shared.reached.note(Limit::Peers);
+            shared.limit_counters.note(Limit::Peers);
             Refusal::Full
         })?;
-        *self.place.lock().unwrap_or_else(PoisonError::into_inner) = Some(place);
+        *self.permit.lock().unwrap_or_else(PoisonError::into_inner) = Some(permit);
         Ok(())
     }
 }

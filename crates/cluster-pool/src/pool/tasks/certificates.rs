@@ -23,7 +23,7 @@ use crate::pool::shared::Shared;
 use crate::sites;
 
 /// How often the certificates of all links are checked. One check compares two numbers.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long the side that was dialled waits for the dialler to make a new control link: the dialler checks at its own
 /// interval, and its clock may be behind.
@@ -40,17 +40,17 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
             biased;
             () = shared.shutdown.stopped() => return,
             () = shared.trust_changed.notified() => {}
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
         let links = shared.open.all();
         ending.retain(|id| links.iter().any(|link| link.id() == *id));
         for link in links {
-            look_at(&shared, link, &mut ending);
+            check(&shared, link, &mut ending);
         }
     }
 }
 
-fn look_at(shared: &Arc<Shared>, link: Link, ending: &mut BTreeSet<LinkId>) {
+fn check(shared: &Arc<Shared>, link: Link, ending: &mut BTreeSet<LinkId>) {
     let reason = match link.connection().standing() {
         Standing::Good => return,
         Standing::Renewable(_) if link.class() != LinkClass::Control => return,
@@ -70,7 +70,7 @@ fn look_at(shared: &Arc<Shared>, link: Link, ending: &mut BTreeSet<LinkId>) {
 async fn end(shared: Arc<Shared>, link: Link) {
     let in_time = async {
         if link.class() == LinkClass::Control {
-            succeed(&shared, &link).await;
+            replace_control_link(&shared, &link).await;
         }
         retire(Arc::clone(&shared), link.clone(), CloseCode::EXPIRED).await;
         link.closed().await;
@@ -83,7 +83,7 @@ async fn end(shared: Arc<Shared>, link: Link) {
 }
 
 /// Replaces a control link with a new one first, so that every probe finds a link.
-async fn succeed(shared: &Arc<Shared>, link: &Link) {
+async fn replace_control_link(shared: &Arc<Shared>, link: &Link) {
     if !link.is_outbound() {
         let _ended_or_late = tokio::time::timeout(SUCCESSOR_TIMEOUT, link.closed()).await;
         return;

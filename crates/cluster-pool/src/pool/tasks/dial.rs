@@ -14,9 +14,9 @@ use crate::pool::error::DialError;
 use crate::pool::event::{DialTarget, PoolEvent};
 use crate::pool::lease::Lease;
 use crate::pool::shared::Shared;
-use crate::pool::stats::Counted;
+use crate::pool::stats::PeerCounter;
 use crate::pool::table::permits::Permit;
-use crate::pool::table::slots::{Arriving, Dial};
+use crate::pool::table::slots::{Dial, SlotReservation};
 use crate::wire::hello::{Hello, HelloError, greet_noting_limit};
 
 /// Runs in the pool's task tracker, so a caller that goes away does not cancel the dial. A dial that callers wait for
@@ -25,28 +25,28 @@ pub(crate) async fn run(
     shared: Arc<Shared>,
     class: LinkClass,
     target: DialTarget,
-    waiting: Option<(Arc<Dial>, Arriving)>,
+    waiters: Option<(Arc<Dial>, SlotReservation)>,
 ) {
-    let (waiting, kept) = waiting.map(|(dial, kept)| (Waiting(dial), kept)).unzip();
+    let (waiters, reservation) = waiters.map(|(dial, reservation)| (Waiters(dial), reservation)).unzip();
     let outcome = attempt(&shared, class, &target).await.map_err(Arc::new);
     if let (LinkClass::Data, Some(node)) = (class, &target.node) {
-        shared.counters.note(node, Counted::Dialled);
+        shared.counters.note(node, PeerCounter::Dialled);
         if outcome.is_err() {
-            shared.counters.note(node, Counted::Failed);
+            shared.counters.note(node, PeerCounter::Failed);
         }
     }
     let outcome = match outcome {
-        Ok(link) => Ok(install(&shared, link, kept).await),
+        Ok(link) => Ok(install(&shared, link, reservation).await),
         Err(error) => {
             // The place must be free before any caller learns of the failure.
-            drop(kept);
+            drop(reservation);
             Err(error)
         }
     };
-    if let (Some(waiting), Some(node)) = (waiting, &target.node) {
+    if let (Some(waiters), Some(node)) = (waiters, &target.node) {
         let leaks = outcome.is_err() && shared.config.has(Bug::PermitLeak);
-        shared.slots(class).end_dial(node, &waiting.0, leaks);
-        waiting.0.resolve(outcome.map(Lease::new));
+        shared.slots(class).end_dial(node, &waiters.0, leaks);
+        waiters.0.resolve(outcome.map(Lease::new));
     } else {
         // The receiver is gone only during shutdown, when the event no longer matters.
         let _ = shared.events.send(PoolEvent::Dialled { target, outcome }).await;
@@ -54,9 +54,9 @@ pub(crate) async fn run(
 }
 
 /// The callers that wait for a dial. They are informed however the dial ends, even if its runtime shuts down.
-struct Waiting(Arc<Dial>);
+struct Waiters(Arc<Dial>);
 
-impl Drop for Waiting {
+impl Drop for Waiters {
     fn drop(&mut self) {
         // After an outcome this does nothing: the first one stays.
         self.0.resolve(Err(Arc::new(DialError::Closing)));
@@ -64,7 +64,7 @@ impl Drop for Waiting {
 }
 
 /// An unanswered dial gives up its turn after this time: it costs only an occasional packet, so the next one may start.
-const TURN: Duration = Duration::from_secs(1);
+const PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// Connects and exchanges hellos, unless that takes too long or the pool closes. The timeout starts with the dial's
 /// turn, not while it waits for one.
@@ -72,32 +72,32 @@ pub(crate) async fn attempt(shared: &Shared, class: LinkClass, target: &DialTarg
     tokio::select! {
         biased;
         () = shared.shutdown.stopped() => Err(DialError::Closing),
-        dialled = in_turn(shared, class, target) => dialled.inspect_err(|error| shared.note_failure(error)),
+        dialled = attempt_with_permit(shared, class, target) => dialled.inspect_err(|error| shared.note_failure(error)),
     }
 }
 
-async fn in_turn(shared: &Shared, class: LinkClass, target: &DialTarget) -> Result<Link, DialError> {
-    let turn = shared.dials.acquire().await.map_err(|_closed| DialError::Closing)?;
+async fn attempt_with_permit(shared: &Shared, class: LinkClass, target: &DialTarget) -> Result<Link, DialError> {
+    let dial_permit = shared.dials.acquire().await.map_err(|_closed| DialError::Closing)?;
     let timeout = shared.config.dial_timeout;
     let mut established = pin!(tokio::time::timeout(timeout, establish(shared, class, target)));
     tokio::select! {
         biased;
-        timed = &mut established => return timed.unwrap_or_else(|_elapsed| Err(too_late(shared, target, None))),
-        () = tokio::time::sleep(TURN) => drop(turn),
+        timed = &mut established => return timed.unwrap_or_else(|_elapsed| Err(timed_out(shared, target, None))),
+        () = tokio::time::sleep(PERMIT_HOLD_MAX) => drop(dial_permit),
     }
     // A user who joins a cluster must learn what is wrong. A known member has been reached before.
     let mut silence = None;
     if class == LinkClass::Control && target.node.is_none() {
         tokio::select! {
             biased;
-            timed = &mut established => return timed.unwrap_or_else(|_elapsed| Err(too_late(shared, target, None))),
+            timed = &mut established => return timed.unwrap_or_else(|_elapsed| Err(timed_out(shared, target, None))),
             found = shared.transport.why_silent(target.addr) => silence = found,
         }
     }
-    established.await.unwrap_or_else(|_elapsed| Err(too_late(shared, target, silence)))
+    established.await.unwrap_or_else(|_elapsed| Err(timed_out(shared, target, silence)))
 }
 
-fn too_late(shared: &Shared, target: &DialTarget, silence: Option<Silence>) -> DialError {
+fn timed_out(shared: &Shared, target: &DialTarget, silence: Option<Silence>) -> DialError {
     cluster_sites::reachable!(crate::sites::DIAL_TIMED_OUT);
     DialError::Timeout { addr: target.addr, timeout: shared.config.dial_timeout, silence }
 }
@@ -133,29 +133,29 @@ async fn greet(
     if let Some(limit) = limit {
         shared.addresses.note_limit(target.addr, limit);
     }
-    Ok(Link::new(id, connection, greeted?, class, true, shared.for_a_link(true)))
+    Ok(Link::new(id, connection, greeted?, class, true, shared.link_options(true)))
 }
 
 /// Like [`run`], when it is not yet known which node will answer.
-pub(crate) async fn run_at(shared: Arc<Shared>, addr: SocketAddr, dial: Arc<Dial>, place: Permit) {
-    let waiting = Waiting(dial);
+pub(crate) async fn run_at(shared: Arc<Shared>, addr: SocketAddr, dial: Arc<Dial>, permit: Permit) {
+    let waiters = Waiters(dial);
     let outcome = match attempt(&shared, LinkClass::Data, &DialTarget { addr, node: None }).await {
-        Ok(link) => settle(&shared, link, place).await,
+        Ok(link) => adopt(&shared, link, permit).await,
         Err(error) => {
             shared.counters.note_failed_addr();
             Err(error)
         }
     };
     shared.addresses.end_dial(addr, outcome.as_ref().ok().map(|lease| lease.node().clone()));
-    waiting.0.resolve(outcome.map_err(Arc::new));
+    waiters.0.resolve(outcome.map_err(Arc::new));
 }
 
 /// Assigns the place to the node that answered, and installs the link in its slot.
-async fn settle(shared: &Arc<Shared>, link: Link, place: Permit) -> Result<Lease, DialError> {
+async fn adopt(shared: &Arc<Shared>, link: Link, permit: Permit) -> Result<Lease, DialError> {
     let node = link.node().clone();
-    shared.counters.note(&node, Counted::Dialled);
-    match shared.data.settle(&node, place) {
-        Ok(arriving) => Ok(Lease::new(install(shared, link, Some(arriving)).await)),
+    shared.counters.note(&node, PeerCounter::Dialled);
+    match shared.data.adopt(&node, permit) {
+        Ok(reservation) => Ok(Lease::new(install(shared, link, Some(reservation)).await)),
         Err(full) => {
             link.close(CloseCode::OVERLOADED);
             Err(DialError::Full { current: full.current, max: full.max })

@@ -8,9 +8,9 @@ use tokio::time::Instant;
 use crate::link::Link;
 
 /// The announcement is repeated after two round trips, but not sooner than this: datagrams can be lost.
-const AGAIN_MIN: Duration = Duration::from_millis(10);
+const RESEND_MIN: Duration = Duration::from_millis(10);
 /// The longest interval between repetitions, for links that stay in use for long.
-const AGAIN_MAX: Duration = Duration::from_secs(1);
+const RESEND_MAX: Duration = Duration::from_secs(1);
 /// If the peer says nothing about the end for this long, the link is closed without its agreement. Twice the longest
 /// tolerated pause.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -18,11 +18,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Returns when the link has ended. For most of a link's life this only waits for it to wind down.
 pub(crate) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
     link.winding_down().await;
-    let mut again = AGAIN_MIN.max(2 * link.rtt());
+    let mut resend_after = RESEND_MIN.max(2 * link.rtt());
     let (mut heard_at, mut last_sent) = (Instant::now(), None);
     loop {
         link.release_ended();
-        if link.close_if_settled() {
+        if link.close_if_drained() {
             return ended(link);
         }
         if heard_at.elapsed() >= SILENCE_MAX && link.active_streams() == 0 {
@@ -31,7 +31,7 @@ pub(crate) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
             return ended(link);
         }
         // Sent when it has changed, and again after the interval. Answering every answer would never end.
-        let own = link.part();
+        let own = link.drain_report();
         if last_sent != Some(own)
             && let Err(error) = link.send_datagram(own.encode(kind))
         {
@@ -40,11 +40,11 @@ pub(crate) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
         last_sent = Some(own);
         tokio::select! {
             biased;
-            () = link.drain_heard() => heard_at = Instant::now(),
+            () = link.drain_report_received() => heard_at = Instant::now(),
             // What this side says changes when its last stream ends.
             () = link.wait_idle(), if link.active_streams() > 0 => {}
-            () = tokio::time::sleep(again) => {
-                again = (again * 2).min(AGAIN_MAX);
+            () = tokio::time::sleep(resend_after) => {
+                resend_after = (resend_after * 2).min(RESEND_MAX);
                 last_sent = None;
             }
         }

@@ -20,7 +20,7 @@ use crate::link::Link;
 use crate::link::drain::StreamCounts;
 
 /// How often a question is sent.
-const EVERY: Duration = Duration::from_secs(1);
+const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// A path without an answer for this long is replaced. With one second before the first question and one until the
 /// check: 9 s.
 const TIMEOUT: Duration = Duration::from_secs(7);
@@ -28,13 +28,13 @@ const TIMEOUT: Duration = Duration::from_secs(7);
 const OWN_GAP: Duration = Duration::from_secs(2);
 /// Received within the timeout, this many bytes prove that the peer is alive: retransmissions of lost packets amount to
 /// less.
-const BUSY: u64 = 64 * 1024;
+const BUSY_BYTES: u64 = 64 * 1024;
 
 /// The length of a long question. It fits the shortest packets that QUIC allows a path.
 const PADDED_LEN: usize = 1_100;
 
-const QUESTION: u8 = 1;
-const ANSWER: u8 = 2;
+const PING: u8 = 1;
+const PONG: u8 = 2;
 /// A message about the end of the link.
 pub(crate) const DRAIN: u8 = 3;
 
@@ -44,7 +44,7 @@ pub(crate) struct Heartbeat {
     /// The highest number answered.
     answered: AtomicU64,
     /// The number and time of the last question.
-    asked: Mutex<Option<(u64, Instant)>>,
+    last_ping: Mutex<Option<(u64, Instant)>>,
     is_padding: AtomicBool,
 }
 
@@ -72,26 +72,26 @@ fn datagram(link: &Link, kind: u8, number: u64) -> Bytes {
 }
 
 impl Heartbeat {
-    fn asked(&self) -> MutexGuard<'_, Option<(u64, Instant)>> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_ping(&self) -> MutexGuard<'_, Option<(u64, Instant)>> {
+        self.last_ping.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a question, and returns its number.
-    fn ask(&self, link: &Link) -> Result<u64, ConnectionError> {
-        let number = self.asked().map_or(1, |(last, _)| last + 1);
-        *self.asked() = Some((number, Instant::now()));
-        let mut question = datagram(link, QUESTION, number);
+    fn ping(&self, link: &Link) -> Result<u64, ConnectionError> {
+        let number = self.last_ping().map_or(1, |(last, _)| last + 1);
+        *self.last_ping() = Some((number, Instant::now()));
+        let mut ping = datagram(link, PING, number);
         if self.is_padding.load(Ordering::Relaxed) && link.counts_bytes() {
-            question = question.into_iter().chain(std::iter::repeat(0)).take(PADDED_LEN).collect();
+            ping = ping.into_iter().chain(std::iter::repeat(0)).take(PADDED_LEN).collect();
         }
-        link.send_datagram(question).map(|()| number)
+        link.send_datagram(ping).map(|()| number)
     }
 
     /// Asks out of turn when the link's clock is in doubt. Returns if the link has ended.
     pub(crate) async fn check_clock(&self, link: &Link) -> ConnectionError {
         loop {
             link.clock().doubted.notified().await;
-            if let Err(error) = self.ask(link) {
+            if let Err(error) = self.ping(link) {
                 return error;
             }
             tokio::time::sleep(link.stall_timeout()).await;
@@ -108,17 +108,17 @@ impl Heartbeat {
             return;
         };
         let number = u64::from_le_bytes(*number);
-        if let (QUESTION | ANSWER, Some(stamp)) = (kind, bytes[9..].first_chunk()) {
+        if let (PING | PONG, Some(stamp)) = (kind, bytes[9..].first_chunk()) {
             let stamp = u64::from_le_bytes(*stamp);
             link.clock().due(stamp, Instant::now());
-            if let Some((_, asked_at)) = self.asked().filter(|(last, _)| kind == ANSWER && *last == number) {
-                link.clock().note_answer(stamp, asked_at);
+            if let Some((_, sent_at)) = self.last_ping().filter(|(last, _)| kind == PONG && *last == number) {
+                link.clock().note_answer(stamp, sent_at);
             }
         }
         match kind {
             // A link that has ended needs no answer.
-            QUESTION => drop(link.send_datagram(datagram(link, ANSWER, number))),
-            ANSWER => drop(self.answered.fetch_max(number, Ordering::AcqRel)),
+            PING => drop(link.send_datagram(datagram(link, PONG, number))),
+            PONG => drop(self.answered.fetch_max(number, Ordering::AcqRel)),
             _ => {}
         }
     }
@@ -127,14 +127,14 @@ impl Heartbeat {
     pub(crate) async fn watch(&self, link: &Link) -> ConnectionError {
         // The first unanswered question: its number, when it was sent, and the bytes received by then.
         let mut unanswered: Option<(u64, Instant, u64)> = None;
-        let mut looked_at = Instant::now();
+        let mut checked_at = Instant::now();
         let mut losses = Losses::default();
         loop {
             // More often while an answer is missing: questions and answers can be lost.
-            let pause = if unanswered.is_some() { EVERY / 2 } else { EVERY };
+            let pause = if unanswered.is_some() { PING_INTERVAL / 2 } else { PING_INTERVAL };
             tokio::time::sleep(pause).await;
-            let late = looked_at.elapsed() >= pause + OWN_GAP;
-            looked_at = Instant::now();
+            let late = checked_at.elapsed() >= pause + OWN_GAP;
+            checked_at = Instant::now();
             let answered = self.answered.load(Ordering::Acquire);
             if late || unanswered.is_some_and(|(first, ..)| answered >= first) {
                 unanswered = None;
@@ -143,25 +143,25 @@ impl Heartbeat {
             if link.is_idle() && unanswered.is_none() {
                 continue;
             }
-            if let Some((_, asked_at, received)) = &mut unanswered
-                && asked_at.elapsed() >= TIMEOUT
+            if let Some((_, sent_at, received)) = &mut unanswered
+                && sent_at.elapsed() >= TIMEOUT
             {
                 let now = link.bytes().1;
-                if now.saturating_sub(*received) < BUSY {
+                if now.saturating_sub(*received) < BUSY_BYTES {
                     cluster_sites::reachable!(crate::sites::SILENT_LINK);
                     link.close(CloseCode::SILENT);
                     return ConnectionError::TimedOut;
                 }
-                (*asked_at, *received) = (Instant::now(), now);
+                (*sent_at, *received) = (Instant::now(), now);
             }
             // Until a long question is answered, a short one would prove nothing.
             let awaits_long = unanswered.is_some() && self.is_padding.load(Ordering::Relaxed);
             self.is_padding.store(losses.are_heavy(link) || awaits_long, Ordering::Relaxed);
-            let number = match self.ask(link) {
+            let number = match self.ping(link) {
                 Ok(number) => number,
                 Err(error) => return error,
             };
-            unanswered.get_or_insert((number, looked_at, link.bytes().1));
+            unanswered.get_or_insert((number, checked_at, link.bytes().1));
         }
     }
 }

@@ -10,16 +10,16 @@ use crate::link::Link;
 use crate::planted::Bug;
 use crate::pool::event::PoolEvent;
 use crate::pool::shared::Shared;
-use crate::pool::table::slots::{Arriving, Installed};
+use crate::pool::table::slots::{Installed, SlotReservation};
 
 /// How long each check waits for a sign of life, and how many checks are made while this side sends nothing either.
 const SIGN_OF_LIFE: Duration = Duration::from_millis(1_500);
-const LOOKS: usize = 3;
+const CHECKS: usize = 3;
 
 /// Closes a link on which nothing comes back. A process that restarts with its clock set back seems older than its
 /// former life, whose links stay until they time out.
 async fn end_if_silent(shared: Arc<Shared>, link: Link) {
-    for _ in 0..LOOKS {
+    for _ in 0..CHECKS {
         let (sent, received) = link.bytes();
         tokio::select! {
             biased;
@@ -38,7 +38,7 @@ async fn end_if_silent(shared: Arc<Shared>, link: Link) {
 }
 
 /// Puts a link into its slot, where a place may have been kept for it, and starts its task. Returns the link to use.
-pub(crate) async fn install(shared: &Arc<Shared>, link: Link, kept: Option<Arriving>) -> Link {
+pub(crate) async fn install(shared: &Arc<Shared>, link: Link, reservation: Option<SlotReservation>) -> Link {
     let own = shared.hello().node;
     // A node that shuts down dials for the calls of its last handlers, and accepts nothing in return.
     let is_one_way = link.class() == LinkClass::Data && link.remote().draining && !link.is_outbound();
@@ -47,7 +47,7 @@ pub(crate) async fn install(shared: &Arc<Shared>, link: Link, kept: Option<Arriv
         link_task::spawn(shared, &link);
         return link;
     }
-    match shared.slots(link.class()).install(&own, &link, kept) {
+    match shared.slots(link.class()).install(&own, &link, reservation) {
         Installed::Current { replaced } => {
             if let Some(loser) = replaced {
                 shared.spawn(retire(Arc::clone(shared), loser.clone(), code_of_loser(&link, &loser)));

@@ -54,7 +54,7 @@ impl Drop for Running {
 async fn run_link(running: Running) {
     let (shared, link) = (Arc::clone(&running.shared), running.link.clone());
     let _open = shared.open.enter(&link);
-    let pulse = Heartbeat::default();
+    let heartbeat = Heartbeat::default();
     // Each of these futures lives as long as the link: none is created per message.
     let ended = tokio::select! {
         biased;
@@ -66,11 +66,11 @@ async fn run_link(running: Running) {
         }
         error = link.connection().closed() => error,
         never = watch_revocations(&shared, &link) => match never {},
-        never = run_requests(&shared, &link) => match never {},
+        never = run_request_lane(&shared, &link) => match never {},
         never = watch_unread(&shared, &link) => match never {},
-        error = read_datagrams(&shared, &link, &pulse) => error,
-        error = pulse.watch(&link), if link.class() != LinkClass::Control => error,
-        error = pulse.check_clock(&link) => error,
+        error = read_datagrams(&shared, &link, &heartbeat) => error,
+        error = heartbeat.watch(&link), if link.class() != LinkClass::Control => error,
+        error = heartbeat.check_clock(&link) => error,
         error = drain::run_drain(&link, heartbeat::DRAIN), if link.class() != LinkClass::Control => error,
         error = accept_streams(&shared, &link) => error,
     };
@@ -101,11 +101,11 @@ async fn run_link(running: Running) {
     }
 }
 
-async fn read_datagrams(shared: &Shared, link: &Link, pulse: &Heartbeat) -> ConnectionError {
+async fn read_datagrams(shared: &Shared, link: &Link, heartbeat: &Heartbeat) -> ConnectionError {
     loop {
         match link.connection().read_datagram().await {
             Ok(bytes) if link.class() == LinkClass::Control => note_datagram(shared, link, bytes),
-            Ok(bytes) => pulse.handle(link, &bytes),
+            Ok(bytes) => heartbeat.handle(link, &bytes),
             Err(error) => return error,
         }
     }
@@ -130,7 +130,7 @@ async fn watch_unread(shared: &Shared, link: &Link) -> std::convert::Infallible 
     let mut has_warned = false;
     loop {
         let stopped = link.sweep_unread().await;
-        shared.reached.note_many(Limit::UnreadStreams, stopped);
+        shared.limit_counters.note_many(Limit::UnreadStreams, stopped);
         if stopped > 0 && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(target: "cluster_pool::pool::serve", peer = %link.node(), stopped, "the unread streams of a link hold too much memory, so the oldest are stopped: read or drop each stream");
         }
@@ -138,11 +138,11 @@ async fn watch_unread(shared: &Shared, link: &Link) -> std::convert::Infallible 
 }
 
 /// Runs the lane for small requests, once there are any.
-async fn run_requests(shared: &Arc<Shared>, link: &Link) -> std::convert::Infallible {
-    link.requests_wanted().await;
+async fn run_request_lane(shared: &Arc<Shared>, link: &Link) -> std::convert::Infallible {
+    link.request_lane_wanted().await;
     let link = link.clone();
     // In its own task: it waits for other events than the link's task does, and need not be polled for each of those.
-    shared.spawn_for(link.class(), async move { link.run_requests().await });
+    shared.spawn_for(link.class(), async move { link.run_request_lane().await });
     std::future::pending().await
 }
 

@@ -46,7 +46,7 @@ pub(crate) async fn report_refused(shared: Arc<Shared>) {
         };
         // This is a hint: if the owner's queue is full, it is dropped.
         if shared.events.try_send(PoolEvent::SendRefused { addr }).is_err() {
-            shared.reached.note(Limit::UnreachableHints);
+            shared.limit_counters.note(Limit::UnreachableHints);
         }
         tokio::select! {
             biased;

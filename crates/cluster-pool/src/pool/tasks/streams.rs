@@ -100,7 +100,7 @@ async fn serve_request(shared: &Shared, link: &Link, mut stream: LinkStream) {
     let (answer, answered) = oneshot::channel();
     let request = InboundRequest { link: link.clone(), frame, answer };
     if shared.events.try_send(PoolEvent::Request(request)).is_err() {
-        shared.reached.note(Limit::ControlRequests);
+        shared.limit_counters.note(Limit::ControlRequests);
         return stream.end(CloseCode::OVERLOADED);
     }
     match tokio::time::timeout(ANSWER_TIMEOUT, answered).await {

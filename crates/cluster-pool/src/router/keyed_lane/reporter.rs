@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::flow::key_order::KeyOrder;
-use crate::handler::delivery_log::{Handling, Settling, is_long_detail};
+use crate::handler::delivery_log::{DeliveryLog, Handling, is_long_detail};
 use crate::link::Link;
 use crate::message::{Channel, Detail};
 use crate::router::message_lane::ACK_BATCH_MAX;
@@ -21,20 +21,20 @@ use crate::wire;
 /// Reports the outcomes and replies of one lane.
 #[derive(Debug)]
 pub(super) struct Reporter<'a> {
-    settling: &'a Settling,
+    deliveries: &'a DeliveryLog,
     generation: u64,
     /// By channel, and whether the replies are long.
-    lines: KeyOrder<(Channel, bool)>,
+    queues: KeyOrder<(Channel, bool)>,
     writing: Gauge,
     ended: CancellationToken,
 }
 
 impl<'a> Reporter<'a> {
-    pub(super) fn begin(settling: &'a Settling) -> Self {
+    pub(super) fn begin(deliveries: &'a DeliveryLog) -> Self {
         Self {
-            settling,
-            generation: settling.begin_lane(),
-            lines: KeyOrder::default(),
+            deliveries,
+            generation: deliveries.begin_lane(),
+            queues: KeyOrder::default(),
             writing: Gauge::default(),
             ended: CancellationToken::new(),
         }
@@ -52,8 +52,8 @@ impl<'a> Reporter<'a> {
                     sent_go_away = true;
                     wire::go_away()
                 }
-                is_latest = self.settling.some(self.generation) => match is_latest {
-                    true => self.settling.report(ACK_BATCH_MAX).1,
+                is_latest = self.deliveries.has_outcomes(self.generation) => match is_latest {
+                    true => self.deliveries.report(ACK_BATCH_MAX).1,
                     false => return Ok(()),
                 },
             };
@@ -71,10 +71,10 @@ impl<'a> Reporter<'a> {
     /// A reply that waits for four fifths of its time is dropped: behind a line that long, all would come too late.
     pub(super) async fn reply(&self, handling: Handling<'_>, channel: Channel, deadline: Instant, detail: Detail) {
         let Some((code, reply)) = detail.as_deref() else { return handling.ended(None) };
-        let position = self.lines.enter((channel, is_long_detail(reply)));
+        let position = self.queues.enter((channel, is_long_detail(reply)));
         let explain = async {
             position.first().await;
-            self.settling.explain_when_next(handling.number(), *code, reply).await;
+            self.deliveries.explain_when_next(handling.number(), *code, reply).await;
         };
         let stale_at = deadline - deadline.saturating_duration_since(Instant::now()) / 5;
         match self.ended.run_until_cancelled(timeout_at(stale_at, explain)).await {
