@@ -1,12 +1,14 @@
 //! Streaming calls: each side sends any number of typed items, for a subscription, an upload or a conversation.
 //!
-//! Each call has a stream of its own, so a slow reader delays only its own call. The handler (`asked` below) reports
+//! Each call has a stream of its own, so a slow reader delays only its own call. The handler reports
 //! the outcome after its last item.
 //!
 //! ```text
 //! caller:  stream (channel, headers, deadline) | item | item | ... | end of the stream
-//! asked:                                         item | item | ... | outcome: code, words
+//! handler:                                       item | item | ... | outcome: code, words
 //! ```
+//!
+//! `unary` has a peer's typed calls with one request or message, and `error` the error of both kinds.
 
 mod error;
 mod unary;

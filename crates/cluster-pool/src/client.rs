@@ -1,10 +1,26 @@
-//! A client's connections to the nodes of a cluster: a list of hosts, with one shared connection to each, chosen by
-//! load and health.
+//! A client's connections to the nodes of a cluster: client-side load balancing over a list of hosts, with one shared
+//! connection to each, outlier detection and retries.
 //!
 //! A client is not a member. It knows hosts by name or address, and learns from their certificates which nodes answer
 //! there. A host that fails is avoided for a while. It is tried again after that, or when no other host is left.
 //!
-//! The pure `table` decides, with the `health` of each host. The `driver` runs its dials and look-ups, and `attempts` retries a call.
+//! # Terms
+//!
+//! - A *host* is one address. It comes from a configured name, or from a list of members that the client *follows*.
+//! - A *call* is what the application asks for, and consists of one or more *attempts*.
+//! - An *avoided* host gets calls only if no other can. Afterwards it is *on trial*, with one call at a time, until one
+//!   succeeds.
+//! - A *link* is a connection in the client's pool, and a *life* is one run of a node's process.
+//!
+//! # Files
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `table`, `health` | makes all decisions, without I/O |
+//! | `driver` | runs the table's dials and look-ups |
+//! | `connection` | makes calls on the chosen host, and reports their outcomes to the table |
+//! | `attempts`, `retry`, `retry_budget` | retries a call |
+//! | `config`, `error`, `report` | has the types of the interface |
 
 mod attempts;
 mod config;
@@ -71,6 +87,7 @@ struct Inner {
     seed: Seed,
     /// Locked to count.
     account: Mutex<RetryAccount>,
+    /// Set by the first call of `follow_hosts`.
     is_following: AtomicBool,
     /// Set if the credentials come from a source.
     renewal: OnceLock<Renewal>,
@@ -320,7 +337,7 @@ impl Inner {
         self.account.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// That of a call which begins now.
+    /// The deadline of a call that begins now.
     fn deadline(&self) -> Option<Instant> {
         self.config.deadline.map(|deadline| after(Instant::now(), deadline))
     }

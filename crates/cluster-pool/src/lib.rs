@@ -8,6 +8,30 @@
 //!   [`Channel`] its types.
 //! - [`ConnectionManager`] connects a client that is not a member.
 //!
+//! # A map of the source
+//!
+//! Each module is a layer, and uses only those in the rows below it. It begins with what it does and what its terms
+//! mean.
+//!
+//! | module | what it does | technique |
+//! |---|---|---|
+//! | [`typed`], [`calls`], [`service`] | gives bodies types, and adapts peers and handlers to tower | serde, streaming RPC |
+//! | [`client`], [`resolver`] | spreads the calls of a non-member over hosts | load balancing, outlier detection, retry budget |
+//! | [`peer`] | sends to one node, across reconnects | send queue, retransmission, circuit breaker |
+//! | [`router`] | reads inbound streams, and answers them | dispatch by channel |
+//! | `handler` | runs the application's code, and records its outcomes | task-local context, deduplication |
+//! | [`pool`] | dials, accepts, shares and closes links | connection pool, single flight, heartbeats |
+//! | [`link`] | counts and limits the streams of one connection | multiplexing, graceful drain |
+//! | `wire` | encodes frames and the hello | length-prefixed framing |
+//! | `flow` | bounds memory and waits | semaphores, load shedding |
+//! | `message` | defines what is sent, and its outcomes | plain data |
+//! | `sync` | has small tools for tasks | |
+//!
+//! To follow one request, start at `peer/requests/call.rs`. It goes through `peer/requests/exchange.rs` and
+//! `link/request_lane.rs`, and arrives in `router/request_lane.rs` and `router/requests.rs`. For a message, start at
+//! `peer/send.rs`, then read `peer/driver/session.rs` and `router/message_lane.rs`. For a connection, start at
+//! `pool/checkout.rs`.
+//!
 #![doc = include_str!("../README.md")]
 
 pub mod calls;

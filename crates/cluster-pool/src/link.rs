@@ -1,4 +1,35 @@
-//! A link: a connection on which both sides have exchanged hellos. Cheap to clone; never held in a map across an await.
+//! A link: a connection on which both sides have exchanged hellos. [`Link`] is a handle that is cheap to clone.
+//!
+//! The transport provides streams and datagrams. A link adds the bookkeeping that the pool needs: which streams are
+//! open, how many of each kind may be, and when it can be closed without losing data. It runs no task itself; the pool
+//! drives it.
+//!
+//! # Terms
+//!
+//! - A link's *class* is *control* (membership), *data* (shared by all callers), *private* (one caller) or *bulk* (one
+//!   large transfer).
+//! - A link is *idle* without open streams and without *leases*, which callers hold while they use it. A *permit* is
+//!   its part of the pool's limit on connections.
+//! - A link that *winds down* opens no new streams. It is then *drained*: closed once both sides agree that nothing is
+//!   in flight. It is *dead* once it is known to have ended.
+//! - A stream has a sending and a receiving *half*. A half is *finished* when it ends normally, and *reset* or
+//!   *stopped* when its writer or reader aborts it.
+//! - The *request lane* is one stream that carries many small requests.
+//! - A *stripe* is one of the streams over which a large transfer is spread.
+//!
+//! # Files
+//!
+//! Each file adds its methods to [`Link`], and most keep their state in one field of it.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `open`, `stream` | opens and accepts streams, and counts them while they exist |
+//! | `credit` | limits streams and bytes in flight |
+//! | `request_lane` | multiplexes small requests |
+//! | `stripes`, `stripe_assembler` | spreads a large transfer over streams, and collects them |
+//! | `clock` | estimates how long a request was delayed |
+//! | `unread` | bounds the memory of streams that nobody reads |
+//! | `drain`, `ended_streams`, `unacknowledged` | ends the link without losing data |
 
 mod clock;
 pub(crate) mod credit;
@@ -60,6 +91,7 @@ struct Inner {
     dead: AtomicBool,
     /// Streams open in either direction.
     active: AtomicUsize,
+    /// Notified when the last open stream closes.
     idle: Notify,
     /// Number of leases.
     leases: AtomicUsize,
@@ -67,8 +99,8 @@ struct Inner {
     last_used: Mutex<Instant>,
     /// How often callers got this link because it was already there, since the counter was last taken.
     reuses: AtomicU64,
-    /// The pool place of a link that has its own, released as soon as the link ends. For the other links, the peer's
-    /// slot holds the place.
+    /// The permit of a link that has its own, released as soon as the link ends. For the other links, the peer's
+    /// slot holds the permit.
     permit: Mutex<Option<AnyGuard>>,
     /// Cancelled when the link accepts nothing new any more.
     winding_down: CancellationToken,
@@ -80,6 +112,7 @@ struct Inner {
     credit: Credit,
     clock: LinkClock,
     unread: Unread,
+    /// The sending halves that the application holds.
     writers: Writers,
     unacknowledged: Unacknowledged,
     /// Planted bugs.
@@ -212,7 +245,7 @@ impl Link {
         self.0.remote.unpacks & COUNTS_BYTES != 0 && !self.0.remote.client && !self.0.credit.is_client
     }
 
-    /// Whether that bug is planted.
+    /// Whether the bug `Loss::WritesStopHandlers` is planted.
     pub(crate) fn writes_stop_handlers(&self) -> bool {
         self.0.writes_stop_handlers
     }
@@ -236,7 +269,7 @@ impl Link {
         other.0.since.saturating_duration_since(self.0.since) >= span
     }
 
-    /// Whether closing the link frees a place in the pool. A client's link may hold a place of its own; a member's is
+    /// Whether closing the link frees a permit in the pool. A client's link may hold a permit of its own; a member's is
     /// held by the peer's slot.
     pub(crate) fn holds_permit(&self) -> bool {
         !self.0.remote.client || self.0.permit.lock().unwrap_or_else(PoisonError::into_inner).is_some()
@@ -329,6 +362,7 @@ impl Link {
         *self.0.last_used.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
+    /// Marks the link as dead, and releases what would otherwise wait for it.
     fn end(&self) {
         self.0.dead.store(true, Ordering::Release);
         self.release_permit();
@@ -336,12 +370,12 @@ impl Link {
         self.abandon_transfer(CloseCode::CANCELLED);
     }
 
-    /// Releases the link's place in the pool, though the link has not ended.
+    /// Releases the link's permit in the pool, though the link has not ended.
     pub(crate) fn release_permit(&self) {
         drop(self.0.permit.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 
-    /// Stores the link's own place in the pool.
+    /// Stores the link's own permit in the pool.
     pub(crate) fn hold_permit(&self, permit: AnyGuard) {
         *self.0.permit.lock().unwrap_or_else(PoisonError::into_inner) = Some(permit);
     }

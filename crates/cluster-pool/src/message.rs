@@ -1,8 +1,16 @@
-//! What peers send each other on links that carry user data, and what receivers know about it: messages and their
-//! outcomes, frames and inboxes.
+//! What applications send and receive, and what they learn about its delivery. This is plain data: nothing here knows
+//! of links, and the frames that carry it are in `wire`.
 //!
-//! This module knows nothing of links. Both the sending side ([`crate::peer`]) and the answering side
-//! ([`crate::router`]) are built on it.
+//! # Terms
+//!
+//! - A *message* is one-way. Its sender gets a *ticket*, a future of its *outcome*: delivered, not sent, or maybe
+//!   delivered. The *detail* of an outcome is the receiver's reason, or its reply.
+//! - A *request* has a reply and a deadline.
+//! - A *channel* is the number that selects the receiver's handler, like a method in RPC.
+//! - A *lane* is a stream that many messages share, in order. There is one for each priority, and the *keyed lane* for
+//!   all *items* (messages and requests) that have an order key.
+//! - A *life* is one run of a node's process.
+//! - A *packed* body begins with a byte that names its compression.
 
 pub(crate) mod compression;
 pub mod encoding;

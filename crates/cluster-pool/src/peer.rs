@@ -12,6 +12,34 @@
 //! stay in order, and a slow receiver delays only that priority. When a link ends, the messages in flight are sent
 //! again first on the next one, and the receiver recognises duplicates: a message is handled once for as long as both
 //! processes live. If the receiving process has ended, its outcome is *maybe delivered*.
+//!
+//! Requests and streams bypass the queue, and run in their callers' tasks. Only a request with an order key is queued,
+//! like a message.
+//!
+//! # Terms
+//!
+//! - A *link* is an authenticated connection, which the pool lends as a *lease*. A *life* is one run of a node's
+//!   process.
+//! - A *channel* is the number that selects the receiver's handler.
+//! - A *lane* is the part of the queue, and the stream, for one priority. All messages and requests with an *order key*
+//!   share one more, the *keyed lane*.
+//! - A *flow* is what must stay in order: the messages of one priority, or of one key.
+//! - A message is *settled* when the receiver has reported its *outcome*, which resolves the sender's *ticket*.
+//! - The *reserve* is room beyond the queue's limits. A sender may *bypass* the wait and use it, if waiting could
+//!   deadlock.
+//! - The *inbox* holds the messages from this node that no handler serves.
+//!
+//! # Files
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `send`, `queue` | queues messages, with backpressure |
+//! | `driver` | dials, and moves messages from the queue onto the link |
+//! | `lifecycle` | decides when to dial, with back-off and a circuit breaker |
+//! | `requests`, `admission` | makes requests and opens streams, and limits those in flight |
+//! | `shared` | has the state that the handles and the driver share |
+//! | `to_self` | offers the same calls to the node itself |
+//! | `config`, `error`, `metrics`, `report`, `owned` | has the types of the interface |
 
 mod admission;
 mod config;

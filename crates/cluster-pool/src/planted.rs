@@ -1,5 +1,8 @@
 //! Bugs that can be planted into the pool, to check that the simulations find them. They take effect only with
 //! the feature `planted`.
+//!
+//! The code asks for a bug at the place where it would act, as in `config.has(Bug::KeepLoser)`, and takes the wrong
+//! branch if it is planted. A new bug becomes a variant of `Loss`, because `Bug` is released as an exhaustive enum.
 
 /// A bug in the pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,8 +1,34 @@
-//! The pool: at most one shared link per peer and class. It is dialled once for all callers, and removed when it ends.
+//! The connection pool: at most one shared link per peer and class. It is dialled once for all callers (single flight),
+//! and removed when it ends.
 //!
-//! There are two shared classes. Control links belong to membership, which decides which ones to dial, and is told of
-//! every such link that comes up or ends, of every datagram and of every request. Data links belong to the users, and
+//! There are two shared classes. *Control* links belong to membership, which decides which ones to dial, and is told of
+//! every such link that comes up or ends, of every datagram and of every request. *Data* links belong to the users, and
 //! are dialled when a caller asks for one. A link that the peer has dialled carries this side's traffic as well.
+//! *Private* and *bulk* links serve one caller, and are not shared.
+//!
+//! # Terms
+//!
+//! - A *link* is a connection after the *hello*, in which both sides say who they are. A *life* is one run of a node's
+//!   process.
+//! - The *owner* is the code that has started the pool and reads its events. In a node, that is the membership loop.
+//! - A *slot* holds a peer's shared link of one class, and the dial in flight for it.
+//! - A *permit* is the right to one data connection, under the limits of [`PoolConfig`]. Statistics call permits
+//!   *places*.
+//! - A [`Lease`] marks a link as in use. A link without leases and streams is *idle*, and may be *evicted* to free its
+//!   permit.
+//! - A link that *winds down* accepts nothing new, and is closed once it is *drained*, with nothing in flight.
+//!
+//! # Files
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `checkout`, `lease` | hands out links |
+//! | `address_probe`, `happy_eyeballs` | finds out who is at an address, and chooses between two addresses |
+//! | `shared`, `table/` | has the state that handles and tasks share |
+//! | `tasks/` | dials, accepts, and runs each link |
+//! | `shutdown`, `close`, `owner` | has the phases of a shutdown, and goes through them on `close` or on drop |
+//! | `renewal` | reloads credentials |
+//! | `config`, `event`, `error`, `stats`, `limit_counters` | has the types of the interface |
 
 mod address_probe;
 mod checkout;
@@ -280,7 +306,7 @@ impl ConnectionPool {
     /// Statistics of the data connections, by peer and in total.
     #[must_use]
     pub fn stats(&self) -> PoolStats {
-        // A caller that knows of a link's end must not find its place still taken.
+        // A caller that knows of a link's end must not find its permit still taken.
         self.0.remove_dead();
         let places = self.0.limits.taken();
         let counted = self.0.counters.with(&self.0.data.all());

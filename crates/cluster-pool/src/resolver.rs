@@ -1,4 +1,5 @@
-//! Resolves names to addresses.
+//! Name resolution, behind a trait so that tests and simulations can replace DNS. Clients and discovery use it; the
+//! pool itself dials only addresses.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -3,6 +3,33 @@
 //!
 //! It serves the streams of a pool. A slow handler delays only the senders of its own messages. A handler that panics
 //! is counted and reported to the sender, and affects nothing else.
+//!
+//! # How a stream is served
+//!
+//! `dispatch` reads the first frame of each inbound stream, and passes the stream on:
+//!
+//! | the stream carries | it is read in | the handler is called in |
+//! |---|---|---|
+//! | the messages of one priority | `message_lane` | `messages` |
+//! | messages and requests with order keys | `keyed_lane` | `messages`, `requests` |
+//! | many small requests | `request_lane` | `requests` |
+//! | one long request | `dispatch` | `requests` |
+//! | the application's own bytes | | `streams` |
+//!
+//! `table` has the handlers, `lane_order` keeps messages in order across reconnects, and `memory` and `decompression`
+//! account for memory.
+//!
+//! # Terms
+//!
+//! - A *channel* is the number that selects a handler. A *lane* is a stream that many messages or requests share.
+//! - A sender numbers its messages within a *series*, across links. A `DeliveryLog` recognises those that come twice.
+//! - A message is *settled* once it has an outcome, which is then *reported* on its lane. A *detail* adds the reason
+//!   for a refusal, or a reply.
+//! - A *stamp* is the sender's clock. It tells when a request was *due*: when it would have arrived without queueing.
+//!   Its timeout counts from then.
+//! - A body is *short* up to 4 KiB. A *long* one needs a *reservation* of memory before it is read. A *packed* one is
+//!   compressed.
+//! - A link that *winds down* is about to close, and accepts nothing new.
 
 mod builder;
 mod decompression;
@@ -67,6 +94,7 @@ pub use crate::handler::traits::Turned;
 /// As the number of requests that are handled at once: only their bytes limit them.
 const UNLIMITED: usize = usize::MAX;
 
+/// The handler of a channel's requests.
 #[derive(Debug)]
 struct Requests {
     handler: Arc<dyn RequestHandler>,
@@ -75,12 +103,14 @@ struct Requests {
     placement: Placement,
 }
 
+/// The handler of a channel's messages.
 #[derive(Debug)]
 struct Messages {
     handler: Arc<dyn MessageHandler>,
     placement: Placement,
 }
 
+/// What all clones of a router share.
 #[derive(Debug, Default)]
 struct Table {
     messages: Handlers<Messages>,
@@ -346,6 +376,7 @@ impl Router {
         handled
     }
 
+    /// Counts and logs a breach of the protocol. The caller ends the stream.
     fn note_violation(&self, link: &Link, what: &dyn fmt::Display) {
         add(&self.0.counters.violations);
         let emit = |held_back| {
@@ -355,6 +386,7 @@ impl Router {
     }
 }
 
+/// The detail for a message that was not taken.
 fn refusal(code: CloseCode, reason: &str) -> Detail {
     Some(Box::new((code, wire::keyed::reason(reason))))
 }

@@ -1,4 +1,6 @@
 //! Peers and handlers as [tower](https://docs.rs/tower) services, for use with its layers.
+//!
+//! [`PeerService`] is the calling side. [`service_handler`] and [`load_shedding_handler`] are the serving side.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -19,7 +21,7 @@ use crate::message::Request;
 use crate::peer::{Peer, PeerError, Reply};
 
 /// A [`Peer`] as a service for requests. It is ready when one more request may be
-/// [in flight](crate::PeerConfig::requests_max), and then reserves a place for it.
+/// [in flight](crate::PeerConfig::requests_max), and then reserves a permit for it.
 ///
 /// [`PeerError::fate`] tells whether a failed request is safe to repeat.
 pub struct PeerService {
@@ -43,7 +45,7 @@ impl fmt::Debug for PeerService {
     }
 }
 
-/// A clone reserves its own places.
+/// A clone reserves its own permits.
 impl Clone for PeerService {
     fn clone(&self) -> Self {
         self.peer.service()

@@ -1,5 +1,9 @@
-//! Places in this crate that simulated runs should reach, and where they may inject unusual behaviour. They do nothing
-//! in a build without a simulated world.
+//! Coverage points in this crate: states that simulated runs should reach, invariants that they check, and points where
+//! they may inject unusual behaviour. They do nothing in a build without a simulated world.
+//!
+//! The code marks a site with the macro of its kind: `reachable!` (some run must get there), `sometimes!` (the
+//! condition must hold in some run), `always!` (it must hold in every run) or `buggify!` (the simulator may take the
+//! unusual branch). To add one, declare it here, below the name of the file that uses it.
 
 cluster_sites::sites! {
     /// The sites of links, pool, peers and clients that simulated clusters reach.

@@ -1,4 +1,14 @@
-//! Small tools for tasks and threads.
+//! Small tools for tasks, locks and time. They know nothing of links, and every other layer may use them.
+//!
+//! Simulated runs must repeat exactly, so these read only tokio's clock, and wake waiters in a fixed order.
+//!
+//! | file | what it is |
+//! |---|---|
+//! | `any_executor` | polls a future that needs tokio from any executor |
+//! | `deadline` | the arithmetic of timeouts |
+//! | `gauge` | a counter with RAII guards |
+//! | `latest` | a watch channel that wakes in order |
+//! | `rate_limited_log` | at most one warning a second |
 
 #[doc(hidden)]
 pub mod any_executor;

@@ -5,6 +5,9 @@
 //!
 //! The body of a [`TypedMessage`] or [`TypedRequest`] begins with two bytes derived from the type's name. Two programs
 //! that use a channel for different types find out at the first message, instead of reading nonsense.
+//!
+//! This layer adds only encoding: each function here wraps the untyped one of a message, a peer or the router. A
+//! *channel* is the number that selects a handler.
 
 mod error;
 

@@ -1,14 +1,31 @@
-//! The frames that peers exchange on data links. When they are sent is decided elsewhere.
+//! The wire format. This file encodes and decodes the frames of data links; when they are sent is decided in the layers
+//! above. `docs/wire.md` is the specification.
 //!
-//! A *lane* is a stream for the messages of one priority, in order; in the other direction, the receiver reports their
-//! outcomes. Small requests share a stream, and a long one has its own. The first frame of a stream tells these apart.
+//! | file | what it has |
+//! |---|---|
+//! | `frame` | length-prefixed framing on any stream |
+//! | `hello` | the handshake that turns a connection into a link |
+//! | `kinds` | the numbers of the frames of data links |
+//! | `keyed` | the frames of items with an order key |
 //!
 //! ```text
-//! envelope | length of the head (1 byte) | head | headers | what is carried: a message's body, a refusal's words
+//! envelope (version, kind, length) | length of the head (1 byte) | head | headers | payload
 //! ```
 //!
 //! Later versions append fields to a head: a reader takes the fields it knows from the front and skips the rest. A
-//! frame of an unknown kind is skipped if another may follow it; if it begins a stream, the stream is refused.
+//! frame of an unknown kind is skipped if another may follow it; if it begins a stream, the stream is refused. So a new
+//! field goes at the end of its head, and released bytes never change.
+//!
+//! # Terms
+//!
+//! - The *head* has a frame's fixed fields. The *payload* is a body, or the text of a refusal.
+//! - A *lane* is a stream that many items share: the messages of one priority, the messages and requests with an order
+//!   key (the *keyed lane*), or small requests. The first frame of a stream says what it is.
+//! - A *series* identifies one sender's numbering of its messages, which goes on across links.
+//! - A message is *settled* when the receiver has reported its outcome. A *detail* adds a reason or a reply to that.
+//! - A *stamp* is the age of the link at the sender, in milliseconds.
+//! - A *stripe* is one of the streams of a large transfer.
+//! - A *packed* body begins with a byte that names its compression.
 
 pub mod frame;
 #[doc(hidden)]
@@ -48,10 +65,12 @@ fn framed(kind: u16, head: &[&[u8]], payload: &[u8]) -> Bytes {
     frame_of(kind, &parts)
 }
 
+/// Begins a lane of messages.
 pub(crate) fn lane(priority: Priority, series: u64) -> Bytes {
     framed(KIND_LANE, &[&[priority.index() as u8], &series.to_le_bytes()], &[])
 }
 
+/// Sets the number of the next message on a lane.
 pub(crate) fn number(next: u64) -> Bytes {
     framed(KIND_NUMBER, &[&next.to_le_bytes()], &[])
 }
@@ -67,6 +86,7 @@ pub(crate) struct StreamHeader {
     pub(crate) open: u32,
 }
 
+/// Begins a stream for a handler.
 pub(crate) fn stream(StreamHeader { channel, headers, deadline_ms, open }: &StreamHeader) -> Bytes {
     let open = if *open > 0 { &open.to_le_bytes()[..] } else { &[] };
     let head = [&channel.0.to_le_bytes()[..], &len_of(headers), &deadline_ms.to_le_bytes(), open];
@@ -78,12 +98,13 @@ fn len_of(headers: &Headers) -> [u8; 2] {
     (headers.as_bytes().len() as u16).to_le_bytes()
 }
 
+/// Begins a stream of a large transfer, other than the first.
 pub(crate) fn stripe(index: usize) -> Bytes {
     // There are only a few dozen.
     framed(KIND_STRIPE, &[&[index as u8]], &[])
 }
 
-/// A frame in the pieces in which it is written.
+/// A frame in the pieces in which it is written. The second is a long body, which is not copied, or else empty.
 pub(crate) type Pieces = [Bytes; 2];
 
 fn in_pieces(kind: u16, head: &[&[u8]], headers: &Headers, body: &Bytes) -> Pieces {
@@ -148,6 +169,7 @@ fn numbered(out: &mut BytesMut, kind: u16, head: &[u8], number: u64, payload: &[
     out.extend_from_slice(payload);
 }
 
+/// Begins a lane of requests, with a limited number in flight.
 pub(crate) fn requests() -> Bytes {
     framed(KIND_REQUESTS, &[], &[])
 }
@@ -162,6 +184,7 @@ pub(crate) const fn is_wide(body: &[u8]) -> bool {
     matches!(body, [1..=u8::MAX, 1, ..])
 }
 
+/// Appends the stamp of the requests that follow.
 pub(crate) fn stamp(out: &mut BytesMut, stamp: u64) {
     numbered(out, KIND_STAMP, &[], stamp, &[]);
 }
@@ -190,6 +213,7 @@ pub(crate) fn lane_request(
     out.extend_from_slice(body);
 }
 
+/// Appends the cancellation of a request on a lane.
 pub(crate) fn cancel_request(out: &mut BytesMut, number: u64) {
     numbered(out, KIND_GIVEN_UP, &[], number, &[]);
 }
@@ -204,6 +228,8 @@ pub(crate) fn lane_refusal(out: &mut BytesMut, number: u64, code: CloseCode, rea
     numbered(out, KIND_REFUSAL, &code.0.to_le_bytes(), number, truncate_reason(reason));
 }
 
+/// Reports the outcomes of up to 64 messages.
+///
 /// A mismatch goes as a refusal with a bit in the head: 0.2.0 would take its code for "maybe delivered".
 pub(crate) fn settled(settled: &[(u64, CloseCode)]) -> Bytes {
     let (mut pairs, mut mismatches) = (Vec::with_capacity(settled.len() * 12), 0_u64);
@@ -217,6 +243,7 @@ pub(crate) fn settled(settled: &[(u64, CloseCode)]) -> Bytes {
     framed(KIND_SETTLED, &[if mismatches == 0 { &[] } else { &head }], &pairs)
 }
 
+/// Tells the sender of a lane to begin nothing new on it.
 pub(crate) fn go_away() -> Bytes {
     framed(KIND_GOAWAY, &[], &[])
 }

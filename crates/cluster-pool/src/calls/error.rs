@@ -88,6 +88,7 @@ impl From<CallError> for HandlerError {
     }
 }
 
+/// Translates the error of a call's stream. `name` is that of the call.
 pub(super) fn cut_short(name: &str, error: io::Error) -> CallError {
     match stream_code(&error) {
         Some(CloseCode::DEADLINE) => CallError::Late,

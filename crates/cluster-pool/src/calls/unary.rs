@@ -1,4 +1,8 @@
-//! A peer's typed requests and messages.
+//! A peer's typed requests and messages: [`Peer::ask`] and [`Peer::tell`] encode a value, and pass it to the untyped
+//! method.
+//!
+//! Without an order key, the value is encoded only once it is the next to be sent, so callers that wait hold no encoded
+//! copy.
 
 use std::time::Duration;
 

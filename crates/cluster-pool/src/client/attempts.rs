@@ -1,4 +1,7 @@
-//! The attempts of one call: when another follows, and when the call ends.
+//! The retry loop of one call.
+//!
+//! Each attempt prefers a host that the call has not tried. Another follows, after an exponential back-off, if the
+//! failure allows a repeat, and neither `max_retries`, the deadline nor the retry budget is used up.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -23,7 +26,9 @@ pub(super) struct Attempts<'a> {
     retry: Retry,
     deadline: Option<tokio::time::Instant>,
     delays: Backoff,
+    /// The attempts begun so far.
     count: u32,
+    /// The hosts on which attempts have failed.
     tried: Vec<HostId>,
 }
 
@@ -54,7 +59,7 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Continues with the time of the next attempt.
+    /// Runs the operation once. Breaks with its result, or continues with the time of the next attempt.
     async fn attempt<T, E: MaybeUnsent, D: Future<Output = Result<T, E>>>(
         &mut self,
         connection: ManagedConnection,
@@ -105,11 +110,13 @@ impl<'a> Attempts<'a> {
         self.count <= self.client.config.max_retries
     }
 
+    /// When the next attempt may begin, or `None` if there is no retry or no time left.
     fn next_retry(&mut self) -> Option<tokio::time::Instant> {
         let at = tokio::time::Instant::now() + self.delays.note_failure(Instant::ORIGIN);
         (self.has_retry() && self.deadline.is_none_or(|deadline| at < deadline)).then_some(at)
     }
 
+    /// Pays for a retry from the client's budget, if that allows one.
     fn try_spend(&self) -> bool {
         self.client.account().try_spend(self.client.driver.now())
     }

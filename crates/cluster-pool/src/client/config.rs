@@ -1,4 +1,5 @@
-//! A client's settings.
+//! A client's settings, with their defaults and checks. [`Rules`] is the part of them that the pure table of hosts
+//! gets.
 
 use std::time::Duration;
 
@@ -124,7 +125,7 @@ impl ConnectionConfig {
             avoid: self.avoid.min(AVOID_MAX),
             resolve_interval: self.resolve_interval,
             idle_timeout: self.pool.idle_timeout,
-            // Without a place, a dial must still be begun, so that it fails.
+            // Even if no connection is allowed, a dial must still be begun, so that it fails.
             connections_max: self.pool.max_total.max(1),
             max_retries: self.max_retries,
             planted: Loss::OF_CLIENTS.iter().copied().find(|loss| self.pool.has_loss(*loss)),

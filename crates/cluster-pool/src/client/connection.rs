@@ -1,4 +1,8 @@
-//! A client's connection to one host.
+//! A client's connection to one host, and the accounting of the calls on it.
+//!
+//! Load balancing needs to know which calls are open, and outlier detection how they end. A [`TrackedCall`] reports
+//! both to the table of hosts. A plain request is one such call. Within `execute_with_retry`, the whole [`Operation`]
+//! is one, however many requests it makes.
 
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -30,6 +34,7 @@ pub struct ManagedConnection {
     addr: SocketAddr,
     driver: Arc<Driver>,
     pub(super) host: HostId,
+    /// Whether the host's process had already left the followed members when it was chosen.
     pub(super) had_departed: bool,
     /// Set while an operation is judged as one call, and then has the outcome of its last request. Locked to read or set it.
     operation: Mutex<Option<CallOutcome>>,

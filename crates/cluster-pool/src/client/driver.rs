@@ -1,4 +1,7 @@
 //! Connects the table of hosts to the clock, the pool and the resolver, and runs its dials and look-ups as tasks.
+//!
+//! The table is pure, so every event goes through [`Driver::update`], which then starts what the table has asked for.
+//! Callers that wait for a host ask the table again whenever `changed` is notified.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,8 +29,10 @@ const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Driver {
     /// Locked for one event or decision.
     table: Mutex<HostTable>,
+    /// The table counts time from here.
     origin: tokio::time::Instant,
     names: Vec<String>,
+    /// Weak, so that the tasks do not keep the pool of a dropped client open.
     pool: WeakPool,
     resolver: Arc<dyn Resolver>,
     pub(super) spawner: Arc<dyn Spawner>,
@@ -105,7 +110,7 @@ impl Driver {
         }));
     }
 
-    /// The caller must return the chosen host to the table.
+    /// Waits until the table has chosen a host with a link. The caller must return that host to the table.
     pub(super) async fn connect(
         self: &Arc<Self>,
         pool: &ConnectionPool,
@@ -127,6 +132,7 @@ impl Driver {
                     if let Some(lease) = pool.lease(&chosen.node) {
                         return Ok((lease, chosen));
                     }
+                    // The link has ended, and the table does not know it yet.
                     let host = used(chosen.host);
                     self.update(|table, now| table.handle_link_end(now, host.id));
                 }
@@ -213,6 +219,7 @@ pub(super) async fn sleep_until_some(time: Option<tokio::time::Instant>) {
     }
 }
 
+/// Resolves all names at once. Fails only if none has an address.
 async fn look_up(resolver: &dyn Resolver, names: &[String]) -> Result<Found, ClientError> {
     let answers = join_all(names.iter().map(|name| resolve(resolver, name))).await;
     let mut found = Found::default();

@@ -1,8 +1,8 @@
-//! What the outcomes of its calls say about one host (failure accrual). Pure: time is an argument.
+//! Outlier detection for one host: a circuit breaker that the outcomes of its calls drive. Pure: time is an argument.
 //!
 //! ```text
-//! sound --failure--> avoided --time--> on trial --success--> sound
-//!                       ^-----failure, for twice as long--'
+//! healthy --failure--> avoided --time--> on trial --success--> healthy
+//!                         ^-----failure, for twice as long--'
 //! ```
 
 use std::time::Duration;
@@ -49,6 +49,7 @@ pub enum CallOutcome {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CallStart {
     generation: u64,
+    /// The host's successes by then, which show whether it has served other calls meanwhile.
     successes: u64,
     was_avoided: bool,
 }
@@ -58,7 +59,7 @@ struct Avoidance {
     reason: AvoidReason,
     since: Instant,
     until: Instant,
-    /// While a trial is under way, no other begins before this.
+    /// While a trial is in flight, no other begins before this.
     next_trial: Instant,
 }
 
@@ -80,6 +81,7 @@ pub(super) struct Health {
     /// Rises when an avoidance begins or is lifted, so that one event counts once however many calls it ends.
     generation: u64,
     successes: u64,
+    /// When the first call after the last success began.
     unanswered_since: Option<Instant>,
     backlog: Option<Backlog>,
 }
@@ -101,6 +103,7 @@ impl Health {
         self.avoidance.filter(|avoidance| now < avoidance.until).map(|avoidance| avoidance.until.since(now))
     }
 
+    /// Whether the host is healthy, or its next trial is due.
     pub(super) fn admits_call(&self, now: Instant) -> bool {
         self.avoidance.is_none_or(|avoidance| now >= avoidance.until.max(avoidance.next_trial))
     }
@@ -150,6 +153,7 @@ impl Health {
             _ if rules.has(Loss::ClientLoadsOneHost) && outcome != CallOutcome::Abandoned => {
                 self.avoid(now, AvoidReason::Errors, rules)
             }
+            // The host has been judged for this fault already.
             _ if is_stale || start.was_avoided => {}
             CallOutcome::LinkLost => self.avoid(now, AvoidReason::LinkLost, rules),
             CallOutcome::Failed => self.count_error(now, AvoidReason::Errors, rules),
@@ -193,6 +197,7 @@ impl Health {
         }
     }
 
+    /// Begins an avoidance, twice as long as the last one.
     pub(super) fn avoid(&mut self, now: Instant, reason: AvoidReason, rules: &Rules) {
         let factor = 1u32.checked_shl(self.failures).unwrap_or(u32::MAX);
         let until = now + rules.avoid.saturating_mul(factor).min(AVOID_MAX);

@@ -1,4 +1,4 @@
-//! What a client shows of its hosts and its efforts.
+//! The snapshots that a client gives its application: the health of each host, and the counts of calls and retries.
 
 use std::fmt;
 use std::net::SocketAddr;

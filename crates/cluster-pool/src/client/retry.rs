@@ -1,4 +1,5 @@
-//! When to retry.
+//! Which failures a client may retry. The caller says whether its operation is idempotent ([`Retry`]), and the error
+//! says whether it may have had an effect ([`MaybeUnsent`]). `attempts` combines the two.
 
 use cluster_types::{Blame, Blamed};
 

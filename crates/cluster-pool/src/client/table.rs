@@ -1,7 +1,20 @@
-//! The table of a client's hosts, which makes all its decisions. Pure: it takes events and the time, and puts out the dials
-//! and look-ups to begin.
+//! The table of a client's hosts, which makes all its decisions. Pure: it takes events and the time, and puts out the
+//! dials and look-ups to begin.
 //!
 //! Calls begin all upkeep, so an idle client is silent. Tasks finish it, so nothing is lost when a caller gives up.
+//!
+//! `host` is one row, `sources` adds and removes rows, and `choice` picks one for a call.
+//!
+//! # Terms
+//!
+//! - A *host* is one address. It is *configured* if a name in the settings resolves to it.
+//! - A client may *follow* a list of a cluster's members. A host is then *listed* if it is among them, *departed* if it
+//!   was, and otherwise *unlisted*. A *process* is a node's name with its *life*, which changes at each restart.
+//! - The *subset* is the hosts that the client keeps to, if its pool cannot hold connections to all.
+//! - A host is *avoided* for a while after failures, and *stalled* if its open calls get no answers.
+//! - Dials are numbered as they end, so that a call can tell which have failed since it began.
+//!
+//! `Loss` names planted bugs, which are off outside tests.
 
 mod choice;
 mod host;
@@ -50,6 +63,7 @@ pub(super) struct HostTable {
     look_up: LookUp,
     hosts_added: u64,
     dials_ended: u64,
+    /// Counts the choices, for round robin and as the index of random draws.
     choices: u64,
     outputs: Vec<Output>,
 }
@@ -158,7 +172,7 @@ impl HostTable {
         Some(result)
     }
 
-    /// Marks as many hosts as the pool has places. An unreachable one gives its place to the next.
+    /// Marks as many hosts as the pool may have connections. An unreachable one makes way for the next.
     fn choose_subset(&mut self) {
         let mut ranked = Vec::from_iter(&mut self.hosts);
         ranked.sort_by_key(|host| (host.is_unreachable(), host.listing != Listing::Listed, host.subset_rank));
@@ -168,6 +182,7 @@ impl HostTable {
     }
 }
 
+/// An output, if the reason to avoid the host differs from the one that was last logged.
 fn change_to_log(host: &mut Host, now: Instant) -> Option<Output> {
     let reason = host.reason();
     (std::mem::replace(&mut host.logged, reason) != reason).then(|| Output::Changed(Box::new(host.report(now))))

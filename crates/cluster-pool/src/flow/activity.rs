@@ -1,4 +1,8 @@
-//! What one node is doing, as far as its senders and its handlers need to know it of each other.
+//! Counts what one node is doing, so that a waiter can tell whether its wait may be a deadlock.
+//!
+//! The router raises the gauges of handlers, and peers those of calls. Each side reads the other's: a caller whose
+//! budget is full gives up early only if `answering` is above zero, and a receiver whose memory is full only if
+//! `forwarding` or `calling` is too.
 
 use cluster_types::NodeId;
 
@@ -14,10 +18,12 @@ pub(crate) struct Activity {
     pub(crate) answering: Gauge,
     /// Running handlers of messages and streams.
     pub(crate) handling: Gauge,
-    /// Requests to other members that have not ended: those of request handlers, and the rest.
+    /// Requests to other members that request handlers have made, and that have not ended.
     pub(crate) forwarding: Gauge,
+    /// The same for requests from anywhere else.
     pub(crate) calling: Gauge,
-    /// Received items with a key, by sender.
+    /// Orders the received items that have a key, by sender. It is here, and not in a link, so that the order holds
+    /// across reconnects.
     pub(crate) keys: KeyOrder<(NodeId, OrderKey)>,
     pub(crate) stalls: Stalls,
 }

@@ -1,4 +1,5 @@
-//! The buffers of long requests and replies, used again while a link has more of them under way.
+//! A free list for the buffers of long requests and replies. A link has one for as long as it has such requests in
+//! flight.
 //!
 //! An allocator gives such buffers back to the kernel, and fresh pages cost as much as receiving into them.
 
@@ -7,10 +8,10 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bytes::{Bytes, BytesMut};
 
-/// A sender's default share of the receiver's memory.
+/// The most that the free buffers may hold: a sender's default share of the receiver's memory.
 const FREE_BYTES_MAX: usize = 32 << 20;
 
-/// A link's way to its [`BufferPool`]. It does not keep them: they go with the last request.
+/// A link's reference to its [`BufferPool`]. It is weak, so that an idle link holds no buffers.
 #[derive(Debug, Default)]
 pub(crate) struct WeakBufferPool(Mutex<Weak<BufferPool>>);
 
@@ -46,6 +47,7 @@ impl BufferPool {
     }
 }
 
+/// The owner of a `Bytes`, which returns its buffer to the pool when the last clone is dropped.
 struct Lent {
     buffer: BytesMut,
     buffers: Weak<BufferPool>,

@@ -1,8 +1,11 @@
-//! The handlers of a node's messages to itself take turns, unless the messages have keys.
+//! An async lock that its holder can lend. It makes the handlers of a node's messages to itself run one at a time,
+//! unless the messages have keys.
 //!
-//! The first message of each priority waits for the turn, so no priority waits for another's backlog. A handler may
-//! await the ticket of a message that it has sent with another priority. It then lends its turn to that message and
-//! those before it, one at a time.
+//! Only the first message of each priority waits for the lock, so no priority waits for another's backlog.
+//!
+//! A handler may send its own node a message with another priority, and await the outcome. With a plain lock, that
+//! would deadlock. So while it awaits the ticket, it *lends* the lock to that message and to those before it in their
+//! lane, one at a time. Messages are numbered in the order of sending, so a loan is a lane and a last number.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -10,24 +13,28 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::message::LANES;
 
+/// The lock of one node.
 #[derive(Debug)]
 pub(crate) struct HandlerLock {
     free: Arc<Semaphore>,
     /// By lane: the lender, and the number of the last message that may borrow from it. Locked for one look or change.
     loans: Mutex<[(Weak<HandlerGuard>, u64); LANES]>,
+    /// Notified when a loan begins or ends.
     lent: Notify,
 }
 
-/// It ends when its handler and those that have borrowed it have ended.
+/// The right to run. It is released when its handler and all that have borrowed it have ended.
 #[derive(Debug)]
 pub(crate) struct HandlerGuard {
     _permit: OwnedSemaphorePermit,
+    /// Keeps the lender's guard alive, in case its handler returns first.
     _lender: Option<Arc<Self>>,
     /// What its borrowers wait for.
     free: Arc<Semaphore>,
 }
 
 impl HandlerGuard {
+    /// Takes the only permit of `free`: that of the lock, or of a lender.
     async fn after(free: &Arc<Semaphore>, lender: Option<Arc<Self>>) -> Arc<Self> {
         let permit = Arc::clone(free).acquire_owned().await.expect("nobody closes it");
         Arc::new(Self { _permit: permit, _lender: lender, free: Arc::new(Semaphore::new(1)) })
@@ -43,7 +50,7 @@ impl HandlerLock {
         self.loans.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// For the first message of a lane.
+    /// Waits for the lock, or for a loan that covers this message, which is the first of its lane.
     pub(crate) async fn take(&self, lane: usize, number: u64) -> Arc<HandlerGuard> {
         tokio::select! {
             biased;
@@ -63,6 +70,7 @@ impl HandlerLock {
             let free = Arc::clone(&lender.free);
             tokio::select! {
                 biased;
+                // The loan has changed, and must be checked again.
                 () = lent => {}
                 guard = HandlerGuard::after(&free, Some(lender)) => return guard,
             }
@@ -78,6 +86,7 @@ pub(crate) struct Loan {
 }
 
 impl Loan {
+    /// Lends the guard, unless a live loan already covers this message.
     pub(crate) fn grant(&self, guard: Weak<HandlerGuard>) {
         let loan = &mut self.handler_lock.loans()[self.lane];
         if loan.1 < self.number || loan.0.strong_count() == 0 {

@@ -1,4 +1,7 @@
-//! A queue for each key: work takes its position at once, and then waits for the work before it with the same key.
+//! A FIFO queue for each key, like a ticket lock: work takes its position at once, and then waits for the work before
+//! it with the same key.
+//!
+//! Taking the position does not wait, so the order is that of the calls, however the futures are polled later.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,7 +17,9 @@ pub(crate) struct KeyOrder<K>(Arc<Mutex<Queues<K>>>);
 
 #[derive(Debug)]
 struct Queues<K> {
+    /// All queues in one map. It is sorted by key and then by number, so each queue is a range.
     positions: BTreeMap<(K, u64), Option<Waker>>,
+    /// The last number given out.
     numbers: u64,
 }
 
@@ -36,7 +41,7 @@ impl<K: Ord + Clone> KeyOrder<K> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The last position in the key's queue.
+    /// Joins the end of the key's queue.
     pub(crate) fn enter(&self, key: K) -> Position<K> {
         let mut queues = self.queues();
         queues.numbers += 1;
@@ -51,6 +56,7 @@ impl<K: Ord + Clone> KeyOrder<K> {
         waker.into_iter().for_each(Waker::wake);
     }
 
+    /// Makes every waiter check again, as when the queue's owner closes.
     pub(crate) fn wake_all(&self) {
         let wakers: Vec<Waker> = self.queues().positions.values_mut().filter_map(Option::take).collect();
         wakers.into_iter().for_each(Waker::wake);

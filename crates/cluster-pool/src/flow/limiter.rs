@@ -1,8 +1,10 @@
-//! A semaphore whose queue cannot outlast its cause.
+//! A weighted semaphore with load shedding.
 //!
 //! A plain queue that has grown as long as its callers' timeouts stays so: each caller gets its permit too late to use
 //! it. And if those who hold the permits wait for those in the queue, nothing moves at all. In both cases this limiter
 //! sheds its queue. The callers in it get a refusal that is safe to retry, and the next ones find it empty.
+//!
+//! `Limiter::leave` detects the first case, and `Limiter::shed_when_stuck` the second.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,6 +26,7 @@ pub struct Limiter {
     head: Semaphore,
     queued: Gauge,
     waiters: Mutex<Waiters>,
+    /// Counts the permits that have [succeeded](Permit::succeed). If it stands still, the queue may be stuck.
     successes: AtomicU64,
 }
 
@@ -44,7 +47,9 @@ impl Waiters {
 /// Why a caller got no permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Denied {
+    /// Its deadline has passed.
     Late,
+    /// The queue was shed.
     Shed,
 }
 
@@ -139,6 +144,7 @@ impl Limiter {
         (Waiter { since: Instant::now(), deadline, number }, shed)
     }
 
+    /// Returns once `is_stuck` has agreed, and the waiters with similar deadlines are shed.
     async fn shed_when_stuck(&self, waiter: Waiter, is_stuck: impl Fn(Duration) -> bool) {
         let timeout = waiter.deadline.saturating_duration_since(waiter.since);
         let interval = (timeout / 2).clamp(Duration::from_millis(1), STALL_TIMEOUT);
@@ -177,6 +183,7 @@ struct Waiter {
 pub struct Permit {
     limiter: Arc<Limiter>,
     weight: usize,
+    /// Set if it had to wait. Whether the wait was too long shows only when the permit is dropped.
     waiter: Option<Box<Waiter>>,
 }
 

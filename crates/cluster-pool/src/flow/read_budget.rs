@@ -1,9 +1,15 @@
-//! Memory for long messages and requests, from their first byte until they are handled. `docs/dev/links.md` has the
-//! argument why nobody waits for it for ever.
+//! The receiver's memory for long messages and requests, from their first byte until they are handled.
+//! `docs/dev/links.md` has the argument why nobody waits for it for ever.
 //!
-//! A sender's own share is taken for the whole length that it announces, so that its frames cannot wait for each other.
-//! The memory of all senders is taken as bytes arrive, so that an announcement costs the others nothing. Its last
-//! sixteenth is kept for senders that hold little: of that, each takes at most half of what the others leave.
+//! A frame needs memory at two levels:
+//!
+//! 1. [`SenderBudget::admit`] takes the whole announced length from the sender's own [`Account`], so that one sender's
+//!    frames cannot wait for each other.
+//! 2. [`Reservation::cover`] takes from the [`SharedMemory`] of all senders only as bytes arrive, so that an
+//!    announcement costs the others nothing. The last sixteenth is kept for senders that hold little: of that, each
+//!    takes at most half of what the others leave.
+//!
+//! Dropping the [`Reservation`] returns both.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
@@ -25,7 +31,7 @@ const SENDER_BYTES: usize = 32 * 1024 * 1024;
 /// Shorter messages are read as they come.
 pub(crate) const SHORT_LEN_MAX: usize = 4 * 1024;
 
-/// The unit in which room is counted, in bytes.
+/// The unit in which memory is counted, in bytes. tokio's semaphore acquires at most `u32::MAX` permits.
 const UNIT: usize = 1024;
 
 /// Limits for data that has been read but not handled yet.
@@ -66,6 +72,7 @@ pub struct ReadLimits {
     /// Bytes of replies that wait to be sent. Default 1 GiB. Handlers wait long before, so only many that have already
     /// begun can exceed it. Their callers get [`ReplyTooLong`](crate::PeerError::ReplyTooLong).
     pub reply_bytes_max: usize,
+    /// Tells a limit that was set to 32 MiB from the default, which is higher for the requests of members.
     is_sender_limit_set: bool,
 }
 
@@ -149,7 +156,7 @@ struct SharedMemory {
 impl SharedMemory {
     /// Waits until so many units are free, besides those that the sender must leave to others.
     async fn take(&self, units: u32, sender: &Account) {
-        // Ahead of the line, so that freed memory completes one frame, and is not spread over all that are half read.
+        // Ahead of the queue, so that freed memory completes one frame, and is not spread over all that are half read.
         if self.try_take(units, sender) {
             return;
         }
@@ -178,6 +185,7 @@ impl SharedMemory {
 /// One share of one sender.
 #[derive(Debug)]
 struct Account {
+    /// The units of its share that no admitted frame has taken.
     announced: Arc<Semaphore>,
     /// Its units of the memory of all senders.
     arrived: AtomicU32,
@@ -209,7 +217,7 @@ impl ReadBudget {
         self.senders.retain(|_, share| share.strong_count() > 0);
     }
 
-    /// The room of one sender.
+    /// The budget of one sender, for one purpose.
     pub(crate) const fn of<'a>(&'a self, sender: &'a dyn Sender, share: Share) -> SenderBudget<'a> {
         SenderBudget { budget: self, sender, share, waits: None }
     }
@@ -228,7 +236,7 @@ impl ReadBudget {
     }
 }
 
-/// Where the frames of one stream take their memory.
+/// One sender's view of the budget: where the frames of one stream take their memory.
 #[derive(Clone, Copy)]
 pub(crate) struct SenderBudget<'a> {
     budget: &'a ReadBudget,

@@ -1,5 +1,7 @@
-//! The replies that wait to be sent on one link. While a channel has many, none of its handlers begins: it would only
-//! make more. This wait cannot be circular, because a reply needs nothing but the path and its reader.
+//! Backpressure from unsent replies to handlers, for each channel of one link.
+//!
+//! While a channel has many replies that wait to be sent, none of its handlers begins: it would only make more. This
+//! wait cannot be circular, because a reply needs nothing but the path and its reader.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -21,7 +23,9 @@ fn weight_of(len: usize) -> usize {
 /// The unsent replies of a link.
 #[derive(Debug, Default)]
 pub(crate) struct ReplyBacklog {
+    /// The bytes of all channels. It spares most requests the lock.
     bytes: AtomicUsize,
+    /// Only the channels that have unsent replies.
     channels: Mutex<BTreeMap<Channel, Backlog>>,
 }
 
@@ -55,6 +59,7 @@ impl ReplyBacklog {
         while let Some(shrunk) = self.full(channel) {
             let mut notified = pin!(shrunk.notified());
             notified.as_mut().enable();
+            // The entry may have been replaced meanwhile, and nobody would notify the old one.
             if self.full(channel).is_some_and(|still| Arc::ptr_eq(&still, &shrunk)) {
                 notified.await;
             }

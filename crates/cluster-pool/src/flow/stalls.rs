@@ -1,4 +1,8 @@
-//! Queues and channels that have work and make no progress. Each is logged once, and listed until it moves again.
+//! Detects and reports stalls: queues and channels that have work and make no progress. Each is logged once, and listed
+//! until it moves again. Nothing here ends a wait.
+//!
+//! A stall of messages is listed for as long as its observer holds a [`StallGuard`]. A stall of requests is a run of
+//! failures without a success in between.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -80,6 +84,7 @@ impl fmt::Display for Stall {
     }
 }
 
+/// What can stall.
 type Subject = (StallKind, NodeId, Channel);
 
 #[derive(Debug)]
@@ -87,6 +92,7 @@ struct Entry {
     since: Instant,
     /// The guards that say that it is still stuck.
     guards: usize,
+    /// When a request last failed.
     failed_at: Instant,
     is_reported: bool,
 }
@@ -151,6 +157,7 @@ impl Stalls {
     pub(crate) fn note_failure(&self, kind: StallKind, node: &NodeId, channel: Channel, began: Instant) {
         let subject = (kind, node.clone(), channel);
         log(self.change(|entries| {
+            // The first failure, or one after a pause, begins a new run.
             if entries.get(&subject).is_none_or(|entry| began > entry.failed_at + REPORT_AFTER) {
                 entries.remove(&subject);
                 entries.retain(|_, entry| entry.is_current());

@@ -1,5 +1,8 @@
 //! Limits the handlers that have a task and have not begun. A burst would otherwise fill the runtime's queue, where
 //! packets and other channels would wait behind it.
+//!
+//! A handler holds its permit from before it is spawned until it first yields, so slow handlers that await something
+//! are not limited.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,7 +25,7 @@ impl StartLimit {
         let permit =
             Arc::clone(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(channel).or_insert_with(new))
                 .acquire_owned();
-        // Out of its task's budget, a caller would not join the line, and later ones would overtake it.
+        // Out of its task's budget, a caller would not join the queue, and later ones would overtake it.
         tokio::task::unconstrained(permit).await.expect("nobody closes it")
     }
 }

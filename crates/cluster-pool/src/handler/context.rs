@@ -2,6 +2,9 @@
 //!
 //! Calls that the handler makes pick the context up by themselves: a request made while another one is handled has no
 //! later deadline than that one, and belongs to the same trace.
+//!
+//! The context is a task-local for that. Handlers get one for a message, a request or a stream, from a link or from
+//! their own node.
 
 mod for_tests;
 
@@ -48,6 +51,7 @@ pub(crate) enum Work {
 }
 
 struct Inner {
+    /// Set when the handler begins.
     work: OnceLock<Work>,
     node: NodeId,
     from: Origin,
@@ -56,12 +60,12 @@ struct Inner {
     deadline: Option<Instant>,
     /// Whether the calls that the handler makes may go on after the deadline.
     is_detached: AtomicBool,
-    /// Whether it holds room in the node's queue to itself.
+    /// Whether its message counts against the node's queue to itself. If so, it must not wait for room in that queue.
     is_self_queued: AtomicBool,
-    /// Set if it keeps the other messages without a key in that queue waiting.
+    /// Set if it holds the lock that makes the node's own messages run one at a time.
     guard: OnceLock<Weak<HandlerGuard>>,
     owner: Owner,
-    /// Locked for a single look.
+    /// Locked for one read or write.
     end: Mutex<End>,
 }
 
@@ -247,7 +251,7 @@ pub(crate) fn current_work() -> Option<Work> {
     CURRENT.try_with(|context| context.0.work.get().copied()).ok().flatten()
 }
 
-/// The turn of the handler that runs here, if it has a message without a key from its own node.
+/// The lock that the current handler holds, if it has a message without a key from its own node.
 pub(crate) fn current_lock() -> Option<Weak<HandlerGuard>> {
     CURRENT.try_with(|context| context.0.guard.get().cloned()).ok().flatten()
 }

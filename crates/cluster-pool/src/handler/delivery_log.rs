@@ -1,6 +1,12 @@
-//! A receiver's record of one sender's messages of one priority: which have arrived, and their outcomes. It outlives
-//! the link that they arrived on. If the sender repeats a message on the next link, it is recognised, and the sender
-//! learns the outcome that it missed.
+//! Deduplication at the receiver: which of one sender's numbered messages have arrived, and their outcomes. There is
+//! one log for each lane of a sender, and it outlives the link. If the sender repeats a message on the next link, it is
+//! recognised, and the sender learns the outcome that it missed.
+//!
+//! Numbers only rise, so the highest one identifies duplicates. A message at or below it was delivered, unless it is
+//! listed as waiting or undelivered.
+//!
+//! A new message is [entered](DeliveryLog::enter) or [handled](DeliveryLog::handle), and then settled. The lane's
+//! writer waits in [`DeliveryLog::has_outcomes`], and sends what [`DeliveryLog::report`] returns.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -74,6 +80,7 @@ impl State {
 pub(crate) struct DeliveryLog {
     /// Locked for a few lines at a time.
     state: Mutex<State>,
+    /// Notified when there are outcomes to report, or another lane takes over.
     changed: Notify,
     /// Notified when a lane has taken outcomes to report.
     reported: Notify,
@@ -103,7 +110,7 @@ impl DeliveryLog {
         false
     }
 
-    /// Begins a lane for these messages: from now on only this lane reports outcomes.
+    /// Begins a lane for these messages, and returns its generation. From now on only this lane reports outcomes.
     pub(crate) fn begin_lane(&self) -> u64 {
         let mut state = self.state();
         state.lanes += 1;
@@ -190,6 +197,7 @@ impl DeliveryLog {
         self.when(|state| state.settled.len() < max, |_| {}).await;
     }
 
+    /// Waits until `has_room` holds, and makes the change under the same lock.
     async fn when(&self, has_room: impl Fn(&State) -> bool, change: impl FnOnce(&mut State)) {
         loop {
             let reported = self.reported.notified();
@@ -259,7 +267,7 @@ impl Handling<'_> {
         self.number
     }
 
-    /// Leaves the outcome to whoever has the message now.
+    /// Leaves the outcome to the inbox, which has the message now.
     pub(crate) const fn pass_on(self) {
         std::mem::forget(self);
     }

@@ -57,6 +57,7 @@ struct State {
     peers: usize,
     closed: bool,
     reader: Reader,
+    /// Whether the application has ever had the peer.
     is_claimed: bool,
     /// When the last message was taken, or the first came.
     moved_at: Option<Instant>,
@@ -74,12 +75,16 @@ impl State {
     }
 }
 
+/// The inbox for one sender.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     /// Locked for a push or a pop.
     state: Mutex<State>,
+    /// Wakes a reader.
     added: Notify,
+    /// Wakes the lanes that wait to add a message.
     room: Notify,
+    /// Wakes the peer's watchdog, which reports or expires unread messages.
     filled: Notify,
 }
 

@@ -2,6 +2,10 @@
 //!
 //! A task costs more than a handler that answers from memory. But the handlers within a lane's task share one thread.
 //! So a channel begins with tasks, and does without them only while its handlers yield promptly.
+//!
+//! Each channel has a count of handlers that still get tasks. A handler uses up one, and a slow poll raises the count
+//! again. A runtime with one thread, such as the simulator's, never uses tasks. `threads` deals with polls that block
+//! for milliseconds.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -46,6 +50,7 @@ impl Placement {
         Arc::clone(&self.threads)
     }
 
+    /// Notes how long one poll of a handler took.
     pub(crate) fn note_poll(&self, took: Duration) {
         if took >= LONG_POLL {
             self.threads.note_long_poll();
@@ -55,6 +60,7 @@ impl Placement {
         }
     }
 
+    /// Notes that a handler has returned.
     pub(crate) fn note_return(&self, longest_poll: Duration) {
         if longest_poll < LONG_POLL {
             self.threads.note_quick_handler();
@@ -83,6 +89,7 @@ pub(crate) async fn in_task<T: Send + 'static>(
     threads: Option<Arc<Threads>>,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {
+    // The handler is polled by hand, because each poll may have to leave tokio's workers.
     let task = async move {
         let mut work = pin!(work);
         if let Poll::Ready(result) = begin(work.as_mut(), threads.as_deref()).await {
@@ -126,6 +133,7 @@ async fn wake_another_worker() {
     until_woken().await;
 }
 
+/// Calls a function with the current task's context.
 async fn with_context<T>(act: impl FnOnce(&mut Context<'_>) -> T) -> T {
     let mut act = Some(act);
     std::future::poll_fn(|cx| Poll::Ready(act.take().expect("it is ready at once")(cx))).await

@@ -1,4 +1,8 @@
-//! Handlers that run apart from the links, so that application code, even if it blocks, delays no packets.
+//! Runs handlers on another spawner than the links, as `RouterBuilder::run_on` asks, so that application code delays no
+//! packets even if it blocks.
+//!
+//! [`Spawned`] wraps a handler and is one itself. It spawns each call, and passes the result, a panic or a cancellation
+//! across.
 
 use std::fmt;
 use std::future::Future;

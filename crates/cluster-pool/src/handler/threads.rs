@@ -36,9 +36,11 @@ static ON_WORKERS: Gauge = Gauge::new();
 /// The threads that one channel's handlers have.
 #[derive(Debug, Default)]
 pub(crate) struct Threads {
+    /// How many handlers in a row have returned without a long poll.
     quick_handlers: AtomicU32,
     /// For first polls. At first, one for each worker and a spare.
     permits: OnceLock<Semaphore>,
+    /// How far the permits have grown, for handlers that wait off the workers.
     permits_added: AtomicUsize,
 }
 
@@ -97,6 +99,7 @@ impl Threads {
 }
 
 fn has_idle_worker(runtime: &RuntimeMetrics) -> bool {
+    // tokio counts both parking and unparking, so an odd count means parked.
     let is_parked = |worker| runtime.worker_park_unpark_count(worker) % 2 == 1;
     (0..runtime.num_workers()).any(is_parked)
 }

@@ -1,4 +1,5 @@
-//! Handlers for the messages, requests and streams of a channel.
+//! The traits for the handlers of a channel's messages, requests and streams, their error, and adapters that make
+//! closures into handlers.
 
 use std::fmt;
 use std::future::Future;
@@ -46,6 +47,7 @@ impl HandlerError {
         Self::Mismatch(words.into())
     }
 
+    /// The code that the sender gets, from which it learns whether a retry is safe.
     pub(crate) const fn code(&self) -> CloseCode {
         match self {
             Self::Rejected(_) => CloseCode::REFUSED,

@@ -1,7 +1,9 @@
-//! Tells how long a request has waited on its way, in a queue or behind a lost packet, without synchronised clocks.
+//! Estimates the queueing delay of a request on its way here, without synchronised clocks. The receiver counts the
+//! request's timeout from when it should have arrived, and so does not work for a caller that has given up.
 //!
-//! Each side stamps what it sends with the age of the link. The smallest recent difference between arrival and stamp is
-//! that of a packet which did not wait. Whatever a request's difference has on top of that is its delay.
+//! Each side *stamps* what it sends with the age of the link. The smallest recent difference between arrival and stamp
+//! is that of a packet which did not wait, like the base delay in LEDBAT (RFC 6817). Whatever a request's difference
+//! has on top of that is its delay.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -17,7 +19,8 @@ const WINDOW_MS: i64 = 5_000;
 pub(crate) struct LinkClock {
     origin: Instant,
     offsets: Mutex<Offsets>,
-    /// Notified when a request seems late. The peer's clock may merely have stood still.
+    /// Notified when a request seems late. The peer's clock may merely have stood still, so the heartbeat then pings at
+    /// once.
     pub(crate) doubted: Notify,
 }
 
@@ -43,7 +46,8 @@ impl LinkClock {
         now.saturating_duration_since(self.origin).as_millis() as u64
     }
 
-    /// Notes the stamp of an answer, which cannot have been sent before its question.
+    /// Notes the stamp of a heartbeat's answer. It cannot have been sent before its ping, which gives a lower bound for
+    /// the offset and corrects a minimum that is out of date.
     pub(crate) fn note_answer(&self, stamp: u64, asked_at: Instant) {
         let least = self.stamp(asked_at).cast_signed().saturating_sub_unsigned(stamp);
         let mut offsets = self.offsets.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,8 +1,11 @@
-//! Who may have how many streams of a link, and how much of long requests and replies is under way. `docs/dev/links.md`
-//! has the whole argument.
+//! Flow control of one link: how many streams of each kind may be open, and how many bytes of long requests and replies
+//! may be in flight. `docs/dev/links.md` has the whole argument.
 //!
-//! QUIC has one limit for all streams of a connection. Each kind stays within its own part of it here, on the side that
-//! opens them, so a lane of messages always finds a stream.
+//! - *Outbound streams.* QUIC has one limit for all streams of a connection. Each kind stays within its own part of it,
+//!   by a semaphore on the side that opens them, so a lane of messages always finds a stream.
+//! - *Inbound streams.* The pool serves a limited number at once. Those that have reached a handler or carry a request
+//!   no longer count, and [`Link::grant`] raises QUIC's limit for them.
+//! - *Long bodies.* A [`SendWindow`] lets only some be sent at once, so that the first ones arrive early.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,8 +29,8 @@ const REQUEST_STREAMS: usize = 80;
 /// Streams that a member is granted for its requests. Its budgets in bytes end long before.
 const REQUEST_STREAMS_GRANTED: usize = 1 << 17;
 
-/// How long requests take turns: those above `exempt_len` bytes count with at most `weight_max` against `total`, until the
-/// other side has received them.
+/// Limits the long bodies in flight. One above `exempt_len` counts with at most `weight_max` against `total`, until the
+/// other side has received it.
 #[derive(Debug, Clone, Copy)]
 struct SendWindow {
     exempt_len: usize,
@@ -52,17 +55,22 @@ const BUSY: (u64, Duration) = (16 << 10, Duration::from_millis(100));
 /// The streams of one link.
 #[derive(Debug)]
 pub(crate) struct Credit {
+    /// Whether this side is a client.
     pub(super) is_client: bool,
     streams_max: usize,
     /// For the streams that this side opens to handlers.
     streams: Arc<Semaphore>,
+    /// Has [`REQUEST_STREAMS`] permits.
     requests: Semaphore,
     window: SendWindow,
+    /// The free part of the send window for requests.
     unreceived: Semaphore,
+    /// The same for replies.
     unreceived_replies: Semaphore,
     /// The peer's streams that are being served, and how many of them have reached a handler.
     served: AtomicUsize,
     handled: AtomicUsize,
+    /// Notified when a served stream stops counting.
     freed: Notify,
     /// The limit that the transport was given last.
     granted: AtomicUsize,
@@ -165,7 +173,7 @@ impl Link {
         self.credit().buffers.get()
     }
 
-    /// Waits for a request's turn to be sent; a short one needs none.
+    /// Waits until a request fits into the send window. Returns `None` if it may be sent without a permit.
     pub(crate) async fn request_permit(&self, len: usize) -> Option<SemaphorePermit<'_>> {
         self.acquire_window(&self.credit().unreceived, self.credit().window, len).await
     }
@@ -199,7 +207,7 @@ impl Link {
         tokio::select! {
             biased;
             permit = unreceived.acquire_many(weight as u32) => permit.ok(),
-            // Those that have the turns wait for something else, such as being polled.
+            // The link is idle, so those that hold the permits wait for something else, such as being polled.
             () = idle, if !window.is_strict => None,
         }
     }
@@ -240,7 +248,7 @@ impl Link {
         let requests = credit.request_streams.get().min(REQUEST_STREAMS_GRANTED);
         // There may be many clients, and they are trusted less.
         let streams = if self.remote().client { 0 } else { peak.min(credit.streams_max) + requests };
-        // A quarter more, for the eighth that is not announced.
+        // A quarter more, because quinn announces freed streams only once they exceed an eighth of the limit.
         let mut limit = STREAMS_RESERVED as usize + streams + streams / 4;
         if credit.granted.fetch_max(limit, Ordering::AcqRel) >= limit {
             return;

@@ -5,6 +5,8 @@
 //! a link that is about to end accepts nothing new, and says so. Each side reports how many streams it has opened, how
 //! many of the other side's it has seen, and whether any is open. When none is open and the numbers match on both
 //! sides, nothing is in flight in either direction, and the link is closed.
+//!
+//! This file has the counts and the rule. The pool's `tasks/drain.rs` exchanges the reports, as datagrams.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -60,6 +62,7 @@ pub(super) struct Drain {
     seen: AtomicU64,
     /// The other side's last report. Locked only for a copy.
     peer_report: Mutex<Option<StreamCounts>>,
+    /// Notified when a report arrives.
     report_received: Notify,
     /// Whether this side's last report had an open stream.
     was_busy: AtomicBool,
@@ -186,7 +189,7 @@ impl Link {
     }
 }
 
-/// A stream that is being opened. Taken out of the count if that fails.
+/// A stream that is being opened, and whether that has succeeded. If not, dropping this takes it out of the count.
 pub(super) struct PendingOpen<'a>(&'a Drain, bool);
 
 impl<'a> PendingOpen<'a> {

@@ -1,7 +1,9 @@
-//! Lets a link wind down although the application still holds streams that the peer has ended.
+//! Lets a link drain although the application still holds streams that the peer has ended.
 //!
-//! A half with nothing left to read or write is replaced by its result. Once both are, the stream no longer counts as
-//! open. The sending halves are kept here, and the receiving ones in [`super::unread`].
+//! A stream counts as open while one of its halves exists, so a forgotten handle would keep the link open for ever. The
+//! application therefore gets only shared handles. While the link drains, a half with nothing left to read or write is
+//! dropped, and its handle keeps the result. The sending halves are shared here, and the receiving ones in
+//! [`super::unread`].
 
 use std::io;
 use std::pin::Pin;
@@ -44,7 +46,7 @@ impl Link {
 struct Writer {
     /// Once it is released: the code with which the peer has stopped it, if so.
     half: Result<Box<dyn SendHalf>, Option<CloseCode>>,
-    /// The transport wakes only whoever polled last, so a check polls with the application's waker.
+    /// The transport wakes only the task that polled last, so a check polls with the application's waker.
     waker: Waker,
 }
 
@@ -76,6 +78,7 @@ struct SharedSend {
 }
 
 impl SharedSend {
+    /// Locks the half, and remembers the application's waker.
     fn polled(&self, cx: &Context<'_>) -> MutexGuard<'_, Writer> {
         let mut writer = lock(&self.writer);
         writer.waker.clone_from(cx.waker());

@@ -1,4 +1,5 @@
-//! Why a control request got no answer.
+//! Why [`Link::request`](super::Link::request) got no answer. Membership makes such requests on control links; those of
+//! applications fail with a `PeerError`.
 
 use std::time::Duration;
 

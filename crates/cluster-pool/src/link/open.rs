@@ -1,4 +1,8 @@
-//! Opening and accepting streams on a link, and counting those that are open.
+//! Opens and accepts the streams of a link, and counts them.
+//!
+//! Every stream enters two counts. The number of open streams tells the pool whether the link is idle. The totals of
+//! streams opened and seen tell [`super::drain`] whether any is still on its way. A new way to open or accept a stream
+//! must keep both right.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,7 +33,7 @@ impl Link {
         Ok(LinkStream { send: self.follow_finish(send), recv })
     }
 
-    /// Opens a stream for the pool's own use, and keeps `guard` for as long as it is open.
+    /// Opens a stream for this crate's own use. The guard is dropped when the stream closes.
     pub(crate) async fn open_with_guard(&self, guard: Option<AnyGuard>) -> Result<LinkStream, ConnectionError> {
         let opening = self.begin_stream()?;
         let counted = OpenStream::count(self, guard);
@@ -53,6 +57,7 @@ impl Link {
 
     /// Opens a stream for a long answer to a request from a lane, even if the link is winding down.
     pub(crate) async fn open_answer(&self, number: u64) -> Result<LinkSend, ConnectionError> {
+        // One at a time: the transport wakes all that wait for a stream, for each that is freed.
         let _next = self.credit().answer_opening.acquire().await;
         self.open_uni_for(PendingOpen::new(&self.0.drain), OneWay::Answer(number)).await
     }
@@ -133,6 +138,7 @@ impl Link {
 
     /// Counts a closed stream.
     pub(super) fn note_stream_closed(&self) {
+        // The time is set first: once the count has dropped, the pool may read it to evict the link.
         if self.active_streams() == 1 && self.0.leases.load(Ordering::Acquire) == 0 {
             self.touch();
         }

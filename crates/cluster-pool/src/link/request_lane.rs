@@ -1,10 +1,14 @@
-//! The requesting end of a link's lane of requests: small requests share one stream, and each has a number that its
-//! answer repeats.
+//! The caller's end of a link's request lane: small requests are multiplexed on one stream, and each has a number that
+//! its answer repeats.
 //!
 //! For a small request, a stream of its own costs more than the request itself: state on both sides, flow-control
 //! credit and an acknowledged end. On a lane a request takes a few bytes, and requests made at the same time share a
-//! packet. Long messages still get streams of their own, so that nothing waits behind them: the requester opens one for
-//! a long request, the answering side opens one for a long answer.
+//! packet. Long bodies still get streams of their own, so that nothing waits behind them: the requester opens one for a
+//! long request, the answering side opens one for a long answer.
+//!
+//! A caller appends its frame to a buffer and waits in a slab. One task, in `driver`, writes the buffer and stores the
+//! answers. The lane is opened when a link makes its second request, and never reopened. It is *wide* between members
+//! that limit requests by bytes, and then has no limit on their number.
 
 mod driver;
 
@@ -105,7 +109,8 @@ struct State {
     long: BTreeMap<Channel, u32>,
 }
 
-/// The low bits of a number are the request's place in `in_flight`.
+/// The low bits of a request's number are its slot in `in_flight`, so an answer needs no search. The high bits count
+/// up, so a late answer cannot reach a later user of the slot.
 const SLOTS: u64 = 1 << 24;
 
 impl State {
@@ -142,6 +147,7 @@ impl State {
 pub(super) struct Requests {
     /// Locked for a few lines at a time.
     state: Mutex<State>,
+    /// Tells the link's task to open the lane.
     wanted: Notify,
     /// Whether a lane already answers the other side's requests.
     answering: AtomicBool,

@@ -1,5 +1,7 @@
 //! The streams of a link. A link counts as in use while either half of a stream exists. An error of the whole
 //! connection marks the link as dead before the reader or writer sees it, so that the pool does not hand it out again.
+//!
+//! The transport's halves are wrapped for that in `WatchedSend` and `WatchedRecv`, which share one [`OpenStream`].
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,7 +17,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use super::Link;
 use crate::planted::Bug;
 
-/// Something that the pool releases with a link or a stream: a place or a lease.
+/// Any RAII guard, such as a permit or a lease, that is dropped with a link or a stream. Its type is erased, because it
+/// belongs to a layer above.
 pub(crate) struct AnyGuard(Box<dyn Send + Sync>);
 
 impl AnyGuard {
@@ -203,6 +206,7 @@ struct WatchedRecv {
     half: Box<dyn RecvHalf>,
 }
 
+/// Passes a result on, and marks the link as dead if it is an error of the whole connection.
 fn note<T>(link: &Link, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
     if let Poll::Ready(Err(error)) = &outcome
         && error.kind() == io::ErrorKind::NotConnected

@@ -1,4 +1,5 @@
-//! The receiving side of a large transfer, until all of its streams have arrived.
+//! Collects the stripes of an inbound large transfer until all have arrived. Stripe 0 names the handler, and its task
+//! waits in [`StripeAssembler::all`] for the others.
 //!
 //! The streams that wait here count as open and refer to their link. So if one stream fails to arrive, the others must
 //! be ended: otherwise the link would neither close nor be freed, and a shutdown would wait for it.
@@ -11,7 +12,7 @@ use tokio::sync::Notify;
 use super::LinkStream;
 use super::stripes::STRIPES;
 
-/// The streams after the first that have arrived, with their places; or why the transfer was abandoned.
+/// The streams after the first that have arrived, with their indices; or why the transfer was abandoned.
 type Arrived = Result<Vec<(usize, LinkStream)>, CloseCode>;
 
 /// Collects the streams of a transfer. A task of its own serves each until it is known what the stream belongs to.
@@ -31,7 +32,7 @@ impl StripeAssembler {
         self.arrived.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a stream, or ends it if the transfer was abandoned. Returns it if its place is invalid or taken.
+    /// Adds a stream, or ends it if the transfer was abandoned. Returns it if its index is invalid or taken.
     fn add(&self, index: usize, stripe: LinkStream) -> Result<(), LinkStream> {
         let mut arrived = self.arrived();
         match &mut *arrived {
@@ -76,11 +77,12 @@ impl StripeAssembler {
     }
 }
 
-/// A stream of a bulk link that is not among the gathered ones. Dropping this abandons the transfer.
+/// An inbound stream of a bulk link that has not been added yet. Dropping this abandons the transfer, which could never
+/// be complete.
 pub(crate) struct PendingStripe<'a>(Option<&'a StripeAssembler>);
 
 impl<'a> PendingStripe<'a> {
-    /// Without a gathering, on other links, this does nothing.
+    /// On other links, which have no assembler, this does nothing.
     pub(crate) const fn of(stripe_assembler: Option<&'a StripeAssembler>) -> Self {
         Self(stripe_assembler)
     }

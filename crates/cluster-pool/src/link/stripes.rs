@@ -1,9 +1,9 @@
-//! One large transfer over many streams of its connection, which take turns of 64 KiB.
+//! Striping: one large transfer is spread over many streams of its connection, in chunks of 64 KiB, round robin.
 //!
 //! The flow-control window of one stream is small, so that an unread stream holds little memory. Also, quinn closes a
 //! connection if one stream has more than 1,024 gaps, which happens when a long path drops packets at full speed. With
 //! 32 streams a transfer has 32 times the window, and each stream has a 32nd of the gaps. Both sides count bytes and
-//! know whose turn it is, so the streams carry nothing but the data.
+//! know which stream is next, so the streams carry nothing but the data.
 
 use std::io;
 use std::pin::Pin;
@@ -17,10 +17,10 @@ use super::LinkStream;
 /// Streams of one transfer.
 pub(crate) const STRIPES: usize = 32;
 
-/// Bytes per turn.
+/// The bytes that go to one stream before the next is used. Both sides must agree on this and on [`STRIPES`].
 const CHUNK_LEN: usize = 64 * 1024;
 
-/// The stream whose turn it is, and the bytes left in the turn.
+/// The current stream, and the bytes left in its chunk.
 #[derive(Debug, Clone, Copy)]
 struct Cursor {
     stripe: usize,

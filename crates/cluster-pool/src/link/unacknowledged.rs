@@ -1,7 +1,8 @@
-//! The streams that the application has finished, until the peer has all of their data.
+//! Tracks the streams that the application has finished, until the peer has acknowledged all of their data.
 //!
 //! Finishing only queues the data, and the application may drop the stream at once. A shutdown must wait for that data,
-//! or report it as cut. Nothing else needs to know, so these streams are looked at only now and then, and wake nobody.
+//! or report the stream as *cut*. Nothing else needs to know, so the acknowledgements are polled only now and then, and
+//! wake no task until a shutdown waits.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -19,7 +20,7 @@ use super::unread::lock;
 /// The list is pruned when it has doubled, and grown by this many.
 const PRUNE_AFTER: usize = 8;
 
-/// Those of one link. Locked for one change or one look at each.
+/// The finished streams of one link. Locked for one change, or one poll of each.
 #[derive(Default)]
 pub(super) struct Unacknowledged(Mutex<Streams>);
 
@@ -30,7 +31,7 @@ struct Streams {
     prune_at: usize,
     /// How many the end of the connection has cut.
     cut: usize,
-    /// That of a shutdown. The transport wakes only whoever polled last, so every look uses it.
+    /// The waker of a shutdown that waits. The transport wakes only the task that polled last, so every poll uses it.
     waker: Option<Waker>,
 }
 
@@ -41,6 +42,7 @@ impl fmt::Debug for Unacknowledged {
 }
 
 impl Streams {
+    /// Removes the streams that have been acknowledged or cut.
     fn prune(&mut self) {
         let cx = &mut Context::from_waker(self.waker.as_ref().unwrap_or(Waker::noop()));
         self.unacknowledged.retain(|_, acknowledgement| {
@@ -116,6 +118,7 @@ enum Phase {
     Reset,
 }
 
+/// A sending half that enters the list when it is finished, and leaves it if it is reset afterwards.
 struct FollowedSend {
     link: Link,
     half: Box<dyn SendHalf>,

@@ -7,6 +7,9 @@
 //!
 //! The transport does not tell how much a stream holds, so a sweep moves up to one window into a buffer. The peer may
 //! then send another: after a sweep, unread streams take at most twice the bound.
+//!
+//! A *window* is the transport's flow-control window of one stream. `buffered` has the half that a sweep can read
+//! ahead.
 
 mod buffered;
 
@@ -41,6 +44,7 @@ const BATCH: usize = 64;
 pub(super) struct Unread {
     /// In the order of their opening. Locked for one change or copy.
     streams: Mutex<BTreeMap<u64, Weak<Mutex<Buffered>>>>,
+    /// Notified when there are enough streams to need sweeps.
     crowded: Notify,
 }
 

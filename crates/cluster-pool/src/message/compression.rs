@@ -76,6 +76,7 @@ impl Compression {
 /// Packs a body for a peer that announced these bits; `None` if it is best sent as it is.
 pub(crate) fn pack(body: &Bytes, how: Option<Compression>, peer: u8) -> Option<Bytes> {
     let how = how.filter(|how| how.is_known_to(peer) && body.len() > SHORT_LEN_MAX)?;
+    // A saving of less than an eighth is not worth the receiver's work.
     let shorter = how.compress(body).filter(|packed| packed.len() <= body.len() / 8 * 7)?;
     Some(with_code(how.code(), &shorter))
 }

@@ -1,4 +1,5 @@
-//! The key by which messages and requests are ordered.
+//! The key by which messages and requests are ordered, like a partition key in Kafka. Only a 64-bit hash is sent, so
+//! two values that collide share an order, which costs nothing but concurrency.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZeroU64;
@@ -34,6 +35,7 @@ impl OrderKey {
     }
 
     pub(crate) fn from_raw(raw: u64) -> Self {
+        // Not zero, so that an `Option<OrderKey>` needs no more space than the key.
         Self(NonZeroU64::new(raw).unwrap_or(NonZeroU64::MAX))
     }
 }

@@ -1,4 +1,7 @@
-//! A message and its outcome. Each message gets exactly one of three outcomes, which never claims more than is known.
+//! The outcome of a message, and the ticket through which its sender awaits it.
+//!
+//! Each message gets exactly one of three outcomes, which never claims more than is known. A ticket is the receiving
+//! end of a oneshot channel. The other end, [`OutcomeSender`], travels with the message through the sender's queue.
 
 use std::fmt;
 use std::future::Future;
@@ -136,6 +139,7 @@ pub struct Ticket(Unresolved);
 
 struct Unresolved {
     outcome: oneshot::Receiver<(Outcome, Detail)>,
+    /// Lets a node's queue to itself notice that a handler awaits this ticket; see `flow::handler_lock`.
     on_wait: Option<Box<dyn Fn() + Send + Sync>>,
 }
 

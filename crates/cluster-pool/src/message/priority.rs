@@ -1,5 +1,5 @@
-//! The rotation of priorities. While all three have messages waiting, six of ten are high, three normal and one low, so
-//! that none starves.
+//! Priorities, the lanes that they map to, and the weighted round robin among them. While all three have messages
+//! waiting, six of ten are high, three normal and one low, so that none starves.
 
 use cluster_transport::transport::StreamPriority;
 

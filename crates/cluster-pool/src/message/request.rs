@@ -1,4 +1,5 @@
-//! A request to a peer.
+//! A request as its caller describes it. Peers and clients send it; the type itself only holds the body and the
+//! options.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ pub struct Request {
     pub body: Bytes,
     /// The headers.
     pub headers: Headers,
-    /// How long the caller waits in total: for a link, for its turn among the requests in flight, and for the reply.
+    /// How long the caller waits in total: for a link, for admission among the requests in flight, and for the reply.
     pub timeout: Duration,
     /// How a long body is compressed, and the reply to it.
     pub compression: Option<Compression>,

@@ -1,5 +1,8 @@
-//! Connects `tracing` spans with the trace context of messages, if OpenTelemetry records both (feature
-//! `opentelemetry`). Without the feature, spans and trace contexts know nothing of each other.
+//! Propagates trace context between `tracing` spans and the W3C headers of messages, if OpenTelemetry records the spans
+//! (feature `opentelemetry`).
+//!
+//! [`current`] is for the sender, and [`follow`] for the receiver. Each has a stub for builds without the feature, in
+//! which spans and headers know nothing of each other.
 
 use std::future::Future;
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A place in a trace: the value of the header `traceparent`.
+/// A span within a trace: the value of the header `traceparent`.
 ///
 /// ```
 /// use cluster_pool::{Headers, TraceParent, TraceParentError};

@@ -1,7 +1,9 @@
-//! Which requests to a peer may be in flight.
+//! Admission control for the requests to one peer: limits those in flight by bytes, and by number if `requests_max` is
+//! set.
 //!
-//! Each channel has a budget in bytes, so that no channel waits for another. The requests that request handlers make
-//! have a second one, and never wait for it: those that fill it may be waiting for this very handler.
+//! Each channel has a budget in bytes, so that no channel waits for another. A request is *nested* if a request handler
+//! makes it. Nested requests have a second budget, and never wait for it: those that fill it may be waiting for this
+//! very handler.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,11 +23,12 @@ use crate::message::Channel;
 pub(super) struct Admission {
     /// `requests_max`, for all channels.
     count: Arc<Limiter>,
+    /// Whether `requests_max` is below its default, which stands for no limit.
     is_count_set: bool,
     bytes_max: usize,
     /// By channel, and whether a request handler asks.
     budgets: Mutex<BTreeMap<(Channel, bool), Arc<Limiter>>>,
-    /// The planted bug.
+    /// Only for the planted bug `Loss::RequestsSharePermits`.
     shared_permits: Option<Arc<Semaphore>>,
 }
 
@@ -33,6 +36,7 @@ pub(super) struct Admission {
 #[derive(Debug, Default)]
 pub(super) struct CountPermit {
     pub(super) permit: Option<Permit>,
+    /// A permit that was taken straight from the semaphore, as a tower service does.
     _bare: Option<OwnedSemaphorePermit>,
 }
 

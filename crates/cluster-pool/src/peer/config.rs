@@ -1,4 +1,7 @@
-//! A peer's settings.
+//! A peer's settings, with their defaults and checks, and the limits that its queue and lanes derive from them.
+//!
+//! The reference of the agent's settings is generated from the comments of the fields, so each ends with its default
+//! and its range. A new field also needs a rule in [`PeerConfig::check`].
 
 use std::time::Duration;
 
@@ -195,6 +198,7 @@ impl PeerConfig {
     }
 
     pub(super) const fn window(&self, lane: usize) -> Window {
+        // Eight times what one key may have outstanding, so that a busy key leaves room for others.
         if lane == KEYED_LANE {
             return Window { len: 8 * KEY_BYTES_MAX / ITEM_OVERHEAD, bytes: 8 * KEY_BYTES_MAX };
         }

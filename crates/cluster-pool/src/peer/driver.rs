@@ -1,4 +1,20 @@
 //! The driver of a peer: the one future that connects and sends. Its owner runs it.
+//!
+//! It asks the peer's pure `Lifecycle` for the next step, and waits or dials. Once it has a link, `session` moves
+//! messages from the queue onto it, through one `lane` for each priority. `watchdog` runs beside that, and reports what
+//! does not move.
+//!
+//! # Terms
+//!
+//! - A *session* is the use of one link, which the pool has lent as a *lease*. It *rests*, and returns the lease, when
+//!   there has been nothing to send for a while.
+//! - A *lane* is the stream for the messages of one priority, or for all that have an order key (the *keyed lane*).
+//! - Messages are numbered within a *series*, across links, so the receiver recognises one that is sent again to the
+//!   same *life* (run of its process).
+//! - A message is *in flight* from when it is written in full until it is *settled*: the receiver has reported its
+//!   outcome. A *detail* adds a reason or a reply to that.
+//! - A link that *winds down* accepts nothing new, and closes when nothing is in flight.
+//! - The *inbox* holds the messages from the peer that no handler serves.
 
 mod lane;
 mod session;
@@ -72,6 +88,7 @@ impl PeerDriver {
         }
     }
 
+    /// Waits until that time, until a message expires, or until something has changed.
     async fn wait(&self, until: Option<tokio::time::Instant>) {
         let shared = &*self.0;
         let expiry = shared.state().queue.next_expiry().map(|at| shared.at(at));

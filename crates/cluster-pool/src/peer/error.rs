@@ -1,4 +1,7 @@
 //! Why a peer could not do something, and what is known about the message or request.
+//!
+//! Callers decide on a retry by [`PeerError::fate`], so a new variant may count as not sent only if no handler can have
+//! seen the request.
 
 use std::net::SocketAddr;
 use std::time::Duration;

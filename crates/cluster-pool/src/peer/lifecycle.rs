@@ -1,8 +1,15 @@
-//! Decides whether to be connected and when to retry. Pure: takes events and `now`, and returns the next step.
+//! The state machine of a peer's connection, with exponential back-off and a circuit breaker. Pure: it takes events and
+//! `now`, and returns the driver's next step.
 //!
-//! A peer is in exactly one state, so it is never connecting and connected at once. A successful dial proves little: a
-//! link that ends within a second without an answer counts as another failure for the back-off. Otherwise a peer that
-//! accepts and closes connections would be dialled in a loop.
+//! ```text
+//! Idle --link wanted--> Connecting --dialled--> Connected --lost, or unused--> Idle
+//!   |                     ^     '--failed--> Idle
+//!   '--> Waiting ---------'    while the back-off or the breaker delays the dial
+//! ```
+//!
+//! Every state leads to `Closed`. A successful dial proves little: a link is *proven* only by an answer, or by lasting
+//! a second. One that ends before that counts as another failure for the back-off. Otherwise a peer that accepts and
+//! closes connections would be dialled in a loop.
 
 use std::fmt;
 use std::time::Duration;
@@ -249,6 +256,7 @@ impl Lifecycle {
                 self.events.push(PeerEvent::Disconnected { reason });
             }
         }
+        // Taking up a released link again is no news for subscribers.
         let went_on = std::mem::take(&mut self.at_rest) && self.last_life == Some(life);
         if went_on {
             return;

@@ -1,4 +1,5 @@
-//! A peer's counters.
+//! A peer's counters and latency histograms. They are plain numbers under the peer's lock, and readers get a copy. A
+//! new counter also needs a line in [`PeerMetrics::add`].
 
 use std::time::Duration;
 
@@ -100,7 +101,7 @@ pub struct PeerMetrics {
     pub requests: u64,
     /// Requests that got a reply.
     pub replies: u64,
-    /// Requests that timed out waiting for a place, because too many others were in flight.
+    /// Requests that timed out waiting for admission, because too many others were in flight.
     pub requests_busy: u64,
     /// Requests that were too long and were not sent.
     pub requests_too_long: u64,

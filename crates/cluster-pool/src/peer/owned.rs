@@ -1,4 +1,5 @@
-//! A peer as its creator holds it.
+//! Separates the right to close a peer from the right to use it. A cluster hands the same peer to many callers, none of
+//! which may close it for the others.
 
 use std::ops::Deref;
 

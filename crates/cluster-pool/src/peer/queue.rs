@@ -1,8 +1,13 @@
-//! The messages that wait to be sent to one peer: bounded in number, bytes and age, and in order within a priority.
-//! Pure: `now` is an argument.
+//! The send queue of one peer: bounded in number, bytes and age. Pure: `now` is an argument.
 //!
-//! Higher priorities go first, but not always: while all three wait, six of ten messages are high, three normal and one
-//! low, so that none starves.
+//! It has one FIFO *lane* for each priority, and one for the messages with an order key. Higher priorities go first,
+//! but not always: while all three wait, six of ten messages are high, three normal and one low, so that none starves.
+//! A message leaves the queue when it is written to a link, and is put back if that link ends before its *outcome* has
+//! arrived.
+//!
+//! A message's *weight* is the bytes that it counts as. A *flow* is what must stay in order: the messages of one
+//! priority, or of one key. `flows` accounts for each until its outcomes arrive, and `wait_list` has the senders that
+//! wait for room.
 
 pub(super) mod flows;
 pub(super) mod wait_list;
@@ -95,7 +100,7 @@ pub(super) struct Occupancy {
 }
 
 impl Occupancy {
-    /// What is left if more is taken.
+    /// The occupancy with these messages added.
     pub(super) const fn plus(self, len: usize, bytes: usize) -> Self {
         Self { len: self.len + len, bytes: self.bytes + bytes, ..self }
     }
@@ -106,6 +111,7 @@ impl Occupancy {
     }
 }
 
+/// The lanes, by index: the priorities, the highest first, and then the keyed lane.
 #[derive(Debug)]
 pub(super) struct SendQueue {
     bounds: Bounds,

@@ -1,4 +1,6 @@
 //! Answers the question "why is nothing arriving?" with a peer's report on itself.
+//!
+//! [`Peer::explain`] takes a snapshot of the connection, the queue and the counters. It changes nothing.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,5 +1,21 @@
-//! Requests and streams. They run in the caller's task, on the current link; if there is none, the driver is asked for
-//! one.
+//! A peer's requests and streams. They run in the caller's task, on the current link; if there is none, the driver is
+//! asked for one.
+//!
+//! This file has the public methods, and the wait for a link. `call` takes one request through admission, retries and
+//! metrics. `exchange` sends it on one link and reads the answer, and `streams` opens a stream on one link. Clients use
+//! those two as well.
+//!
+//! # Terms
+//!
+//! - A *channel* is the number that selects the receiver's handler. A *lease* is a link that the pool has lent.
+//! - *Admission* limits the requests in flight, and gives each a *permit*.
+//! - The *request lane* is one stream of a link that small requests share. A long request has a stream of its own.
+//! - A request with an *order key* goes through the peer's queue of messages instead, and its reply comes as the
+//!   *detail* of its outcome.
+//! - A *stamp* is the sender's clock, from which the receiver sees how long a request was delayed. A *packed* body is
+//!   compressed.
+//! - A *large transfer* has a link of its own, and is spread over many streams, its *stripes*.
+//! - A link that *winds down* opens no new streams. A request that fails as *unwritten* has not reached a handler.
 
 mod call;
 pub(crate) mod exchange;
@@ -27,9 +43,9 @@ use exchange::Reply;
 use streams::StreamRequest;
 
 impl Peer {
-    /// Sends a request and waits for the reply. `timeout` covers everything: the wait for a link, for a place among the
-    /// requests in flight, and for the reply. If the request times out or the future is dropped, it is cancelled on the
-    /// other side, too.
+    /// Sends a request and waits for the reply. `timeout` covers everything: the wait for a link, for admission among
+    /// the requests in flight, and for the reply. If the request times out or the future is dropped, it is cancelled on
+    /// the other side, too.
     ///
     /// After a long outage it can fail at once with [`PeerError::BreakerOpen`], whatever the timeout, even if the node
     /// is back. Wait for that error's `retry_in`, or call [`note_alive`](Self::note_alive).
@@ -65,7 +81,7 @@ impl Peer {
         self.shared().admission.semaphore()
     }
 
-    /// Like [`call`](Self::call). The caller may already hold a place among the requests in flight.
+    /// Like [`call`](Self::call). The caller may already hold a permit among the requests in flight.
     pub(crate) async fn call_with_permit(
         &self,
         mut request: Request,
@@ -155,7 +171,7 @@ impl Peer {
         loop {
             let lease = self.wait_for_link(request.deadline(), timeout).await?;
             match request.open(&lease).await {
-                // As in `finish_call`: nothing was sent.
+                // The link began to end, and nothing was sent: take or dial another one.
                 Err(PeerError::Unwritten { .. }) if lease.is_winding_down() => {}
                 outcome => return outcome,
             }
@@ -255,7 +271,7 @@ impl Peer {
     }
 }
 
-/// A caller that waits for a link.
+/// Counts a caller that waits for a link, which makes the driver dial.
 struct Caller<'a>(&'a Shared);
 
 impl<'a> Caller<'a> {

@@ -1,7 +1,11 @@
-//! Puts messages into the queue of a peer.
+//! Puts messages into the queue of a peer, with backpressure.
 //!
-//! A sender that has to wait stands in the line of its flow, which keeps the order, and then in [that of its
-//! lane](super::queue::wait_list), which hands out room.
+//! A sender that has to wait goes through two queues. That of its flow keeps the order. Its first sender then joins the
+//! [wait list](super::queue::wait_list) of the lane, which hands out room.
+//!
+//! Waiting can deadlock, if the receiver is itself waiting for this sender, as when two nodes' handlers send to each
+//! other. So a sender also watches its flow. If that does not move, the sender gets a [`Bypass`]: it uses the queue's
+//! reserve, or is rejected.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -34,8 +38,8 @@ impl Peer {
     /// it, the message is too long, or the peer is closed.
     ///
     /// # Cancel safety
-    /// Safe: a message whose ticket was not returned was not queued. With [`Overflow::Wait`] the caller loses its place
-    /// in line.
+    /// Safe: a message whose ticket was not returned was not queued. With [`Overflow::Wait`] the caller loses its
+    /// position among those that wait.
     pub async fn send(&self, message: Message) -> Result<Ticket, Rejected> {
         let Ok(queued) = self.queue(Flow::of(&message), None, async { Ok::<_, Infallible>(message) }).await;
         queued
@@ -99,8 +103,8 @@ impl Peer {
         }
     }
 
-    /// Waits for room in the message's key, and only then in its lane: a full key must not hold up the lane's line.
-    /// Returns `None` if the peer is closed.
+    /// Waits for room in the message's key, and only then in its lane: a full key must not hold up the lane's wait
+    /// list. Returns `None` if the peer is closed.
     async fn room_for(&self, message: &Message, in_flow: &Position<Flow>) -> Option<WaitListEntry<'_>> {
         let shared = self.shared();
         let fits_key = || {
@@ -146,7 +150,7 @@ impl Peer {
             if known >= Some(bypass) || still_for >= timeout && (bypass == Bypass::Handlers || is_handler_stuck()) {
                 return bypass;
             }
-            // Nobody declares a jam in an empty flow, and there may be very many of them.
+            // Nobody grants a bypass in an empty flow, and there may be very many of them.
             let quiet_for = if is_empty { timeout.saturating_sub(still_for) } else { Duration::ZERO };
             tokio::time::sleep(STALL_TIMEOUT.min(timeout / 4).max(quiet_for)).await;
         }
@@ -175,6 +179,7 @@ impl Peer {
         (message, plain)
     }
 
+    /// Counts a rejection, and restores the message's uncompressed body.
     fn hand_back(&self, mut rejected: Rejected, plain: Bytes) -> Rejected {
         let shared = self.shared();
         if !shared.pool.has(Bug::RejectedUncounted) {
@@ -184,7 +189,8 @@ impl Peer {
         rejected
     }
 
-    /// A sender that has waited has a `entry`. In a jam, the message may use the reserve.
+    /// A sender that has waited has an `entry`. Queues the message now, or rejects it. With a bypass, the message may
+    /// use the reserve.
     fn enqueue(
         &self,
         mut message: Message,
@@ -212,6 +218,7 @@ impl Peer {
         }
         let mut dropped = Vec::new();
         if full_key.is_some() || !has_room {
+            // The messages that were dropped to make room, or `None` if there is no room.
             let made = match (shared.config.overflow, bypass) {
                 (_, Some(bypass)) => {
                     state.flows.set_bypass(Flow::of(&message), bypass);
@@ -251,7 +258,7 @@ impl Peer {
     }
 }
 
-/// A sender's place in the line of its lane, which is left by dropping this.
+/// A sender's entry in the wait list of its lane, which is left by dropping this.
 struct WaitListEntry<'a> {
     shared: &'a Shared,
     lane: usize,

@@ -1,4 +1,8 @@
-//! The state that a peer's handles and driver share.
+//! The state that a peer's handles and driver share, and the changes that must wake others: a step of the lifecycle,
+//! the outcome of messages, freed room, and closing.
+//!
+//! The pure parts (queue, flows, lifecycle, metrics) lie under one lock. They count time from `origin`, and
+//! [`Shared::now`] and [`Shared::at`] convert from and to tokio's clock.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -47,7 +51,7 @@ pub(super) struct Shared {
     pub(super) admission: Admission,
     pub(super) router: Router,
     pub(super) inbox: Arc<Inbox>,
-    /// Cleared when the peer is closed.
+    /// Cleared when the peer is closed, so that it leaves the inbox only once.
     pub(super) has_inbox: AtomicBool,
 }
 
@@ -56,7 +60,7 @@ pub(super) struct State {
     pub(super) addr: SocketAddr,
     pub(super) queue: SendQueue,
     pub(super) flows: Flows,
-    /// The firsts of flows that wait for room in the queue, by lane.
+    /// The first senders of flows that wait for room in the queue, by lane.
     pub(super) wait_lists: [WaitList; LANES],
     pub(super) lifecycle: Lifecycle,
     pub(super) metrics: PeerMetrics,
@@ -102,7 +106,7 @@ impl Shared {
         self.origin + instant.since_origin().min(self.origin.elapsed() + Duration::from_secs(86_400))
     }
 
-    /// Changes the course, and publishes the resulting state and events.
+    /// Changes the lifecycle, and publishes the resulting state and events.
     pub(super) fn update_lifecycle<T>(&self, change: impl FnOnce(&mut Lifecycle, Instant) -> T) -> T {
         crossing!();
         let now = self.now();
@@ -163,6 +167,7 @@ impl Shared {
             wakeups.extend(std::iter::from_fn(|| wait_list.grant(queue.room(lane), now)));
         }
         drop(state);
+        // Dropping them wakes the senders, which need the lock.
         drop(wakeups);
     }
 
@@ -178,6 +183,7 @@ impl Shared {
         self.close_and_linger(false);
     }
 
+    /// Closes the peer, and fails its queued messages. With `lingers`, those in flight may still get their outcomes.
     pub(super) fn close_and_linger(&self, lingers: bool) {
         {
             let mut state = self.state();

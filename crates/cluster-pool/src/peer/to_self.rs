@@ -1,4 +1,9 @@
-//! What a node sends to itself: handled by the same handlers, without a link.
+//! Loopback: what a node sends to itself is handled by the same handlers, with the same order and backpressure, but
+//! without a link.
+//!
+//! A request without a key calls its handler directly. Messages and requests with keys take permits for their bytes,
+//! take a position in their flow, and go through a channel to the future that [`Own::new`] returns. Streams are
+//! in-memory pipes.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -49,10 +54,13 @@ pub struct Own {
     node: Arc<NodeId>,
     life: Life,
     messages: mpsc::Sender<Queued>,
+    /// Limits the queued bytes of each lane.
     lane_limits: [Arc<Limiter>; LANES],
+    /// For handlers of this queue, which cannot wait for room in it.
     reserve: Arc<Limiter>,
     keys: Arc<Mutex<KeyLimits>>,
     order: KeyOrder<Flow>,
+    /// Runs the messages without a key one at a time.
     handler_lock: Arc<HandlerLock>,
     /// All messages that are not handled yet.
     unhandled: KeyOrder<()>,
@@ -108,6 +116,7 @@ enum Item {
 }
 
 impl Queued {
+    /// Waits until the item is the next of its flow, runs its handler, and reports the result.
     async fn handle(self, router: &Router, start_limit: &StartLimit, handler_lock: &HandlerLock) {
         let mut guard = None;
         let is_next = async {
@@ -314,6 +323,7 @@ impl Own {
         Ok(ticket)
     }
 
+    /// Takes room for an item, in its key and in its lane. Returns `None` if there is none, and waiting could deadlock.
     async fn permits(&self, (lane, key): Flow, len: usize) -> Option<Vec<Permit>> {
         let weight = len + ITEM_OVERHEAD;
         let of_key = key.map(|key| self.keys.lock().unwrap_or_else(PoisonError::into_inner).of(key));
@@ -360,7 +370,7 @@ impl Own {
     }
 }
 
-/// Handles each message in its turn, until no more can be sent.
+/// Handles the queued items, until no more can be sent.
 async fn serve_messages(router: Router, handler_lock: Arc<HandlerLock>, mut queued: mpsc::Receiver<Queued>) {
     let start_limit = StartLimit::default();
     let mut running = FuturesUnordered::new();

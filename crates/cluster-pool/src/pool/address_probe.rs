@@ -1,4 +1,7 @@
-//! Looks for nodes at addresses where there is probably none, or where there may be several.
+//! Probes addresses: whether anything answers where a peer is probably gone, and which node answers where there may be
+//! several, as behind a load balancer.
+//!
+//! Membership uses the first to find dead members again without paying for a handshake with each.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! Handing out links: the shared one of a peer, or a new one for a single user.
+//! Checks links out of the pool: the shared one of a peer, by name or by address, or a new one for a single caller.
+//!
+//! For a shared link, the table decides in one step whether the caller gets the present link, joins the dial in flight,
+//! or starts a dial. If no permit is free, the link that has been idle longest is evicted first.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -36,11 +39,12 @@ impl ConnectionPool {
     /// outcome.
     ///
     /// # Errors
-    /// The dial failed, there is no place for it, or the pool is closing.
+    /// The dial failed, there is no permit for it, or the pool is closing.
     ///
     /// # Cancel safety
     /// Safe: other callers that wait for the same dial still get its outcome.
     pub async fn get_or_create(&self, node: &NodeId, addr: SocketAddr) -> Result<Lease, PoolError> {
+        // The usual case needs no write lock.
         if let Some(lease) = self.0.data.lease(node) {
             lease.note_reused();
             return Ok(lease);
@@ -62,6 +66,7 @@ impl ConnectionPool {
             SlotLookup::Dial(dial, Some(permit)) => {
                 let target = DialTarget { addr, node: Some(node.clone()) };
                 let run = dial::run(Arc::clone(&self.0), LinkClass::Data, target, Some((Arc::clone(&dial), permit)));
+                // A dial runs in a task of the pool, so that it goes on for the others if this caller is cancelled.
                 if planted {
                     run.await;
                 } else {
@@ -110,6 +115,7 @@ impl ConnectionPool {
         })
     }
 
+    /// Whether shared data links may still be dialled, which they may while only inbound work is drained.
     pub(crate) fn may_dial(&self) -> bool {
         self.0.shutdown.may_dial()
     }
@@ -129,7 +135,7 @@ impl ConnectionPool {
     /// is dropped.
     ///
     /// # Errors
-    /// The dial failed, there is no place for it, or the pool is closing.
+    /// The dial failed, there is no permit for it, or the pool is closing.
     ///
     /// # Cancel safety
     /// Safe: the dial is abandoned.

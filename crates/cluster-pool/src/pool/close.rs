@@ -1,4 +1,8 @@
-//! Closes a pool.
+//! Graceful shutdown: takes the pool through the phases of [`super::shutdown`], and waits between them.
+//!
+//! A QUIC close discards what is unsent, and can overtake what is in flight. So [`ConnectionPool::close`] drains, waits
+//! for open streams and for the acknowledgement of finished ones, and only then stops the tasks and closes the
+//! transport. Last, it gives the close frames time to leave.
 
 use std::time::Duration;
 
@@ -30,7 +34,7 @@ impl ConnectionPool {
         self.0.shutdown.is_draining()
     }
 
-    /// Whoever begins to stop the owner cancels this. Peers that dial then hear that it drains, but are still served.
+    /// The owner cancels this when it begins to stop. Peers that dial then hear that it drains, but are still served.
     #[doc(hidden)]
     #[must_use]
     pub fn stopping(&self) -> &CancellationToken {
@@ -104,6 +108,7 @@ impl Shared {
         }
     }
 
+    /// Waits for open streams, for acknowledgements, and briefly for the links to close by themselves.
     async fn flush(&self) {
         self.streams_ended().await;
         let links = self.open.of_users();

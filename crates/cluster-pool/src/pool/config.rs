@@ -1,4 +1,7 @@
-//! The pool's settings.
+//! The pool's settings, with their defaults and checks.
+//!
+//! The reference of the agent's settings is generated from the comments of the fields, so each ends with its default
+//! and its range. A new field also needs a rule in [`PoolConfig::check`].
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Why a dial or a call to the pool failed.
+//! Why a dial or a call to the pool failed. A [`DialError`] describes one attempt, and is shared by all callers that
+//! waited for it. A [`PoolError`] is what one caller gets. `Blamed` says whose fault each is.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -59,6 +60,7 @@ impl Blamed for DialError {
 }
 
 impl DialError {
+    /// Whether the peer has refused this node's certificate.
     pub(super) const fn refuses_own_certificate(&self) -> bool {
         matches!(
             self,

@@ -58,6 +58,7 @@ impl SecondAddresses {
         let mut first = pin!(transport.connect(target.addr, class));
         let Some(second) = self.of_target(target) else { return first.await };
         let early = tokio::time::timeout(HEAD_START, &mut first).await;
+        // A future does nothing until it is polled, so this connects only if the first has not succeeded.
         let mut second = pin!(transport.connect(second, class));
         match early {
             Ok(Ok(connection)) => return Ok(connection),

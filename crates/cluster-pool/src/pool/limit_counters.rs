@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use cluster_transport::transport::TransportDrops;
 
-/// A limit that was reached.
+/// A limit that was reached. Each is an index into [`LimitCounters`], and a field of [`LimitsReached`].
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Limit {
     Callers,
@@ -20,9 +20,9 @@ pub(super) enum Limit {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LimitsReached {
-    /// Connections requested by this side for which there was no place.
+    /// Connections requested by this side for which there was no permit.
     pub callers: u64,
-    /// Connections of peers and clients that were refused because there was no place.
+    /// Connections of peers and clients that were refused because there was no permit.
     pub peers: u64,
     /// Requests on control links that were refused because the owner reads its events too slowly.
     pub control_requests: u64,
@@ -42,7 +42,7 @@ pub struct LimitsReached {
     pub unread_streams: u64,
 }
 
-/// The counters.
+/// One counter for each variant of [`Limit`].
 #[derive(Debug, Default)]
 pub(super) struct LimitCounters([AtomicU64; 6]);
 
@@ -55,7 +55,7 @@ impl LimitCounters {
         self.0[limit as usize].fetch_add(times, Ordering::Relaxed);
     }
 
-    /// Adds what is counted elsewhere.
+    /// A snapshot, with the counts that the statistics by peer and the transport keep themselves.
     pub(super) fn read(&self, peer_counts: u64, drops: TransportDrops) -> LimitsReached {
         let of = |limit: Limit| self.0[limit as usize].load(Ordering::Relaxed);
         LimitsReached {

@@ -1,4 +1,7 @@
-//! A pool is owned by its handles, not by its tasks: it closes when the last handle is dropped.
+//! Stops a pool when its last handle is dropped.
+//!
+//! The pool's tasks hold its [`Shared`] state, so that would never be dropped by itself. The handles therefore share a
+//! second `Arc`, of an [`Owner`], which no task holds. Dropping that stops the pool without draining it.
 
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
@@ -11,6 +14,7 @@ use super::shared::Shared;
 #[derive(Debug, Clone)]
 pub(super) struct Owned(Arc<Owner>);
 
+/// Stops the pool when it is dropped.
 #[derive(Debug)]
 pub(super) struct Owner(Arc<Shared>);
 

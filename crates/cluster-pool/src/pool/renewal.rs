@@ -1,4 +1,8 @@
-//! Checks a source of credentials periodically, and takes new ones into use.
+//! Hot reloading of credentials: a task polls their source, such as files, and takes new certificates and revocations
+//! into use.
+//!
+//! It passes them to a [`CredentialsUser`], such as the pool. If the source is damaged, the previous ones stay in use.
+//! Links whose certificates are no longer valid are replaced by `tasks/certificates.rs`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -143,6 +147,7 @@ impl Renewal {
     }
 }
 
+/// The state of the task.
 struct Watch {
     source: Arc<dyn CredentialsSource>,
     /// The credentials in use.
@@ -200,6 +205,7 @@ impl Watch {
         }
     }
 
+    /// Reads the revocations, and returns whether they have changed.
     async fn revoke(&mut self) -> Result<bool, String> {
         let (mut read, fault) = match self.source.revocations().await {
             Ok(read) => (read, None),
@@ -209,6 +215,7 @@ impl Watch {
             },
         };
         let verified = read.succeed(&self.revocations, &self.credentials).map_err(|e| in_words(&e));
+        // A file that cannot be read must not lift what it has revoked before.
         if fault.is_some() {
             read.keep(&self.revocations);
         }
@@ -224,6 +231,7 @@ impl Watch {
         }
     }
 
+    /// Reads the credentials, and returns whether they have changed.
     async fn renew(&mut self, unix_s: u64) -> Result<bool, String> {
         let read = self.source.credentials(unix_s).await.map_err(|e| in_words(&e))?;
         if read.is_same_as(&self.credentials) {

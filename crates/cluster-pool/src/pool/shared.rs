@@ -1,4 +1,5 @@
-//! State shared by the handles of a pool and its tasks: slots, limits, and the eviction of idle connections.
+//! The state that the handles of a pool and its tasks share, and what spans several of its tables: eviction, the pool's
+//! hello, and spawning.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -43,6 +44,7 @@ pub(super) struct Shared {
     pub(super) data: Slots,
     /// Holds no link: private links have no slot and are only counted.
     pub(super) private: Slots,
+    /// Every link that has not ended, whether or not it is in a slot.
     pub(super) open: Registry,
     pub(super) limits: Limits,
     /// Which node answers at which address, for callers that know no name.
@@ -52,6 +54,7 @@ pub(super) struct Shared {
     pub(super) counters: Counters,
     pub(super) events: mpsc::Sender<PoolEvent>,
     pub(super) serving: Serving,
+    /// Limits the outbound handshakes in flight.
     pub(super) dials: Semaphore,
     pub(super) handshakes: Arc<HandshakeLimits>,
     pub(super) next_link: AtomicU64,
@@ -69,6 +72,7 @@ pub(super) struct Shared {
     pub(super) revoked: Latest<Arc<Revocations>>,
     /// Signals that a peer accepted so far may no longer be.
     pub(super) trust_changed: Notify,
+    /// All tasks of the pool, so that `close` can wait for them.
     pub(super) tasks: TaskTracker,
     pub(super) spawner: Arc<dyn Spawner>,
     /// Runs the data links, if `spawner` does not.
@@ -76,11 +80,12 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// A handshake has failed, whoever dialled.
+    /// Notes a failed handshake, whichever side dialled.
     pub(super) fn note_failure(&self, error: &DialError) {
         self.was_certificate_refused.fetch_or(error.refuses_own_certificate(), Ordering::Relaxed);
     }
 
+    /// This side's hello, with the fields that the pool sets itself.
     pub(super) fn hello(&self) -> Hello {
         let hello = self.hello.read().unwrap_or_else(PoisonError::into_inner).clone();
         Hello { draining: self.shutdown.is_draining(), unpacks: compression::BUILT_IN | wire::COUNTS_BYTES, ..hello }
@@ -108,7 +113,7 @@ impl Shared {
         }
     }
 
-    /// Tries to take a place. If all are taken, the connection that has been idle longest makes room.
+    /// Tries to take a permit. If all are taken, the connection that has been idle longest makes room.
     pub(super) fn evicting<T>(&self, take: impl Fn() -> Result<T, Full>) -> Result<T, Full> {
         loop {
             let full = match take() {
@@ -122,7 +127,7 @@ impl Shared {
                 return Err(full);
             };
             reachable!(sites::ROOM_MADE);
-            // If another task was faster, a place is free or the next idle link is tried.
+            // If another task was faster, a permit is free or the next idle link is tried.
             self.evict(&idle, CloseCode::OVERLOADED);
         }
     }
@@ -149,8 +154,8 @@ impl Shared {
         idle.min_by_key(|link| (!link.is_dead(), link.last_used()))
     }
 
-    /// Ends an idle link and removes it from its slot, if it has one. Its place is free at once; the link itself closes
-    /// when the peer has confirmed that nothing is in flight.
+    /// Ends an idle link and removes it from its slot, if it has one. Its permit is free at once; the link itself
+    /// closes when the peer has confirmed that nothing is in flight.
     pub(super) fn evict(&self, link: &Link, code: CloseCode) {
         let gone = if link.remote().client { link.is_idle() } else { self.data.remove_idle(link) };
         sometimes!(sites::EVICTION_LOST_THE_RACE, !gone);

@@ -1,4 +1,7 @@
 //! Statistics of a pool's data connections, by peer and in total.
+//!
+//! Events such as dials are counted when they happen. What a live link knows itself, such as its bytes, is read from it
+//! when the statistics are asked for, so sending takes no lock here.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -75,6 +78,7 @@ pub(super) enum PeerCounter {
     Evicted,
 }
 
+/// The counts so far. Locked for additions, never across an await.
 #[derive(Debug, Default)]
 pub(super) struct Counters(Mutex<PoolStats>);
 

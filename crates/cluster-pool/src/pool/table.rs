@@ -1,4 +1,20 @@
-//! The pool's tables.
+//! The pool's bookkeeping: which links exist, and how many may. Nothing here does I/O or spawns a task, and no lock is
+//! held across an await.
+//!
+//! | file | what it records |
+//! |---|---|
+//! | `slots` | each peer's shared link, and the dial in flight for it |
+//! | `addresses` | which node has answered at an address |
+//! | `registry` | every link that has not ended |
+//! | `permits` | the data connections, against their limits |
+//! | `handshake_limits` | the inbound handshakes in flight |
+//!
+//! A *slot* is a peer's entry for one class of link. A *permit* is the right to one data connection; a slot holds one
+//! for as long as it has a link, a dial or a *reservation* for a link that is on its way. A *lease* marks a link as in
+//! use, so that it is not evicted. A *life* is one run of a node's process.
+//!
+//! Locks are taken in this order: an address, a slot, the counts of the permits. `crossing!()` marks where the
+//! interleaved tests may switch threads, and `reachable!`, `sometimes!` and `always!` mark what simulations check.
 
 pub(super) mod addresses;
 pub(super) mod handshake_limits;

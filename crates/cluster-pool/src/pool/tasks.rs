@@ -1,4 +1,27 @@
-//! The pool's tasks.
+//! The pool's tasks. Each runs in its task tracker, and ends when the pool stops.
+//!
+//! ```text
+//! dial ---.                             .-- streams     serves inbound streams
+//!         +--> install --> link_task ---+-- heartbeat   detects a dead path
+//! accept -'                             '-- drain       closes without losing data
+//! ```
+//!
+//! `dial` and `accept` each make a *link*: a connection on which both sides have exchanged hellos. `install` puts it
+//! into its peer's *slot*, where it may replace another link or lose to one. `link_task` then runs it until it ends.
+//! `certificates` and `maintenance` go over all links periodically.
+//!
+//! # Terms
+//!
+//! - A *control* link carries membership. What happens on it goes as events to the pool's *owner*, the code that has
+//!   started the pool. The other classes (*data*, *private* and *bulk*) carry the application's traffic.
+//! - A *permit* is the right to one such connection. A *reservation* keeps a slot's permit for a link that is on its
+//!   way.
+//! - A *lease* marks a link as in use. Without leases and streams, it is *idle*.
+//! - A link that *winds down* accepts nothing new. To *retire* it is to wind it down and close it afterwards.
+//! - A *life* is one run of a node's process.
+//!
+//! `Bug` and `Loss` name planted bugs, which are off outside tests. `reachable!`, `sometimes!` and `buggify!` are the
+//! simulator's coverage points and fault injection.
 
 pub(super) mod accept;
 pub(super) mod certificates;

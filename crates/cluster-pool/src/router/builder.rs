@@ -1,4 +1,5 @@
-//! Assembles a router before its node starts.
+//! Assembles a router before its node starts. Handlers can also be added to a running router, but the read limits and
+//! the handlers' spawner can be set only here.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
-//! Unpacks compressed bodies once there is memory for them.
+//! Decompresses the bodies of messages and requests, once there is memory for them.
+//!
+//! A packed body states its plain length. That is checked against the limit and reserved before anything is allocated,
+//! so a small frame cannot expand into more than its sender may hold.
 
 use bytes::Bytes;
 

@@ -1,4 +1,7 @@
 //! Reads the first frame of each stream, which says what the stream is for, and passes the stream on.
+//!
+//! The router is the pool's `StreamServer` through this file. A new kind of stream gets an arm in `serve`. A kind that
+//! this version does not know is refused as unsupported, and a malformed frame is a violation of the protocol.
 
 use std::sync::atomic::Ordering;
 
@@ -58,7 +61,7 @@ impl Preamble<'_> {
         let is_stuck = tokio::select! {
             biased;
             first = reader.next(&mut **recv, max, Some(room)) => return first,
-            // A request that waits for room reads nothing, and would not notice that it was given up.
+            // A request that waits for memory reads nothing, and would not notice that it was given up.
             _stopped = std::future::poll_fn(|cx| send.poll_stopped(cx)) => false,
             () = self.stuck(|| waits.get() > 0) => true,
         };
@@ -92,6 +95,7 @@ impl Preamble<'_> {
         }
     }
 
+    /// When the request was due here. Without a stamp, that is now.
     fn due(&self) -> Instant {
         self.stamped.as_ref().map_or_else(Instant::now, |(due, _)| *due)
     }
@@ -120,8 +124,9 @@ impl StreamServer for Router {
         };
         // Holds the memory until the request is handled.
         let held = reader.take_reservation();
-        // Any other stream may last, and must not keep the spares.
+        // Any other stream may last, and must not keep the buffer pool alive.
         let _buffers = reader.take_buffers().filter(|_| kind == wire::KIND_REQUEST);
+        // Each arm returns, unless the frame is malformed.
         let problem = match kind {
             wire::KIND_REQUEST => match wire::read_request(body) {
                 // The frame limit allows for a longer head than this one's.

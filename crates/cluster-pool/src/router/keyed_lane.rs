@@ -1,5 +1,10 @@
-//! The receiving end of the keyed lane. Items arrive in one order, take their positions in the queues of their keys,
-//! and are handled concurrently from there.
+//! The receiving end of the keyed lane, which carries all of a sender's messages and requests that have an order key.
+//! These *items* arrive in one order, take their positions in the queues of their keys, and are handled concurrently
+//! from there.
+//!
+//! Items are numbered, so a `DeliveryLog` recognises those that are resent after a reconnect. It also collects each
+//! outcome with its *detail*: the reply to a request, or the reason for a refusal. `reporter` writes these back on the
+//! same stream.
 
 mod reporter;
 
@@ -42,6 +47,7 @@ pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, 
     let deliveries = Arc::clone(&guard.deliveries);
     let reporter = Reporter::begin(&deliveries);
     let receiver = Receiver { router, link, deliveries: &deliveries, reporter: &reporter };
+    /// The items that are being handled, or wait for their key.
     let mut lane = Lane { receiver, reader, number: 0, running: FuturesUnordered::new() };
     match lane.run(&mut stream).await {
         Ok(()) => stream.send.finish(),
@@ -56,6 +62,7 @@ pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, 
     while lane.running.next().await.is_some() {}
 }
 
+/// The reading side of the lane.
 struct Lane<'a> {
     receiver: Receiver<'a>,
     reader: FrameBuffer,
@@ -129,6 +136,7 @@ impl Lane<'_> {
         }
     }
 
+    /// Queues an item behind the others of its key, unless it is refused or a duplicate.
     fn accept(&mut self, item: Item, held: Option<Reservation>) -> Result<(), FrameError> {
         let receiver @ Receiver { router, link, deliveries, .. } = self.receiver;
         let len = if item.is_packed { decompression::len_of(&item.body)? } else { item.body.len() };
@@ -157,6 +165,7 @@ impl Lane<'_> {
 
 const TOO_LONG: &str = "it is longer than the receiver's `message_len_max`";
 
+/// What the future of each item needs.
 #[derive(Clone, Copy)]
 struct Receiver<'a> {
     router: &'a Router,
@@ -183,10 +192,12 @@ impl Receiver<'_> {
                     Err(error) => return handling.ended(refusal(CloseCode::MISMATCH, &error.to_string())),
                 };
         }
+        // Only a request has a deadline.
         if deadline_ms > 0 {
             let mut answer =
                 router.answer_on(link, wire::RequestFrame { channel, deadline_ms, headers, body }, due, due).await;
             let _unsent = router.hold_reply(link, channel, &mut answer);
+            // The key's next item need not wait until the reply is written.
             drop((position, held));
             let detail = detail_of(answer, item.reply_len_max as usize);
             return reporter.reply(handling, channel, after_ms(due, deadline_ms), detail).await;
@@ -209,6 +220,7 @@ impl Receiver<'_> {
     }
 }
 
+/// The answer to a request, as the detail of its outcome.
 fn detail_of(answer: Answer, reply_len_max: usize) -> Detail {
     match answer {
         Answer::Reply(reply) if reply.len() > reply_len_max => {

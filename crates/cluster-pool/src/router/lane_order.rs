@@ -1,9 +1,9 @@
-//! Decides whose messages are handled: for each sender and priority, those of one link at a time. Also keeps what is
-//! known about them beyond the life of the link.
+//! Keeps a sender's messages in order across reconnects, and keeps their delivery logs beyond the life of a link.
 //!
-//! A sender that reconnects opens a new lane while the handler of the old lane's last message may still be running. The
-//! new lane waits, so that messages are handled in the order in which they were sent. Lanes of the same link do not
-//! wait for each other.
+//! A sender that reconnects opens a new lane while the handler of the old lane's last message may still be running. So
+//! there is a lock for each sender and priority, which one link holds at a time. The new lane waits for it, and
+//! messages are handled in the order in which they were sent. Lanes of the same link share the lock, and do not wait
+//! for each other.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -22,7 +22,7 @@ type Sender = (String, Life, usize);
 
 type Guard = Arc<OwnedMutexGuard<()>>;
 
-/// The turn of a link, shared by its lanes, with the state of the lane's messages.
+/// A lane's share in the lock of its link, with the log of the lane's messages.
 #[derive(Debug)]
 pub(super) struct LaneGuard<'a> {
     pub(super) deliveries: Arc<DeliveryLog>,
@@ -47,9 +47,9 @@ const SERIES_MAX: usize = 16;
 #[derive(Debug)]
 struct Entry {
     lock: Arc<Mutex<()>>,
-    /// The link that has the turn, while one of its lanes holds it.
+    /// The link that has the lock, while one of its lanes holds it.
     held: Option<(LinkId, Weak<OwnedMutexGuard<()>>)>,
-    /// Notified when a link gets the turn: it may be the waiting lane's own link.
+    /// Notified when a link gets the lock: it may be the waiting lane's own link.
     taken: Arc<Notify>,
     /// By series, the most recently begun last.
     deliveries: Vec<(u64, Arc<DeliveryLog>)>,
@@ -72,11 +72,12 @@ impl Entry {
         self.held.as_ref().filter(|(holder, _)| *holder == link).and_then(|(_, held)| held.upgrade())
     }
 
-    /// Whether a lane holds the turn or waits for it.
+    /// Whether a lane holds the lock or waits for it.
     fn is_busy(&self) -> bool {
         Arc::strong_count(&self.lock) > 1
     }
 
+    /// The log of a series, which becomes the most recently used.
     fn deliveries(&mut self, series: u64) -> Arc<DeliveryLog> {
         let known = self.deliveries.iter().position(|(known, _)| *known == series).map(|at| self.deliveries.remove(at));
         let (_, deliveries) = known.unwrap_or_default();
@@ -101,7 +102,7 @@ const SENDERS: usize = 1_024;
 const ENTRY_TTL: Duration = Duration::from_secs(3_600);
 
 impl LaneOrder {
-    /// Waits until the lane's link has the turn. It keeps the turn until the last of its lanes is dropped.
+    /// Waits until the lane's link has the lock, which it keeps until the last of its lanes is dropped.
     pub(super) async fn take(&self, link: &Link, lane: usize, series: u64) -> LaneGuard<'_> {
         let sender = (link.remote_identity().uri(), link.life(), lane);
         if !self.0.contains_key(&sender) {
@@ -136,6 +137,7 @@ impl LaneOrder {
         LaneGuard { deliveries: entry.deliveries(series), _guard: guard, lane_order: self, sender }
     }
 
+    /// Frees the replies that are kept for processes which have ended, and will open no further lane.
     pub(super) fn drop_replies(&self, has_ended: impl Fn(&NodeId, Life) -> bool) {
         for entry in &self.0 {
             let (_, life, lane) = *entry.key();

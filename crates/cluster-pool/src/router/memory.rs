@@ -1,4 +1,7 @@
-//! The memory of short requests and of replies. Unlike a long body, neither can wait for it: it is there already.
+//! Accounts for the memory of short requests and of unsent replies.
+//!
+//! A long body waits for its memory before it is read. These cannot wait, because they exist already when they are
+//! counted. So beyond the limit, a request is refused as overloaded, and a reply is dropped.
 
 use crate::flow::read_budget::{ITEM_OVERHEAD, ReadLimits, SHORT_LEN_MAX};
 use crate::flow::reply_backlog::UnsentReply;
@@ -47,6 +50,7 @@ impl Memory {
         }
         let backlog = &link.credit().replies;
         let unsent = self.replies.get();
+        // Only a link with a large backlog loses replies, so one slow reader does not fail the others.
         if unsent + len > self.limits.reply_bytes_max && backlog.is_large() {
             return Err(format!("{unsent} bytes of replies wait to be sent (`ReadLimits::reply_bytes_max`)"));
         }

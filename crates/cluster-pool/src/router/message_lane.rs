@@ -1,4 +1,11 @@
-//! The receiving end of a lane: handles messages in order, and reports the outcome of each.
+//! The receiving end of a lane of messages: handles them one after the other, and reports the outcome of each on the
+//! same stream.
+//!
+//! Messages are numbered implicitly, each one above the last. One that the delivery log knows already is skipped, and
+//! its outcome is reported again. A message goes to the handler of its channel, or else to the inbox of its sender.
+//!
+//! The lane goes on reporting during every wait, because what it waits for may depend on the sender learning an earlier
+//! outcome.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -66,7 +73,7 @@ struct Lane<'a> {
     reader: FrameBuffer,
     priority: Priority,
     deliveries: Arc<DeliveryLog>,
-    /// The number of this lane among the lanes for these messages.
+    /// Identifies this lane in the log. After a reconnect, only the latest lane reports.
     generation: u64,
     /// The number of the last message.
     number: u64,
@@ -165,6 +172,7 @@ impl Lane<'_> {
         }
     }
 
+    /// Handles one frame to its end: until its handler has returned, or the inbox has it.
     async fn handle_frame(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
         // Holds the memory until the message is handled or taken from the inbox.
         let mut held = self.reader.take_reservation();
@@ -262,6 +270,7 @@ impl Lane<'_> {
         std::future::pending().await
     }
 
+    /// Writes one report. If it is cancelled, the next call writes the rest first.
     async fn write_settled(&mut self) -> std::io::Result<()> {
         self.stream.send.write_all_buf(&mut self.unwritten).await?;
         let (reported, frames) = self.deliveries.report(ACK_BATCH_MAX);

@@ -1,4 +1,5 @@
-//! Runs the handler of a message.
+//! Calls the handler of one message, whether it came on a lane or from the node itself, and turns the result into the
+//! detail of its outcome. `None` means that the message was taken.
 
 use cluster_transport::transport::CloseCode;
 use cluster_types::NodeId;
@@ -35,6 +36,7 @@ impl Router {
         in_task(Some(start), Some(threads), taking).await.unwrap_or_else(|| refusal(CloseCode::FAILED, RUNTIME_ENDED))
     }
 
+    /// Runs the handler in the current task.
     async fn handle_message_inline(&self, messages: &Messages, context: &Context, received: Received) -> Detail {
         let Messages { handler, placement } = messages;
         add(&self.0.counters.messages);
@@ -56,6 +58,7 @@ impl Router {
         }
     }
 
+    /// Lists a handler as stalled if it takes long. It is not cancelled, because a message has no deadline.
     async fn report_stall(&self, context: &Context) -> std::convert::Infallible {
         let since = Instant::now();
         tokio::time::sleep(REPORT_AFTER).await;

@@ -1,4 +1,5 @@
-//! A stream of which some bytes were read before it reached its handler.
+//! Puts bytes back in front of a stream. Reading a stream's first frame may also read bytes behind it, which belong to
+//! the stream's handler.
 
 use std::io;
 use std::pin::Pin;

@@ -3,6 +3,9 @@
 //!
 //! A request is first polled in place. Most handlers that answer from memory are done then and cost no task; the others
 //! continue concurrently, or [get tasks](crate::handler::placement). Answers that are ready at the same time are sent together.
+//!
+//! Each request has a number that its answer repeats, and by which its caller can cancel it. A long answer gets a
+//! stream of its own. A lane is *wide* if its sender limits requests by bytes; otherwise their number is limited here.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -47,6 +50,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         due: None,
         ended: false,
         in_flight: FuturesUnordered::new(),
+        /// Cancels the requests in `in_flight`.
         by_number: BTreeMap::new(),
         out: BytesMut::new(),
         writing: Bytes::new(),
@@ -100,11 +104,12 @@ struct Lane<'a> {
     /// Requests that were not answered at once.
     in_flight: FuturesUnordered<Abortable<InFlightRequest<'a>>>,
     by_number: BTreeMap<u64, AbortHandle>,
+    /// Answers that are encoded, and go into `writing` when that is empty.
     out: BytesMut,
     writing: Bytes,
 }
 
-/// Keeps the link in use.
+/// A request that was not answered at once. It keeps the link in use.
 struct InFlightRequest<'a> {
     work: Answering<'a>,
     _in_use: InUse<'a>,
@@ -165,12 +170,14 @@ impl Lane<'_> {
         }
     }
 
+    /// Starts a batch of requests.
     fn poll_requests(&mut self, cx: &mut Context<'_>) -> Result<Backlog, FrameError> {
         let mut began = None;
         for taken in 1..=BATCH_LEN_MAX {
             if self.ended {
                 return Ok(Backlog::Wait);
             }
+            // The clock is read only for every fourth request, so a single one costs no reading.
             let is_slow = taken % 4 == 0 && began.get_or_insert_with(Instant::now).elapsed() >= BATCH_TIME_MAX;
             if self.is_full() || is_slow {
                 return Ok(Backlog::More);

@@ -1,4 +1,8 @@
-//! Handles requests, and answers those that have a stream of their own.
+//! Calls the handler of one request, wherever it came from, and serves the requests that have a stream of their own.
+//!
+//! [`Router::handle_request`] waits while the channel has too many unsent replies, chooses whether the handler gets a
+//! task, sheds a request that has waited too long, applies the channel's limit, and runs the handler until the
+//! deadline. [`Router::serve_request`] wraps that for a long request, and writes the answer.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -104,6 +108,7 @@ impl Router {
         self.handle_request_inline(&requests, context, body, queued).await
     }
 
+    /// Runs the handler in a task of its own, once the start limit allows one more.
     async fn handle_request_in_task(
         &self,
         requests: Arc<Requests>,
@@ -132,6 +137,7 @@ impl Router {
             .unwrap_or_else(|| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned()))
     }
 
+    /// Runs the handler in the current task.
     async fn handle_request_inline(
         &self,
         requests: &Requests,
@@ -142,6 +148,7 @@ impl Router {
         let now = Instant::now();
         let deadline = context.deadline().unwrap_or_else(|| after_ms(now, u32::MAX));
         let has_waited = is_stale(queued, now, deadline);
+        // The delay is only an estimate, so the link checks its clock.
         if let Some(link) = context.link().filter(|_| has_waited || now >= deadline) {
             link.clock().doubted.notify_one();
         }
@@ -188,6 +195,7 @@ impl Router {
         Answer::Late
     }
 
+    /// Turns a handler's result, or its panic, into the answer.
     fn answer_of(&self, context: &Context, handled: Result<crate::handler::traits::Handled, String>) -> Answer {
         let counters = &self.0.counters;
         let channel = context.channel();
@@ -248,6 +256,7 @@ impl Router {
                 return add(&self.0.counters.cancelled);
             }
         };
+        // Tells the requests that wait for memory that those which hold it are making progress.
         if held.is_some() && matches!(answer, Answer::Reply(_)) {
             link.credit().replied.fetch_add(1, Ordering::Relaxed);
         }

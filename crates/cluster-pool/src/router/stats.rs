@@ -1,4 +1,5 @@
-//! What a router counts.
+//! The router's counters, and the snapshot of them that applications read. A new counter needs a field in both, and a
+//! line in [`Router::stats`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,4 +1,7 @@
 //! Passes raw streams to their handlers.
+//!
+//! A large transfer arrives as many streams on a link of its own. They are collected and joined first, so the handler
+//! sees one stream either way.
 
 use std::time::Duration;
 
@@ -16,6 +19,7 @@ use crate::wire::frame::FrameBuffer;
 const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Router {
+    /// Serves a stream whose first frame has been read into `read`.
     pub(super) async fn serve_stream(
         &self,
         link: &Link,
@@ -25,6 +29,7 @@ impl Router {
     ) {
         // Bytes that were read along with the first frame belong to the handler.
         stream.recv = Box::new(ReadAhead::new(read.rest(), stream.recv));
+        // Messages and requests go first, unless the handler sets another priority.
         stream.send.set_priority(StreamPriority::Bulk);
         if let Some(stripe_assembler) = link.stripe_assembler() {
             match tokio::time::timeout(GATHER_TIMEOUT, stripe_assembler.all()).await {

@@ -1,4 +1,6 @@
-//! The handlers by channel. They can be added and removed while the router serves.
+//! The routing table: the handlers of one kind, by channel. They can be added and removed while the router serves.
+//!
+//! Operators' tools have a second table, which a header selects, so they take no channel from the application.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,4 +1,7 @@
 //! Lets a future that needs tokio's timers be polled by any executor.
+//!
+//! Public async functions of the pool and the manager wrap their bodies in [`anywhere`], because tokio's timers panic
+//! outside a runtime.
 
 use std::pin::Pin;
 use std::sync::LazyLock;

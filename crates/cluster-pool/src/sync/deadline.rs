@@ -1,4 +1,5 @@
-//! Deadlines from timeouts.
+//! The arithmetic of request deadlines: from a timeout to a deadline, to milliseconds for the wire, and when a queued
+//! request is no longer worth starting.
 
 use std::time::Duration;
 

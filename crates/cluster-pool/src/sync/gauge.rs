@@ -1,4 +1,5 @@
-//! A number that rises for as long as a guard lives.
+//! A gauge: an atomic count of what is in use, such as bytes or running handlers. A guard subtracts its part when it is
+//! dropped, so a cancelled future cannot leave the count too high.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -92,6 +92,7 @@ impl<T: Clone> Reader<T> {
     pub(crate) async fn changed(&self) -> bool {
         loop {
             let mut changed = std::pin::pin!(self.inner.changed.notified());
+            // Registered before the check, so that a change in between is not missed.
             changed.as_mut().enable();
             {
                 let state = self.inner.lock();

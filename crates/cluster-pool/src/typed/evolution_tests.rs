@@ -1,4 +1,4 @@
-//! Types that change between versions, and the attributes of serde in each encoding.
+//! Tests of types that change between versions, and of serde's attributes in each encoding.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

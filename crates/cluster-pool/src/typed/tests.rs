@@ -1,4 +1,4 @@
-//! Typed messages on the wire.
+//! Tests of how typed messages are encoded and named on the wire.
 
 use super::*;
 use cluster_types::Life;

@@ -1,4 +1,9 @@
-//! Framed messages on streams: the envelope, then a postcard body. The length is checked before anything is allocated.
+//! Length-prefixed framing on streams: an envelope with the kind and the length, then the body. The length is checked
+//! before anything is allocated.
+//!
+//! [`read_frame`] and [`write_frame`] are for streams with a frame or two, such as those of control links. Inside the
+//! crate, `FrameBuffer` reads a sequence of frames, is cancel safe, and counts long frames against the receiver's
+//! memory.
 
 use std::io;
 use std::pin::pin;
@@ -160,7 +165,7 @@ impl FrameBuffer {
         Self { read: BytesMut::from(bytes), ..Self::default() }
     }
 
-    /// A buffer that reads long frames into these spares, and keeps them alive.
+    /// A reader that takes the buffers for long frames from this pool, and keeps the pool alive.
     pub(crate) fn reusing(buffers: Arc<BufferPool>) -> Self {
         Self { buffers: Some(buffers), ..Self::default() }
     }
@@ -220,6 +225,7 @@ impl FrameBuffer {
         self.reservation.take()
     }
 
+    /// Lets go of the buffer pool.
     pub(crate) const fn take_buffers(&mut self) -> Option<Arc<BufferPool>> {
         self.buffers.take()
     }

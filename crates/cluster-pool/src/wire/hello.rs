@@ -13,6 +13,11 @@
 //!
 //! On the client, a TLS connect returns before the server has checked the client's certificate. So a link is up, and
 //! the back-off reset, only after the welcome.
+//!
+//! A *link* is a connection after the welcome. A *control* link carries membership, and the other classes carry the
+//! application's data. A *life* is one run of a node's process, and its *incarnation* orders what it says about itself.
+//!
+//! `fields` has the contents of a hello, `codec` its bytes, and `limit` the reason why a full server refuses.
 
 mod codec;
 mod fields;
@@ -243,6 +248,7 @@ pub(crate) fn try_read(bytes: &[u8]) {
     drop((codec::read(bytes), Refusal::decode(bytes)));
 }
 
+/// Limits one step to [`HELLO_TIMEOUT`].
 async fn in_time<T, E>(work: impl Future<Output = Result<T, E>>) -> Result<T, HelloError>
 where
     HelloError: From<E>,
@@ -411,6 +417,7 @@ async fn recv_end(recv: &mut dyn RecvHalf) {
     while let Ok(1..) = tokio::io::AsyncReadExt::read(recv, &mut rest).await {}
 }
 
+/// The code with which the connection is closed after this error.
 const fn code_for(error: &HelloError) -> CloseCode {
     match error {
         HelloError::Refused { .. }

@@ -1,4 +1,5 @@
-//! The frames of the keyed lane, and the detail of an outcome, which any lane of messages may carry back.
+//! Encodes the frames of the keyed lane, which carries the messages and requests that have an order key. The detail of
+//! an outcome is here too, although any lane of messages may carry one back.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster_transport::transport::CloseCode;
@@ -24,6 +25,7 @@ pub(crate) struct Item {
     pub(crate) stamp: u64,
     /// Until the caller stops waiting; 0 for a message.
     pub(crate) deadline_ms: u32,
+    /// The longest reply that the sender reads. A longer one is refused by the receiver, because it would end the lane.
     pub(crate) reply_len_max: u32,
     pub(crate) headers: Headers,
     pub(crate) body: Bytes,

@@ -1,4 +1,5 @@
-//! The kinds of frames on data links.
+//! The kinds of frames on data links. Their numbers are released and never change. A new kind takes the next free
+//! number, and is added to [`is_known`] and to `docs/wire.md`.
 
 /// Begins a lane: its priority, and a number that all lanes of the same messages share.
 pub(crate) const KIND_LANE: u16 = 64;
@@ -49,7 +50,8 @@ pub(crate) const KIND_KEYED_LANE: u16 = 83;
 /// An item of that lane.
 pub(crate) const KIND_KEYED: u16 = 84;
 
-/// Whether this version knows a kind. An unknown kind belongs to a later version; a known one must be in its place.
+/// Whether this version knows a kind. An unknown kind belongs to a later version; a known one is a protocol error where
+/// it is not expected.
 pub(crate) const fn is_known(kind: u16) -> bool {
     matches!(kind, KIND_LANE..=KIND_NUMBER | KIND_REQUEST..=KIND_KEYED)
 }

@@ -1,6 +1,9 @@
 //! Chooses the host for a call: the usable hosts are ranked, and the policy chooses among the best.
 //!
 //! No rank excludes a host. So when all are avoided, all share the load.
+//!
+//! If the chosen host has no link yet, the call waits briefly for its dial, and then chooses again. If no host is
+//! usable, it dials each once before it fails.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -61,7 +64,7 @@ pub(crate) struct Chosen {
     pub(crate) had_departed: bool,
 }
 
-/// What speaks against a host, the weightiest first.
+/// What speaks against a host. Ranks are compared field by field, so the order of the fields is their precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     is_avoided: bool,
@@ -107,6 +110,7 @@ impl Search<'_> {
 }
 
 impl HostTable {
+    /// Begins a call's search, and a look-up if one is due.
     pub(crate) fn begin_search<'a>(
         &mut self,
         now: Instant,
@@ -135,6 +139,7 @@ impl HostTable {
         }
     }
 
+    /// The call's next step.
     pub(crate) fn choose(&mut self, now: Instant, search: &mut Search<'_>) -> Choice {
         if search.awaits_look_up && self.look_up == LookUp::Running && now < search.began + WAIT_MAX {
             return Choice::Wait { host: None, until: Some(search.began + WAIT_MAX) };
@@ -164,6 +169,7 @@ impl HostTable {
         choice
     }
 
+    /// The index of the host that the policy chooses among those of the best rank.
     fn best(&mut self, now: Instant, search: &Search<'_>) -> Option<usize> {
         let hosts = &self.hosts;
         let rank = hosts.iter().filter_map(|host| search.rank(now, host)).min()?;
@@ -178,6 +184,7 @@ impl HostTable {
         if count == 1 || self.rules.policy == Policy::RoundRobin {
             return Some(nth(turn));
         }
+        // The power of two choices: two different hosts at random, and of these the one with less load.
         let first = self.seed.below(2 * turn, count);
         let another = first + 1 + self.seed.below(2 * turn + 1, count - 1);
         [nth(first), nth(another)].into_iter().min_by_key(|index| hosts[*index].load())

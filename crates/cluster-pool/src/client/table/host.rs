@@ -74,8 +74,10 @@ pub(super) struct Host {
     pub(super) last_used: Instant,
     /// Callers that hold its connection, or wait for it.
     pub(super) users: usize,
+    /// The calls that are open on it.
     pub(super) calls: usize,
     pub(super) health: Health,
+    /// The reason to avoid it that was last logged.
     pub(super) logged: Option<AvoidReason>,
 }
 
@@ -110,7 +112,7 @@ impl Host {
         self.process.as_ref().map(|(node, _)| node)
     }
 
-    /// A link to a killed process looks sound for some seconds, even if a successor has its address.
+    /// A link to a killed process looks healthy for some seconds, even if a successor has its address.
     pub(super) fn listing(&self) -> Listing {
         if self.is_process_gone && self.link == LinkState::Connected { Listing::Departed } else { self.listing }
     }
@@ -137,6 +139,7 @@ impl Host {
         matches!(self.link, LinkState::Dialling { .. })
     }
 
+    /// When it may be dialled for a call that has no other host, which may be before its back-off ends.
     pub(super) fn urgent_dial_at(&self) -> Instant {
         self.backoff.ready_at().min(self.dial_ended_at + URGENT_DIAL_PAUSE)
     }
@@ -207,6 +210,7 @@ impl Host {
         matches!(self.dial_error, Some(PoolError::DialAt { .. }))
     }
 
+    /// Why other hosts are preferred to it, if they are.
     pub(super) fn reason(&self) -> Option<AvoidReason> {
         match self.listing() {
             Listing::Departed => Some(AvoidReason::Departed),

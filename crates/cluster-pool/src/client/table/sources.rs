@@ -1,4 +1,6 @@
 //! Where hosts come from: the configured names, and the members of a cluster that the client follows.
+//!
+//! Names are looked up again when a call finds the last result too old. A failed look-up removes no host.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -44,6 +46,7 @@ pub(crate) struct Found {
     pub(crate) unanswered: Vec<String>,
 }
 
+/// The state of the look-up of the configured names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LookUp {
     Running,
@@ -73,6 +76,7 @@ impl HostTable {
         is_due
     }
 
+    /// Adds the addresses that were found, and removes those that neither a name nor a member has any more.
     pub(crate) fn handle_looked_up(&mut self, now: Instant, found: Found) {
         if found.addrs.is_empty() {
             self.look_up = LookUp::Failed { at: now };
@@ -95,6 +99,7 @@ impl HostTable {
         self.note_new_hosts(now);
     }
 
+    /// Takes a complete list of the followed members.
     pub(crate) fn handle_members(&mut self, now: Instant, members: &[MemberHost]) {
         let present = BTreeSet::from_iter(members.iter().map(|member| (member.node.clone(), member.life)));
         let before = self.members.take();
@@ -141,9 +146,10 @@ impl HostTable {
         &mut self.hosts[index]
     }
 
-    /// Lets one host that has lost its place try again. Otherwise the last ones of a rolling restart would stay unused.
+    /// Lets one host that has dropped out of the subset try again. Otherwise the last ones of a rolling restart would
+    /// stay unused.
     fn readmit_to_subset(&mut self) {
-        // Its dial takes a place for some seconds.
+        // Its dial would take the only connection for some seconds.
         if self.rules.connections_max == 1 {
             return;
         }
@@ -154,6 +160,7 @@ impl HostTable {
         }
     }
 
+    /// Keeps only the departed hosts that were used last.
     fn forget_departed(&mut self) {
         let is_spare = |host: &&Host| host.listing == Listing::Departed && !host.is_configured && host.users == 0;
         let mut spare = Vec::from_iter(self.hosts.iter().filter(is_spare));

@@ -1,4 +1,5 @@
-//! Constructors of what a handler is given and what a caller gets back, so that a unit test needs no link.
+//! Public constructors for applications' unit tests: of what a handler is given and what a caller gets back, so that
+//! such a test needs no link.
 
 use std::time::Duration;
 

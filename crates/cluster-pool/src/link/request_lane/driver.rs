@@ -1,4 +1,7 @@
-//! Writes the requests of a lane, and hands the answers to their requesters.
+//! The task of a request lane: writes the frames that callers have queued, and hands each answer to its caller.
+//!
+//! When the link winds down, the lane is finished after its last answer. If it ends in any other way, each caller
+//! learns whether its request was written in full, and so whether it may have been handled.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -23,6 +26,7 @@ impl Link {
         let requests = &self.0.requests;
         let Ok(stream) = self.open_with_guard(None).await else { return requests.end_all(0, None) };
         let reader = FrameBuffer::default();
+        /// The frames that were taken from the shared buffer, and are not written yet.
         let mut lane = Lane { link: self, stream, reader, writing: Bytes::new(), written: 0, code: None };
         // The lane stays open for later requests, so it does not count as use of the link.
         let _aside = self.set_aside();
@@ -51,6 +55,7 @@ struct Lane<'a> {
     stream: LinkStream,
     reader: FrameBuffer,
     writing: Bytes,
+    /// The bytes written since the lane began.
     written: u64,
     /// The code that the other side ended it with.
     code: Option<CloseCode>,

@@ -1,4 +1,7 @@
 //! A receiving half that can be read ahead of the application, to learn how much it holds.
+//!
+//! The application reads the buffered bytes first, and then the stream, so it notices nothing unless a sweep *evicts*
+//! the stream: it is stopped, and further reads fail.
 
 use std::collections::VecDeque;
 use std::io;
@@ -35,7 +38,7 @@ pub(super) struct Buffered {
     rest: Rest,
     /// The sweeps that have found data since the last read.
     sweeps: u64,
-    /// The transport wakes only whoever polled last, so a sweep polls with the application's waker.
+    /// The transport wakes only the task that polled last, so a sweep polls with the application's waker.
     reader: Waker,
 }
 
@@ -141,6 +144,7 @@ impl Buffered {
         is_unread
     }
 
+    /// Whether it has held data through two sweeps without a read.
     const fn is_unread(&self) -> bool {
         self.len > 0 && self.sweeps > 1
     }

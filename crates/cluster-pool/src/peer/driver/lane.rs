@@ -1,5 +1,9 @@
-//! One lane: the stream for messages of one priority, or for those with keys. A few messages are being written, small
-//! ones together, and a limited number await the receiver's acknowledgement.
+//! The sending end of one lane, with a sliding window: it writes numbered messages, and matches the receiver's
+//! acknowledgements to them.
+//!
+//! A message is first in `writing`, and moves to `in_flight` once its last byte has gone to the stream. The difference
+//! matters when the link ends: only the second kind may have arrived. Small frames are copied into one write, and long
+//! bodies are written as they are.
 
 use std::collections::VecDeque;
 use std::io;
@@ -66,6 +70,7 @@ struct Writing {
     /// `None` if the receiver refused the message before it was complete. The rest is still written, and the receiver
     /// skips it.
     queued: Option<QueuedMessage>,
+    /// Where its frame ends on the stream.
     end: u64,
     number: u64,
 }
@@ -113,6 +118,7 @@ impl Lane {
     /// Starts to write a message. Its number must be higher than all before it. `stamp` is `now` on the link's clock.
     pub(super) fn write(&mut self, queued: QueuedMessage, number: u64, now: Instant, stamp: u64) {
         let Message { channel, body, headers, is_packed, .. } = &queued.message;
+        // The receiver counts messages itself, so only a gap is announced.
         if number != self.next_number {
             let frame = wire::number(number);
             self.given += frame.len() as u64;
@@ -257,6 +263,7 @@ impl Lane {
         }
     }
 
+    /// Keeps a reason or a reply with its message, whose outcome follows.
     fn note_detail(&mut self, (number, code, detail): (u64, CloseCode, Bytes)) {
         let queued = match self.in_flight.binary_search_by_key(&number, |(number, _)| *number) {
             Ok(at) => Some(&mut self.in_flight[at].1),
@@ -267,6 +274,7 @@ impl Lane {
         }
     }
 
+    /// Takes the message with this number off the lane.
     fn settle(&mut self, number: u64, code: CloseCode) -> Option<(QueuedMessage, CloseCode)> {
         if let Ok(at) = self.writing.binary_search_by_key(&number, |writing| writing.number) {
             // Refused because of its length, which the receiver reads first.

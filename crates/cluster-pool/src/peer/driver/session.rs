@@ -1,4 +1,8 @@
-//! One link in use, from the moment it is up until it ends, rests or has to be given up. One future, no task.
+//! Sends the queued messages over one link, from when it is up until it ends, rests or has to be given up. This is one
+//! future within the driver, and no task.
+//!
+//! Each round of the loop fills the lanes from the queue, and then waits for one event. However the session ends, each
+//! message on a lane either gets an outcome or returns to the front of the queue, in order.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -42,7 +46,9 @@ pub(super) struct Session<'a> {
     shared: &'a Shared,
     lease: Lease,
     lanes: [Option<Lane>; LANES],
+    /// The lane whose stream is being opened. They are opened on demand, one at a time.
     opening: Option<(usize, LaneOpening)>,
+    /// When a message was last written or settled.
     used_at: Instant,
     /// The lane that is polled first. It rotates, so that a busy lane does not starve the others.
     first: usize,
@@ -120,6 +126,7 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Whether the peer's owner has closed it, or asked for another link.
     fn requested_end(&mut self) -> Option<End> {
         let mut state = self.shared.state();
         if state.lifecycle.state() == PeerState::Closed {
@@ -156,6 +163,7 @@ impl<'a> Session<'a> {
             }
             let index = queued.message.lane();
             if let Some(lane) = &mut self.lanes[index] {
+                // A message that is sent again keeps its number, by which the receiver recognises it.
                 let number = queued.sent.map_or_else(|| state.next_number(index), |sent| sent.number);
                 lane.write(queued, number, now, stamp);
             }

@@ -1,4 +1,7 @@
 //! Watches a peer's queue and inbox while they hold messages, and reports those that do not move.
+//!
+//! Both functions run beside the driver, and never return. They poll once a second, but only while there are messages,
+//! so an idle peer has no timer. A stall is listed for as long as its guard is held.
 
 use std::convert::Infallible;
 
@@ -7,6 +10,7 @@ use crate::flow::stalls::{REPORT_AFTER, StallGuard, StallKind};
 use crate::peer::shared::Shared;
 use crate::planted::Loss;
 
+/// Reports the flows whose messages get no outcomes.
 pub(super) async fn watch_queue(shared: &Shared) -> Infallible {
     let stalls = &shared.router.activity().stalls;
     loop {
@@ -24,7 +28,7 @@ pub(super) async fn watch_queue(shared: &Shared) -> Infallible {
     }
 }
 
-/// Also refuses the messages for which no reader has come.
+/// Reports an inbox that is not read, and refuses the messages for which no reader has come.
 pub(super) async fn watch_inbox(shared: &Shared) -> Infallible {
     let Shared { inbox, router, node, .. } = shared;
     loop {

@@ -1,4 +1,4 @@
-//! The course step by step, and under random sequences of events.
+//! Tests of the state machine of a peer's connection: step by step, and under random sequences of events.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,5 +1,9 @@
-//! A flow is the messages to one peer that wait for each other: those of one priority, or of one key. This keeps what
-//! each has outstanding, and since when it has not moved. Pure: `now` is an argument.
+//! Accounts for the messages of each flow that have no outcome yet, whether they are queued or in flight. Pure: `now`
+//! is an argument.
+//!
+//! This has two uses. A key may have only so many bytes outstanding, so that it cannot fill the lane that all keys
+//! share. And a flow that has not moved for a while may be deadlocked: its receiver may be waiting for a sender that
+//! waits for room here. Such senders then get a [`Bypass`], and use the queue's reserve instead of waiting.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,7 +28,9 @@ impl Flow {
 /// The senders that must not wait for room in a flow, because the flow may be waiting for them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Bypass {
+    /// Handlers of messages and requests.
     Handlers,
+    /// All senders, since any task may be what a stuck handler waits for.
     Everybody,
 }
 
@@ -33,8 +39,9 @@ struct Outstanding {
     /// The channel of each message without an outcome, the oldest first; `None` for a request.
     channels: VecDeque<Option<Channel>>,
     bytes: usize,
+    /// When the receiver last settled one of them, or the first was added.
     moved_at: Instant,
-    /// With the number of outcomes after which it is over.
+    /// With the number of outcomes after which the bypass ends.
     bypass: Option<(Bypass, usize)>,
 }
 
@@ -87,12 +94,13 @@ impl Flows {
             self.flows.remove(&Flow::of(message));
         }
         if message.order_key.is_some() {
+            // Keys sort after priorities, so the last entry tells.
             let has_keys = matches!(self.flows.last_key_value(), Some((Flow::Key(_), _)));
             self.keys_moved_at = answered_at.or(self.keys_moved_at).filter(|_| has_keys);
         }
     }
 
-    /// Declares a jam, which lasts until the messages that are outstanding now have their outcomes.
+    /// Grants a bypass, which lasts until the messages that are outstanding now have their outcomes.
     pub(crate) fn set_bypass(&mut self, flow: Flow, bypass: Bypass) {
         if let Some(flow) = self.flows.get_mut(&flow).filter(|flow| flow.bypass.is_none_or(|(known, _)| known < bypass))
         {

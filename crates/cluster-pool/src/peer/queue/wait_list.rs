@@ -1,7 +1,11 @@
-//! The senders that wait for room in one lane of a queue. Pure: `now` is an argument.
+//! The senders that wait for room in one lane of the queue, like the wait list of a fair semaphore. Pure: `now` is an
+//! argument.
 //!
 //! Room is set aside for them in the order of asking, and only those that have got some are woken. So a small message
 //! cannot overtake a large one, and a burst costs linear time.
+//!
+//! A sender [enters](WaitList::enter), is [granted](WaitList::grant) room and woken, and [leaves](WaitList::leave) when
+//! it queues its message or gives up.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +64,7 @@ impl WaitList {
         Some(wakeup)
     }
 
-    /// Takes back the room of senders that are not being polled. Their task may be waiting further back in this line.
+    /// Takes back the room of senders that are not being polled. Their task may be waiting further back in this list.
     pub(crate) fn revoke_unused(&mut self, now: Instant) {
         while let Some((&number, &(_, since))) = self.granted.first_key_value()
             && now.since(since) >= STALL_TIMEOUT

@@ -1,4 +1,8 @@
-//! One request to a peer, from its admission to its reply.
+//! One request to a peer, from its admission to its reply: [`Call::begin`] fixes the deadline, [`Call::admit`] waits
+//! for permits, and [`Call::send`] finds a link and exchanges the request.
+//!
+//! A request is repeated here only if its link was winding down and nothing was written. Every result also feeds the
+//! peer's metrics and the detection of stalls.
 
 use std::io;
 use std::time::Duration;
@@ -32,6 +36,7 @@ pub(crate) struct Call<'a> {
     began: Instant,
     deadline: Instant,
     timeout: Duration,
+    /// Tells this node's router that a call is in flight, so that it can suspect a deadlock.
     _calling: GaugeGuard<'a>,
 }
 
@@ -86,6 +91,7 @@ impl<'a> Call<'a> {
         Ok((counted, permit))
     }
 
+    /// Waits until fewer than `requests_max` are in flight.
     async fn count(&self, held: Option<OwnedSemaphorePermit>) -> Result<CountPermit, PeerError> {
         let shared = self.peer.shared();
         shared.admission.count(held, self.deadline, || self.note_failure()).await.map_err(|denied| {
@@ -154,6 +160,7 @@ impl<'a> Call<'a> {
         self.finish(result, counted)
     }
 
+    /// Translates the outcome of a queued request into its reply or its error.
     fn reply_of(&self, outcome: Outcome, detail: Detail) -> Result<Reply, PeerError> {
         let node = self.node();
         Err(match (outcome, detail.map(|detail| *detail)) {
@@ -179,6 +186,7 @@ impl<'a> Call<'a> {
         })
     }
 
+    /// Records the result.
     fn finish(&self, result: Result<Reply, PeerError>, counted: CountPermit) -> Result<Reply, PeerError> {
         let shared = self.peer.shared();
         match &result {

@@ -1,4 +1,8 @@
-//! One request and its reply, on the link's lane of requests or on a stream of their own.
+//! Sends one request on one link, and reads its answer: on the link's request lane if it is small, and otherwise on a
+//! stream of its own.
+//!
+//! The second half of the file translates what can go wrong into a [`PeerError`]. That decides whether the caller may
+//! retry: an error counts as not sent only if the frame was not written in full, or the receiver has refused it.
 
 use std::time::Duration;
 
@@ -90,6 +94,7 @@ async fn send_on_own_stream(
         Some(packed) => (wire::KIND_PACKED_REQUEST, packed),
         None => (wire::KIND_REQUEST, &request.body),
     };
+    // Kept outside the future, so that after a timeout they tell how far the request has got.
     let (mut opened, mut waits_for) = (None, NO_WINDOW);
     let exchange = async {
         let mut window_permit = link.request_permit(body.len() + request.headers.size()).await;
@@ -99,6 +104,7 @@ async fn send_on_own_stream(
             return Err(refused(link.node(), CloseCode::OVERLOADED, NO_WINDOW.to_owned()));
         }
         let stream = opened.insert(link.open_with_guard(None).await.map_err(|e| open_error(link, &e))?);
+        // A member that counts bytes grants a further stream for this request, so the permit is returned at once.
         let _permit = (!link.counts_bytes()).then_some(permit);
         let sent_at = Instant::now();
         let mut stamp = BytesMut::new();
@@ -114,6 +120,7 @@ async fn send_on_own_stream(
         let answer = {
             let mut answer = std::pin::pin!(read_answer(link, &mut *stream.recv, len_max));
             let answer = std::future::poll_fn(|cx| {
+                // The request leaves the send window once the peer has received all of it, not only with the reply.
                 window_permit.take_if(|_| stream.send.poll_stopped(cx).is_ready());
                 answer.as_mut().poll(cx)
             });
@@ -177,6 +184,7 @@ async fn read_answer(link: &Link, recv: &mut dyn RecvHalf, len_max: usize) -> Re
     }
 }
 
+/// No stream could be opened.
 pub(crate) fn open_error(link: &Link, error: &ConnectionError) -> PeerError {
     PeerError::Unwritten { node: link.node().clone(), reason: error.to_string() }
 }
@@ -184,6 +192,7 @@ pub(crate) fn open_error(link: &Link, error: &ConnectionError) -> PeerError {
 pub(crate) const NO_STREAM: &str = "the peer granted no stream: it has reached its limit of concurrent streams";
 const NO_WINDOW: &str = "the long requests before this one are still being sent";
 
+/// The deadline passed before anything was sent.
 pub(crate) fn wait_error(link: &Link, timeout: Duration, why: &str) -> PeerError {
     PeerError::NotConnected { node: link.node().clone(), timeout, last: why.to_owned() }
 }
@@ -198,6 +207,7 @@ pub(crate) fn write_error(link: &Link, error: &std::io::Error) -> PeerError {
     }
 }
 
+/// The request was written, but its answer could not be read.
 fn read_error(node: &NodeId, error: FrameError, timeout: Duration) -> PeerError {
     let node = node.clone();
     match error {
@@ -221,6 +231,7 @@ fn too_long(node: &NodeId, len: usize, max: usize) -> PeerError {
     PeerError::ReplyTooLong { node: node.clone(), words: format!("{len} bytes, but at most {max} are accepted here") }
 }
 
+/// The body of a reply, or the error for a refusal.
 fn decode_answer(node: &NodeId, answer: Option<(u16, Bytes)>, len_max: usize) -> Result<Bytes, PeerError> {
     let malformed = |source| PeerError::Malformed { node: node.clone(), source };
     match answer {

@@ -1,4 +1,7 @@
-//! Opens streams to handlers: on a shared link, or spread over a link of their own.
+//! Opens a stream to the handler of a channel: on a shared link, or as a large transfer on a link of its own.
+//!
+//! Each stream begins with a frame that names the channel, the headers and the deadline. What follows belongs to the
+//! application.
 
 use std::time::Duration;
 
@@ -21,6 +24,7 @@ use crate::wire;
 pub(crate) struct StreamRequest {
     channel: Channel,
     headers: Headers,
+    /// The deadline of the whole stream, which its handler is told.
     ends: Option<Instant>,
     /// When to stop trying, and how long that is after the call.
     deadline: Instant,
@@ -46,6 +50,7 @@ impl StreamRequest {
             let why = format!("{open} streams are open to it, the limit of `[pool] open_streams_max`");
             return Err(wait_error(link, self.timeout, &why));
         };
+        // Raises this side's limit too, in step with the streams that are in use.
         link.grant(credit.streams_open());
         let stream = self.begin(link, AnyGuard::new(permit), || self.head(credit.streams_open())).await?;
         Ok(link.wrap_for_application(stream, StreamRole::Opener))
@@ -55,12 +60,15 @@ impl StreamRequest {
     pub(crate) async fn open_bulk(&self, own: Lease) -> Result<LinkStream, PeerError> {
         let mut stripes = Vec::with_capacity(STRIPES);
         for index in 0..STRIPES {
+            // Only the first stripe names the handler. The others carry their index.
             let head = || if index == 0 { self.head(0) } else { wire::stripe(index) };
             stripes.push(self.begin(own.link(), AnyGuard::new(own.clone()), head).await?);
         }
         Ok(own.link().wrap_for_application(join(stripes), StreamRole::Opener))
     }
 
+    /// The first frame. `open` is the number of streams to handlers on this link, by which the receiver raises its
+    /// limit.
     fn head(&self, open: usize) -> Bytes {
         let left = self.ends.map(|end| end.saturating_duration_since(Instant::now()).as_millis());
         // 0 stands for no deadline. One that is too far off for the wire must not end the stream early.
@@ -69,6 +77,7 @@ impl StreamRequest {
         wire::stream(&wire::StreamHeader { channel, headers, deadline_ms, open: open as u32 })
     }
 
+    /// Opens one stream and writes its first frame. The guard, a permit or a lease, is dropped when the stream closes.
     async fn begin(&self, link: &Link, guard: AnyGuard, head: impl FnOnce() -> Bytes) -> Result<LinkStream, PeerError> {
         let opened = timeout_at(self.deadline, link.open_with_guard(Some(guard))).await;
         let opened = opened.map_err(|_elapsed| wait_error(link, self.timeout, NO_STREAM))?;
@@ -76,7 +85,8 @@ impl StreamRequest {
         let written = timeout_at(self.deadline, stream.send.write_all(&head())).await;
         let late = |_elapsed| PeerError::Timeout { node: link.node().clone(), timeout: self.timeout };
         written.map_err(late)?.map_err(|e| write_error(link, &e))?;
-        // Only now: until its head arrives, the stream takes a place of messages and requests on the other side.
+        // Only now: until its head arrives, the stream counts against those that the other side serves at once, and so
+        // holds up messages and requests.
         stream.send.set_priority(StreamPriority::Bulk);
         Ok(stream)
     }

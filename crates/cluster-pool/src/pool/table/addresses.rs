@@ -1,5 +1,7 @@
 //! Maps addresses to nodes, for callers that know an address but no name. The link itself is in its peer's slot, like
 //! any other.
+//!
+//! Callers for one address share a dial, as those for one name do.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -72,6 +74,7 @@ impl Addresses {
         before.saturating_sub(self.0.len()) as u64
     }
 
+    /// Forgets the addresses of members that membership has reaped.
     pub(crate) fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool) {
         self.0.retain(|_, entry| entry.dial.is_some() || !entry.node.as_ref().is_some_and(&is_reaped));
     }
@@ -86,6 +89,7 @@ impl Addresses {
         }
     }
 
+    /// Keeps the limit that a full server has named, for the client's error message.
     pub(crate) fn note_limit(&self, addr: SocketAddr, limit: ConnectionLimit) {
         if let Some(mut entry) = self.0.get_mut(&addr) {
             entry.limit = Some(limit);

@@ -23,7 +23,9 @@ const WAIT_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub(crate) struct HandshakeLimits {
+    /// Set for a pool with a runtime of its own; see [`HandshakeGuard::wait_to_begin`].
     is_paced: AtomicBool,
+    /// Lets paced handshakes begin one at a time.
     beginning: Semaphore,
     max: usize,
     /// Handshakes in flight by address. Locked only to count.

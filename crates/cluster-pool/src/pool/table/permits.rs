@@ -1,5 +1,7 @@
-//! Limits how many data connections there may be. Permits are taken before any I/O and held for as long as the
-//! connection has its place.
+//! Limits how many data connections there may be, in all and for each owner.
+//!
+//! A permit is taken before any I/O, so that concurrent dials cannot exceed a limit, and returns itself when it is
+//! dropped. Nothing waits for one: a caller that gets [`Full`] evicts an idle link, or fails.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,7 +12,7 @@ use cluster_types::NodeId;
 
 use crate::pool::error::PoolError;
 
-/// Why there is no place.
+/// Why there is no permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Full {
     pub(crate) current: usize,
@@ -25,7 +27,7 @@ impl From<Full> for PoolError {
     }
 }
 
-/// Who a place belongs to.
+/// Who a permit belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PermitOwner {
     /// A member.
@@ -96,11 +98,11 @@ impl Inner {
     }
 }
 
-/// The places of one pool. Clones share them.
+/// The permits of one pool. Clones share them.
 #[derive(Debug, Clone)]
 pub(crate) struct Limits(Arc<Inner>);
 
-/// A place that is taken until this is dropped.
+/// A permit that is taken until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Permit {
     limits: Limits,
@@ -112,8 +114,8 @@ impl Limits {
         Self(Arc::new(Inner { max, counts: Mutex::default() }))
     }
 
-    /// Takes a place for one more connection. The error says which limit is reached: the holder's own is checked first,
-    /// then the total.
+    /// Takes a permit for one more connection. The error says which limit is reached: the owner's is checked
+    /// first, then the total.
     pub(crate) fn reserve(&self, owner: PermitOwner) -> Result<Permit, Full> {
         let mut counts = self.0.counts();
         let (of_owner, max) = (counts.of(&owner), self.0.max.of(&owner));
@@ -128,14 +130,14 @@ impl Limits {
         Ok(Permit { limits: self.clone(), owner })
     }
 
-    /// The number of places taken.
+    /// The number of permits taken.
     pub(crate) fn taken(&self) -> usize {
         self.0.counts().total
     }
 }
 
 impl Permit {
-    /// Transfers the place to another holder, if that holder may have one more.
+    /// Transfers the permit to another owner, if that owner may have one more.
     pub(crate) fn pass_to(mut self, owner: PermitOwner) -> Result<Self, Full> {
         let mut counts = self.limits.0.counts();
         let (of_owner, max) = (counts.of(&owner), self.limits.0.max.of(&owner));
@@ -201,7 +203,7 @@ mod tests {
     }
 
     proptest! {
-        /// For any order of taking and returning places, the counts are right and no limit is exceeded.
+        /// For any order of taking and returning permits, the counts are right and no limit is exceeded.
         #[test]
         fn counts_are_right_after_any_interleaving(ops in prop::collection::vec((0usize..4, any::<bool>()), 1..200)) {
             let limits = limits(6, 3);

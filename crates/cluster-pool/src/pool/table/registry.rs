@@ -1,5 +1,7 @@
 //! Every link that has not ended: links in slots, private links, links of clients, and replaced links that finish their
-//! streams.
+//! streams. Revocation and shutdown use it, because they must reach links that no slot has.
+//!
+//! A link's task enters it, and holds the [`Registration`] until it ends.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,6 +12,7 @@ use crate::link::{Link, LinkId};
 
 type Links = BTreeMap<LinkId, Link>;
 
+/// Locked for one read or write, never across an await.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Registry(Arc<Mutex<Links>>);
 

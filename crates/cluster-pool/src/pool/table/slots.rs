@@ -53,9 +53,9 @@ impl Dial {
 struct Slot {
     current: Option<Link>,
     dial: Option<Arc<Dial>>,
-    /// The slot's place among the data connections.
+    /// The slot's permit among the data connections.
     permit: Option<Permit>,
-    /// Links on their way, in either direction, for which the place is kept.
+    /// The number of [`SlotReservation`]s.
     reservations: usize,
 }
 
@@ -64,14 +64,14 @@ impl Slot {
         self.current.is_none() && self.dial.is_none() && self.reservations == 0
     }
 
-    /// Returns the place once the slot is empty, in the same step.
+    /// Returns the permit once the slot is empty, in the same step.
     fn release_if_empty(&mut self) {
         if self.is_empty() {
             self.permit = None;
         }
     }
 
-    /// Makes sure that the slot has a place.
+    /// Makes sure that the slot has a permit.
     fn take_permit(&mut self, node: &NodeId, limits: &Limits) -> Result<(), Full> {
         if self.permit.is_none() {
             self.permit = Some(limits.reserve(PermitOwner::Node(node.clone()))?);
@@ -85,14 +85,14 @@ impl Slot {
 pub(crate) enum SlotLookup {
     /// The existing link.
     Linked(Lease),
-    /// The outcome of a dial. With a place, the dial is new, and the caller must run it.
+    /// The outcome of a dial. With a reservation, the dial is new, and the caller must run it.
     Dial(Arc<Dial>, Option<SlotReservation>),
-    /// There is no place.
+    /// There is no permit.
     Full(Full),
 }
 
-/// A link to a peer on its way, in either direction. Keeps the slot's place until dropped, whatever other links come
-/// and go in the slot. If the link is installed by then, the place stays taken.
+/// A link to a peer on its way, in either direction. Keeps the slot's permit until dropped, whatever other links come
+/// and go in the slot. If the link is installed by then, the permit stays taken.
 #[derive(Debug)]
 pub(crate) struct SlotReservation {
     slots: Arc<DashMap<NodeId, Slot>>,
@@ -101,7 +101,7 @@ pub(crate) struct SlotReservation {
 }
 
 impl SlotReservation {
-    /// Registers a link on its way to a locked slot that has a place.
+    /// Registers a link on its way to a locked slot that has a permit.
     fn in_slot(slots: &Arc<DashMap<NodeId, Slot>>, node: &NodeId, slot: &mut Slot) -> Self {
         slot.reservations += 1;
         Self { slots: Arc::clone(slots), node: node.clone(), is_fulfilled: false }
@@ -181,7 +181,7 @@ impl Slots {
         }
     }
 
-    /// Transfers the place taken for an address to the node that answered, unless its slot already has one.
+    /// Transfers the permit taken for an address to the node that answered, unless its slot already has one.
     pub(crate) fn adopt(&self, node: &NodeId, permit: Permit) -> Result<SlotReservation, Full> {
         crossing!();
         let mut slot = self.slots.entry(node.clone()).or_default();
@@ -192,7 +192,7 @@ impl Slots {
         self.reserve_if_permitted(node, slot, settled)
     }
 
-    /// Registers a link on its way if it got a place, and removes the slot if it did not.
+    /// Registers a link on its way if it got a permit, and removes the slot if it did not.
     fn reserve_if_permitted(
         &self,
         node: &NodeId,
@@ -238,7 +238,7 @@ impl Slots {
     }
 
     /// The link to a peer, leased; or else the dial in flight; or else a new one. Decided in one step, so concurrent
-    /// callers get the same one. (The place is counted while the slot is locked; the counting never locks a slot.)
+    /// callers get the same one. (The permit is counted while the slot is locked; the counting never locks a slot.)
     pub(crate) fn lease_or_dial(&self, node: &NodeId, limits: &Limits) -> SlotLookup {
         crossing!();
         let mut slot = self.slots.entry(node.clone()).or_default();
@@ -249,7 +249,7 @@ impl Slots {
             reachable!(sites::DIAL_SHARED);
             return SlotLookup::Dial(Arc::clone(dial), None);
         }
-        // A dead link leaves its place to its successor.
+        // A dead link leaves its permit to its successor.
         if let Err(full) = slot.take_permit(node, limits) {
             drop(slot);
             drop_empty(&self.slots, node);
@@ -262,7 +262,7 @@ impl Slots {
         SlotLookup::Dial(dial, Some(permit))
     }
 
-    /// Keeps a place for an inbound link of a peer.
+    /// Keeps a permit for an inbound link of a peer.
     pub(crate) fn reserve_inbound(&self, node: &NodeId, limits: &Limits) -> Result<SlotReservation, Full> {
         crossing!();
         let mut slot = self.slots.entry(node.clone()).or_default();
@@ -291,7 +291,7 @@ impl Slots {
         dial.iter().for_each(|dial| self.end_dial(node, dial, false));
     }
 
-    /// Offers a new link, for which a place may have been kept. Callers that wait for a dial to that peer get the
+    /// Offers a new link, for which a permit may have been kept. Callers that wait for a dial to that peer get the
     /// winner at once.
     pub(crate) fn install(&self, own: &NodeId, link: &Link, reservation: Option<SlotReservation>) -> Installed {
         crossing!();
@@ -363,7 +363,7 @@ mod tests {
     use super::*;
     use crate::pool::table::permits::Max;
 
-    /// An inbound link answers the dial and ends before the dial has begun. The dial must keep its place.
+    /// An inbound link answers the dial and ends before the dial has begun. The dial must keep its permit.
     #[test]
     fn a_dial_keeps_its_slot_when_another_link_has_satisfied_it() {
         let (slots, limits) =

@@ -1,4 +1,7 @@
-//! The accepting side, and the task that runs for the whole life of each link.
+//! Accepts inbound connections: limits the handshakes, exchanges hellos, decides on admission, and installs the link.
+//!
+//! Each handshake has a task of its own, so a slow peer delays no other. The permit is taken during the hello, so a
+//! full pool can tell the peer why it refuses.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,6 +22,7 @@ use crate::pool::table::slots::SlotReservation;
 use crate::sites;
 use crate::wire::hello::{Admission, ConnectionLimit, Hello, HelloError, LimitReached, Refusal, greet_naming_limit};
 
+/// Runs until the pool stops, or the transport is closed.
 pub(crate) async fn accept_loop(shared: Arc<Shared>) {
     loop {
         let incoming = tokio::select! {
@@ -50,12 +54,14 @@ fn refuse(shared: &Shared, incoming: Incoming) {
     (incoming.refuse)();
 }
 
+/// Takes one inbound connection from its handshake to its installation.
 async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuard) {
     if !handshake.wait_to_begin().await {
         return refuse(&shared, incoming);
     }
     let from = incoming.remote_addr;
     let timeout = shared.config.dial_timeout;
+    // Fails with the reason to log, or with `None` if the peer has hung up on purpose.
     let greeted = async {
         let connected = incoming.handshake.await.map_err(crate::pool::error::DialError::from);
         let connection = connected.inspect_err(|error| shared.note_failure(error)).map_err(|error| error.chain())?;
@@ -64,6 +70,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
             shared: Arc::clone(&shared),
             certificate,
             permit: Mutex::default(),
+            /// Set if the connection is refused at a limit.
             limit: LimitReached::new(),
         };
         let greeted = greet_naming_limit(&*connection, &shared.hello_to_dialler(), &gate, &gate.limit).await;
@@ -113,14 +120,14 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
     }
 }
 
-/// Refuses every peer while draining, and data connections for which there is no place. Otherwise the owner's admission
-/// decides.
+/// Refuses every peer while draining, and data connections for which there is no permit. Otherwise the owner's
+/// admission decides.
 #[derive(Debug)]
 struct PoolAdmission {
     shared: Arc<Shared>,
     /// The certificate that the peer presented.
     certificate: Fingerprint,
-    /// The place taken by the admitted connection.
+    /// The permit taken by the admitted connection.
     permit: Mutex<Option<Admitted>>,
     limit: LimitReached,
 }
@@ -128,7 +135,7 @@ struct PoolAdmission {
 /// Where an inbound data connection belongs.
 #[derive(Debug)]
 enum Admitted {
-    /// In its peer's slot, which keeps the place.
+    /// In its peer's slot, which keeps the permit.
     InSlot(SlotReservation),
     /// In no slot: it is private.
     WithOwnPermit(Permit),

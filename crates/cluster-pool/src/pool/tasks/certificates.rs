@@ -1,11 +1,11 @@
-//! Ends links whose certificates are no longer valid. A link may live for months; meanwhile its certificates may expire
-//! or be revoked, or their authority may no longer be trusted.
+//! Replaces or ends links whose certificates are no longer valid. A link may live for months; meanwhile its
+//! certificates may expire or be revoked, or their authority may no longer be trusted.
 //!
 //! Links of revoked peers close at once. In the other cases, a successor with current certificates takes over before
 //! the link is drained, so a member whose certificate was renewed loses nothing.
 //!
-//! A holder of a token can issue itself a certificate at any time, so ending its streams would keep nobody out. Only
-//! its control link is replaced, on which it must show a current certificate to stay a member.
+//! A node that has the cluster's shared token can issue itself a certificate at any time, so ending its streams would
+//! keep nobody out. Only its control link is replaced, on which it must show a current certificate to stay a member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,6 +50,7 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
     }
 }
 
+/// Acts on the state of a link's certificates. `ending` has the links that are being replaced already.
 fn check(shared: &Arc<Shared>, link: Link, ending: &mut BTreeSet<LinkId>) {
     let reason = match link.connection().standing() {
         Standing::Good => return,
@@ -67,6 +68,7 @@ fn check(shared: &Arc<Shared>, link: Link, ending: &mut BTreeSet<LinkId>) {
     }
 }
 
+/// Retires a link, and closes it if its streams take too long.
 async fn end(shared: Arc<Shared>, link: Link) {
     let in_time = async {
         if link.class() == LinkClass::Control {

@@ -1,4 +1,7 @@
 //! One dial: connects, exchanges hellos, installs the link and informs the callers.
+//!
+//! [`run`] is for a known node, [`run_at`] for an address whose node is not known yet, and [`attempt`] only makes the
+//! link. At most `dials_max` handshakes run at once, to limit their CPU time.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -20,7 +23,7 @@ use crate::pool::table::slots::{Dial, SlotReservation};
 use crate::wire::hello::{Hello, HelloError, greet_noting_limit};
 
 /// Runs in the pool's task tracker, so a caller that goes away does not cancel the dial. A dial that callers wait for
-/// has a place, which is kept until its link takes it.
+/// has a reservation, which is kept until its link takes it.
 pub(crate) async fn run(
     shared: Arc<Shared>,
     class: LinkClass,
@@ -38,7 +41,7 @@ pub(crate) async fn run(
     let outcome = match outcome {
         Ok(link) => Ok(install(&shared, link, reservation).await),
         Err(error) => {
-            // The place must be free before any caller learns of the failure.
+            // The permit must be free before any caller learns of the failure.
             drop(reservation);
             Err(error)
         }
@@ -63,11 +66,12 @@ impl Drop for Waiters {
     }
 }
 
-/// An unanswered dial gives up its turn after this time: it costs only an occasional packet, so the next one may start.
+/// An unanswered dial stops counting against `dials_max` after this time: it costs only an occasional packet, so the
+/// next one may start.
 const PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 
-/// Connects and exchanges hellos, unless that takes too long or the pool closes. The timeout starts with the dial's
-/// turn, not while it waits for one.
+/// Connects and exchanges hellos, unless that takes too long or the pool closes. The timeout does not run while the
+/// dial waits for others.
 pub(crate) async fn attempt(shared: &Shared, class: LinkClass, target: &DialTarget) -> Result<Link, DialError> {
     tokio::select! {
         biased;
@@ -102,6 +106,7 @@ fn timed_out(shared: &Shared, target: &DialTarget, silence: Option<Silence>) -> 
     DialError::Timeout { addr: target.addr, timeout: shared.config.dial_timeout, silence }
 }
 
+/// Connects and exchanges hellos, at either of the peer's addresses.
 async fn establish(shared: &Shared, class: LinkClass, target: &DialTarget) -> Result<Link, DialError> {
     // Not for control links: membership would count it as an unanswered probe.
     if class == LinkClass::Data && cluster_sites::buggify!(crate::sites::DIAL_FAILS_AT_ONCE) {
@@ -150,7 +155,7 @@ pub(crate) async fn run_at(shared: Arc<Shared>, addr: SocketAddr, dial: Arc<Dial
     waiters.0.resolve(outcome.map_err(Arc::new));
 }
 
-/// Assigns the place to the node that answered, and installs the link in its slot.
+/// Assigns the permit to the node that answered, and installs the link in its slot.
 async fn adopt(shared: &Arc<Shared>, link: Link, permit: Permit) -> Result<Lease, DialError> {
     let node = link.node().clone();
     shared.counters.note(&node, PeerCounter::Dialled);

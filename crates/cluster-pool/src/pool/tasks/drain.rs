@@ -1,4 +1,8 @@
-//! Closes a data link cleanly once it accepts nothing new: see [`crate::link::drain`].
+//! Closes a data link without losing data, once it winds down.
+//!
+//! Both sides send reports as datagrams: how many streams each has opened and seen, and whether any is open. The link
+//! is closed when the reports show that nothing is in flight; [`crate::link::drain`] has that rule. This file sends the
+//! reports, repeats them with back-off, and gives up on a peer that stays silent.
 
 use std::time::Duration;
 
@@ -15,7 +19,8 @@ const RESEND_MAX: Duration = Duration::from_secs(1);
 /// tolerated pause.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// Returns when the link has ended. For most of a link's life this only waits for it to wind down.
+/// Returns when the link has ended. For most of a link's life this only waits for it to wind down. `kind` is the first
+/// byte of a report's datagram.
 pub(crate) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
     link.winding_down().await;
     let mut resend_after = RESEND_MIN.max(2 * link.rtt());

@@ -1,4 +1,4 @@
-//! Detects dead data links. While a link is in use, each side sends a question by datagram once a second, and the other
+//! Detects dead data links. While a link is in use, each side sends a ping by datagram once a second, and the other
 //! answers at once.
 //!
 //! QUIC's idle timeout detects a path on which nothing arrives. It does not detect a path that is dead in one direction
@@ -6,7 +6,10 @@
 //! seconds, which tolerates a pause of five, or at least enough bytes to show that the peer is busy and not gone.
 //!
 //! A path may also carry short packets and lose long ones, such as after a change of route. So while most packets are
-//! lost, the questions are long too. The link then ends, and the next dial finds another way or names the cause.
+//! lost, the pings are long too. The link then ends, and the next dial finds another way or names the cause.
+//!
+//! A datagram has its kind, the ping's number, and between newer members a *stamp* of the link's age, from which
+//! [`Link::clock`] estimates delays. Reports of a drain arrive here too.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,9 +22,9 @@ use tokio::time::Instant;
 use crate::link::Link;
 use crate::link::drain::StreamCounts;
 
-/// How often a question is sent.
+/// How often a ping is sent.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// A path without an answer for this long is replaced. With one second before the first question and one until the
+/// A path without an answer for this long is replaced. With one second before the first ping and one until the
 /// check: 9 s.
 const TIMEOUT: Duration = Duration::from_secs(7);
 /// If this side's own timer was late by this much, the time before does not count against the peer.
@@ -30,7 +33,7 @@ const OWN_GAP: Duration = Duration::from_secs(2);
 /// less.
 const BUSY_BYTES: u64 = 64 * 1024;
 
-/// The length of a long question. It fits the shortest packets that QUIC allows a path.
+/// The length of a long ping. It fits the shortest packets that QUIC allows a path.
 const PADDED_LEN: usize = 1_100;
 
 const PING: u8 = 1;
@@ -43,12 +46,13 @@ pub(crate) const DRAIN: u8 = 3;
 pub(crate) struct Heartbeat {
     /// The highest number answered.
     answered: AtomicU64,
-    /// The number and time of the last question.
+    /// The number and time of the last ping.
     last_ping: Mutex<Option<(u64, Instant)>>,
+    /// Whether pings are padded to [`PADDED_LEN`].
     is_padding: AtomicBool,
 }
 
-/// The packets of a link at the last look.
+/// The packets of a link at the last check.
 #[derive(Debug, Default)]
 struct Losses {
     sent: u64,
@@ -56,7 +60,7 @@ struct Losses {
 }
 
 impl Losses {
-    /// Whether over half of those since the last look were lost.
+    /// Whether over half of those since the last check were lost.
     fn are_heavy(&mut self, link: &Link) -> bool {
         let Some(PathStats { sent, lost, .. }) = link.path() else { return false };
         let before = std::mem::replace(self, Self { sent, lost });
@@ -76,7 +80,7 @@ impl Heartbeat {
         self.last_ping.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends a question, and returns its number.
+    /// Sends a ping, and returns its number.
     fn ping(&self, link: &Link) -> Result<u64, ConnectionError> {
         let number = self.last_ping().map_or(1, |(last, _)| last + 1);
         *self.last_ping() = Some((number, Instant::now()));
@@ -87,7 +91,7 @@ impl Heartbeat {
         link.send_datagram(ping).map(|()| number)
     }
 
-    /// Asks out of turn when the link's clock is in doubt. Returns if the link has ended.
+    /// Sends an extra ping when the link's clock is in doubt. Returns if the link has ended.
     pub(crate) async fn check_clock(&self, link: &Link) -> ConnectionError {
         loop {
             link.clock().doubted.notified().await;
@@ -98,7 +102,7 @@ impl Heartbeat {
         }
     }
 
-    /// Handles a datagram from the peer: answers a question, notes an answer and ignores anything else.
+    /// Handles a datagram from the peer: answers a ping, notes an answer and ignores anything else.
     pub(crate) fn handle(&self, link: &Link, bytes: &[u8]) {
         if let Some((&DRAIN, report)) = bytes.split_first() {
             // One that is too short is ignored.
@@ -123,14 +127,14 @@ impl Heartbeat {
         }
     }
 
-    /// Sends questions while the link is in use. If no answer comes, closes the link and returns.
+    /// Sends pings while the link is in use. If no answer comes, closes the link and returns.
     pub(crate) async fn watch(&self, link: &Link) -> ConnectionError {
-        // The first unanswered question: its number, when it was sent, and the bytes received by then.
+        // The first unanswered ping: its number, when it was sent, and the bytes received by then.
         let mut unanswered: Option<(u64, Instant, u64)> = None;
         let mut checked_at = Instant::now();
         let mut losses = Losses::default();
         loop {
-            // More often while an answer is missing: questions and answers can be lost.
+            // More often while an answer is missing: pings and answers can be lost.
             let pause = if unanswered.is_some() { PING_INTERVAL / 2 } else { PING_INTERVAL };
             tokio::time::sleep(pause).await;
             let late = checked_at.elapsed() >= pause + OWN_GAP;
@@ -139,7 +143,7 @@ impl Heartbeat {
             if late || unanswered.is_some_and(|(first, ..)| answered >= first) {
                 unanswered = None;
             }
-            // An open question is followed up even if the link is idle at this moment.
+            // An open ping is followed up even if the link is idle at this moment.
             if link.is_idle() && unanswered.is_none() {
                 continue;
             }
@@ -154,7 +158,7 @@ impl Heartbeat {
                 }
                 (*sent_at, *received) = (Instant::now(), now);
             }
-            // Until a long question is answered, a short one would prove nothing.
+            // Until a long ping is answered, a short one would prove nothing.
             let awaits_long = unanswered.is_some() && self.is_padding.load(Ordering::Relaxed);
             self.is_padding.store(losses.are_heavy(link) || awaits_long, Ordering::Relaxed);
             let number = match self.ping(link) {

@@ -1,4 +1,7 @@
 //! Takes a new link into service, whichever side has dialled it, and retires the one that it competes with.
+//!
+//! Two links to one peer arise when both sides dial at once, or the peer restarts. The slot decides which wins. The
+//! loser still gets a task, because the peer may have opened streams on it already.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +40,7 @@ async fn end_if_silent(shared: Arc<Shared>, link: Link) {
     }
 }
 
-/// Puts a link into its slot, where a place may have been kept for it, and starts its task. Returns the link to use.
+/// Puts a link into its slot, where a permit may have been kept for it, and starts its task. Returns the link to use.
 pub(crate) async fn install(shared: &Arc<Shared>, link: Link, reservation: Option<SlotReservation>) -> Link {
     let own = shared.hello().node;
     // A node that shuts down dials for the calls of its last handlers, and accepts nothing in return.
@@ -52,6 +55,7 @@ pub(crate) async fn install(shared: &Arc<Shared>, link: Link, reservation: Optio
             if let Some(loser) = replaced {
                 shared.spawn(retire(Arc::clone(shared), loser.clone(), code_of_loser(&link, &loser)));
             }
+            // Before the link's task starts, so that the owner gets no datagram from a link that it does not know.
             if link.class() == LinkClass::Control {
                 // The receiver is gone only during shutdown.
                 let _ = shared.events.send(PoolEvent::LinkUp(link.clone())).await;
@@ -93,6 +97,7 @@ pub(crate) async fn retire(shared: Arc<Shared>, loser: Link, code: CloseCode) {
     if shared.config.has(Bug::DropLoserStreams) {
         return loser.close(code);
     }
+    // A control link has no drain protocol, so it is closed here, after a grace period.
     if loser.class() != LinkClass::Control {
         return;
     }

@@ -1,4 +1,8 @@
-//! The task of a link.
+//! The task that runs for the whole life of each link.
+//!
+//! [`run_link`] selects over everything that a link needs: its datagrams, its inbound streams, the heartbeat, the drain
+//! and revocations. The first branch that returns ends the link, which is then counted, removed from its slot and
+//! reported to the owner. A new duty of a link becomes one more branch.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,7 +22,7 @@ use crate::pool::limit_counters::Limit;
 use crate::pool::shared::Shared;
 use crate::sites;
 
-/// Starts the task of a link, and its connection's own task in the same place.
+/// Starts the task of a link, and moves its connection's own task to the same runtime.
 pub(super) fn spawn(shared: &Arc<Shared>, link: &Link) {
     if let Some(there) = &shared.links
         && link.class() != LinkClass::Control
@@ -101,6 +105,7 @@ async fn run_link(running: Running) {
     }
 }
 
+/// Those of a control link go to the owner, and the others to the heartbeat.
 async fn read_datagrams(shared: &Shared, link: &Link, heartbeat: &Heartbeat) -> ConnectionError {
     loop {
         match link.connection().read_datagram().await {
@@ -146,6 +151,7 @@ async fn run_request_lane(shared: &Arc<Shared>, link: &Link) -> std::convert::In
     std::future::pending().await
 }
 
+/// Drops the datagram if the owner's queue is full, as the network might have.
 fn note_datagram(shared: &Shared, link: &Link, bytes: bytes::Bytes) {
     let event = PoolEvent::Datagram { link: link.clone(), bytes };
     if shared.events.try_send(event).is_err() {

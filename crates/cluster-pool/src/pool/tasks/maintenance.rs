@@ -1,4 +1,5 @@
-//! Background tasks.
+//! The background tasks of a pool that belong to no link: evicting idle connections, reporting addresses that cannot be
+//! sent to, and receiving packets while the runtime of the data links is busy.
 
 use std::sync::Arc;
 use std::time::Duration;

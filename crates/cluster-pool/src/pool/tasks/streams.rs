@@ -1,4 +1,7 @@
-//! Accepts the streams of a link and passes each to its server.
+//! Accepts the inbound streams of a link, and serves each in a task of its own.
+//!
+//! On a control link, a stream is one request, which the pool's owner answers. On the other links, it goes to the
+//! pool's `StreamServer`, usually the router, unless it is a long answer to a request of this side.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,6 +21,7 @@ use crate::wire::frame::{read_frame_steadily, write_frame};
 /// How long the owner has to answer a request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Returns when the link has ended.
 pub(crate) async fn accept_streams(shared: &Arc<Shared>, link: &Link) -> ConnectionError {
     // Kept across iterations: one-way streams are rare, and creating this future anew would cost every request a
     // little.
@@ -52,6 +56,7 @@ enum Inbound {
 async fn serve_stream(shared: Arc<Shared>, served: Served, stream: Inbound) {
     let link = served.link();
     let streams = &shared.serving.streams;
+    // One-way streams are still served, because they may carry answers to this side's requests.
     if shared.shutdown.is_draining()
         && link.class() != LinkClass::Control
         && let Inbound::Bi(stream) = stream

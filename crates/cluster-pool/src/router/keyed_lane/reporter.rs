@@ -1,6 +1,9 @@
-//! The way back of the keyed lane. It is written beside the handlers, which never wait for the path.
+//! Writes the outcomes and replies of the keyed lane back to its sender. It runs beside the handlers, so these never
+//! wait for the path.
 //!
-//! The channels take turns with their replies. Short ones have lines of their own, and so pass the long ones that wait.
+//! All replies share one stream. For fairness, each channel has a queue for its short replies and one for its long
+//! ones, and only the first of each queue may enter the next report. So a channel with many or long replies delays the
+//! others little.
 
 use std::io;
 
@@ -22,10 +25,13 @@ use crate::wire;
 #[derive(Debug)]
 pub(super) struct Reporter<'a> {
     deliveries: &'a DeliveryLog,
+    /// Identifies this lane in the log. After a reconnect, only the latest lane reports.
     generation: u64,
     /// By channel, and whether the replies are long.
     queues: KeyOrder<(Channel, bool)>,
+    /// Raised during a write. Only a planted bug reads it.
     writing: Gauge,
+    /// Cancelled when [`run`](Self::run) ends, so that no reply waits for it any longer.
     ended: CancellationToken,
 }
 
@@ -68,7 +74,7 @@ impl<'a> Reporter<'a> {
 
     /// Settles a request once its reply is among the next to be written, or the lane has ended.
     ///
-    /// A reply that waits for four fifths of its time is dropped: behind a line that long, all would come too late.
+    /// A reply that waits for four fifths of its time is dropped: behind a queue that long, all would come too late.
     pub(super) async fn reply(&self, handling: Handling<'_>, channel: Channel, deadline: Instant, detail: Detail) {
         let Some((code, reply)) = detail.as_deref() else { return handling.ended(None) };
         let position = self.queues.enter((channel, is_long_detail(reply)));

@@ -1,4 +1,5 @@
-//! Encoding of hellos and refusals. Later versions add their fields at the end.
+//! Encodes hellos and refusals, in postcard. That format has no field names, so the order of the fields here is the
+//! wire format. Later versions add their fields at the end, and must accept a hello without them.
 
 use std::net::SocketAddr;
 

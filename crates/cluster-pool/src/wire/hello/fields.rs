@@ -1,4 +1,5 @@
-//! What each side says about itself.
+//! The contents of a hello: what each side says about itself. A new field also goes at the end of the encoding in
+//! `codec`, where older versions skip it.
 
 use std::net::SocketAddr;
 
