@@ -2,7 +2,8 @@
 //!
 //! A module counts together with the files below it. These may use their parent: that is how Rust spreads one type over
 //! several files. Only paths are followed, so a method call on that type, or a name that the parent re-exports, is no
-//! edge. A name that the root of the crate re-exports counts as one of the module that it comes from.
+//! edge. A module that the root imports from its group counts as that of the group. In the layered crates, so
+//! does a type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,6 +12,9 @@ use proc_macro2::TokenTree;
 
 use super::code;
 use super::files::Source;
+
+/// The crates whose folders are layers.
+pub(super) const LAYERED: [&str; 3] = ["cluster-pool", "cluster-manager", "cluster-durable"];
 
 /// Which of the modules with one parent uses which others.
 type Uses = BTreeMap<String, BTreeSet<String>>;
@@ -65,6 +69,8 @@ fn imported_by_root(source: &Source) -> Vec<Place> {
     }
     // A function may have the name of its module, which it must not hide.
     found.retain(|path| path.len() > 2 && path.get(1) != path.last());
+    // Modules, unlike types, are in lower case.
+    found.retain(|path| LAYERED.contains(&name) || path.last().is_some_and(|it| it.starts_with(char::is_lowercase)));
     found
 }
 
@@ -187,11 +193,12 @@ mod tests {
     #[test]
     fn a_type_that_the_root_exports_leads_to_its_module() {
         let sources = [
-            source("crates/x/src/lib.rs", "pub use handle::Handle; pub use report::layers; pub use layers::Layers;"),
-            source("crates/x/src/handle.rs", "use crate::Layers;"),
-            source("crates/x/src/report/layers.rs", "use crate::Handle;"),
+            ("lib", "pub use handle::Handle; pub use report::layers; pub use layers::Layers;"),
+            ("handle", "use crate::Layers;"),
+            ("report/layers", "use crate::Handle;"),
         ];
-        assert_eq!(check(&sources), ["x has a module cycle: handle, report"]);
+        let sources = sources.map(|(file, text)| source(&format!("crates/cluster-manager/src/{file}.rs"), text));
+        assert_eq!(check(&sources), ["cluster-manager has a module cycle: handle, report"]);
     }
 
     #[test]

@@ -3,11 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use super::circles::{Place, place, used};
+use super::circles::{LAYERED, Place, place, used};
 use super::files::Source;
-
-/// The crates whose folders are layers.
-const LAYERED: [&str; 3] = ["cluster-pool", "cluster-manager", "cluster-durable"];
 
 /// A finding for each name that a file takes from the root of its crate, other than a module with a file there.
 pub(super) fn check(sources: &[Source]) -> Vec<String> {
