@@ -7,9 +7,10 @@ mod thread;
 
 use std::fmt::Display;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use cluster_manager::{Cluster, ProblemKind, Router};
 use tokio::runtime::Handle;
 use tokio::sync::{broadcast, watch};
@@ -88,7 +89,7 @@ impl Admin {
         E: Display + 'static,
     {
         let checking = checks::repeat(self.cluster.problem_slot(ProblemKind::CHECK_FAILED), name.to_owned(), check);
-        self.checks.lock().unwrap_or_else(PoisonError::into_inner).spawn_on(checking, &self.application);
+        self.checks.lock().spawn_on(checking, &self.application);
     }
 
     /// Completes when an operator runs `cluster leave`, with the time of `--restart-within`. Shutting down is up to

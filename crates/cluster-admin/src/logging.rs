@@ -3,15 +3,17 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
-use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
+
+use tracing_subscriber::prelude::*;
 
 use crate::failure::Failure;
 use crate::list::variable;
@@ -36,7 +38,7 @@ static RECENT: Mutex<VecDeque<u8>> = Mutex::new(VecDeque::new());
 
 /// The latest lines, including those that a slow reader has lost.
 pub(crate) fn recent() -> String {
-    String::from_utf8_lossy(RECENT.lock().unwrap_or_else(PoisonError::into_inner).make_contiguous()).into_owned()
+    String::from_utf8_lossy(RECENT.lock().make_contiguous()).into_owned()
 }
 
 /// Adds a line, and drops the oldest ones to make room.
@@ -153,7 +155,7 @@ impl<'a> MakeWriter<'a> for Lines {
 impl Write for Lines {
     /// Each event arrives whole, in one call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        remember(&mut RECENT.lock().unwrap_or_else(PoisonError::into_inner), line);
+        remember(&mut RECENT.lock(), line);
         // If the queue is full, the line is lost and the agent goes on.
         if self.0.try_send(Job::Write(line.to_vec())).is_err() {
             LOST.fetch_add(1, Ordering::Relaxed);

@@ -8,9 +8,10 @@
 mod table;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use cluster_types::limits::EVENT_RING_LEN;
+use cluster_types::sync::Mutex;
 use cluster_types::{Claim, Event, EventBus, EventKind, Evidence, Instant, Member, NodeId, State, Subscription};
 
 pub use table::MemberTable;
@@ -139,32 +140,28 @@ impl SharedNodeRegistry {
         self.count(&published);
         for kind in &published {
             if let EventKind::Suspected(member, _) | EventKind::Failed(member, _) = kind {
-                self.verdicts().insert(member.node().clone(), Event { at: now, kind: kind.clone() });
+                self.verdicts.lock().insert(member.node().clone(), Event { at: now, kind: kind.clone() });
             }
         }
         published
     }
 
     fn count(&self, published: &[EventKind]) {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         published.iter().for_each(|kind| *counts.entry(kind.as_str()).or_default() += 1);
     }
 
     /// How many events of each kind were published since the start, by the name of the kind.
     #[must_use]
     pub fn event_counts(&self) -> Vec<(&'static str, u64)> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner).iter().map(|(word, n)| (*word, *n)).collect()
-    }
-
-    fn verdicts(&self) -> MutexGuard<'_, BTreeMap<NodeId, Event>> {
-        self.verdicts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock().iter().map(|(word, n)| (*word, *n)).collect()
     }
 
     /// The last suspicion or failure of a member, with its evidence. Kept until the member is forgotten, even if it
     /// recovers.
     #[must_use]
     pub fn last_verdict(&self, node: &NodeId) -> Option<Event> {
-        self.verdicts().get(node).cloned()
+        self.verdicts.lock().get(node).cloned()
     }
 
     /// The events about a node, oldest first. Only the last 1,024 events of all nodes are kept.
@@ -189,7 +186,7 @@ impl SharedNodeRegistry {
             published = table.members.remove_cow(node).filter(|_| introduced).map(EventKind::Reaped);
             published.iter().map(|kind| Event { at: now, kind: kind.clone() }).collect::<Vec<_>>()
         });
-        self.verdicts().remove(node);
+        self.verdicts.lock().remove(node);
         self.count(published.as_slice());
         published
     }
@@ -221,7 +218,7 @@ impl SharedNodeRegistry {
             *table = MemberTable::default();
             None
         });
-        self.verdicts().clear();
+        self.verdicts.lock().clear();
     }
 
     /// Ends every subscription once its remaining events have been read.

@@ -3,7 +3,7 @@
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use cluster_manager::pool::Spawner;
 use cluster_manager::pool::client::CallOutcome;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::transport::{CloseCode, SendHalf};
+use cluster_manager::types::sync::Mutex;
 use http_body::Frame;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep};
@@ -119,13 +120,9 @@ async fn send_rest(mut sending: Sending, reading: Shared, answer_dropped: onesho
 struct Shared(Arc<Mutex<Reading>>);
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Reading> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Cancels the service, which may not be reading the request, and tells the reader why.
     fn fail(&self, status: Status) {
-        let mut reading = self.lock();
+        let mut reading = self.0.lock();
         reading.receiving = Err(status);
         let reader = reading.reader.take();
         drop(reading);

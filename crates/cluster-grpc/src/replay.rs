@@ -1,10 +1,11 @@
 //! Keeps what a request has sent so far, for another member if the first one refuses the call without looking at it.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use cluster_manager::types::sync::Mutex;
 use http_body::Frame;
 use tonic::Status;
 use tonic::body::Body;
@@ -27,10 +28,6 @@ struct Request {
     attempt: usize,
 }
 
-fn lock(request: &Mutex<Request>) -> MutexGuard<'_, Request> {
-    request.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Replay {
     pub(crate) fn new(body: Body) -> Self {
         Self(Arc::new(Mutex::new(Request { rest: body, kept: Some(Vec::new()), kept_len: 0, attempt: 0 })))
@@ -38,7 +35,7 @@ impl Replay {
 
     /// The whole request, if that is still possible. The bodies returned earlier yield nothing new.
     pub(crate) fn again(&self) -> Option<Body> {
-        let mut request = lock(&self.0);
+        let mut request = self.0.lock();
         let read = request.kept.clone()?.into_iter();
         request.attempt += 1;
         Some(Body::new(Attempt { number: request.attempt, read, request: Arc::clone(&self.0) }))
@@ -47,7 +44,7 @@ impl Replay {
 
 impl Drop for Replay {
     fn drop(&mut self) {
-        lock(&self.0).kept = None;
+        self.0.lock().kept = None;
     }
 }
 
@@ -66,7 +63,7 @@ impl http_body::Body for Attempt {
         if let Some(bytes) = self.read.next() {
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }
-        let request = &mut *lock(&self.request);
+        let request = &mut *self.request.lock();
         if request.attempt != self.number {
             return Poll::Ready(Some(Err(Status::cancelled("the call has gone to another member"))));
         }

@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use cluster_types::sync::Mutex;
 use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm};
 
 use crate::crypto::sha256;
@@ -29,10 +29,6 @@ impl SignatureCache {
     pub(super) fn wrap(&self, algorithm: &dyn SignatureVerificationAlgorithm) -> impl SignatureVerificationAlgorithm {
         Cached { cache: self, algorithm }
     }
-
-    fn digests(&self) -> MutexGuard<'_, VecDeque<[u8; 32]>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 #[derive(Debug)]
@@ -46,11 +42,11 @@ impl SignatureVerificationAlgorithm for Cached<'_, '_> {
         // Each part is hashed alone, so that no byte can pass from one to the next.
         let parts = [&*self.public_key_alg_id(), &*self.signature_alg_id(), key, message, signature].map(sha256);
         let digest = sha256(parts.as_flattened());
-        if self.cache.digests().contains(&digest) {
+        if self.cache.0.lock().contains(&digest) {
             return Ok(());
         }
         self.algorithm.verify_signature(key, message, signature)?;
-        let mut digests = self.cache.digests();
+        let mut digests = self.cache.0.lock();
         digests.truncate(LEN_MAX - 1);
         digests.push_front(digest);
         Ok(())
@@ -139,7 +135,7 @@ mod tests {
             let now = UnixTime::since_unix_epoch(Duration::from_secs(unix_s));
             verifier.verify_client_cert(a.certificate(), &[], now).is_ok()
         };
-        let computed = || own.signature_cache().digests().len();
+        let computed = || own.signature_cache().0.lock().len();
         assert_eq!((accepts_a(NOW), computed()), (true, 1));
         let statements = Signatures::new(&own).unwrap();
         assert_eq!((statements.learn(&a.certificate_chain(), NOW), computed()), (true, 1));

@@ -5,9 +5,10 @@ mod files;
 mod token;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
+use cluster_types::sync::Mutex;
 
 pub use files::CredentialFiles;
 pub use token::TokenSource;
@@ -67,7 +68,7 @@ impl CredentialsSource for PkiSource {
         let (pki, holder) = (self.pki.clone(), self.holder.clone());
         let (credentials, obstacle) = apart(move || pki.load_or_try_to_issue(&holder, unix_s)).await?;
         let obstacle = obstacle.map(|error| in_words(&error));
-        let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_warning = self.last_warning.lock();
         if let Some(reason) = obstacle.as_ref().filter(|reason| last_warning.as_ref() != Some(reason)) {
             tracing::warn!(target: "cluster_pool::identity::source", %reason, "the authority's key is present, but issuing a new certificate failed: using the existing one");
         }

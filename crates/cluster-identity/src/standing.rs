@@ -1,8 +1,8 @@
 //! Whether an accepted peer would still be accepted: a link may outlive its certificates and the trust in them.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use cluster_types::sync::Mutex;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
 
@@ -68,7 +68,7 @@ impl Shown {
     /// The state of the certificates at `now`.
     pub fn standing(&self, trust: &Trust, now: UnixTime) -> Standing {
         let snapshot = trust.current();
-        let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut found = self.found.lock();
         let end = match *found {
             Some(Found { version, end }) if version == snapshot.version() => end,
             _ => match self.end(trust.own(), &snapshot) {

@@ -7,11 +7,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cluster_types::NodeId;
+use cluster_types::sync::Mutex;
 use rustls::SignatureScheme;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -128,7 +129,7 @@ impl Signatures {
     /// Checks whether a member signed a statement.
     #[must_use]
     pub fn check(&self, signer: &NodeId, statement: &[u8], certificate: u64, signature: &[u8]) -> SignatureCheck {
-        let Some(known) = self.known().certificates.get(&certificate).map(Arc::clone) else {
+        let Some(known) = self.known.lock().certificates.get(&certificate).map(Arc::clone) else {
             return self.check_own(signer, statement, certificate, signature);
         };
         if !self.is_still_good(&known) {
@@ -179,7 +180,7 @@ impl Signatures {
     /// A known certificate with its intermediate certificates, encoded for sending.
     #[must_use]
     pub fn certificate(&self, tag: u64) -> Option<Vec<u8>> {
-        if let Some(known) = self.known().certificates.get(&tag) {
+        if let Some(known) = self.known.lock().certificates.get(&tag) {
             return Some(known.chain.clone());
         }
         let own = Arc::clone(&self.trust.current().certified_key);
@@ -192,7 +193,13 @@ impl Signatures {
         let Some(certificates) = decode_chain(chain) else { return false };
         let Some(leaf) = certificates.first() else { return false };
         let tag = tag_of(leaf);
-        if self.known().certificates.get(&tag).is_some_and(|known| known.leaf == *leaf && self.is_still_good(known)) {
+        if self
+            .known
+            .lock()
+            .certificates
+            .get(&tag)
+            .is_some_and(|known| known.leaf == *leaf && self.is_still_good(known))
+        {
             return true;
         }
         let expiry = validity_of(leaf).map_or(unix_s, |validity| validity.until_unix_s);
@@ -201,7 +208,7 @@ impl Signatures {
         let Some((identity, version)) = self.member_of(&certificates, unix_s) else { return false };
         let (leaf, version) = (leaf.clone().into_owned(), AtomicU64::new(version));
         let held = Arc::new(Certificate { identity, leaf, chain: chain.to_vec(), shown_unix_s: unix_s, version });
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if known.certificates.insert(tag, held).is_none() {
             known.by_age.push_back(tag);
         }
@@ -221,10 +228,6 @@ impl Signatures {
         snapshot.chains.check(TlsRole::Server, leaf, between, at).ok()?;
         let identity = snapshot.identify(self.trust.own(), leaf).ok()?;
         identity.as_node().is_some().then(|| (identity, snapshot.version()))
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -361,12 +364,12 @@ mod tests {
         let judge = Signatures::new(&credentials(&authority, "j")).unwrap();
         // As if that many certificates had been learnt before.
         {
-            let mut known = judge.known();
+            let mut known = judge.known.lock();
             known.by_age.extend(0..KNOWN_MAX as u64);
         }
         let a = credentials(&authority, "a");
         assert!(judge.learn(&shown(&a), NOW));
-        assert_eq!(judge.known().by_age.len(), KNOWN_MAX);
+        assert_eq!(judge.known.lock().by_age.len(), KNOWN_MAX);
         assert!(judge.certificate(a.fingerprint().short()).is_some());
     }
 }

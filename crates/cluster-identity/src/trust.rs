@@ -1,8 +1,9 @@
 //! The certificate that a node presents and the authorities it trusts: one snapshot, read by both sides of every
 //! handshake, so that a reload takes effect everywhere at once or not at all.
 
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
+use cluster_types::sync::RwLock;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -70,7 +71,7 @@ impl Trust {
     }
 
     pub fn current(&self) -> Arc<Snapshot> {
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.current.read())
     }
 
     pub const fn own(&self) -> &Identity {
@@ -87,7 +88,7 @@ impl Trust {
             let (own, found) = (Box::new(self.own.clone()), Box::new(credentials.identity().clone()));
             return Err(ReloadError::OtherIdentity { own, found });
         }
-        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.write();
         let authorities = credentials.authorities();
         let is_as_before = authorities == current.authorities && credentials.naming().is_same_as(&current.naming);
         let chains = match authorities == current.authorities {
@@ -107,7 +108,7 @@ impl Trust {
     }
 
     pub fn revoke(&self, revoked: Arc<Revocations>) {
-        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.write();
         let chains = current.chains.with_revoked(&revoked);
         *current = Arc::new(Snapshot { revoked, chains, version: current.version + 1, ..Snapshot::clone(&current) });
     }

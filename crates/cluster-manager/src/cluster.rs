@@ -19,12 +19,13 @@ mod views;
 mod weak;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_gossip::{BroadcastError, ForgetError, MemberTable};
 use cluster_pool::identity::{CredentialsSource, TokenSource, Validity};
 use cluster_pool::{Authority, CloseCode, Credentials, Lease, Link, LinkClass, PkiError, PoolError, Spawner};
+use cluster_types::sync::Mutex;
 use cluster_types::{ClusterName, Event, Life, Metadata, MetadataError, NodeId, Subscription};
 use tokio::sync::{Mutex as AsyncMutex, SetOnce, oneshot};
 

@@ -17,12 +17,13 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use cluster_transport::transport::{CloseCode, RecvHalf, SendHalf};
 use cluster_types::envelope::{self, HEADER_LEN};
+use cluster_types::sync::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -83,27 +84,23 @@ impl SharedSend {
         Self(Arc::new(Mutex::new(SendState { half, is_torn: false })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, SendState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn write(&self, frame: &[u8]) -> io::Result<()> {
         let mut rest = frame;
         while !rest.is_empty() {
             let written = poll_fn(|cx| {
-                let mut state = self.lock();
+                let mut state = self.0.lock();
                 state.is_torn = true;
                 Pin::new(&mut *state.half).poll_write(cx, rest)
             });
             rest = &rest[written.await?..];
         }
-        self.lock().is_torn = false;
+        self.0.lock().is_torn = false;
         Ok(())
     }
 
     /// Waits until the other side stops reading.
     async fn stopped(&self) {
-        poll_fn(|cx| self.lock().half.poll_stopped(cx)).await;
+        poll_fn(|cx| self.0.lock().half.poll_stopped(cx)).await;
     }
 }
 
@@ -150,7 +147,7 @@ impl<T: Serialize> ItemSender<T> {
     /// Ends the caller's items. In a handler this does nothing: the handler's return ends its items.
     pub fn finish(self) {
         if self.ends_stream {
-            self.half.lock().half.finish();
+            self.half.0.lock().half.finish();
         }
     }
 }
@@ -368,12 +365,12 @@ where
                 Ok(()) => wire::refusal(CloseCode::DONE, ""),
                 Err(error) => wire::refusal(error.code(), error.words()),
             };
-            if half.lock().is_torn {
+            if half.0.lock().is_torn {
                 // The outcome would follow a torn frame and could not be read.
-                return half.lock().half.reset(CloseCode::FAILED);
+                return half.0.lock().half.reset(CloseCode::FAILED);
             }
             if half.write(&outcome).await.is_ok() {
-                half.lock().half.finish();
+                half.0.lock().half.finish();
                 // Keeps the link in use until the caller has read everything.
                 half.stopped().await;
             }

@@ -35,13 +35,14 @@ mod table;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cluster_identity::{Credentials, CredentialsSource, Role};
 use cluster_transport::quic::{QuicConfig, QuicTransport};
 use cluster_transport::spawn::{RuntimeSpawner, Spawner};
 use cluster_transport::transport::Transport;
+use cluster_types::sync::Mutex;
 use cluster_types::{Incarnation, Life, NodeId, Seed};
 use futures_util::stream::{Stream, StreamExt};
 use tokio::time::Instant;
@@ -284,7 +285,7 @@ impl ConnectionManager {
         Attempts::new(&self.0.inner, retry)
             .run(operation)
             .await
-            .inspect_err(|_| self.0.inner.account().metrics.failed += 1)
+            .inspect_err(|_| self.0.inner.account.lock().metrics.failed += 1)
     }
 
     /// Every host, with the node that answers there and its health.
@@ -296,7 +297,7 @@ impl ConnectionManager {
     /// Counts of the calls and their retries.
     #[must_use]
     pub fn metrics(&self) -> ClientMetrics {
-        self.0.inner.account().metrics
+        self.0.inner.account.lock().metrics
     }
 
     /// Runs the client's tasks.
@@ -333,10 +334,6 @@ impl ConnectionManager {
 }
 
 impl Inner {
-    fn account(&self) -> MutexGuard<'_, RetryAccount> {
-        self.account.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The deadline of a call that begins now.
     fn deadline(&self) -> Option<Instant> {
         self.config.deadline.map(|deadline| after(Instant::now(), deadline))

@@ -46,13 +46,14 @@ mod unread;
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_identity::{Fingerprint, Identity};
 use cluster_transport::transport::{CloseCode, Connection, ConnectionError, LinkClass, PathStats, Way};
+use cluster_types::sync::Mutex;
 use cluster_types::{Life, NodeId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -272,7 +273,7 @@ impl Link {
     /// Whether closing the link frees a permit in the pool. A client's link may hold a permit of its own; a member's is
     /// held by the peer's slot.
     pub(crate) fn holds_permit(&self) -> bool {
-        !self.0.remote.client || self.0.permit.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        !self.0.remote.client || self.0.permit.lock().is_some()
     }
 
     /// Waits until nothing new should begin on the link.
@@ -355,11 +356,11 @@ impl Link {
 
     /// When the link was last in use.
     pub(crate) fn last_used(&self) -> Instant {
-        *self.0.last_used.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.last_used.lock()
     }
 
     fn touch(&self) {
-        *self.0.last_used.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.0.last_used.lock() = Instant::now();
     }
 
     /// Marks the link as dead, and releases what would otherwise wait for it.
@@ -372,12 +373,12 @@ impl Link {
 
     /// Releases the link's permit in the pool, though the link has not ended.
     pub(crate) fn release_permit(&self) {
-        drop(self.0.permit.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.0.permit.lock().take());
     }
 
     /// Stores the link's own permit in the pool.
     pub(crate) fn hold_permit(&self, permit: AnyGuard) {
-        *self.0.permit.lock().unwrap_or_else(PoisonError::into_inner) = Some(permit);
+        *self.0.permit.lock() = Some(permit);
     }
 
     /// Counts a new lease.

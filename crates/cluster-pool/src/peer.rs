@@ -57,10 +57,11 @@ pub(crate) mod to_self;
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 
 use cluster_transport::transport::{CloseCode, LinkClass};
+use cluster_types::sync::Mutex;
 use cluster_types::{Life, NodeId, Seed};
 use tokio::sync::{Notify, broadcast};
 use tokio::time::Instant;
@@ -208,7 +209,7 @@ impl Peer {
     /// The address that is dialled.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
-        self.shared().state().addr
+        self.shared().state.lock().addr
     }
 
     /// Changes the address. The current link stays; the next one is dialled at the new address, without back-off and
@@ -218,7 +219,7 @@ impl Peer {
     /// No node can be at the new address. The old one stays.
     pub fn set_addr(&self, addr: SocketAddr) -> Result<(), PeerError> {
         check_addr(self.node(), addr)?;
-        let moved = std::mem::replace(&mut self.shared().state().addr, addr) != addr;
+        let moved = std::mem::replace(&mut self.shared().state.lock().addr, addr) != addr;
         if moved {
             self.note_alive();
         }
@@ -228,7 +229,7 @@ impl Peer {
     /// The peer's current state.
     #[must_use]
     pub fn state(&self) -> PeerState {
-        match self.shared().state().lifecycle.state() {
+        match self.shared().state.lock().lifecycle.state() {
             // An idle peer holds no link, but the pool may have one.
             PeerState::Idle if self.link_now().is_some() => PeerState::Connected,
             state => state,
@@ -244,7 +245,7 @@ impl Peer {
     /// The life of the process on the other side of the current link, if there is one.
     #[must_use]
     pub fn life(&self) -> Option<Life> {
-        let of_session = self.shared().state().lifecycle.life();
+        let of_session = self.shared().state.lock().lifecycle.life();
         of_session.or_else(|| self.link_now().map(|link| link.life()))
     }
 
@@ -255,7 +256,7 @@ impl Peer {
     /// Messages in the queue.
     #[must_use]
     pub fn queue_size(&self) -> usize {
-        self.shared().state().queue.len()
+        self.shared().state.lock().queue.len()
     }
 
     /// The next message from the peer that no handler of the router serves, or `None` once the peer is closed. The
@@ -298,7 +299,7 @@ impl Peer {
             let mut ended = std::pin::pin!(shared.ended.notified());
             ended.as_mut().enable();
             {
-                let metrics = &shared.state().metrics;
+                let metrics = &shared.state.lock().metrics;
                 if metrics.queued == metrics.ended() {
                     return;
                 }
@@ -314,7 +315,7 @@ impl Peer {
         let shared = self.shared();
         shared.update_lifecycle(|lifecycle, _| lifecycle.handle_alive());
         let in_use = {
-            let mut state = shared.state();
+            let mut state = shared.state.lock();
             let in_use = state.lifecycle.state() == PeerState::Connected;
             state.reconnect = in_use;
             in_use
@@ -335,13 +336,13 @@ impl Peer {
     #[must_use]
     pub fn events(&self) -> PeerEvents {
         let (shared, events) = (self.shared(), self.shared().events.subscribe());
-        PeerEvents { events, ended: shared.state().lifecycle.state() == PeerState::Closed }
+        PeerEvents { events, ended: shared.state.lock().lifecycle.state() == PeerState::Closed }
     }
 
     /// The peer's counters and current queue.
     #[must_use]
     pub fn metrics(&self) -> PeerMetrics {
-        let state = self.shared().state();
+        let state = self.shared().state.lock();
         PeerMetrics {
             queue_len: state.queue.len(),
             queue_bytes: state.queue.bytes(),

@@ -49,12 +49,13 @@ mod tasks;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cluster_identity::{Credentials, ReloadError, Revocations};
 use cluster_transport::spawn::{FallbackSpawner, RuntimeSpawner, Spawner};
 use cluster_transport::transport::{CloseCode, LinkClass, Transport};
+use cluster_types::sync::RwLock;
 use cluster_types::{Life, NodeId};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio_util::task::TaskTracker;
@@ -214,12 +215,12 @@ impl ConnectionPool {
     /// The life of this process.
     #[must_use]
     pub fn life(&self) -> Life {
-        self.0.hello.read().unwrap_or_else(PoisonError::into_inner).life
+        self.0.hello.read().life
     }
 
     /// Changes this side's hello from now on.
     pub fn set_hello(&self, change: impl FnOnce(&mut Hello)) {
-        change(&mut self.0.hello.write().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.0.hello.write());
     }
 
     /// A number that is unique within this pool.

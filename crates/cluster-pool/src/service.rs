@@ -5,12 +5,13 @@
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, ready};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_identity::in_words;
+use cluster_types::sync::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::PollSemaphore;
 use tower_service::Service;
@@ -138,7 +139,7 @@ where
     S::Future: Send,
 {
     async fn handle_request(&self, context: &Context, body: Bytes) -> Handled {
-        let mut service = self.service.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut service = self.service.lock().clone();
         let ready = poll_fn(|cx| match service.poll_ready(cx) {
             Poll::Pending if self.sheds_load => Poll::Ready(Err(HandlerError::rejected("the service is overloaded"))),
             polled => polled.map_err(|error| HandlerError::rejected(in_words(&*error.into()))),

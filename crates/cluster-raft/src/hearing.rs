@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::RaftId;
@@ -54,13 +55,13 @@ impl Hearing {
 
     /// Records an answer from a member.
     pub(crate) fn note(&self, from: RaftId) {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner).note(from, Instant::now());
+        self.heard.lock().note(from, Instant::now());
     }
 
     /// Whether this node, if it leads, may send to its followers now.
     pub(crate) fn may_lead(&self, me: RaftId) -> Result<(), Unheard> {
         let Some((is_quorum, election_timeout)) = self.rule.get() else { return Ok(()) };
-        let silence = self.heard.lock().unwrap_or_else(PoisonError::into_inner).silence(me, is_quorum, Instant::now());
+        let silence = self.heard.lock().silence(me, is_quorum, Instant::now());
         match silence {
             Some(silence) if !speaks(silence, *election_timeout) => Err(Unheard(silence)),
             _ => Ok(()),

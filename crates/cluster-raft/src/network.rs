@@ -3,11 +3,12 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::NodeId;
+use cluster_manager::types::sync::Mutex;
 use openraft::error::{
     Fatal, Infallible, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError, Timeout,
     Unreachable,
@@ -23,9 +24,9 @@ use crate::asking::{self, APPEND_TIMEOUT};
 use crate::encoding::{Choice, Format};
 use crate::failed::Failed;
 use crate::group::Group;
-use crate::transfer::Unsent;
+use crate::transfer::{self, Unsent};
 use crate::wire::{self, Appended, Voted};
-use crate::{RaftId, SnapshotData, in_flight, transfer};
+use crate::{RaftId, SnapshotData, in_flight};
 
 /// The network through which openraft reaches the other members of a group. Created by
 /// [`RaftBuilder`](crate::RaftBuilder).
@@ -134,7 +135,7 @@ impl Target {
         request: &AppendEntriesRequest<C>,
         timeout: Duration,
     ) -> Result<Appended, Failed> {
-        let in_flight = self.append.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let in_flight = self.append.lock().take();
         let in_flight = in_flight.filter(|append| append.is_part_of(request));
         let goes_on = in_flight.is_some();
         let append = in_flight.map_or_else(|| self.begin(request), Ok)?;
@@ -319,7 +320,7 @@ impl Kept<'_> {
 impl Drop for Kept<'_> {
     fn drop(&mut self) {
         if let Some(append) = self.append.take() {
-            *self.slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(append);
+            *self.slot.lock() = Some(append);
         }
     }
 }

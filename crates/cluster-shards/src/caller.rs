@@ -3,19 +3,20 @@
 mod search;
 mod suspects;
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cluster_manager::pool::CloseCode;
 use cluster_manager::pool::context::deadline_after;
 use cluster_manager::pool::limiter::{Limiter, Permit};
+use cluster_manager::types::sync::Mutex;
 use cluster_manager::{Fate, MessageError, NodeId, PeerError, Request, TypedRequest};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::cycles::{HANDLER, Handler};
 use crate::error::ShardError;
-use crate::group::{Group, lock};
+use crate::group::Group;
 use crate::planted::Bug;
 use crate::wire::{self, Answer, Edge, Routed};
 use search::{Outage, Search, next_pause};
@@ -96,13 +97,13 @@ impl Caller {
             outage = self.outage(shard, Some(missed));
             pause = next_pause(pause);
         };
-        let reason = self.group.table().obstacle(shard).unwrap_or(reason);
+        let reason = self.group.table.lock().obstacle(shard).unwrap_or(reason);
         Err(ShardError::Unavailable { group: self.group.name.clone(), shard, timeout, reason })
     }
 
     /// The outage that a shard is in. A request that has missed the owner begins one.
     fn outage(&self, shard: u32, missed: Option<String>) -> Option<Outage> {
-        let mut outage = lock(&self.queue(shard).outage);
+        let mut outage = self.queue(shard).outage.lock();
         outage.take_if(|outage| outage.has_ended());
         if outage.is_none() {
             let (search, begun) = Search::new(shard, missed?);
@@ -124,7 +125,7 @@ impl Caller {
         let group = &self.group;
         let shard = routed.shard;
         let cluster = group.cluster.upgrade().ok_or(MessageError::ShuttingDown)?;
-        let Some(route) = group.table().route(shard) else { return Ok(Err("no owner is known".into())) };
+        let Some(route) = group.table.lock().route(shard) else { return Ok(Err("no owner is known".into())) };
         routed.is_rescue = route.is_rescue;
         let mut request = Request::of(routed, deadline - now)?;
         let Queue { in_flight, suspects, .. } = self.queue(shard);
@@ -144,12 +145,12 @@ impl Caller {
             // A caller that waits holds no second copy.
             drop(request);
             _permit = self.admit(shard, &route.to, weight, deadline - (deadline - now) / 4).await?;
-            if !group.table().is_counted(&route.to) {
+            if !group.table.lock().is_counted(&route.to) {
                 return Ok(Err(format!("{} is no longer a server of the group", route.to)));
             }
             request = Request::of(routed, deadline - Instant::now())?;
         }
-        let suspect = lock(suspects).find(|| suspect_of(key, &routed.request, &request.body));
+        let suspect = suspects.lock().find(|| suspect_of(key, &routed.request, &request.body));
         if let Some(suspect) = suspect {
             suspect.mark(&mut request.headers);
         }
@@ -168,7 +169,7 @@ impl Caller {
                 return match reply.read::<Routed<R>>() {
                     Ok(Answer::Done(reply)) => {
                         if let Some(suspect) = suspect {
-                            lock(suspects).remove(suspect);
+                            suspects.lock().remove(suspect);
                         }
                         Ok(Ok(reply))
                     }
@@ -179,13 +180,13 @@ impl Caller {
         };
         let is_rejected = matches!(error, MessageError::Peer(PeerError::Refused { code: CloseCode::REFUSED, .. }));
         if let Some(suspect) = suspect.filter(|_| is_rejected) {
-            lock(suspects).remove(suspect);
+            suspects.lock().remove(suspect);
         }
         let may_have_broken_shard =
             matches!(error, MessageError::Peer(PeerError::HandlerFailed { .. } | PeerError::Timeout { .. }));
         if may_have_broken_shard {
             let body = if key.is_none() { Request::of(routed, Duration::ZERO)?.body } else { Default::default() };
-            lock(suspects).add(suspect_of(key, &routed.request, &body));
+            suspects.lock().add(suspect_of(key, &routed.request, &body));
         }
         let is_absent = search::note_error(group, shard, &route.to, &error);
         if is_absent || (error.fate() == Fate::MaybeDelivered && group.has(Bug::RepeatsUnknown)) {

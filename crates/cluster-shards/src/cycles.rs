@@ -8,16 +8,17 @@
 //! a handler's requests have higher ids than the one that it handles.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_manager::Channel;
 use cluster_manager::failure::backoff::Doubling;
+use cluster_manager::types::sync::Mutex;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::Notify;
 
-use crate::group::{Group, lock};
+use crate::group::Group;
 use crate::wire::{self, Edge, Purpose, RequestId};
 
 /// A search is repeated, because the last edge of a cycle may still be on its way. The pause doubles between these.
@@ -60,34 +61,34 @@ pub(crate) struct Entry<'a, T> {
 
 impl<T> Drop for Entry<'_, T> {
     fn drop(&mut self) {
-        lock(self.map).remove(&self.id);
+        self.map.lock().remove(&self.id);
     }
 }
 
 impl Waits {
     pub(crate) fn add_incoming(&self, id: RequestId) -> Entry<'_, ()> {
-        lock(&self.incoming).insert(id, ());
+        self.incoming.lock().insert(id, ());
         self.entered.notify_one();
         Entry { map: &self.incoming, id }
     }
 
     pub(crate) fn add_outgoing(&self, edge: Edge) -> Entry<'_, Edge> {
         let id = edge.id;
-        lock(&self.outgoing).insert(id, edge);
+        self.outgoing.lock().insert(id, edge);
         Entry { map: &self.outgoing, id }
     }
 
     /// Completes when a handler waits for this shard.
     pub(crate) async fn awaited(&self) {
-        while lock(&self.incoming).is_empty() {
+        while self.incoming.lock().is_empty() {
             self.entered.notified().await;
         }
     }
 
     /// The requests that must end before this one can.
     pub(crate) fn ahead_of(&self, id: RequestId) -> Vec<Edge> {
-        let incoming = lock(&self.incoming);
-        if incoming.contains_key(&id) { lock(&self.outgoing).values().cloned().collect() } else { Vec::new() }
+        let incoming = self.incoming.lock();
+        if incoming.contains_key(&id) { self.outgoing.lock().values().cloned().collect() } else { Vec::new() }
     }
 
     /// Completes when a request that waits here is found to close a cycle.

@@ -1,11 +1,12 @@
 //! What the callers and the server of one group share on a node, and the task that keeps its table current.
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use cluster_manager::shards::{Announced, ShardHost};
+use cluster_manager::types::sync::Mutex;
 use cluster_manager::{Channel, Cluster, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
 use futures_util::FutureExt as _;
 use tokio::sync::Notify;
@@ -41,7 +42,7 @@ pub(crate) struct Group {
     pub(crate) requests: AtomicU64,
     /// It is locked before the table.
     filter: Mutex<Option<Filter>>,
-    table: Mutex<Table>,
+    pub(crate) table: Mutex<Table>,
     /// When the assignment last got a new server.
     pub(crate) arrived_at: Mutex<Instant>,
     crash_loop: ProblemSlot,
@@ -92,14 +93,10 @@ impl Group {
         u64::from(self.count) << 8 | u64::from(VERSION)
     }
 
-    pub(crate) fn table(&self) -> MutexGuard<'_, Table> {
-        lock(&self.table)
-    }
-
     /// Says which members the table counts; `None` for all.
     pub(crate) fn count_only(&self, servers: Option<BTreeSet<NodeId>>) {
-        *lock(&self.filter) = None;
-        if self.table().count_only(servers) {
+        *self.filter.lock() = None;
+        if self.table.lock().count_only(servers) {
             self.recounted.notify_one();
             self.uncounted.notify_waiters();
         }
@@ -107,21 +104,21 @@ impl Group {
 
     /// Lets a filter say which members the table counts.
     pub(crate) fn set_filter(&self, filter: impl ServerFilter + 'static) {
-        *lock(&self.filter) = Some(Filter::new(Box::new(filter)));
+        *self.filter.lock() = Some(Filter::new(Box::new(filter)));
         self.recounted.notify_one();
     }
 
     /// Counts nobody in the filter's place. Returns whether there is a filter.
     pub(crate) fn hold_requests(&self) -> bool {
-        let mut filter = lock(&self.filter);
+        let mut filter = self.filter.lock();
         let Some(filter) = filter.as_mut() else { return false };
         filter.holds += 1;
-        self.table().count_only(Some(BTreeSet::new()));
+        self.table.lock().count_only(Some(BTreeSet::new()));
         true
     }
 
     pub(crate) fn release_requests(&self) {
-        if let Some(filter) = lock(&self.filter).as_mut() {
+        if let Some(filter) = self.filter.lock().as_mut() {
             // A filter that was set meanwhile has begun without holds.
             filter.holds = filter.holds.saturating_sub(1);
             self.recounted.notify_one();
@@ -132,7 +129,7 @@ impl Group {
     pub(crate) async fn until_uncounted(&self, member: &NodeId) {
         loop {
             let changed = self.uncounted.notified();
-            if !self.table().is_counted(member) {
+            if !self.table.lock().is_counted(member) {
                 return;
             }
             changed.await;
@@ -141,11 +138,11 @@ impl Group {
 
     /// Returns whether the filter excludes a member.
     fn apply_filter(&self, is_caught_up: bool) -> bool {
-        let mut filter = lock(&self.filter);
+        let mut filter = self.filter.lock();
         let Some(filter) = filter.as_mut().filter(|filter| filter.holds == 0) else { return false };
         let servers = filter.inner.servers(&self.host, is_caught_up);
         let excludes_some = servers.is_some();
-        if self.table().count_only(servers) {
+        if self.table.lock().count_only(servers) {
             self.uncounted.notify_waiters();
         }
         excludes_some
@@ -164,7 +161,7 @@ impl Group {
         let mut is_first = true;
         let mut filter_at = None;
         loop {
-            let reassign_due = reassign_at.filter(|_| self.table().is_outdated());
+            let reassign_due = reassign_at.filter(|_| self.table.lock().is_outdated());
             let due = reassign_due.into_iter().chain(filter_at).fold(tick_at, Instant::min);
             let first = tokio::select! {
                 biased;
@@ -182,14 +179,14 @@ impl Group {
             }
             filter_at = self.apply_filter(reassign_at.is_some()).then(|| now + FILTER_PAUSE);
             for (node, said) in announcements {
-                self.table().handle_announcement(node, said);
+                self.table.lock().handle_announcement(node, said);
             }
-            let mut table = self.table();
+            let mut table = self.table.lock();
             if table.is_outdated() && reassign_at.is_some_and(|at| at <= now) {
                 // Members that begin together first hear of each other, or each would claim every shard.
                 let is_cold_start = std::mem::take(&mut is_first) && table.is_unserved();
                 if !is_cold_start && table.reassign() {
-                    *lock(&self.arrived_at) = now;
+                    *self.arrived_at.lock() = now;
                 }
                 reassign_at = Some(now + REASSIGN_PAUSE * self.count);
             }
@@ -212,8 +209,4 @@ impl Group {
         );
         self.crash_loop.set(Severity::Warning, text);
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

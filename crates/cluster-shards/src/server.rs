@@ -94,7 +94,7 @@ async fn answer<S: Service>(
         suspect.map_or(Ok(()), |suspect| admit_suspect(&slots, routed.shard, suspect))?;
         if let Some(reply) = instance.handle(&slots.admission, &from, id, &mut request).await? {
             if let Some(suspect) = suspect {
-                slots.quarantine().handle_success((routed.shard, suspect));
+                slots.quarantine.lock().handle_success((routed.shard, suspect));
             }
             return Ok(Answer::Done(reply));
         }
@@ -104,7 +104,7 @@ async fn answer<S: Service>(
 }
 
 fn admit_suspect<S: Service>(slots: &Slots<S>, shard: u32, suspect: Suspect) -> Result<(), HandlerError> {
-    let Some(pause) = slots.quarantine().pause(Instant::now(), (shard, suspect)) else { return Ok(()) };
+    let Some(pause) = slots.quarantine.lock().pause(Instant::now(), (shard, suspect)) else { return Ok(()) };
     slots.group.host.update_stats(|stats| stats.requests_refused += 1);
     Err(HandlerError::Overloaded(format!(
         "requests like this one keep failing, and each makes shard {shard} load anew, so they are refused for another \
@@ -129,21 +129,21 @@ fn accept<R>(group: &Group, routed: &Routed<R>) -> Result<(), HandlerError> {
         return Err(HandlerError::mismatch(words));
     }
     if routed.is_rescue {
-        group.table().stand_in(routed.shard);
+        group.table.lock().stand_in(routed.shard);
         group.changed.notify_one();
     }
     Ok(())
 }
 
 fn elsewhere<T>(group: &Group, shard: u32) -> Answer<T> {
-    Answer::Elsewhere(group.table().expected(shard).filter(|owner| ***owner != group.own).map(ToString::to_string))
+    Answer::Elsewhere(group.table.lock().expected(shard).filter(|owner| ***owner != group.own).map(ToString::to_string))
 }
 
 async fn serve_stream<S: Service>(slots: &Slots<S>, from: &Context, stream: LinkStream) -> io::Result<()> {
     require_member(from).map_err(io::Error::other)?;
     let group = &slots.group;
     // Version 0.4 sends only offers, and does not say when its shutdown runs short of time.
-    let of_old_owner = || Purpose::Offer { is_urgent: !group.table().takes_shards(from.node()), failures: 0 };
+    let of_old_owner = || Purpose::Offer { is_urgent: !group.table.lock().takes_shards(from.node()), failures: 0 };
     match wire::read_header(from.headers()).unwrap_or_else(of_old_owner) {
         Purpose::Offer { is_urgent, failures } => {
             handover::receive(slots, from.node(), is_urgent, failures, stream).await
@@ -154,7 +154,7 @@ async fn serve_stream<S: Service>(slots: &Slots<S>, from: &Context, stream: Link
             wire::answer_probe(stream, if is_served { Answer::Done(()) } else { elsewhere(group, routed.shard) }).await
         }
         Purpose::Trace { shard, id } => {
-            let instance = slots.get(shard).and_then(|slot| slot.state().instance().cloned());
+            let instance = slots.get(shard).and_then(|slot| slot.state.lock().instance().cloned());
             wire::answer_probe(stream, instance.map(|instance| instance.waits().ahead_of(id)).unwrap_or_default()).await
         }
     }

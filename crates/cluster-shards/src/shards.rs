@@ -156,7 +156,7 @@ impl<R: TypedRequest + Sync> Shards<R> {
     #[doc(hidden)]
     #[must_use]
     pub fn takes_shards(&self, member: &NodeId) -> bool {
-        self.group.table().takes_shards(member)
+        self.group.table.lock().takes_shards(member)
     }
 
     /// The shard of a key. It depends only on the key and the number of shards, in every release.
@@ -169,7 +169,7 @@ impl<R: TypedRequest + Sync> Shards<R> {
     #[must_use]
     pub fn owner(&self, key: impl AsRef<[u8]>) -> Option<NodeId> {
         let shard = self.shard_of(key);
-        self.group.table().owner(shard).map(|owner| NodeId::clone(owner))
+        self.group.table.lock().owner(shard).map(|owner| NodeId::clone(owner))
     }
 
     /// Asks the owner of a key's shard. While the shard moves or has no owner, this waits. The request is repeated only

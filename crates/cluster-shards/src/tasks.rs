@@ -2,14 +2,12 @@
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
-use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 
+use cluster_manager::types::sync::Mutex;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-
-use crate::group::lock;
 
 type Task = BoxFuture<'static, ()>;
 
@@ -41,7 +39,7 @@ impl Tasks {
     }
 
     fn update(&self, change: impl FnOnce(&mut Inbox)) {
-        let mut inbox = lock(&self.0);
+        let mut inbox = self.0.lock();
         if inbox.is_closed {
             return;
         }
@@ -65,13 +63,13 @@ impl Runner<'_> {
         let tasks = AssertUnwindSafe(std::future::poll_fn(|cx| self.poll(cx))).catch_unwind();
         tokio::select! {
             biased;
-            outcome = work => lock(&inbox.0).failure.take().map_or(outcome, Err),
+            outcome = work => inbox.0.lock().failure.take().map_or(outcome, Err),
             failure = tasks => Err(failure.unwrap_or_else(|_panic| "one of its tasks panicked".into())),
         }
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
-        let mut inbox = lock(&self.tasks.0);
+        let mut inbox = self.tasks.0.lock();
         if let Some(failure) = inbox.failure.take() {
             return Poll::Ready(failure);
         }
@@ -86,7 +84,7 @@ impl Runner<'_> {
 impl Drop for Runner<'_> {
     fn drop(&mut self) {
         // Dropped outside the lock, since a task's destructor may spawn.
-        let _unstarted = std::mem::replace(&mut *lock(&self.tasks.0), Inbox { is_closed: true, ..Inbox::default() });
+        let _unstarted = std::mem::replace(&mut *self.tasks.0.lock(), Inbox { is_closed: true, ..Inbox::default() });
     }
 }
 

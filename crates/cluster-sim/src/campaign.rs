@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use cluster_testkit::scenario::{CATALOGUE, Entry, Saved, entry};
 use cluster_testkit::{Level, LoopbackWorld};
+use cluster_types::sync::Mutex;
 
 use super::coverage::{Coverage, PRODUCT_FROM, WORLDS_FROM};
 use super::spawn::{can_plant, run_one};
@@ -237,13 +237,13 @@ fn work_through(jobs: &[Job], workers: usize, twice: bool) -> Vec<WorkerReport> 
                 while let Some(&i) = order.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let report = if twice { verify::run_twice(&jobs[i]) } else { run_one(&jobs[i]) };
                     progress.note(&jobs[i], &report);
-                    results.lock().unwrap_or_else(std::sync::PoisonError::into_inner)[i] = report;
+                    results.lock()[i] = report;
                 }
             });
         }
     });
     progress.end();
-    results.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner)
+    results.into_inner()
 }
 
 /// Sorts jobs by length. Scenarios with a capped number of runs are the longest, then large ones on the whole stack.
@@ -266,7 +266,7 @@ impl Progress {
     }
 
     fn note(&self, job: &Job, report: &WorkerReport) {
-        let mut so_far = self.so_far.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut so_far = self.so_far.lock();
         so_far.0 += 1;
         so_far.1 += usize::from(!report.findings.is_empty());
         so_far.2 += report.span_ms;

@@ -9,12 +9,13 @@ pub(crate) mod tap;
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use cluster_manager::{Cluster, Credentials, NodeId, WallClock};
 use cluster_types::Life;
+use cluster_types::sync::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -75,11 +76,11 @@ pub(crate) struct Values(Arc<Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>
 
 impl Values {
     pub(crate) fn set<T: Any + Send + Sync>(&self, value: T) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(TypeId::of::<T>(), Arc::new(value));
+        self.0.lock().insert(TypeId::of::<T>(), Arc::new(value));
     }
 
     pub(crate) fn get<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
-        Arc::clone(self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&TypeId::of::<T>())?).downcast().ok()
+        Arc::clone(self.0.lock().get(&TypeId::of::<T>())?).downcast().ok()
     }
 }
 

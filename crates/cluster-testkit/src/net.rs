@@ -16,11 +16,12 @@ mod socket;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use cluster_types::Seed;
+use cluster_types::sync::Mutex;
 use quinn::udp::EcnCodepoint;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -148,15 +149,10 @@ impl SimNet {
         Self { net: Arc::new(Mutex::new(net)), earlier: Arc::new(Notify::new()), ends: Arc::default() }
     }
 
-    /// Locked while one packet is handled. No code in there panics halfway, so a poisoned lock still holds valid state.
-    fn lock(&self) -> MutexGuard<'_, Net> {
-        self.net.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Binds an address for host number `host`. An earlier socket on this address stops working.
     #[must_use]
     pub fn bind(&self, host: usize, addr: SocketAddr) -> SimSocket {
-        let mut net = self.lock();
+        let mut net = self.net.lock();
         net.hosts.insert(addr, host);
         let life = net.ports.get(&addr).map_or(0, |port| port.life) + 1;
         net.ports.insert(addr, Port { life, bound: true, ..Port::default() });
@@ -168,12 +164,12 @@ impl SimNet {
     /// Removes the machine at this address, so that not even a kernel answers there.
     pub(crate) fn vacate(&self, addr: SocketAddr) {
         self.unbind(addr);
-        self.lock().hosts.remove(&addr);
+        self.net.lock().hosts.remove(&addr);
     }
 
     /// Closes the socket at an address. Packets sent from there or arriving there are lost.
     pub fn unbind(&self, addr: SocketAddr) {
-        if let Some(port) = self.lock().ports.get_mut(&addr) {
+        if let Some(port) = self.net.lock().ports.get_mut(&addr) {
             // The number keeps counting, so that the old socket cannot be mistaken for its successor.
             *port = Port { life: port.life + 1, ..Port::default() };
         }
@@ -182,17 +178,17 @@ impl SimNet {
 
     /// Changes the public address of a bound socket, as when a NAT forgets its mapping.
     pub fn rebind(&self, addr: SocketAddr) {
-        self.lock().nat.rebind(addr);
+        self.net.lock().nat.rebind(addr);
     }
 
     /// Gives a socket's answers another source port, for each peer until that peer dials it again.
     pub fn forget_flows(&self, addr: SocketAddr) {
-        self.lock().nat.forget_flows(addr);
+        self.net.lock().nat.forget_flows(addr);
     }
 
     /// Makes all paths follow `model`, except those with a rule of their own.
     pub fn set_model(&self, model: LinkModel) {
-        self.lock().model = Arc::new(model);
+        self.net.lock().model = Arc::new(model);
     }
 
     /// Drops all packets from `from` to `to` until the guard is dropped.
@@ -213,7 +209,7 @@ impl SimNet {
     }
 
     pub(crate) fn rule(&self, from: Group, to: Group, effect: Effect) -> Guard {
-        let id = self.lock().rules.add(from, to, effect);
+        let id = self.net.lock().rules.add(from, to, effect);
         Guard::new(self.clone(), id)
     }
 
@@ -223,13 +219,13 @@ impl SimNet {
 
     /// Removes all rules: cuts, clogs and degraded paths.
     pub fn heal(&self) {
-        self.lock().forged.stop();
+        self.net.lock().forged.stop();
         self.mend(Rules::clear);
     }
 
     /// Sends the last packets of a host once more.
     pub(crate) fn echo(&self, host: usize) {
-        let mut net = self.lock();
+        let mut net = self.net.lock();
         for packet in net.recent.get(&host).cloned().unwrap_or_default() {
             reachable!("an old packet is replayed");
             net.carry(host, packet);
@@ -240,7 +236,7 @@ impl SimNet {
 
     /// Changes the rules, and releases held packets that no rule holds back any more.
     fn mend(&self, change: impl FnOnce(&mut Rules)) {
-        let mut net = self.lock();
+        let mut net = self.net.lock();
         change(&mut net.rules);
         let waiting = std::mem::take(&mut net.held);
         for (from, packet) in waiting {
@@ -253,13 +249,13 @@ impl SimNet {
     /// Whether no cut blocks packets from `from` to `to`.
     #[must_use]
     pub fn is_open(&self, from: usize, to: usize) -> bool {
-        !self.lock().rules.is_cut(from, to)
+        !self.net.lock().rules.is_cut(from, to)
     }
 
     /// The packet counts so far.
     #[must_use]
     pub fn stats(&self) -> NetStats {
-        self.lock().stats
+        self.net.lock().stats
     }
 
     /// Delivers packets and never returns. In a world of your own, spawn one task that runs it; a
@@ -283,7 +279,7 @@ impl SimNet {
 
     /// Puts all packets that are due into their inboxes. Returns when the next one is due.
     fn deliver_due(&self) -> Option<Instant> {
-        let mut net = self.lock();
+        let mut net = self.net.lock();
         let now = net.origin.elapsed();
         while let Some(entry) = net.in_flight.first_entry() {
             let due = entry.key().0;
@@ -303,7 +299,7 @@ impl SimNet {
         bytes: &[u8],
         ecn: Option<EcnCodepoint>,
     ) {
-        let mut net = self.lock();
+        let mut net = self.net.lock();
         if net.ports.get(&addr).is_none_or(|port| port.life != life) {
             return;
         }
@@ -323,7 +319,7 @@ impl SimNet {
         cx: &Context<'_>,
         mut take: impl FnMut(&Packet) -> bool,
     ) -> Poll<usize> {
-        let mut net = self.lock();
+        let mut net = self.net.lock();
         let Some(port) = net.ports.get_mut(&addr).filter(|port| port.life == life) else { return Poll::Pending };
         let mut taken = 0;
         while port.inbox.front().is_some_and(&mut take) {

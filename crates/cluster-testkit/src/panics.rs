@@ -5,8 +5,10 @@ use std::any::Any;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
+
+use cluster_types::sync::Mutex;
 
 const NO_SOCKETS: &str =
     " (a simulated world has no real sockets: members use their cluster, and clients use `SimClient::connect`)";
@@ -38,15 +40,11 @@ pub(crate) fn words(panic: &(dyn Any + Send)) -> String {
 pub(crate) struct ProblemLog(Arc<Mutex<Vec<String>>>);
 
 impl ProblemLog {
-    fn lock(&self) -> MutexGuard<'_, Vec<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn add(&self, what: String) {
-        self.lock().push(what);
+        self.0.lock().push(what);
     }
 
     pub(crate) fn all(&self) -> Vec<String> {
-        self.lock().clone()
+        self.0.lock().clone()
     }
 }

@@ -11,7 +11,8 @@ mod simplify;
 mod units;
 
 use std::collections::HashSet;
-use std::sync::{Mutex, PoisonError};
+
+use cluster_types::sync::Mutex;
 
 use crate::Scenario;
 use fair::End;
@@ -76,7 +77,7 @@ impl<A: Attempts> Shrinker<'_, A> {
         if self.attempts.is_spent() || scenario.check().is_err() || !self.end.allows(&End::of(scenario)) {
             return false;
         }
-        let known = || self.passed.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.passed.lock();
         let text = format!("{scenario:?}");
         if known().contains(&text) {
             return false;

@@ -2,10 +2,11 @@
 
 mod server;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
+use cluster_types::sync::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -46,10 +47,6 @@ struct Pool {
 impl Pool {
     fn new(connections: usize) -> Arc<Self> {
         Arc::new(Self { connections: Semaphore::new(connections.min(Semaphore::MAX_PERMITS)), fault: Mutex::default() })
-    }
-
-    fn fault(&self) -> MutexGuard<'_, Option<StoreFault>> {
-        self.fault.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -181,23 +178,23 @@ impl<T> SimStore<T> {
     /// Changes the costs for all pools. Those by row and by byte apply to [`query_sized`](Self::query_sized) and
     /// [`read_sized`](Self::read_sized).
     pub fn set_costs(&self, costs: StoreCosts) {
-        self.server().costs = costs;
+        self.server.lock().costs = costs;
     }
 
     /// Begins a fault for this pool and its clones alone or, with `None`, ends it. It replaces that of all pools meanwhile.
     pub fn set_pool_fault(&self, fault: Option<StoreFault>) {
-        *self.pool.fault() = fault;
+        *self.pool.fault.lock() = fault;
     }
 
     /// The counts since it was made.
     #[must_use]
     pub fn usage(&self) -> StoreUsage {
-        self.server().usage()
+        self.server.lock().usage()
     }
 
     /// Begins a fault for all pools or, with `None`, ends it.
     pub fn set_fault(&self, fault: Option<StoreFault>) {
-        self.server().fault = fault;
+        self.server.lock().fault = fault;
     }
 
     /// Begins a stale server with a copy of the data or, with `None`, ends it. It adds to any [fault](Self::set_fault).
@@ -205,7 +202,7 @@ impl<T> SimStore<T> {
     where
         T: Clone,
     {
-        let server = &mut *self.server();
+        let server = &mut *self.server.lock();
         server.stale = stale.map(|stale| (stale, server.data.clone()));
     }
 
@@ -271,14 +268,14 @@ impl<T> SimStore<T> {
     ) -> io::Result<(R, StoreServer)> {
         let _connection = self.pool.connections.acquire().await;
         let (reply, replied) = oneshot::channel();
-        let fault = *self.pool.fault();
+        let fault = *self.pool.fault.lock();
         let (ends, outcome) =
-            self.server().accept(access, written, fault, Box::new(|data| drop(reply.send(run(data)))));
+            self.server.lock().accept(access, written, fault, Box::new(|data| drop(reply.send(run(data)))));
         tokio::time::sleep_until(ends).await;
-        self.server().apply_due();
+        self.server.lock().apply_due();
         let server = outcome?;
         let (result, read) = replied.await.map_err(io::Error::other)?;
-        let arrives = self.server().answer(read);
+        let arrives = self.server.lock().answer(read);
         if arrives > Instant::now() {
             tokio::time::sleep_until(arrives).await;
         }
@@ -287,11 +284,7 @@ impl<T> SimStore<T> {
 
     /// Reads the data at no cost, for a check. It is as the last query to end has left it.
     pub fn inspect<R>(&self, read: impl FnOnce(&T) -> R) -> R {
-        read(&self.server().data)
-    }
-
-    fn server(&self) -> MutexGuard<'_, Server<T>> {
-        self.server.lock().unwrap_or_else(PoisonError::into_inner)
+        read(&self.server.lock().data)
     }
 }
 

@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_types::EventKind;
+use cluster_types::sync::Mutex;
 
 /// The number of events between two checkpoints.
 pub const CHECKPOINT_EVERY: u64 = 1_000;
@@ -124,13 +125,9 @@ impl Trace {
         Self(Arc::new(Mutex::new(inner)))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records a packet that was sent. It arrives at `arrival`, or is lost.
     pub(crate) fn note_packet(&self, at: Duration, from: usize, to: usize, len: usize, arrival: Option<Duration>) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.last_at = at;
         inner.hash.add(nanos(at));
         inner.hash.add(((from as u64) << 32) ^ to as u64);
@@ -156,7 +153,7 @@ impl Trace {
 
     /// Records an act or a note.
     pub(crate) fn note_text(&self, at: Duration, text: &str) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.last_at = at;
         inner.hash.add(nanos(at));
         inner.hash.add_text(text);
@@ -166,30 +163,30 @@ impl Trace {
     /// The hash of everything so far.
     #[must_use]
     pub fn hash(&self) -> u128 {
-        self.lock().hash.0
+        self.0.lock().hash.0
     }
 
     /// The number of events.
     #[must_use]
     pub fn events(&self) -> u64 {
-        self.lock().events
+        self.0.lock().events
     }
 
     /// The time of the last event, since the world's origin.
     #[must_use]
     pub fn last_at(&self) -> Duration {
-        self.lock().last_at
+        self.0.lock().last_at
     }
 
     /// The hashes after each thousand events.
     #[must_use]
     pub fn checkpoints(&self) -> Vec<u128> {
-        self.lock().checkpoints.clone()
+        self.0.lock().checkpoints.clone()
     }
 
     /// The packets between nodes, grouped and in order of time.
     pub(crate) fn flows(&self) -> Vec<Flow> {
-        let mut flows: Vec<Flow> = self.lock().flows.iter().flatten().map(|(_, flow)| *flow).collect();
+        let mut flows: Vec<Flow> = self.0.lock().flows.iter().flatten().map(|(_, flow)| *flow).collect();
         flows.sort_by_key(|flow| (flow.sent, flow.from, flow.to));
         flows
     }
@@ -197,7 +194,7 @@ impl Trace {
     /// The lines that this trace was asked to keep.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
-        self.lock().lines.clone()
+        self.0.lock().lines.clone()
     }
 }
 

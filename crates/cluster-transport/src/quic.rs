@@ -26,12 +26,13 @@ mod window;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster_identity::{Credentials, ReloadError, Revocations};
+use cluster_types::sync::Mutex;
 use quinn::{AsyncUdpSocket, Endpoint, Runtime, VarInt};
 
 pub use config::{Congestion, OverTcp, QuicConfig, UnixTime};
@@ -39,8 +40,9 @@ pub use socket::tunnels::MAGIC as OVER_TCP_WORD;
 pub use socket::{NodeSocket, SocketStats};
 
 use crate::spawn::Spawner;
-use crate::transport::{CloseCode, ConnectError, Connection, Incoming, LinkClass};
-use crate::transport::{Silence, Transport, TransportDrops, Way};
+use crate::transport::{
+    CloseCode, ConnectError, Connection, Incoming, LinkClass, Silence, Transport, TransportDrops, Way,
+};
 use connection::{Common, QuicConnection};
 use detour::Detours;
 use dialling::first_answered;
@@ -259,9 +261,7 @@ impl Transport for QuicTransport {
         let may_ask = incoming.may_retry() && !incoming.remote_address_validated();
         // Shared by the three ways to proceed. The first one used takes it.
         let shared = Arc::new(Mutex::new(Some(incoming)));
-        let take = |shared: &Mutex<Option<quinn::Incoming>>| {
-            shared.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
-        };
+        let take = |shared: &Mutex<Option<quinn::Incoming>>| shared.lock().take();
         let (to_refuse, to_ask) = (Arc::clone(&shared), Arc::clone(&shared));
         let (common, accepting, own) = (Arc::clone(&self.common), Arc::clone(&self.accepting), self.local_addr);
         let handshake = async move {

@@ -6,11 +6,12 @@
 //! wakes waiting subscribers: it never waits and never fails.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use tokio::sync::Notify;
 
 use crate::limits::EVENT_RING_LEN;
+use crate::sync::Mutex;
 
 /// What a subscriber receives.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,13 +53,6 @@ struct Shared<S, E> {
     /// Locked only to push, read or clone, never across an await.
     inner: Mutex<Inner<S, E>>,
     changed: Notify,
-}
-
-impl<S, E> Shared<S, E> {
-    fn lock(&self) -> MutexGuard<'_, Inner<S, E>> {
-        // A panic during a change leaves a state that is still usable, so continue.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// The publisher's side, and the owner of the state. Cheap to clone; all clones share the same bus.
@@ -112,7 +106,7 @@ impl<S: Clone, E> EventBus<S, E> {
     ///
     /// After [`close`](Self::close) the state still changes, but events are discarded.
     pub fn publish<I: IntoIterator<Item = E>>(&self, change: impl FnOnce(&mut S) -> I) {
-        let mut inner = self.0.lock();
+        let mut inner = self.0.inner.lock();
         let events = change(&mut inner.state);
         let before = inner.last_seq;
         for event in events {
@@ -129,13 +123,13 @@ impl<S: Clone, E> EventBus<S, E> {
 
     /// Reads the state. Keep `read` short, as it blocks publishers; clone what you need and return.
     pub fn read<T>(&self, read: impl FnOnce(&S) -> T) -> T {
-        read(&self.0.lock().state)
+        read(&self.0.inner.lock().state)
     }
 
     /// Subscribes: the subscriber first gets a snapshot of the current state, then every later event.
     #[must_use]
     pub fn subscribe(&self) -> Subscription<S, E> {
-        let inner = self.0.lock();
+        let inner = self.0.inner.lock();
         let next = Next::First { seq: inner.last_seq, state: inner.state.clone() };
         drop(inner);
         Subscription { shared: Arc::clone(&self.0), next }
@@ -144,19 +138,19 @@ impl<S: Clone, E> EventBus<S, E> {
     /// The events in the ring for which `wanted` returns true, oldest first. Keep `wanted` short, as in
     /// [`read`](Self::read).
     pub fn recent(&self, wanted: impl Fn(&E) -> bool) -> Vec<Arc<E>> {
-        self.0.lock().ring.iter().filter(|event| wanted(event)).cloned().collect()
+        self.0.inner.lock().ring.iter().filter(|event| wanted(event)).cloned().collect()
     }
 
     /// Ends the stream: subscribers receive what is left, then `None`.
     pub fn close(&self) {
-        self.0.lock().closed = true;
+        self.0.inner.lock().closed = true;
         self.0.changed.notify_waiters();
     }
 
     /// Total number of events that subscribers missed because they were too slow.
     #[must_use]
     pub fn dropped(&self) -> u64 {
-        self.0.lock().dropped
+        self.0.inner.lock().dropped
     }
 }
 
@@ -216,7 +210,7 @@ impl<S: Clone, E> Subscription<S, E> {
     /// # Errors
     /// [`Empty::Pending`] if there is nothing new, [`Empty::Closed`] if there never will be.
     pub fn try_recv(&mut self) -> Result<Delivery<S, E>, Empty> {
-        let mut inner = self.shared.lock();
+        let mut inner = self.shared.inner.lock();
         let seq = match std::mem::replace(&mut self.next, Next::Resync) {
             Next::Event(seq) => seq,
             Next::First { seq, state } => {

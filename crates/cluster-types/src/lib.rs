@@ -34,6 +34,8 @@ pub mod limits;
 pub mod member;
 #[doc(hidden)]
 pub mod seed;
+#[doc(hidden)]
+pub mod sync;
 #[cfg(test)]
 mod tests;
 #[doc(hidden)]

@@ -4,8 +4,9 @@
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use cluster_manager::types::sync::Mutex;
 use cluster_manager::{ChannelTaken, Cluster, NodeId, ProblemKind, Router};
 use tokio::runtime::Handle;
 use tokio::sync::watch;

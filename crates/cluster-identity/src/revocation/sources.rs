@@ -1,7 +1,9 @@
 //! The files that revocations come from. Each is read for itself, so that a fault in one does not hold up the others.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use cluster_types::sync::Mutex;
 
 use super::Revocations;
 use crate::PkiError;
@@ -29,7 +31,7 @@ impl RevocationFile {
         if !self.path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
             return read();
         }
-        let mut piped = self.piped.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut piped = self.piped.lock();
         let first = piped.take().map_or_else(read, Ok)?;
         Ok(piped.insert(first).clone())
     }

@@ -1,9 +1,10 @@
 //! Credentials that a process issues to itself, in memory, from the authority of a token.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
+use cluster_types::sync::Mutex;
 use cluster_types::{ClusterName, NodeId};
 use rustls::pki_types::CertificateDer;
 
@@ -12,8 +13,9 @@ use crate::facts::CertificateFacts;
 use crate::files::{read, read_text};
 use crate::revocation::{Reading, RevocationFile};
 use crate::token_name::HOLDER_UNIT;
-use crate::{Credentials, CredentialsError, Identity, Naming, PkiError, Revocations, Role};
-use crate::{TokenError, Tokens, Validity, encoded};
+use crate::{
+    Credentials, CredentialsError, Identity, Naming, PkiError, Revocations, Role, TokenError, Tokens, Validity, encoded,
+};
 
 /// A certificate is valid from a day ago, and renewed with a third of this left: so clocks may be a day apart.
 const LIFETIME_DAYS: u32 = 3;
@@ -166,7 +168,7 @@ impl TokenSource {
 
     /// The credentials that were issued last, unless they are due for renewal or the authorities have changed.
     fn issue(&self, unix_s: u64) -> Result<Credentials, PkiError> {
-        let last = self.issued.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let last = self.issued.lock().clone();
         // A node keeps its name if the host gets another.
         let kept = last.as_ref().filter(|_| self.holder.is_none()).map(|last| last.identity().role.clone());
         let identity = Self { holder: kept.or_else(|| self.holder.clone()), ..self.clone() }.identity()?;
@@ -183,7 +185,7 @@ impl TokenSource {
         let issued = own[0].issue_named(&identity, Some(HOLDER_UNIT), validity, self.naming.clone())?;
         let issued = trusted.into_iter().skip(1).fold(issued, Credentials::trusting);
         let issued = issued.with_secret(tokens.first().secret_of(&identity));
-        *self.issued.lock().unwrap_or_else(PoisonError::into_inner) = Some(issued.clone());
+        *self.issued.lock() = Some(issued.clone());
         Ok(issued)
     }
 

@@ -1,6 +1,5 @@
 //! The shutdown of a node: six phases, each with a time limit.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use cluster_gossip::swim::LeaveProgress;
@@ -224,7 +223,7 @@ impl Cluster {
         peers.close();
         let ended = tokio::time::timeout_at(limit, peers.ended()).await;
         let clean = all_sent && saved.and(handled).and(ended).is_ok() && matches!(closed, Ok(Ok(true)));
-        let taken = self.0.running.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let taken = self.0.running.lock().take();
         let Some((release, running)) = taken else { return clean };
         // The loop may have already ended.
         let _ = release.send(());

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::future::Ready;
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use cluster_pool::peer::PeerState;
 use cluster_pool::service::{PeerService, Replying};
 use cluster_pool::{Peer, PeerError, Reply, Request};
 use cluster_types::NodeId;
+use cluster_types::sync::Mutex;
 use futures_util::TryFutureExt;
 use futures_util::future::{BoxFuture, Either, MapErr};
 use tower_service::Service;
@@ -80,7 +80,7 @@ impl MemberService {
         if let Some(absence) = &mut self.absence {
             // Gives back the reserved place.
             self.ready = None;
-            ready!(absence.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(cx));
+            ready!(absence.get_mut().as_mut().poll(cx));
             self.absence = None;
         }
         Poll::Ready(())

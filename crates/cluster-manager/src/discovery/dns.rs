@@ -1,11 +1,12 @@
 //! Discovery through DNS: the addresses of one name, with a fixed port, or the services listed in an SRV record.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use cluster_types::sync::Mutex;
 use futures_util::future::join_all;
 use hickory_resolver::proto::rr::{RData, RecordType};
 
@@ -89,7 +90,7 @@ impl DnsDiscovery {
     }
 
     fn resolver(&self) -> Result<Arc<NameServers>, DiscoveryError> {
-        let mut resolver = self.resolver.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut resolver = self.resolver.lock();
         if let Some(resolver) = &*resolver {
             return Ok(Arc::clone(resolver));
         }
@@ -136,7 +137,7 @@ impl Discovery for DnsDiscovery {
     async fn find(&self) -> Result<Vec<Seed>, DiscoveryError> {
         let found = self.look().await;
         if !found.as_ref().is_ok_and(|found| !found.is_empty()) {
-            *self.resolver.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.resolver.lock() = None;
         }
         found
     }

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_failure::{Backoff, BackoffConfig, Jitter};
 use cluster_pool::in_words;
 use cluster_types::Seed as RandomSeed;
+use cluster_types::sync::Mutex;
 use futures_util::FutureExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -82,7 +83,7 @@ impl Searches {
 
     /// The state of each discovery.
     pub(crate) fn statuses(&self) -> Vec<DiscoveryStatus> {
-        self.statuses.iter().map(|status| lock(status).clone()).collect()
+        self.statuses.iter().map(|status| status.lock().clone()).collect()
     }
 
     /// Tells the searches to end.
@@ -95,10 +96,6 @@ impl Searches {
         self.tasks.close();
         self.tasks.wait().await;
     }
-}
-
-fn lock(status: &Mutex<DiscoveryStatus>) -> MutexGuard<'_, DiscoveryStatus> {
-    status.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 struct Search {
@@ -121,7 +118,7 @@ impl Search {
         loop {
             self.look().await;
             if !was_answered {
-                let is_answered = lock(&self.status).last_error.is_none();
+                let is_answered = self.status.lock().last_error.is_none();
                 self.context.send(Command::Queried { is_first, is_answered }).await;
                 is_first = false;
                 was_answered = is_answered;
@@ -151,7 +148,7 @@ impl Search {
         let offered = self.strangers.pick(now, &unknown);
         let is_complete = doubt.is_none();
         {
-            let mut status = lock(&self.status);
+            let mut status = self.status.lock();
             status.answers += 1;
             status.left_out = status.left_out.saturating_add(left_out);
             (status.found, status.strangers, status.last_error) = (places.len(), unknown.len(), doubt);
@@ -181,12 +178,12 @@ impl Search {
     }
 
     fn what(&self) -> String {
-        lock(&self.status).what.clone()
+        self.status.lock().what.clone()
     }
 
     fn note_failure(&self, error: &DiscoveryError) {
         let words = in_words(error);
-        let mut status = lock(&self.status);
+        let mut status = self.status.lock();
         status.failures += 1;
         let is_news = status.last_error.as_ref() != Some(&words);
         status.last_error = Some(words.clone());

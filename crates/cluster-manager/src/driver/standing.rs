@@ -1,10 +1,10 @@
 //! The node's standing, readable from any thread: the loop writes it, and reading it costs a few atomic loads.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use cluster_gossip::Standing as Known;
+use cluster_types::sync::Mutex;
 use cluster_types::{Instant, NodeId};
 use tokio::sync::Notify;
 
@@ -91,7 +91,7 @@ impl OwnStanding {
             known => (0, Some(known)),
         };
         if let Some(known) = known {
-            *self.otherwise.lock().unwrap_or_else(PoisonError::into_inner) = known;
+            *self.otherwise.lock() = known;
         }
         self.good_until.store(until, Ordering::Release);
     }
@@ -113,7 +113,7 @@ impl OwnStanding {
         if left > 0 {
             return Standing::Good { left: Duration::from_nanos(left), epoch: self.epoch.load(Ordering::Relaxed) };
         }
-        match &*self.otherwise.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.otherwise.lock() {
             Known::Suspected { by } => Standing::Suspected { by: by.clone() },
             // The loop has not run since the good standing expired.
             _ if until > 0 => Standing::Isolated { lasts: Duration::from_nanos(nanos(now) - until) },

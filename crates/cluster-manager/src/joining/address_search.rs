@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_pool::SystemResolver;
+use cluster_types::sync::Mutex;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
@@ -138,7 +139,7 @@ impl AddressSearch {
     /// A slow name server answers only some of the looks, and each of the others would begin [`SETTLE`] anew.
     async fn resolve(&self, name: &str) -> Option<Vec<SocketAddr>> {
         let answer = self.lookups.resolve(name, LOOKUP_TIMEOUT).await;
-        let mut last_answers = self.last_answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_answers = self.last_answers.lock();
         if let Ok(places) = answer {
             last_answers.insert(name.to_owned(), places);
         }

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use cluster_pool::Resolver;
+use cluster_types::sync::Mutex;
 use futures_util::future::{BoxFuture, select_all};
 use tokio::time::Instant;
 
@@ -65,7 +66,7 @@ impl Lookups {
     }
 
     fn late(&self) -> MutexGuard<'_, BTreeMap<String, Vec<Lookup>>> {
-        let mut late = self.late.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut late = self.late.lock();
         late.values_mut().for_each(|lookups| lookups.retain(|lookup| lookup.began.elapsed() < AGE_MAX));
         late.retain(|_, lookups| !lookups.is_empty());
         late

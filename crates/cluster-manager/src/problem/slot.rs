@@ -2,7 +2,9 @@
 //! answers even while their owner hangs.
 
 use std::cmp::Reverse;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use cluster_types::sync::Mutex;
 
 use super::{Problem, ProblemKind};
 
@@ -51,12 +53,12 @@ type Content = Mutex<Option<(Severity, Problem)>>;
 impl ProblemSlot {
     /// Reports the problem, in place of the last one. The text should say what is wrong and what to do.
     pub fn set(&self, severity: Severity, text: impl Into<String>) {
-        *lock(&self.content) = Some((severity, self.kind.with(text)));
+        *self.content.lock() = Some((severity, self.kind.with(text)));
     }
 
     /// Withdraws the problem.
     pub fn clear(&self) {
-        *lock(&self.content) = None;
+        *self.content.lock() = None;
     }
 }
 
@@ -67,7 +69,7 @@ pub(crate) struct Slots(Mutex<Vec<Weak<Content>>>);
 impl Slots {
     pub(crate) fn add(&self, kind: ProblemKind) -> ProblemSlot {
         let content = Arc::default();
-        let mut slots = lock(&self.0);
+        let mut slots = self.0.lock();
         slots.retain(|slot| slot.strong_count() > 0);
         slots.push(Arc::downgrade(&content));
         ProblemSlot { kind, content }
@@ -76,15 +78,11 @@ impl Slots {
     /// The problems, and the highest of their severities. The most severe come first, and among equals the oldest slots.
     pub(crate) fn read(&self) -> (Vec<Problem>, Severity) {
         let mut problems: Vec<(Severity, Problem)> = Vec::new();
-        for slot in lock(&self.0).iter().filter_map(Weak::upgrade) {
-            problems.extend(lock(&slot).clone());
+        for slot in self.0.lock().iter().filter_map(Weak::upgrade) {
+            problems.extend(slot.lock().clone());
         }
         problems.sort_by_key(|(severity, _)| Reverse(*severity));
         let highest = problems.first().map_or(Severity::Warning, |(severity, _)| *severity);
         (problems.into_iter().map(|(_, problem)| problem).collect(), highest)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

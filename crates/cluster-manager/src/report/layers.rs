@@ -3,9 +3,10 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
+use cluster_types::sync::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -69,15 +70,11 @@ pub struct Layers {
 }
 
 impl Layers {
-    fn lock(&self) -> MutexGuard<'_, Vec<Weak<dyn Layer>>> {
-        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The node's one value of this type, in which a layer keeps what its groups share. The node owns it, so it must
     /// not hold a [`Cluster`](crate::Cluster).
     #[must_use]
     pub fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
-        let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut states = self.states.lock();
         states.iter().find_map(|state| Arc::clone(state).downcast().ok()).unwrap_or_else(|| {
             let state = Arc::<T>::default();
             states.push(Arc::clone(&state) as _);
@@ -87,7 +84,7 @@ impl Layers {
 
     /// It counts until it is dropped.
     pub fn add(&self, layer: &Arc<impl Layer + 'static>) {
-        let mut all = self.lock();
+        let mut all = self.groups.lock();
         all.retain(|layer| layer.strong_count() > 0);
         all.push(Arc::downgrade(layer) as _);
     }
@@ -95,6 +92,6 @@ impl Layers {
     /// In the order in which they were added.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<dyn Layer>> {
-        self.lock().iter().filter_map(Weak::upgrade).collect()
+        self.groups.lock().iter().filter_map(Weak::upgrade).collect()
     }
 }

@@ -149,14 +149,14 @@ impl Keys {
     #[must_use]
     pub fn of(&self, node: impl AsRef<str>) -> Option<MemberKeys> {
         let node = node.as_ref();
-        self.0.state().table.get(node).cloned()
+        self.0.state.lock().table.get(node).cloned()
     }
 
     /// The keys of all members, this node included, that begin with `prefix`: by member, then by key. After a
     /// start, those of others may be missing until a [watch](Self::watch) has caught up.
     #[must_use]
     pub fn scan(&self, prefix: &str) -> Vec<KeyEntry> {
-        let members = Vec::from_iter(self.0.state().table.iter().map(|(node, keys)| (node.clone(), keys.clone())));
+        let members = Vec::from_iter(self.0.state.lock().table.iter().map(|(node, keys)| (node.clone(), keys.clone())));
         members.iter().flat_map(|(node, keys)| entries(node, keys, prefix)).collect()
     }
 
@@ -177,7 +177,7 @@ impl Keys {
     /// member that do not fit are left out as a whole, and [`health`](crate::Cluster::health) names it. Keys that are
     /// held stay until they grow.
     pub fn set_total_size_max(&self, bytes: usize) {
-        self.0.state().size_max = bytes;
+        self.0.state.lock().size_max = bytes;
         self.0.wake.notify_one();
     }
 
@@ -187,12 +187,12 @@ impl Keys {
     }
 
     pub(crate) fn status(&self) -> KeyStatus {
-        self.0.state().status.clone()
+        self.0.state.lock().status.clone()
     }
 
     /// Whether a watch waits for this node to be in touch again.
     pub(crate) fn is_awaited(&self) -> bool {
-        self.0.state().waiting > 0 && self.0.context.first_join.contact_epoch().is_none()
+        self.0.state.lock().waiting > 0 && self.0.context.first_join.contact_epoch().is_none()
     }
 
     /// Passes on a neighbour's message, so that the membership loop spends no time on it.
@@ -213,11 +213,11 @@ impl Keys {
     /// Waits until the members have what was written so far, or it has had the time to reach them.
     pub(crate) async fn flush(&self) {
         let (version, written_at) = {
-            let state = self.0.state();
+            let state = self.0.state.lock();
             (state.writer.keys().version(), state.written_at)
         };
         let confirmed = async {
-            while self.0.state().confirmed < version {
+            while self.0.state.lock().confirmed < version {
                 self.0.confirmation.notified().await;
             }
         };

@@ -14,10 +14,10 @@ mod session;
 mod term;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cluster_failure::lease::{Lease, Name, Part, Recovery, RecoveryError, Roster};
+use cluster_types::sync::Mutex;
 use cluster_types::{Instant, NodeId};
 use futures_util::FutureExt as _;
 use tokio::sync::{Notify, oneshot};
@@ -131,15 +131,11 @@ impl Leading {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits until `look` finds something.
     async fn until<T>(&self, mut look: impl FnMut(&mut State) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
-            if let Some(found) = look(&mut self.lock()) {
+            if let Some(found) = look(&mut self.state.lock()) {
                 return found;
             }
             changed.await;
@@ -147,11 +143,11 @@ impl Leading {
     }
 
     pub(crate) fn roster(&self) -> Option<Roster> {
-        self.lock().roster.clone()
+        self.state.lock().roster.clone()
     }
 
     pub(crate) fn set_roster(&self, roster: Roster) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.roster = Some(roster);
         state.is_roster_new = true;
         self.requested.notify_one();
@@ -159,7 +155,7 @@ impl Leading {
 
     /// Gives this node a roster if it has none.
     pub(crate) fn expect_roster(&self, roster: &Roster) -> Result<(), LeadError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.is_roster_new |= state.roster.is_none();
         match state.roster.get_or_insert_with(|| roster.clone()) {
             own if own == roster => Ok(()),
@@ -169,7 +165,7 @@ impl Leading {
 
     pub(crate) async fn recover(&self, order: Recovery) -> Result<(), RecoveryError> {
         let (done, outcome) = oneshot::channel();
-        match &mut *self.lock() {
+        match &mut *self.state.lock() {
             State { is_stopping: true, .. } => return Err(RecoveryError::Unfinished),
             State { recovery: Some((_, caller)), .. } if !caller.is_closed() => return Err(RecoveryError::Busy),
             state => state.recovery = Some((Some(order), done)),
@@ -180,7 +176,7 @@ impl Leading {
 
     /// `roster` is the one that the lease follows now.
     pub(crate) fn end_recovery(&self, outcome: Result<(), RecoveryError>, roster: Option<&Roster>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if outcome.is_ok() && !state.is_roster_new {
             state.roster = roster.cloned();
         }
@@ -191,27 +187,27 @@ impl Leading {
     }
 
     pub(crate) fn has_quorum(&self) -> bool {
-        self.lock().granted_until > self.clock.now()
+        self.state.lock().granted_until > self.clock.now()
     }
 
     pub(crate) fn term_of(&self, name: &str) -> Option<Term> {
-        self.lock().seats.get(name).filter(|seat| seat.is_taken)?.term.clone().filter(Term::is_valid)
+        self.state.lock().seats.get(name).filter(|seat| seat.is_taken)?.term.clone().filter(Term::is_valid)
     }
 
     pub(crate) fn names_led(&self) -> usize {
         let is_led = |term: &&Term| term.is_valid() && Part::of(term.name()).is_none();
-        self.lock().seats.all().filter_map(|seat| seat.term.as_ref()).filter(is_led).count()
+        self.state.lock().seats.all().filter_map(|seat| seat.term.as_ref()).filter(is_led).count()
     }
 
     pub(crate) fn leader_of(&self, name: &str) -> Option<Leader> {
-        let state = self.lock();
+        let state = self.state.lock();
         let granted = state.is_voting.then(|| state.leaders.get(name).cloned());
         drop(state);
         granted.unwrap_or_else(|| self.directory.leaders(Some(name)).remove(name))
     }
 
     pub(crate) fn leaders(&self) -> BTreeMap<String, Leader> {
-        let state = self.lock();
+        let state = self.state.lock();
         let granted = state.leaders.iter().map(|(name, leader)| (name.to_string(), leader.clone()));
         let granted = state.is_voting.then(|| granted.collect());
         drop(state);
@@ -220,7 +216,7 @@ impl Leading {
 
     /// The members to which this node grants a shard of `group`; `None` if it cannot tell who holds any.
     pub(crate) fn holders(&self, group: &str) -> Option<BTreeSet<NodeId>> {
-        let state = self.lock();
+        let state = self.state.lock();
         if !state.is_voting || self.clock.now() < state.knows_parts_at {
             return None;
         }
@@ -238,7 +234,7 @@ impl Leading {
             let changed = self.changed.notified();
             // The watch has to have seen a term in order to report its end.
             while announced.next().now_or_never().flatten().is_some() {}
-            if self.lock().is_stopping {
+            if self.state.lock().is_stopping {
                 return Err(LeadError::Stopped);
             }
             let leader = self.leader_of(name);
@@ -263,7 +259,7 @@ impl Leading {
     /// Tells all jobs to end, and lets no other begin.
     pub(crate) fn stop(&self) {
         self.stopped.cancel();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.is_stopping = true;
         for seat in state.seats.all() {
             seat.term.iter().for_each(|term| term.ask_to_stop(StopReason::Shutdown));
@@ -277,7 +273,7 @@ impl Leading {
     pub(crate) fn close(&self) {
         self.draining.cancel();
         self.stop();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.seats.all().filter_map(|seat| seat.term.as_ref()).for_each(Term::end);
         *state = State { roster: state.roster.take(), is_stopping: true, ..State::default() };
         drop(state);
@@ -299,7 +295,7 @@ impl Leading {
 
     /// Passes what the callers want to the lease.
     pub(crate) fn apply_requests(&self, now: Instant, lease: &mut Lease) {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         if let Some(roster) = state.roster.as_ref().filter(|_| std::mem::take(&mut state.is_roster_new)) {
             lease.set_roster(roster.clone());
         }
@@ -316,7 +312,7 @@ impl Leading {
 
     /// Takes over what the lease knows now.
     pub(crate) fn follow(&self, now: Instant, lease: &mut Lease) {
-        let mut guard = self.lock();
+        let mut guard = self.state.lock();
         let state = &mut *guard;
         if state.recovery.take_if(|(_, caller)| caller.is_closed()).is_some() {
             lease.recover(now, None);

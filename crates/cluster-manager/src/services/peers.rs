@@ -9,8 +9,8 @@ mod moving;
 mod relink;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use self::breaker::PublishedBreaker;
@@ -21,6 +21,7 @@ use cluster_gossip::SharedNodeRegistry;
 use cluster_pool::{
     ConnectionPool, Own, OwnedPeer, Peer, PeerConfig, PeerEvent, PeerEvents, PeerMetrics, PeerState, Router, Spawner,
 };
+use cluster_types::sync::Mutex;
 use cluster_types::{Delivery, Event, EventKind, Life, Member, NodeId, Seed, State};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -182,7 +183,7 @@ impl Peers {
 
     /// All current peers.
     pub(crate) fn all(&self) -> Vec<Peer> {
-        self.shared.peers().values().map(|peer| Peer::clone(peer)).collect()
+        self.shared.peers.lock().values().map(|peer| Peer::clone(peer)).collect()
     }
 
     /// The members that are alive and needed, but whose dials keep failing, each with the last reason.
@@ -201,8 +202,8 @@ impl Peers {
 
     /// Sums over all peers, including those that are gone.
     pub(crate) fn totals(&self) -> Totals {
-        let now = self.shared.peers().len();
-        let ledger = self.shared.ledger();
+        let now = self.shared.peers.lock().len();
+        let ledger = self.shared.ledger.lock();
         let events_missed = self.shared.events_missed.load(Ordering::Relaxed);
         let mut totals = Totals { all: ledger.of_closed(), now, breakers_open: 0, events_missed };
         for peer in ledger.running() {
@@ -221,7 +222,7 @@ impl Peers {
     /// Closes the peers of other members, but lets messages in flight get their outcomes until [`close`](Self::close).
     pub(crate) fn close_gracefully(&self) {
         self.shared.closing.cancel();
-        let peers = std::mem::take(&mut *self.shared.peers());
+        let peers = std::mem::take(&mut *self.shared.peers.lock());
         peers.into_values().for_each(|peer| self.shared.close_gracefully(peer));
     }
 
@@ -252,16 +253,8 @@ impl Peers {
 impl Shared {
     fn close(&self) {
         self.stop.cancel();
-        let peers = std::mem::take(&mut *self.peers());
+        let peers = std::mem::take(&mut *self.peers.lock());
         peers.values().for_each(OwnedPeer::close);
-    }
-
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, OwnedPeer>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -273,7 +266,7 @@ impl Shared {
         if *node == self.own {
             return Err(MessageError::Myself);
         }
-        let mut peers = self.peers();
+        let mut peers = self.peers.lock();
         // A caller may be a task of a running handler, which may call until it ends.
         if self.closing.is_cancelled() || self.pool.is_draining() && self.router.handlers_running() == 0 {
             return Err(MessageError::ShuttingDown);
@@ -331,12 +324,12 @@ impl Shared {
     }
 
     fn peer(&self, node: &NodeId) -> Option<Peer> {
-        self.peers().get(node).map(|peer| Peer::clone(peer))
+        self.peers.lock().get(node).map(|peer| Peer::clone(peer))
     }
 
     /// An event may be outdated by the time it is read: a member that is back by now keeps its peer.
     fn remove(&self, node: &NodeId) {
-        let mut peers = self.peers();
+        let mut peers = self.peers.lock();
         let members = self.registry.snapshot();
         if let Some(member) = members.member(node.as_str()).filter(|member| member.state().keeps_its_place()) {
             cluster_sites::reachable!(crate::sites::PEER_BACK_BY_NOW);
@@ -373,7 +366,7 @@ impl Shared {
 
     /// After missed events: removes the peers of members that are gone, and refreshes the others.
     fn handle_snapshot(&self) {
-        let known: Vec<NodeId> = self.peers().keys().cloned().collect();
+        let known: Vec<NodeId> = self.peers.lock().keys().cloned().collect();
         known.iter().for_each(|node| self.remove(node));
         let members = self.registry.snapshot();
         self.router.drop_replies(|sender, life| members.member(sender.as_str()).is_none_or(|it| has_ended(it, life)));

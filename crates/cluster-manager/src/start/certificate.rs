@@ -1,11 +1,12 @@
 //! Manages the credentials in use: replaces them everywhere at once, and knows how long they are still accepted and
 //! which identities are revoked.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_pool::identity::{CredentialsUser, Signatures};
 use cluster_pool::{Credentials, ReloadError, Revocations, WeakPool};
+use cluster_types::sync::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 use crate::driver::Command;
@@ -66,18 +67,6 @@ impl Certificate {
         Self { wall_clock, users, held, revoked: Mutex::new(revoked), verified: Mutex::default() }
     }
 
-    fn held(&self) -> MutexGuard<'_, InUse> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn revoked(&self) -> MutexGuard<'_, Revoked> {
-        self.revoked.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn verified(&self) -> MutexGuard<'_, Option<Result<(), String>>> {
-        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn now(&self) -> u64 {
         self.wall_clock.unix_ms() / 1_000
     }
@@ -89,9 +78,9 @@ impl Certificate {
 
     /// Holds the locks to the end, so that the later of two changes wins.
     fn change(&self, change: impl FnOnce(&mut Revoked)) -> usize {
-        let (mut verified, mut held) = (self.verified(), self.revoked());
+        let (mut verified, mut held) = (self.verified.lock(), self.revoked.lock());
         change(&mut held);
-        let (revoked, credentials) = (held.all(), self.held().credentials.clone());
+        let (revoked, credentials) = (held.all(), self.held.lock().credentials.clone());
         // Before they take effect: a verified list also covers the other keys of its authority.
         *verified = Some(revoked.check(&credentials).map_err(|e| e.to_string()));
         self.users.signatures.revoke(Arc::new(revoked.clone()));
@@ -102,7 +91,7 @@ impl Certificate {
     /// authority that is no longer trusted.
     pub(crate) fn left(&self) -> Duration {
         let now = self.now();
-        let mut held = self.held();
+        let mut held = self.held.lock();
         if held.until.is_none() {
             // Credentials that are not valid now may become valid, so `None` is not cached.
             held.until = held.credentials.valid_until(now);
@@ -112,30 +101,30 @@ impl Certificate {
 
     /// The whole validity period of the certificate.
     pub(crate) fn span(&self) -> Duration {
-        self.held().credentials.validity().span()
+        self.held.lock().credentials.validity().span()
     }
 
     /// The fingerprints of the tokens that are accepted.
     pub(crate) fn tokens(&self) -> Vec<String> {
-        self.held().credentials.tokens()
+        self.held.lock().credentials.tokens()
     }
 
     pub(crate) fn revocations(&self) -> Revocations {
-        self.revoked().all()
+        self.revoked.lock().all()
     }
 
     /// Why a revocation list cannot be verified, if one cannot.
     pub(crate) fn unverified_list(&self) -> Option<String> {
         let verify = || {
-            let credentials = self.held().credentials.clone();
+            let credentials = self.held.lock().credentials.clone();
             self.revocations().check(&credentials).map_err(|e| e.to_string())
         };
-        self.verified().get_or_insert_with(verify).clone().err()
+        self.verified.lock().get_or_insert_with(verify).clone().err()
     }
 
     /// The problems of the revocation lists, if there are any.
     pub(crate) fn outdated_lists(&self) -> Vec<String> {
-        self.revoked().all().outdated(self.now())
+        self.revoked.lock().all().outdated(self.now())
     }
 }
 
@@ -152,8 +141,8 @@ impl CredentialsUser for Certificate {
             pool.reload(credentials)?;
         }
         self.users.signatures.reload(credentials)?;
-        *self.held() = InUse { credentials: credentials.clone(), until: None };
-        *self.verified() = None;
+        *self.held.lock() = InUse { credentials: credentials.clone(), until: None };
+        *self.verified.lock() = None;
         if let Some(commands) = self.users.commands.upgrade() {
             // If the loop is behind or has ended, its earlier signatures stay valid.
             let _ = commands.try_send(Command::Resign);

@@ -2,9 +2,11 @@
 //! free its port: the end of the program waits for that, and so does the next node on that port.
 
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
+
+use cluster_types::sync::Mutex;
 
 /// How long anybody waits for the thread of a dropped node. It needs half of that, unless a handler blocks it.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
@@ -20,7 +22,7 @@ struct End {
 
 impl End {
     fn wait(&self, timeout: Duration) -> bool {
-        let has_come = self.has_come.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_come = self.has_come.lock();
         let waited = self.changed.wait_timeout_while(has_come, timeout, |has_come| !*has_come);
         *waited.unwrap_or_else(PoisonError::into_inner).0
     }
@@ -31,7 +33,7 @@ struct Reports(Arc<End>);
 
 impl Drop for Reports {
     fn drop(&mut self) {
-        *self.0.has_come.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        *self.0.has_come.lock() = true;
         self.0.changed.notify_all();
     }
 }
@@ -47,7 +49,7 @@ impl Drop for Waits {
 
 /// The dropped nodes that may still have this port. Port 0 asks for any free port, so no node has it.
 fn dropped_on(port: u16) -> Vec<Arc<End>> {
-    let dropped = DROPPED.lock().unwrap_or_else(PoisonError::into_inner);
+    let dropped = DROPPED.lock();
     dropped.iter().filter(|(its, _)| port != 0 && *its == port).map(|(_, end)| Arc::clone(end)).collect()
 }
 
@@ -93,7 +95,7 @@ impl Drop for NodeThread {
     fn drop(&mut self) {
         let Some(thread) = self.thread.take() else { return };
         {
-            let mut dropped = DROPPED.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut dropped = DROPPED.lock();
             dropped.retain(|(_, end)| !end.wait(Duration::ZERO));
             dropped.push((self.port, Arc::clone(&self.end)));
         }

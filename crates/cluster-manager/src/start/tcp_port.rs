@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -12,6 +12,7 @@ use cluster_failure::PortProbe;
 use cluster_lifeline::{Acceptor, Keys, Lifeline, Visitors};
 use cluster_pool::quic::OVER_TCP_WORD;
 use cluster_pool::{QuicTransport, in_words};
+use cluster_types::sync::Mutex;
 
 use crate::machine::lifelines::{LifelineEnded, Lifelines};
 use crate::report::health::Health;
@@ -44,13 +45,9 @@ impl TcpPort {
         Arc::new(Self { addr, state: Mutex::new(State::Closed(String::new(), BTreeSet::new())), proxied: Arc::new(()) })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Tries to listen.
     pub(crate) fn listen(&self) -> io::Result<Visitors> {
-        let (opened, mut state) = (Acceptor::listen_with_visitors(self.addr, OVER_TCP_WORD), self.state());
+        let (opened, mut state) = (Acceptor::listen_with_visitors(self.addr, OVER_TCP_WORD), self.state.lock());
         if let State::Closed(reason, admitted) = &mut *state {
             match &opened {
                 Ok((acceptor, _)) => admitted.iter().for_each(|keys| acceptor.admit(keys)),
@@ -91,7 +88,7 @@ impl TcpPort {
     pub(crate) fn complete(&self, health: &mut Health) {
         health.lifelines_proxied = Arc::strong_count(&self.proxied) - 1;
         health.lifelines = health.lifelines.saturating_sub(health.lifelines_proxied);
-        match &*self.state() {
+        match &*self.state.lock() {
             State::Listening(acceptor) => {
                 (health.lifelines_kept, health.lifelines_refused) = (acceptor.kept(), acceptor.refused());
             }
@@ -103,14 +100,14 @@ impl TcpPort {
 #[async_trait]
 impl Lifelines for TcpPort {
     fn admit(&self, keys: &Keys) {
-        match &mut *self.state() {
+        match &mut *self.state.lock() {
             State::Listening(acceptor) => acceptor.admit(keys),
             State::Closed(_, admitted) => drop(admitted.insert(keys.clone())),
         }
     }
 
     fn dismiss(&self, keys: &Keys) {
-        match &mut *self.state() {
+        match &mut *self.state.lock() {
             State::Listening(acceptor) => acceptor.dismiss(keys),
             State::Closed(_, admitted) => drop(admitted.remove(keys)),
         }

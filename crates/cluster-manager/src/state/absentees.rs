@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cluster_gossip::MemberTable;
+use cluster_types::sync::Mutex;
 use cluster_types::{Member, NodeId};
 use tokio::sync::Notify;
 
@@ -29,18 +29,14 @@ impl Absentees {
         Self { all: Mutex::new(all), forgotten: Notify::new() }
     }
 
-    fn all(&self) -> MutexGuard<'_, BTreeMap<NodeId, Saved>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The addresses of those that had not left.
     pub(crate) fn places(&self) -> Vec<SocketAddr> {
-        self.all().values().filter(|saved| !saved.member.left).flat_map(|saved| saved.member.places()).collect()
+        self.all.lock().values().filter(|saved| !saved.member.left).flat_map(|saved| saved.member.places()).collect()
     }
 
     /// A member is forgotten, whether it is one of these or not. Returns it if it is.
     pub(crate) fn forget(&self, node: &NodeId) -> Option<Remembered> {
-        let removed = self.all().remove(node);
+        let removed = self.all.lock().remove(node);
         self.forgotten.notify_one();
         removed.map(|saved| saved.member)
     }
@@ -56,7 +52,7 @@ impl Absentees {
         let others = members.iter().filter(|member| member.node() != own && member.state().is_live());
         let oldest = others.map(|member| boot_ms(member)).min();
         let is_forgotten = |saved: &Saved| oldest.is_some_and(|boot| is_overdue || Some(boot) <= saved.known_by_ms);
-        let mut all = self.all();
+        let mut all = self.all.lock();
         all.retain(|node, saved| members.member(node.as_str()).is_none() && !is_forgotten(saved));
         all.values().cloned().collect()
     }

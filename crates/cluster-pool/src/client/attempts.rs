@@ -34,7 +34,7 @@ pub(super) struct Attempts<'a> {
 
 impl<'a> Attempts<'a> {
     pub(super) fn new(client: &'a Inner, retry: Retry) -> Self {
-        let number = client.account().begin_call();
+        let number = client.account.lock().begin_call();
         let delays = client.config.delays(client.seed.derive("retries", number));
         Self { client, retry, deadline: client.deadline(), delays, count: 0, tried: Vec::new() }
     }
@@ -55,7 +55,7 @@ impl<'a> Attempts<'a> {
                 Err(source) => self.next_retry().ok_or(RetryError::NoConnection { attempts, source })?,
             };
             self.client.driver.closed.run_until_cancelled(tokio::time::sleep_until(retry_at)).await;
-            self.client.account().metrics.retries += 1;
+            self.client.account.lock().metrics.retries += 1;
         }
     }
 
@@ -118,6 +118,6 @@ impl<'a> Attempts<'a> {
 
     /// Pays for a retry from the client's budget, if that allows one.
     fn try_spend(&self) -> bool {
-        self.client.account().try_spend(self.client.driver.now())
+        self.client.account.lock().try_spend(self.client.driver.now())
     }
 }

@@ -6,12 +6,13 @@
 
 use std::net::SocketAddr;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_transport::transport::CloseCode;
 use cluster_types::NodeId;
+use cluster_types::sync::Mutex;
 use tokio::time::Instant;
 
 use super::driver::Driver;
@@ -96,7 +97,7 @@ impl ManagedConnection {
             return Err(PeerConfigError { field: "order_key", value: "set".to_owned(), reason }.into());
         }
         let deadline = after(Instant::now(), request.timeout);
-        let is_alone = self.operation().is_none();
+        let is_alone = self.operation.lock().is_none();
         let tracked = is_alone.then(|| self.track());
         let reply = exchange::exchange(&self.lease, &request, deadline, MESSAGE_LEN_MAX).await;
         let outcome = reply.as_ref().map_or_else(CallOutcome::of_error, |_| CallOutcome::Succeeded);
@@ -115,18 +116,14 @@ impl ManagedConnection {
 
     /// Until the result is dropped, all that happens on this connection counts as one call.
     pub(super) fn begin_operation(&self) -> Operation<'_> {
-        *self.operation() = Some(CallOutcome::Succeeded);
+        *self.operation.lock() = Some(CallOutcome::Succeeded);
         Operation { connection: self, tracked: self.track() }
-    }
-
-    fn operation(&self) -> MutexGuard<'_, Option<CallOutcome>> {
-        self.operation.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Says how a call over a [stream](Self::open_stream) has ended, inside an operation of
     /// [`execute_with_retry`](super::ConnectionManager::execute_with_retry). If the operation fails, its host is judged by this.
     pub fn note_outcome(&self, outcome: CallOutcome) {
-        if let Some(last) = &mut *self.operation() {
+        if let Some(last) = &mut *self.operation.lock() {
             *last = outcome;
         }
     }
@@ -211,13 +208,13 @@ impl Operation<'_> {
     /// If the last request has failed too, its outcome says more.
     pub(super) fn finish(mut self, outcome: CallOutcome) {
         let has_failed = |last: &CallOutcome| outcome != CallOutcome::Succeeded && *last != CallOutcome::Succeeded;
-        self.tracked.outcome = self.connection.operation().filter(has_failed).unwrap_or(outcome);
+        self.tracked.outcome = self.connection.operation.lock().filter(has_failed).unwrap_or(outcome);
     }
 }
 
 impl Drop for Operation<'_> {
     fn drop(&mut self) {
-        *self.connection.operation() = None;
+        *self.connection.operation.lock() = None;
     }
 }
 

@@ -4,11 +4,12 @@
 //! Callers that wait for a host ask the table again whenever `changed` is notified.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_transport::spawn::Spawner;
 use cluster_transport::transport::LinkClass;
+use cluster_types::sync::Mutex;
 use cluster_types::{Instant, NodeId, Seed};
 use futures_util::future::join_all;
 use tokio::sync::Notify;
@@ -83,7 +84,7 @@ impl Driver {
     pub(super) fn update<T>(self: &Arc<Self>, change: impl FnOnce(&mut HostTable, Instant) -> T) -> T {
         let now = self.now();
         let (result, outputs) = {
-            let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut table = self.table.lock();
             (change(&mut table, now), table.take_outputs())
         };
         for output in outputs {

@@ -4,9 +4,10 @@
 //! An allocator gives such buffers back to the kernel, and fresh pages cost as much as receiving into them.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::{Bytes, BytesMut};
+use cluster_types::sync::Mutex;
 
 /// The most that the free buffers may hold: a sender's default share of the receiver's memory.
 const FREE_BYTES_MAX: usize = 32 << 20;
@@ -17,7 +18,7 @@ pub(crate) struct WeakBufferPool(Mutex<Weak<BufferPool>>);
 
 impl WeakBufferPool {
     pub(crate) fn get(&self) -> Arc<BufferPool> {
-        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.0.lock();
         slot.upgrade().unwrap_or_else(|| {
             let buffers = Arc::default();
             *slot = Arc::downgrade(&buffers);
@@ -33,7 +34,7 @@ pub(crate) struct BufferPool(Mutex<VecDeque<BytesMut>>);
 impl BufferPool {
     /// A buffer for `len` bytes, and at most a quarter more: limits count a body by its length.
     pub(crate) fn take(&self, len: usize) -> Option<BytesMut> {
-        let mut free = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free = self.0.lock();
         let fitting = free.iter().rposition(|buffer| (len..=len + len / 4).contains(&buffer.capacity()))?;
         free.remove(fitting)
     }
@@ -63,7 +64,7 @@ impl Drop for Lent {
     fn drop(&mut self) {
         let Some(buffers) = self.buffers.upgrade() else { return };
         self.buffer.clear();
-        let mut free = buffers.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free = buffers.0.lock();
         free.push_back(std::mem::take(&mut self.buffer));
         while free.iter().map(BytesMut::capacity).sum::<usize>() > FREE_BYTES_MAX {
             free.pop_front();
@@ -87,7 +88,7 @@ mod tests {
     async fn a_long_frame_is_read_into_the_buffer_of_a_dropped_one_and_shows_nothing_of_it() {
         let slot = WeakBufferPool::default();
         let other_request = slot.get();
-        let free = || other_request.0.lock().unwrap().len();
+        let free = || other_request.0.lock().len();
         drop(read(&slot, &vec![1; MIB]).await);
         assert_eq!(free(), 1);
         let _too_short = read(&slot, &vec![2; MIB / 2]).await;

@@ -7,8 +7,9 @@
 //! would deadlock. So while it awaits the ticket, it *lends* the lock to that message and to those before it in their
 //! lane, one at a time. Messages are numbered in the order of sending, so a loan is a lane and a last number.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use cluster_types::sync::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::message::LANES;
@@ -46,10 +47,6 @@ impl HandlerLock {
         Self { free: Arc::new(Semaphore::new(1)), loans: Mutex::default(), lent: Notify::new() }
     }
 
-    fn loans(&self) -> MutexGuard<'_, [(Weak<HandlerGuard>, u64); LANES]> {
-        self.loans.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits for the lock, or for a loan that covers this message, which is the first of its lane.
     pub(crate) async fn take(&self, lane: usize, number: u64) -> Arc<HandlerGuard> {
         tokio::select! {
@@ -62,7 +59,7 @@ impl HandlerLock {
     async fn borrow(&self, lane: usize, number: u64) -> Arc<HandlerGuard> {
         loop {
             let lent = self.lent.notified();
-            let (lender, last) = self.loans()[lane].clone();
+            let (lender, last) = self.loans.lock()[lane].clone();
             let Some(lender) = lender.upgrade().filter(|_| number <= last) else {
                 lent.await;
                 continue;
@@ -88,7 +85,7 @@ pub(crate) struct Loan {
 impl Loan {
     /// Lends the guard, unless a live loan already covers this message.
     pub(crate) fn grant(&self, guard: Weak<HandlerGuard>) {
-        let loan = &mut self.handler_lock.loans()[self.lane];
+        let loan = &mut self.handler_lock.loans.lock()[self.lane];
         if loan.1 < self.number || loan.0.strong_count() == 0 {
             *loan = (guard, self.number);
             self.handler_lock.lent.notify_waiters();
@@ -98,7 +95,7 @@ impl Loan {
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        let loan = &mut self.handler_lock.loans()[self.lane];
+        let loan = &mut self.handler_lock.loans.lock()[self.lane];
         if loan.1 == self.number {
             *loan = Default::default();
             self.handler_lock.lent.notify_waiters();

@@ -4,8 +4,10 @@
 //! Taking the position does not wait, so the order is that of the calls, however the futures are polled later.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
+
+use cluster_types::sync::Mutex;
 
 /// What one key may have outstanding. It is an eighth of the keyed lane's window, and of a node's queue to itself, so
 /// that a busy key leaves room for others.
@@ -37,13 +39,9 @@ impl<K> Default for KeyOrder<K> {
 }
 
 impl<K: Ord + Clone> KeyOrder<K> {
-    fn queues(&self) -> MutexGuard<'_, Queues<K>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Joins the end of the key's queue.
     pub(crate) fn enter(&self, key: K) -> Position<K> {
-        let mut queues = self.queues();
+        let mut queues = self.0.lock();
         queues.numbers += 1;
         let id = (key, queues.numbers);
         queues.positions.insert(id.clone(), None);
@@ -52,19 +50,19 @@ impl<K: Ord + Clone> KeyOrder<K> {
 
     /// Makes the first in the key's queue check what it [waits for](Position::until).
     pub(crate) fn wake_first(&self, key: &K) {
-        let waker = self.queues().first_of(key).and_then(Option::take);
+        let waker = self.0.lock().first_of(key).and_then(Option::take);
         waker.into_iter().for_each(Waker::wake);
     }
 
     /// Makes every waiter check again, as when the queue's owner closes.
     pub(crate) fn wake_all(&self) {
-        let wakers: Vec<Waker> = self.queues().positions.values_mut().filter_map(Option::take).collect();
+        let wakers: Vec<Waker> = self.0.lock().positions.values_mut().filter_map(Option::take).collect();
         wakers.into_iter().for_each(Waker::wake);
     }
 
     /// The number of positions in all queues.
     pub(crate) fn len(&self) -> usize {
-        self.queues().positions.len()
+        self.0.lock().positions.len()
     }
 }
 
@@ -84,7 +82,7 @@ impl<K: Ord + Clone> Position<K> {
     /// Waits until all before it have left.
     pub(crate) async fn first(&self) {
         std::future::poll_fn(|cx| {
-            let positions = &mut self.order.queues().positions;
+            let positions = &mut self.order.0.lock().positions;
             if positions.range(..&self.id).next_back().is_none_or(|((key, _), _)| *key != self.id.0) {
                 return Poll::Ready(());
             }
@@ -99,17 +97,17 @@ impl<K: Ord + Clone> Position<K> {
         self.first().await;
         std::future::poll_fn(|cx| {
             // Before the check, so that no change is missed.
-            self.order.queues().positions.insert(self.id.clone(), Some(cx.waker().clone()));
+            self.order.0.lock().positions.insert(self.id.clone(), Some(cx.waker().clone()));
             if is_met() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
-        self.order.queues().positions.insert(self.id.clone(), None);
+        self.order.0.lock().positions.insert(self.id.clone(), None);
     }
 }
 
 impl<K: Ord + Clone> Drop for Position<K> {
     fn drop(&mut self) {
-        let mut queues = self.order.queues();
+        let mut queues = self.order.0.lock();
         queues.positions.remove(&self.id);
         let next = queues.positions.range_mut(&self.id..).next().filter(|((key, _), _)| *key == self.id.0);
         let waker = next.and_then(|(_, waker)| waker.take());

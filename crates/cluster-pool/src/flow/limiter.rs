@@ -7,10 +7,11 @@
 //! `Limiter::leave` detects the first case, and `Limiter::shed_when_stuck` the second.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use cluster_types::sync::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -131,13 +132,9 @@ impl Limiter {
         Ok(permit)
     }
 
-    fn waiters(&self) -> MutexGuard<'_, Waiters> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn enqueue(&self, deadline: Instant) -> (Waiter, oneshot::Receiver<()>) {
         let (sender, shed) = oneshot::channel();
-        let mut waiters = self.waiters();
+        let mut waiters = self.waiters.lock();
         waiters.numbers += 1;
         let number = waiters.numbers;
         waiters.by_deadline.insert((deadline, number), sender);
@@ -155,14 +152,14 @@ impl Limiter {
             let has_moved = self.successes.load(Ordering::Relaxed) != before;
             still_for = if has_moved { Duration::ZERO } else { still_for + interval };
         }
-        let _shed = self.waiters().take_due_before(waiter.deadline + timeout);
+        let _shed = self.waiters.lock().take_due_before(waiter.deadline + timeout);
     }
 
     /// If a caller that had to wait has used up its time, sheds those that have not much more.
     fn leave(&self, waiter: Waiter) {
         let now = Instant::now();
         let spent = now - waiter.since;
-        let mut waiters = self.waiters();
+        let mut waiters = self.waiters.lock();
         let _own = waiters.by_deadline.remove(&(waiter.deadline, waiter.number));
         // A requester's cancellation may arrive a little before the deadline here.
         let has_missed = waiter.deadline.saturating_duration_since(now) < spent / 16;

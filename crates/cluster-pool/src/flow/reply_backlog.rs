@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use cluster_types::sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::message::Channel;
@@ -36,10 +37,6 @@ struct Backlog {
 }
 
 impl ReplyBacklog {
-    fn channels(&self) -> MutexGuard<'_, BTreeMap<Channel, Backlog>> {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether any channel can have so many that its handlers wait.
     pub(crate) fn is_large(&self) -> bool {
         self.bytes.load(Ordering::Acquire) >= WEIGHT_MAX
@@ -50,7 +47,7 @@ impl ReplyBacklog {
     }
 
     fn full(&self, channel: Channel) -> Option<Arc<Notify>> {
-        let channels = self.channels();
+        let channels = self.channels.lock();
         channels.get(&channel).filter(|backlog| backlog.weight >= WEIGHT_MAX).map(|backlog| Arc::clone(&backlog.shrunk))
     }
 
@@ -69,7 +66,7 @@ impl ReplyBacklog {
     /// Counts a reply until the result is dropped.
     pub(crate) fn add(&self, channel: Channel, len: usize) -> UnsentReply<'_> {
         self.bytes.fetch_add(len, Ordering::AcqRel);
-        self.channels().entry(channel).or_default().weight += weight_of(len);
+        self.channels.lock().entry(channel).or_default().weight += weight_of(len);
         UnsentReply { all: self, channel, len }
     }
 }
@@ -85,7 +82,7 @@ pub(crate) struct UnsentReply<'a> {
 impl Drop for UnsentReply<'_> {
     fn drop(&mut self) {
         self.all.bytes.fetch_sub(self.len, Ordering::AcqRel);
-        let mut channels = self.all.channels();
+        let mut channels = self.all.channels.lock();
         let Some(backlog) = channels.get_mut(&self.channel) else { return };
         backlog.weight -= weight_of(self.len);
         let weight = backlog.weight;

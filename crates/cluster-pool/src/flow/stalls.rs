@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use cluster_types::NodeId;
+use cluster_types::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::message::Channel;
@@ -129,7 +129,7 @@ pub(crate) struct Stalls {
 
 impl Stalls {
     fn change<T>(&self, change: impl FnOnce(&mut BTreeMap<Subject, Entry>) -> T) -> T {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         let result = change(&mut entries);
         self.has_entries.store(!entries.is_empty(), Ordering::Relaxed);
         result

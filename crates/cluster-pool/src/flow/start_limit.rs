@@ -5,8 +5,9 @@
 //! are not limited.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use cluster_types::sync::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -22,9 +23,7 @@ pub(crate) struct StartLimit(Mutex<BTreeMap<Channel, Arc<Semaphore>>>);
 impl StartLimit {
     pub(crate) async fn acquire(&self, channel: Channel) -> OwnedSemaphorePermit {
         let new = || Arc::new(Semaphore::new(PER_THREAD * Handle::current().metrics().num_workers()));
-        let permit =
-            Arc::clone(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(channel).or_insert_with(new))
-                .acquire_owned();
+        let permit = Arc::clone(self.0.lock().entry(channel).or_insert_with(new)).acquire_owned();
         // Out of its task's budget, a caller would not join the queue, and later ones would overtake it.
         tokio::task::unconstrained(permit).await.expect("nobody closes it")
     }

@@ -12,10 +12,11 @@ use std::any::Any;
 use std::fmt;
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cluster_types::NodeId;
+use cluster_types::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -153,7 +154,7 @@ impl Context {
     /// To name its type, depend on `tokio-util`.
     #[must_use]
     pub fn cancellation(&self) -> CancellationToken {
-        match &mut *self.0.end.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &mut *self.0.end.lock() {
             End::NotYet(token) => token.get_or_insert_default().clone(),
             End::Over => {
                 let over = CancellationToken::new();
@@ -239,7 +240,7 @@ pub(crate) struct HandlerScope(Context);
 
 impl Drop for HandlerScope {
     fn drop(&mut self) {
-        let end = std::mem::replace(&mut *self.0.0.end.lock().unwrap_or_else(PoisonError::into_inner), End::Over);
+        let end = std::mem::replace(&mut *self.0.0.end.lock(), End::Over);
         if let End::NotYet(Some(token)) = end {
             token.cancel();
         }

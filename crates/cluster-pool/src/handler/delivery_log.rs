@@ -9,10 +9,10 @@
 //! writer waits in [`DeliveryLog::has_outcomes`], and sends what [`DeliveryLog::report`] returns.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
 use cluster_transport::transport::CloseCode;
+use cluster_types::sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::message::Detail;
@@ -87,14 +87,10 @@ pub(crate) struct DeliveryLog {
 }
 
 impl DeliveryLog {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns whether a message that has arrived is new. If it is not, its sender is told the outcome again, as soon
     /// as it is known.
     pub(crate) fn is_new(&self, number: u64) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if number > state.highest {
             return true;
         }
@@ -112,7 +108,7 @@ impl DeliveryLog {
 
     /// Begins a lane for these messages, and returns its generation. From now on only this lane reports outcomes.
     pub(crate) fn begin_lane(&self) -> u64 {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.lanes += 1;
         state.is_abandoned = false;
         let lane = state.lanes;
@@ -123,12 +119,12 @@ impl DeliveryLog {
 
     /// Keeps only outcomes for the next lane.
     pub(crate) fn abandon(&self) {
-        self.state().is_abandoned = true;
+        self.state.lock().is_abandoned = true;
     }
 
     /// Notes that no lane reports any more.
     pub(crate) fn end_lanes(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.is_abandoned {
             drop(state.take_details());
         }
@@ -137,7 +133,7 @@ impl DeliveryLog {
     /// Accepts a message, which is now on its way to the application. If the guard is dropped before the message has
     /// [arrived](Entering::arrived), the application has not seen it, and the sender may repeat it.
     pub(crate) fn enter(&self, number: u64) -> PendingDelivery<'_> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.highest = number;
         state.waiting.insert(number);
         PendingDelivery { deliveries: self, number, is_there: false }
@@ -151,7 +147,7 @@ impl DeliveryLog {
 
     /// Records the outcome of a message, which is then reported to its sender.
     pub(crate) fn settle(&self, number: u64, code: CloseCode) {
-        self.state().settle(number, code);
+        self.state.lock().settle(number, code);
         self.changed.notify_waiters();
     }
 
@@ -161,7 +157,7 @@ impl DeliveryLog {
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
             {
-                let state = self.state();
+                let state = self.state.lock();
                 if state.lanes != lane {
                     return false;
                 }
@@ -175,7 +171,7 @@ impl DeliveryLog {
 
     /// Records the reason or the reply for a message that is about to be settled.
     pub(crate) fn explain(&self, number: u64, code: CloseCode, detail: &[u8]) {
-        let State { details, is_abandoned, .. } = &mut *self.state();
+        let State { details, is_abandoned, .. } = &mut *self.state.lock();
         // They pile up only while there is no lane to report them.
         if details.len() < DETAILS_MAX && !*is_abandoned {
             wire::keyed::detail(details, number, code, detail);
@@ -202,7 +198,7 @@ impl DeliveryLog {
         loop {
             let reported = self.reported.notified();
             {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 if has_room(&state) {
                     return change(&mut state);
                 }
@@ -215,14 +211,14 @@ impl DeliveryLog {
     pub(crate) fn report(&self, max: usize) -> (usize, Bytes) {
         // The outcomes first, so that none is taken without its detail.
         let settled = self.take(max);
-        let mut frames = self.state().take_details();
+        let mut frames = self.state.lock().take_details();
         frames.extend_from_slice(&wire::settled(&settled));
         self.reported.notify_waiters();
         (settled.len(), frames.freeze())
     }
 
     fn take(&self, max: usize) -> Vec<(u64, CloseCode)> {
-        let settled = &mut self.state().settled;
+        let settled = &mut self.state.lock().settled;
         let count = settled.len().min(max);
         settled.drain(..count).collect()
     }
@@ -245,7 +241,7 @@ impl PendingDelivery<'_> {
 impl Drop for PendingDelivery<'_> {
     fn drop(&mut self) {
         if !self.is_there {
-            let mut state = self.deliveries.state();
+            let mut state = self.deliveries.state.lock();
             state.waiting.remove(&self.number);
             if state.highest == self.number {
                 state.highest -= 1;

@@ -5,10 +5,11 @@
 //! hold up the sender's others. So an inbox that has never been read waits only a little for its first reader.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_transport::transport::CloseCode;
+use cluster_types::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -89,17 +90,13 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a message when there is room. Returns the message if nobody is going to read it.
     pub(crate) async fn put(&self, entry: InboxEntry) -> Result<(), InboxEntry> {
         loop {
             let mut room = std::pin::pin!(self.room.notified());
             room.as_mut().enable();
             {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 if state.closed || state.reader == Reader::Missing {
                     return Err(entry);
                 }
@@ -126,7 +123,7 @@ impl Inbox {
             let mut added = std::pin::pin!(self.added.notified());
             added.as_mut().enable();
             {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 state.reader = Reader::Present;
                 if let Some(entry) = state.next() {
                     state.moved_at = Some(Instant::now());
@@ -152,7 +149,7 @@ impl Inbox {
 
     /// Notes whether the application has the peer, through which it could read.
     pub(crate) fn set_claimed(&self, is_claimed: bool) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.reader != Reader::Present && !state.is_claimed {
             state.reader = if is_claimed { Reader::Expected } else { Reader::Unexpected };
             state.is_claimed = is_claimed;
@@ -166,14 +163,14 @@ impl Inbox {
 
     /// The channel of a waiting message, and since when none has been taken.
     pub(crate) fn unread(&self) -> Option<(Channel, Instant)> {
-        let state = self.state();
+        let state = self.state.lock();
         Some((state.lanes.iter().find_map(VecDeque::front)?.received.channel, state.moved_at?))
     }
 
     /// Returns the messages to refuse, if the first reader has not come in time. A node without any handler for
     /// messages is likely to read here, and has no others that these could hold up.
     pub(crate) fn expire(&self, has_handlers: bool) -> Vec<InboxEntry> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let grace = match state.reader {
             Reader::Present | Reader::Missing => return Vec::new(),
             Reader::Unexpected if has_handlers => GRACE_UNCLAIMED,
@@ -192,7 +189,7 @@ impl Inbox {
 
     /// Adds a peer, unless the inbox is closed. Returns whether it was added.
     pub(crate) fn join(&self) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.peers += usize::from(!state.closed);
         !state.closed
     }
@@ -200,7 +197,7 @@ impl Inbox {
     /// Removes a peer. When the last one has left, closes the inbox and refuses the waiting messages. Returns whether
     /// the inbox is closed.
     pub(crate) fn leave(&self) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.peers -= 1;
         if state.peers > 0 {
             return false;

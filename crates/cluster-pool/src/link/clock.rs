@@ -5,9 +5,9 @@
 //! is that of a packet which did not wait, like the base delay in LEDBAT (RFC 6817). Whatever a request's difference
 //! has on top of that is its delay.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use cluster_types::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -50,7 +50,7 @@ impl LinkClock {
     /// the offset and corrects a minimum that is out of date.
     pub(crate) fn note_answer(&self, stamp: u64, asked_at: Instant) {
         let least = self.stamp(asked_at).cast_signed().saturating_sub_unsigned(stamp);
-        let mut offsets = self.offsets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut offsets = self.offsets.lock();
         offsets.current = offsets.current.max(least);
         offsets.previous = offsets.previous.max(least);
     }
@@ -59,7 +59,7 @@ impl LinkClock {
     pub(crate) fn due(&self, stamp: u64, now: Instant) -> Instant {
         let age = self.stamp(now).cast_signed();
         let offset = age.saturating_sub_unsigned(stamp);
-        let mut offsets = self.offsets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut offsets = self.offsets.lock();
         if age - offsets.window_began >= WINDOW_MS {
             *offsets = Offsets { window_began: age, current: offset, previous: offsets.current };
         }

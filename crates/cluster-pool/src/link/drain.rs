@@ -9,10 +9,10 @@
 //! This file has the counts and the rule. The pool's `tasks/drain.rs` exchanges the reports, as datagrams.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use cluster_transport::transport::{CloseCode, ConnectionError, LinkClass};
+use cluster_types::sync::Mutex;
 use tokio::sync::Notify;
 
 use super::Link;
@@ -105,7 +105,7 @@ impl Drain {
     }
 
     fn note_report(&self, report: StreamCounts) {
-        *self.peer_report.lock().unwrap_or_else(PoisonError::into_inner) = Some(report);
+        *self.peer_report.lock() = Some(report);
         self.report_received.notify_one();
     }
 
@@ -116,10 +116,7 @@ impl Drain {
 
     /// Whether nothing is in flight any more, given this side's report.
     fn is_settled(&self, own: StreamCounts) -> bool {
-        self.peer_report
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .is_some_and(|peer_report| own.settles(peer_report))
+        self.peer_report.lock().is_some_and(|peer_report| own.settles(peer_report))
     }
 }
 

@@ -7,15 +7,16 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use cluster_transport::transport::{CloseCode, SendHalf, StreamEnded, StreamPriority};
+use cluster_types::sync::Mutex;
 use slab::Slab;
 use tokio::io::AsyncWrite;
 
-use super::unread::{StreamRole, lock};
+use super::unread::StreamRole;
 use super::{Link, LinkStream};
 
 /// The sending halves that the application has of one link. Locked for one change or copy.
@@ -26,7 +27,7 @@ impl Link {
     /// Prepares a stream for the application, which may keep it for as long as it likes.
     pub(crate) fn wrap_for_application(&self, LinkStream { send, recv }: LinkStream, role: StreamRole) -> LinkStream {
         let writer = Arc::new(Mutex::new(Writer { half: Ok(self.follow_finish(send)), waker: Waker::noop().clone() }));
-        let key = lock(&self.0.writers.0).insert(Arc::downgrade(&writer));
+        let key = self.0.writers.0.lock().insert(Arc::downgrade(&writer));
         LinkStream {
             send: Box::new(SharedSend { link: self.clone(), key, writer }),
             recv: self.limit_unread(recv, role),
@@ -35,9 +36,9 @@ impl Link {
 
     /// Releases the halves that have ended.
     pub(crate) fn release_ended(&self) {
-        let writers: Vec<_> = lock(&self.0.writers.0).iter().filter_map(|(_, writer)| writer.upgrade()).collect();
+        let writers: Vec<_> = self.0.writers.0.lock().iter().filter_map(|(_, writer)| writer.upgrade()).collect();
         for writer in writers {
-            lock(&writer).release_if_ended();
+            writer.lock().release_if_ended();
         }
         self.release_ended_readers();
     }
@@ -80,19 +81,19 @@ struct SharedSend {
 impl SharedSend {
     /// Locks the half, and remembers the application's waker.
     fn polled(&self, cx: &Context<'_>) -> MutexGuard<'_, Writer> {
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         writer.waker.clone_from(cx.waker());
         writer
     }
 
     fn if_open<T>(&self, act: impl FnOnce(&mut dyn SendHalf) -> T) -> Option<T> {
-        lock(&self.writer).open().ok().map(act)
+        self.writer.lock().open().ok().map(act)
     }
 }
 
 impl Drop for SharedSend {
     fn drop(&mut self) {
-        lock(&self.link.0.writers.0).remove(self.key);
+        self.link.0.writers.0.lock().remove(self.key);
     }
 }
 

@@ -16,12 +16,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use cluster_transport::transport::{CloseCode, LinkClass};
+use cluster_types::sync::Mutex;
 use slab::Slab;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -163,13 +164,9 @@ impl Drop for Answering<'_> {
 }
 
 impl Requests {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Stores an answer. It is ignored if the requester has given up.
     fn note_answer(&self, number: u64, answer: Answer) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(slot) = state.slot_of(number) else { return };
         if let Answer::OwnStream(_) = answer {
             let channel = state.in_flight[slot].channel;
@@ -182,7 +179,7 @@ impl Requests {
 
     /// Ends the requests that wait for a lane which will not be opened any more.
     pub(super) fn end_unopened(&self) {
-        let state = self.state();
+        let state = self.state.lock();
         if state.stage == Stage::Opening {
             Self::end_locked(state, 0, None);
         }
@@ -190,7 +187,7 @@ impl Requests {
 
     /// Ends the lane and every request on it.
     fn end_all(&self, written: u64, code: Option<CloseCode>) {
-        Self::end_locked(self.state(), written, code);
+        Self::end_locked(self.state.lock(), written, code);
     }
 
     fn end_locked(mut state: MutexGuard<'_, State>, written: u64, code: Option<CloseCode>) {
@@ -221,7 +218,7 @@ impl Link {
         // Counted first, so that any look at the link after its end was announced includes this request.
         let in_use = self.in_use();
         let requests = &self.0.requests;
-        let mut state = requests.state();
+        let mut state = requests.state.lock();
         let is_wide = self.counts_bytes();
         match state.stage {
             Stage::Open => {}
@@ -296,7 +293,7 @@ impl Future for PendingRequest<'_> {
     type Output = Answer;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Answer> {
-        let mut state = self.link.0.requests.state();
+        let mut state = self.link.0.requests.state.lock();
         match &mut state.in_flight[self.slot].progress {
             Progress::Waits(Some(waker)) if waker.will_wake(cx.waker()) => Poll::Pending,
             Progress::Waits(waker) => {
@@ -313,7 +310,7 @@ impl Future for PendingRequest<'_> {
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
-        let mut state = self.link.0.requests.state();
+        let mut state = self.link.0.requests.state.lock();
         let in_flight = state.in_flight.remove(self.slot);
         let writer = match in_flight.progress {
             Progress::Waits(_) if state.stage != Stage::Closed => {

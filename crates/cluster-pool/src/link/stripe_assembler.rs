@@ -4,9 +4,8 @@
 //! The streams that wait here count as open and refer to their link. So if one stream fails to arrive, the others must
 //! be ended: otherwise the link would neither close nor be freed, and a shutdown would wait for it.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use cluster_transport::transport::CloseCode;
+use cluster_types::sync::Mutex;
 use tokio::sync::Notify;
 
 use super::LinkStream;
@@ -28,13 +27,9 @@ impl StripeAssembler {
         Self { arrived: Mutex::new(Ok(Vec::new())), changed: Notify::const_new() }
     }
 
-    fn arrived(&self) -> MutexGuard<'_, Arrived> {
-        self.arrived.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a stream, or ends it if the transfer was abandoned. Returns it if its index is invalid or taken.
     fn add(&self, index: usize, stripe: LinkStream) -> Result<(), LinkStream> {
-        let mut arrived = self.arrived();
+        let mut arrived = self.arrived.lock();
         match &mut *arrived {
             Ok(stripes) if !(1..STRIPES).contains(&index) || stripes.iter().any(|(taken, _)| *taken == index) => {
                 return Err(stripe);
@@ -52,7 +47,7 @@ impl StripeAssembler {
     /// Ends the streams that wait here, and those that arrive later, with this code. The first code is kept. A transfer
     /// whose streams were all taken out is not affected.
     pub(crate) fn abandon(&self, code: CloseCode) {
-        let mut arrived = self.arrived();
+        let mut arrived = self.arrived.lock();
         let Ok(stripes) = arrived.as_mut().map(std::mem::take) else { return };
         *arrived = Err(code);
         drop(arrived);
@@ -64,7 +59,7 @@ impl StripeAssembler {
     /// [`abandon`](Self::abandon).
     pub(crate) async fn all(&self) -> Result<Vec<LinkStream>, CloseCode> {
         loop {
-            match &mut *self.arrived() {
+            match &mut *self.arrived.lock() {
                 Ok(stripes) if stripes.len() < STRIPES - 1 => {}
                 Ok(stripes) => {
                     stripes.sort_by_key(|(index, _)| *index);

@@ -6,16 +6,15 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 use std::{fmt, io};
 
 use bytes::Bytes;
 use cluster_transport::transport::{Acknowledgement, CloseCode, SendHalf, StreamPriority};
+use cluster_types::sync::Mutex;
 use tokio::io::AsyncWrite;
 
 use super::Link;
-use super::unread::lock;
 
 /// The list is pruned when it has doubled, and grown by this many.
 const PRUNE_AFTER: usize = 8;
@@ -60,7 +59,7 @@ impl Streams {
 
 impl Unacknowledged {
     fn add(&self, acknowledgement: Acknowledgement) -> u64 {
-        let mut streams = lock(&self.0);
+        let mut streams = self.0.lock();
         if streams.unacknowledged.len() >= streams.prune_at {
             streams.prune();
         }
@@ -72,14 +71,14 @@ impl Unacknowledged {
     }
 
     fn remove(&self, number: u64) {
-        let mut streams = lock(&self.0);
+        let mut streams = self.0.lock();
         streams.unacknowledged.remove(&number);
         streams.wake();
     }
 
     /// The peer has said that it is done with every stream. That can overtake its acknowledgements.
     pub(super) fn clear(&self) {
-        let mut streams = lock(&self.0);
+        let mut streams = self.0.lock();
         streams.unacknowledged.clear();
         streams.wake();
     }
@@ -94,7 +93,7 @@ impl Link {
     /// Waits until every finished stream has been acknowledged or cut.
     pub(crate) async fn acknowledged(&self) {
         std::future::poll_fn(|cx| {
-            let mut streams = lock(&self.0.unacknowledged.0);
+            let mut streams = self.0.unacknowledged.0.lock();
             streams.waker = Some(cx.waker().clone());
             streams.prune();
             if streams.unacknowledged.is_empty() { Poll::Ready(()) } else { Poll::Pending }
@@ -104,7 +103,7 @@ impl Link {
 
     /// How many finished streams of a link that has ended were not acknowledged.
     pub(crate) fn cut_streams(&self) -> usize {
-        let mut streams = lock(&self.0.unacknowledged.0);
+        let mut streams = self.0.unacknowledged.0.lock();
         streams.prune();
         streams.cut + streams.unacknowledged.len()
     }

@@ -17,11 +17,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use cluster_transport::transport::{CloseCode, RecvHalf};
+use cluster_types::sync::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
@@ -52,7 +53,7 @@ impl Link {
     /// Puts a stream of the application under the bound.
     pub(super) fn limit_unread(&self, recv: Box<dyn RecvHalf>, role: StreamRole) -> Box<dyn RecvHalf> {
         let half = Arc::new(Mutex::new(Buffered::new(recv, role)));
-        let mut streams = lock(&self.0.unread.streams);
+        let mut streams = self.0.unread.streams.lock();
         let key = streams.last_key_value().map_or(0, |(last, _)| last + 1);
         streams.insert(key, Arc::downgrade(&half));
         let count = streams.len();
@@ -64,20 +65,20 @@ impl Link {
     }
 
     pub(super) fn release_ended_readers(&self) {
-        let all: Vec<_> = lock(&self.0.unread.streams).values().filter_map(Weak::upgrade).collect();
+        let all: Vec<_> = self.0.unread.streams.lock().values().filter_map(Weak::upgrade).collect();
         for stream in all {
-            lock(&stream).release_if_ended();
+            stream.lock().release_if_ended();
         }
     }
 
     /// Waits for the next sweep, and returns how many streams it has stopped.
     pub(crate) async fn sweep_unread(&self) -> u64 {
         let Unread { streams, crowded } = &self.0.unread;
-        while lock(streams).len() <= WINDOWS_MAX {
+        while streams.lock().len() <= WINDOWS_MAX {
             crowded.notified().await;
         }
         tokio::time::sleep(SWEEP_INTERVAL).await;
-        let all: Vec<_> = lock(streams).values().cloned().collect();
+        let all: Vec<_> = streams.lock().values().cloned().collect();
         stop_excess(&unread_among(&all).await, self.connection().stream_window()).await
     }
 }
@@ -87,7 +88,7 @@ async fn unread_among(all: &[Weak<Mutex<Buffered>>]) -> Vec<Weak<Mutex<Buffered>
     let mut unread = Vec::new();
     for batch in all.chunks(BATCH) {
         for stream in batch.iter().filter_map(Weak::upgrade) {
-            let age = lock(&stream).note_sweep();
+            let age = stream.lock().note_sweep();
             unread.extend(age.map(|age| (age, Arc::downgrade(&stream))));
         }
         yield_now().await;
@@ -115,7 +116,7 @@ async fn stop_excess(unread: &[Weak<Mutex<Buffered>>], window: usize) -> u64 {
     for stream in large.iter().rev().filter_map(Weak::upgrade) {
         match measure(&stream, window.min(room.saturating_add(1))).await {
             len if len <= room => room -= len,
-            _ => stopped += u64::from(lock(&stream).evict_if_unread()),
+            _ => stopped += u64::from(stream.lock().evict_if_unread()),
         }
     }
     stopped
@@ -125,11 +126,7 @@ async fn stop_excess(unread: &[Weak<Mutex<Buffered>>], window: usize) -> u64 {
 async fn measure(stream: &Mutex<Buffered>, len_max: usize) -> usize {
     // Measuring copies, and must not keep the link's other work waiting.
     yield_now().await;
-    lock(stream).unread_len(len_max)
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    stream.lock().unread_len(len_max)
 }
 
 /// The application's handle to a half that it shares with the sweeps.
@@ -142,18 +139,18 @@ struct LimitedRecv {
 
 impl Drop for LimitedRecv {
     fn drop(&mut self) {
-        lock(&self.link.0.unread.streams).remove(&self.key);
+        self.link.0.unread.streams.lock().remove(&self.key);
     }
 }
 
 impl AsyncRead for LimitedRecv {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        lock(&self.half).poll_read(cx, buf)
+        self.half.lock().poll_read(cx, buf)
     }
 }
 
 impl RecvHalf for LimitedRecv {
     fn stop(&mut self, code: CloseCode) {
-        lock(&self.half).stop(code);
+        self.half.lock().stop(code);
     }
 }

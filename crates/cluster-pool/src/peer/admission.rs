@@ -6,9 +6,10 @@
 //! very handler.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_types::sync::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -62,7 +63,7 @@ impl Admission {
             return None;
         }
         let is_nested = context::current_work() == Some(Work::Request);
-        let budgets = self.budgets.lock().unwrap_or_else(PoisonError::into_inner);
+        let budgets = self.budgets.lock();
         let budget = budgets.get(&(channel, is_nested)).filter(|budget| !budget.has_queue())?;
         Some((CountPermit::default(), budget.try_acquire(len + ITEM_OVERHEAD)?))
     }
@@ -112,7 +113,7 @@ impl Admission {
 
     fn budget(&self, channel: Channel, is_nested: bool) -> Arc<Limiter> {
         let bytes = self.bytes_max * if is_nested { 2 } else { 1 };
-        let mut budgets = self.budgets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut budgets = self.budgets.lock();
         Arc::clone(budgets.entry((channel, is_nested)).or_insert_with(|| Limiter::new(bytes)))
     }
 }

@@ -78,7 +78,7 @@ impl PeerDriver {
     async fn run(&self) {
         loop {
             self.0.expire();
-            let wanted = self.0.state().wants_a_link();
+            let wanted = self.0.state.lock().wants_a_link();
             match self.0.update_lifecycle(|lifecycle, now| lifecycle.next(now, wanted)) {
                 Next::Stop => return,
                 Next::Dial => self.connect().await,
@@ -91,7 +91,7 @@ impl PeerDriver {
     /// Waits until that time, until a message expires, or until something has changed.
     async fn wait(&self, until: Option<tokio::time::Instant>) {
         let shared = &*self.0;
-        let expiry = shared.state().queue.next_expiry().map(|at| shared.at(at));
+        let expiry = shared.state.lock().queue.next_expiry().map(|at| shared.at(at));
         tokio::select! {
             biased;
             () = shared.wake.notified() => {}
@@ -123,7 +123,7 @@ impl PeerDriver {
     async fn dial(&self) -> Option<Result<Lease, PoolError>> {
         let shared = &*self.0;
         let mut addr = {
-            let mut state = shared.state();
+            let mut state = shared.state.lock();
             // There is no link to give up.
             state.reconnect = false;
             state.addr
@@ -132,12 +132,12 @@ impl PeerDriver {
         let mut dial = std::pin::pin!(dial_at(addr));
         loop {
             shared.expire();
-            let expiry = shared.state().queue.next_expiry().map(|at| shared.at(at));
+            let expiry = shared.state.lock().queue.next_expiry().map(|at| shared.at(at));
             tokio::select! {
                 biased;
                 dialled = &mut dial => return Some(dialled),
                 () = shared.wake.notified() => {
-                    let mut state = shared.state();
+                    let mut state = shared.state.lock();
                     if state.lifecycle.state() == PeerState::Closed {
                         return None;
                     }

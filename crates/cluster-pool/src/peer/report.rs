@@ -64,7 +64,7 @@ impl Peer {
         let (shared, metrics, state) = (self.shared(), self.metrics(), self.state());
         let link = self.link_now();
         let (now, life) = (shared.now(), self.life());
-        let inner = shared.state();
+        let inner = shared.state.lock();
         PeerReport {
             node: shared.node.clone(),
             addr: inner.addr,

@@ -223,7 +223,7 @@ impl Peer {
     pub(super) async fn wait_for_link(&self, deadline: Instant, timeout: Duration) -> Result<Lease, PeerError> {
         let shared = self.shared();
         let there = || shared.pool.lease(&shared.node);
-        if shared.state().lifecycle.state() == PeerState::Closed {
+        if shared.state.lock().lifecycle.state() == PeerState::Closed {
             return Err(PeerError::Closed { node: shared.node.clone() });
         }
         if let Some(lease) = there() {
@@ -249,7 +249,7 @@ impl Peer {
             tokio::select! {
                 biased;
                 () = tokio::time::sleep_until(deadline) => {
-                    let state = shared.state();
+                    let state = shared.state.lock();
                     return not_connected(state.lifecycle.last_error().unwrap_or("the first attempt has not ended"));
                 }
                 // The status and the pool live as long as this handle, so a change always wakes it.
@@ -261,7 +261,7 @@ impl Peer {
 
     pub(super) fn breaker_open(&self) -> PeerError {
         let (shared, now) = (self.shared(), self.shared().now());
-        let state = shared.state();
+        let state = shared.state.lock();
         PeerError::BreakerOpen {
             node: shared.node.clone(),
             retry_in: state.lifecycle.retry_at().unwrap_or(now).since(now),
@@ -276,7 +276,7 @@ struct Caller<'a>(&'a Shared);
 
 impl<'a> Caller<'a> {
     fn new(shared: &'a Shared) -> Self {
-        shared.state().callers += 1;
+        shared.state.lock().callers += 1;
         shared.wake.notify_one();
         Self(shared)
     }
@@ -284,6 +284,6 @@ impl<'a> Caller<'a> {
 
 impl Drop for Caller<'_> {
     fn drop(&mut self) {
-        self.0.state().callers -= 1;
+        self.0.state.lock().callers -= 1;
     }
 }

@@ -82,7 +82,7 @@ impl Peer {
         };
         if let (Some(_), Flow::Key(_)) = (bypass, flow) {
             // Nothing may overtake within a key, so those before this caller must stop waiting too.
-            shared.state().flows.set_bypass(flow, Bypass::Everybody);
+            shared.state.lock().flows.set_bypass(flow, Bypass::Everybody);
             position.first().await;
         }
         let (mut message, plain) = self.pack(make.await?);
@@ -108,7 +108,7 @@ impl Peer {
     async fn room_for(&self, message: &Message, in_flow: &Position<Flow>) -> Option<WaitListEntry<'_>> {
         let shared = self.shared();
         let fits_key = || {
-            let state = shared.state();
+            let state = shared.state.lock();
             state.lifecycle.state() == PeerState::Closed || state.flows.full(message).is_none()
         };
         if !fits_key() {
@@ -117,7 +117,7 @@ impl Peer {
         let lane = message.lane();
         let (wakeup, woken) = oneshot::channel();
         let entry = {
-            let mut state = shared.state();
+            let mut state = shared.state.lock();
             if state.lifecycle.state() == PeerState::Closed {
                 return None;
             }
@@ -143,7 +143,7 @@ impl Peer {
         let is_handler_stuck = || shared.router.stalls().iter().any(|stall| stall.kind == StallKind::IncomingMessages);
         loop {
             let (known, moved_at, is_empty) = {
-                let flows = &shared.state().flows;
+                let flows = &shared.state.lock().flows;
                 (flows.bypass(flow), flows.moved_at(flow), !flows.has(flow))
             };
             let still_for = moved_at.map_or(Duration::ZERO, |at| shared.now().since(at));
@@ -183,7 +183,7 @@ impl Peer {
     fn hand_back(&self, mut rejected: Rejected, plain: Bytes) -> Rejected {
         let shared = self.shared();
         if !shared.pool.has(Bug::RejectedUncounted) {
-            shared.state().metrics.rejected += 1;
+            shared.state.lock().metrics.rejected += 1;
         }
         (rejected.message.body, rejected.message.is_packed) = (plain, false);
         rejected
@@ -205,7 +205,7 @@ impl Peer {
             return reject(RejectReason::TooLong { len, max }, message);
         }
         let now = shared.now();
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         let full_key = state.flows.full(&message);
         let room = state.queue.room(message.lane());
         let wait_list = &mut state.wait_lists[message.lane()];
@@ -267,7 +267,7 @@ struct WaitListEntry<'a> {
 
 impl Drop for WaitListEntry<'_> {
     fn drop(&mut self) {
-        self.shared.state().wait_lists[self.lane].leave(self.number);
+        self.shared.state.lock().wait_lists[self.lane].leave(self.number);
         self.shared.offer_room();
     }
 }

@@ -5,11 +5,12 @@
 //! [`Shared::now`] and [`Shared::at`] convert from and to tokio's clock.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cluster_sites::crossing;
+use cluster_types::sync::Mutex;
 use cluster_types::{Instant, NodeId};
 use tokio::sync::{Notify, broadcast};
 
@@ -93,10 +94,6 @@ impl State {
 }
 
 impl Shared {
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn now(&self) -> Instant {
         Instant::after_origin(self.origin.elapsed())
     }
@@ -110,7 +107,7 @@ impl Shared {
     pub(super) fn update_lifecycle<T>(&self, change: impl FnOnce(&mut Lifecycle, Instant) -> T) -> T {
         crossing!();
         let now = self.now();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let result = change(&mut state.lifecycle, now);
         let events = state.lifecycle.take_events();
         events.iter().for_each(|event| state.metrics.note_event(event));
@@ -140,7 +137,7 @@ impl Shared {
                     | Outcome::NotSent(NotSent::Refused(_))
                     | Outcome::MaybeDelivered(Unknown::HandlerFailed)
             );
-            let State { metrics, flows, .. } = &mut *self.state();
+            let State { metrics, flows, .. } = &mut *self.state.lock();
             ended.iter().for_each(|queued| flows.remove(&queued.message, is_answer.then_some(now)));
             let took = |queued: &QueuedMessage| now.since(queued.queued_at);
             ended.iter().for_each(|queued| metrics.note_outcome(queued.known(outcome), took(queued)));
@@ -159,7 +156,7 @@ impl Shared {
     /// Wakes the senders for which there is room now.
     pub(super) fn offer_room(&self) {
         let mut wakeups = Vec::new();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let State { wait_lists, queue, .. } = &mut *state;
         for (lane, wait_list) in wait_lists.iter_mut().enumerate().filter(|(_, wait_list)| !wait_list.is_empty()) {
             let now = self.now();
@@ -175,7 +172,7 @@ impl Shared {
     pub(super) fn expire(&self) {
         crossing!();
         let now = self.now();
-        let expired = self.state().queue.expire(now);
+        let expired = self.state.lock().queue.expire(now);
         self.resolve_all(expired, Outcome::NotSent(NotSent::Expired));
     }
 
@@ -186,18 +183,18 @@ impl Shared {
     /// Closes the peer, and fails its queued messages. With `lingers`, those in flight may still get their outcomes.
     pub(super) fn close_and_linger(&self, lingers: bool) {
         {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.lingers = lingers && (state.lingers || state.lifecycle.state() != PeerState::Closed);
         }
         self.update_lifecycle(|lifecycle, _| lifecycle.handle_close());
         crossing!();
-        let queued = self.state().queue.drain();
+        let queued = self.state.lock().queue.drain();
         self.resolve_all(queued, Outcome::NotSent(NotSent::Closed));
         if self.has_inbox.swap(false, Ordering::AcqRel) {
             self.router.leave_inbox(&self.node, &self.inbox);
         }
         self.wake.notify_one();
         self.flow_order.wake_all();
-        let _wakeups = std::mem::take(&mut self.state().wait_lists);
+        let _wakeups = std::mem::take(&mut self.state.lock().wait_lists);
     }
 }

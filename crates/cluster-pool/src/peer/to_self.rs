@@ -7,11 +7,12 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_transport::transport::{CloseCode, pipe};
+use cluster_types::sync::Mutex;
 use cluster_types::{Life, NodeId};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -326,7 +327,7 @@ impl Own {
     /// Takes room for an item, in its key and in its lane. Returns `None` if there is none, and waiting could deadlock.
     async fn permits(&self, (lane, key): Flow, len: usize) -> Option<Vec<Permit>> {
         let weight = len + ITEM_OVERHEAD;
-        let of_key = key.map(|key| self.keys.lock().unwrap_or_else(PoisonError::into_inner).of(key));
+        let of_key = key.map(|key| self.keys.lock().of(key));
         let limiters = of_key.iter().chain([&self.lane_limits[lane]]);
         if Context::current().is_some_and(|context| context.is_self_queued()) {
             // The queue waits for this handler.

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_transport::transport::{ConnectError, Connection, LinkClass, Transport};
 use cluster_types::NodeId;
+use cluster_types::sync::RwLock;
 use futures_util::future::{Either, select};
 
 use super::ConnectionPool;
@@ -33,7 +34,7 @@ impl SecondAddresses {
         if self.of(node) == also_at {
             return;
         }
-        let mut known = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.write();
         match also_at {
             Some(second) => known.insert(node.clone(), second),
             None => known.remove(node),
@@ -41,7 +42,7 @@ impl SecondAddresses {
     }
 
     fn of(&self, node: &NodeId) -> Option<SocketAddr> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(node).copied()
+        self.0.read().get(node).copied()
     }
 
     pub(super) fn of_target(&self, target: &DialTarget) -> Option<SocketAddr> {

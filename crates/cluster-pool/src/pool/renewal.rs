@@ -4,11 +4,12 @@
 //! It passes them to a [`CredentialsUser`], such as the pool. If the source is damaged, the previous ones stay in use.
 //! Links whose certificates are no longer valid are replaced by `tasks/certificates.rs`.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_identity::{Credentials, CredentialsSource, PkiError, ReloadError, Revocations, Validity, date, in_words};
 use cluster_transport::spawn::Spawner;
+use cluster_types::sync::Mutex;
 use cluster_types::{Blame, Blamed};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -85,10 +86,6 @@ impl Drop for Renewal {
     }
 }
 
-fn lock(status: &Mutex<RenewalStatus>) -> MutexGuard<'_, RenewalStatus> {
-    status.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Renewal {
     /// Starts with the credentials and revocations that are already in use. `unix_s` returns the current time, in
     /// seconds since 1970.
@@ -114,7 +111,7 @@ impl Renewal {
     /// The state of renewal.
     #[must_use]
     pub fn status(&self) -> RenewalStatus {
-        lock(&self.status).clone()
+        self.status.lock().clone()
     }
 
     /// Checks the source now instead of at the next interval. Returns whether there was something new, which is then in
@@ -180,7 +177,7 @@ impl Watch {
             match checked {
                 Ok(_) => {
                     failures = 0;
-                    lock(&self.status).last_error = None;
+                    self.status.lock().last_error = None;
                 }
                 Err(reason) => {
                     failures = (failures + 1).min(FAILURES_TO_REPORT);
@@ -239,14 +236,14 @@ impl Watch {
         }
         self.user.reload(&read).map_err(|e| e.to_string())?;
         tracing::info!(target: "cluster_pool::identity::source::renewal", until = %date(read.validity().until_unix_s), "a new certificate is in use");
-        lock(&self.status).renewed += 1;
+        self.status.lock().renewed += 1;
         self.credentials = read;
         Ok(true)
     }
 
     /// Counts a failure, and logs it if its reason is new.
     fn note_failure(&self, reason: String) {
-        let mut status = lock(&self.status);
+        let mut status = self.status.lock();
         status.failures += 1;
         if status.last_error.as_ref() != Some(&reason) {
             tracing::error!(target: "cluster_pool::identity::source::renewal", %reason, "the credentials cannot be renewed: the previous ones stay in use");

@@ -1,13 +1,14 @@
 //! The state that the handles of a pool and its tasks share, and what spans several of its tables: eviction, the pool's
 //! hello, and spawning.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use cluster_identity::Revocations;
 use cluster_sites::{reachable, sometimes};
 use cluster_transport::spawn::Spawner;
 use cluster_transport::transport::{CloseCode, LinkClass, Transport};
+use cluster_types::sync::RwLock;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio_util::task::TaskTracker;
 
@@ -87,7 +88,7 @@ impl Shared {
 
     /// This side's hello, with the fields that the pool sets itself.
     pub(super) fn hello(&self) -> Hello {
-        let hello = self.hello.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let hello = self.hello.read().clone();
         Hello { draining: self.shutdown.is_draining(), unpacks: compression::BUILT_IN | wire::COUNTS_BYTES, ..hello }
     }
 
@@ -168,7 +169,7 @@ impl Shared {
 
     /// What the pool passes to a new link.
     pub(super) fn link_options(&self, outbound: bool) -> LinkOptions {
-        let is_client = self.hello.read().unwrap_or_else(PoisonError::into_inner).client;
+        let is_client = self.hello.read().client;
         let credit = Credit::new(self.config.open_streams_max, is_client);
         LinkOptions {
             winding_down: self.shutdown.token_for_link(outbound),

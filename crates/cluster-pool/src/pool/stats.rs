@@ -4,10 +4,10 @@
 //! when the statistics are asked for, so sending takes no lock here.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cluster_types::NodeId;
+use cluster_types::sync::Mutex;
 
 use super::limit_counters::LimitsReached;
 use crate::link::Link;
@@ -83,13 +83,8 @@ pub(super) enum PeerCounter {
 pub(super) struct Counters(Mutex<PoolStats>);
 
 impl Counters {
-    /// Locked for additions, never across an await.
-    fn lock(&self) -> MutexGuard<'_, PoolStats> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn note(&self, peer: &NodeId, happened: PeerCounter) {
-        let mut stats = self.lock();
+        let mut stats = self.0.lock();
         let count = |stats: &mut PeerStats| match happened {
             PeerCounter::Dialled => stats.dials += 1,
             PeerCounter::Failed => stats.failures += 1,
@@ -104,19 +99,19 @@ impl Counters {
     }
 
     pub(super) fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool) {
-        self.lock().peers.retain(|peer, _| !is_reaped(peer));
+        self.0.lock().peers.retain(|peer, _| !is_reaped(peer));
     }
 
     /// Counts a failed dial by address, when it is not known which node the address belongs to.
     pub(super) fn note_failed_addr(&self) {
-        let mut stats = self.lock();
+        let mut stats = self.0.lock();
         stats.total.dials += 1;
         stats.total.failures += 1;
     }
 
     /// Adds the counts of a connection that ends.
     pub(super) fn note_end(&self, link: &Link) {
-        let mut stats = self.lock();
+        let mut stats = self.0.lock();
         // Taken under the lock: a reader in between would miss them.
         let reuses = link.take_reuses();
         stats.total.reuses += reuses;
@@ -127,7 +122,7 @@ impl Counters {
 
     /// The counters, with the current values of these connections added.
     pub(super) fn with(&self, links: &[Link]) -> PoolStats {
-        let held = self.lock();
+        let held = self.0.lock();
         let mut stats = held.clone();
         for link in links {
             let ((sent, received), path) = (link.bytes(), link.path().unwrap_or_default());

@@ -47,7 +47,6 @@ pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, 
     let deliveries = Arc::clone(&guard.deliveries);
     let reporter = Reporter::begin(&deliveries);
     let receiver = Receiver { router, link, deliveries: &deliveries, reporter: &reporter };
-    /// The items that are being handled, or wait for their key.
     let mut lane = Lane { receiver, reader, number: 0, running: FuturesUnordered::new() };
     match lane.run(&mut stream).await {
         Ok(()) => stream.send.finish(),
@@ -68,6 +67,7 @@ struct Lane<'a> {
     reader: FrameBuffer,
     /// The number of the last item.
     number: u64,
+    /// The items that are being handled, or wait for their key.
     running: FuturesUnordered<BoxFuture<'a, ()>>,
 }
 

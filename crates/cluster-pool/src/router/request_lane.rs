@@ -50,7 +50,6 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         due: None,
         ended: false,
         in_flight: FuturesUnordered::new(),
-        /// Cancels the requests in `in_flight`.
         by_number: BTreeMap::new(),
         out: BytesMut::new(),
         writing: Bytes::new(),
@@ -103,6 +102,7 @@ struct Lane<'a> {
     ended: bool,
     /// Requests that were not answered at once.
     in_flight: FuturesUnordered<Abortable<InFlightRequest<'a>>>,
+    /// Cancels the requests in `in_flight`.
     by_number: BTreeMap<u64, AbortHandle>,
     /// Answers that are encoded, and go into `writing` when that is empty.
     out: BytesMut,

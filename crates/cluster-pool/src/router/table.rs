@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use cluster_types::sync::RwLock;
 
 use crate::message::{Channel, Headers};
 
@@ -38,7 +40,7 @@ impl<H: ?Sized> Default for Handlers<H> {
 impl<H: ?Sized> Handlers<H> {
     pub(super) fn get(&self, channel: Channel, headers: &Headers) -> Option<Arc<H>> {
         let handlers = if headers.get(ADMIN_HEADER).is_some() { &self.admin } else { &self.application };
-        handlers.read().unwrap_or_else(PoisonError::into_inner).get(&channel).cloned()
+        handlers.read().get(&channel).cloned()
     }
 
     /// Whether a message is handled or refused here, instead of going to an inbox.
@@ -47,24 +49,24 @@ impl<H: ?Sized> Handlers<H> {
     }
 
     pub(super) fn has_admin(&self) -> bool {
-        !self.admin.read().unwrap_or_else(PoisonError::into_inner).is_empty()
+        !self.admin.read().is_empty()
     }
 
     pub(super) fn set_admin(&self, other: &Self) {
-        let handlers = other.application.read().unwrap_or_else(PoisonError::into_inner).clone();
-        *self.admin.write().unwrap_or_else(PoisonError::into_inner) = handlers;
+        let handlers = other.application.read().clone();
+        *self.admin.write() = handlers;
     }
 
     pub(super) fn has(&self, channel: Channel) -> bool {
-        self.application.read().unwrap_or_else(PoisonError::into_inner).contains_key(&channel)
+        self.application.read().contains_key(&channel)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.application.read().unwrap_or_else(PoisonError::into_inner).is_empty()
+        self.application.read().is_empty()
     }
 
     pub(super) fn add(&self, channel: Channel, handler: Arc<H>) -> Result<(), ChannelTaken> {
-        match self.application.write().unwrap_or_else(PoisonError::into_inner).entry(channel) {
+        match self.application.write().entry(channel) {
             Entry::Vacant(vacant) => {
                 vacant.insert(handler);
                 Ok(())
@@ -75,6 +77,6 @@ impl<H: ?Sized> Handlers<H> {
 
     /// Work in progress is finished.
     pub(super) fn remove(&self, channel: Channel) -> bool {
-        self.application.write().unwrap_or_else(PoisonError::into_inner).remove(&channel).is_some()
+        self.application.write().remove(&channel).is_some()
     }
 }

@@ -3,8 +3,9 @@
 //! Like tokio's `watch`, except that waiters are woken in the order in which they came. `watch` wakes them in a random
 //! order from randomness that no caller can seed, so a simulated run with two waiters would not be reproducible.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use cluster_types::sync::Mutex;
 use tokio::sync::Notify;
 
 #[derive(Debug)]
@@ -21,12 +22,6 @@ struct Inner<T> {
     /// Locked to read or replace the value, never across an await.
     state: Mutex<State<T>>,
     changed: Notify,
-}
-
-impl<T> Inner<T> {
-    fn lock(&self) -> MutexGuard<'_, State<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// A value that changes. Dropping it ends every wait.
@@ -49,7 +44,7 @@ impl<T> Latest<T> {
 
     /// Changes the value. Wakes the waiters if `change` returns true.
     pub(crate) fn change(&self, change: impl FnOnce(&mut T) -> bool) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if change(&mut state.value) {
             state.version += 1;
             drop(state);
@@ -59,13 +54,13 @@ impl<T> Latest<T> {
 
     /// A reader that has seen the current value.
     pub(crate) fn reader(&self) -> Reader<T> {
-        Reader { seen: self.0.lock().version, inner: Arc::clone(&self.0) }
+        Reader { seen: self.0.state.lock().version, inner: Arc::clone(&self.0) }
     }
 }
 
 impl<T> Drop for Latest<T> {
     fn drop(&mut self) {
-        self.0.lock().ended = true;
+        self.0.state.lock().ended = true;
         self.0.changed.notify_waiters();
     }
 }
@@ -80,7 +75,7 @@ pub(crate) struct Reader<T> {
 impl<T: Clone> Reader<T> {
     /// The current value, which counts as seen from now on.
     pub(crate) fn latest(&mut self) -> T {
-        let state = self.inner.lock();
+        let state = self.inner.state.lock();
         self.seen = state.version;
         state.value.clone()
     }
@@ -95,7 +90,7 @@ impl<T: Clone> Reader<T> {
             // Registered before the check, so that a change in between is not missed.
             changed.as_mut().enable();
             {
-                let state = self.inner.lock();
+                let state = self.inner.state.lock();
                 if state.version != self.seen {
                     return true;
                 }
@@ -122,14 +117,14 @@ mod tests {
             waiting.spawn(async move {
                 assert!(reader.changed().await);
                 assert_eq!(reader.latest(), 7);
-                order.lock().unwrap().push(n);
+                order.lock().push(n);
             });
         }
         // One pass of the runtime, in which each task begins to wait.
         tokio::task::yield_now().await;
         latest.replace(7);
         while waiting.join_next().await.is_some() {}
-        assert_eq!(*order.lock().unwrap(), (0..20).collect::<Vec<_>>());
+        assert_eq!(*order.lock(), (0..20).collect::<Vec<_>>());
     }
 
     #[tokio::test]

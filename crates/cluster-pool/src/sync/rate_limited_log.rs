@@ -1,9 +1,9 @@
 //! Warnings that remote senders can cause, limited to one a second, so that a sender cannot fill this node's disk with
 //! log lines.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use cluster_types::sync::Mutex;
 use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -19,7 +19,7 @@ impl RateLimitedLog {
     /// Calls `emit` unless a warning was logged less than a second ago. It receives the number suppressed before
     /// it, if any.
     pub(crate) fn log(&self, emit: impl FnOnce(Option<u64>)) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let (at, held_back) = &mut *last;
         if at.is_some_and(|at| at.elapsed() < INTERVAL) {
             *held_back += 1;

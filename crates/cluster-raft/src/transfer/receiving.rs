@@ -1,18 +1,17 @@
 //! The receiving side of a snapshot.
 
 use std::io::SeekFrom;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cluster_manager::pool::link::LinkStream;
+use cluster_manager::types::sync::Mutex;
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
 use super::{Begin, End, FRAME_MAX, Offer, PIECE, read_frame, write_frame};
-use crate::RaftId;
 use crate::consensus::{Consensus, Unstored, unstored};
 use crate::encoding::Format;
 use crate::failed::Failed;
 use crate::traffic::Traffic;
-use crate::wire;
+use crate::{RaftId, wire};
 
 /// Receives the snapshots that other members send to this node.
 pub(crate) struct Receiver<R: Consensus> {
@@ -45,7 +44,7 @@ struct Kept<'a, R: Consensus> {
 impl<R: Consensus> Drop for Kept<'_, R> {
     fn drop(&mut self) {
         if let Some(part) = self.part.take() {
-            *self.receiver.part() = Some(part);
+            *self.receiver.part.lock() = Some(part);
         }
     }
 }
@@ -96,7 +95,7 @@ impl<R: Consensus> Receiver<R> {
         offer: &Offer<R::Vote, R::Meta>,
     ) -> Result<Option<R::Data>, Stopped> {
         let (id, writing) = (R::name(&offer.meta), |error| Stopped::Failed(unstored(error)));
-        let former = self.part().take();
+        let former = self.part.lock().take();
         let former = former.filter(|part| (&part.id, part.len) == (&id, offer.len));
         let part = match former {
             Some(mut part) => {
@@ -139,10 +138,6 @@ impl<R: Consensus> Receiver<R> {
         part.data.shutdown().await.map_err(writing)?;
         part.data.rewind().await.map_err(writing)?;
         Ok((part.hash.finalize() == hash).then_some(part.data))
-    }
-
-    fn part(&self) -> MutexGuard<'_, Option<Part<R>>> {
-        self.part.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Which leader has asked a candidate to stand. Only that leader's lease may be overridden, and a candidate on the alpha
 //! of openraft does not name it.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use openraft_0_10::RaftTypeConfig;
 use openraft_0_10::alias::VoteOf;
 use openraft_0_10::raft::TransferLeaderRequest;
@@ -31,7 +31,7 @@ impl<C: RaftTypeConfig> Handovers<C> {
     }
 
     pub(super) fn note(&self, request: &TransferLeaderRequest<C>) {
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(request.clone());
+        *self.last.lock() = Some(request.clone());
         self.announced.notify_waiters();
     }
 
@@ -53,7 +53,7 @@ impl<C: RaftTypeConfig> Handovers<C> {
     }
 
     fn predecessor(&self, vote: &VoteOf<C>) -> Option<VoteOf<C>> {
-        let handover = self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let handover = self.last.lock().clone()?;
         let leader = handover.from_leader();
         let successor = C::LeaderId::new(leader.leader_id().term().next(), handover.to_node_id().clone());
         (successor == *vote.leader_id()).then(|| leader.clone())

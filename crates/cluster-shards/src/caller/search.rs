@@ -1,18 +1,19 @@
 //! Looks for the owner of a shard that is not served. One small probe stands for all requests that wait on this node, so
 //! an outage does not multiply the load.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::pool::CloseCode;
+use cluster_manager::types::sync::Mutex;
 use cluster_manager::{MessageError, NodeId, PeerError};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::group::{Group, lock};
+use crate::group::Group;
 use crate::wire::{self, Answer, ProbeError, Purpose, Routed};
 
 /// The pause between two attempts doubles up to this.
@@ -43,7 +44,7 @@ impl Outage {
     }
 
     pub(super) fn reason(&self) -> String {
-        lock(&self.reason).clone()
+        self.reason.lock().clone()
     }
 }
 
@@ -82,7 +83,7 @@ impl Search {
                 () = self.rerouted(group) => continue,
             };
             let Some(missed) = missed else { return };
-            *lock(&self.reason) = missed;
+            *self.reason.lock() = missed;
             pause = next_pause(pause);
             sleep(pause).await;
             if !self.has_waiting_requests() {
@@ -97,7 +98,7 @@ impl Search {
     }
 
     async fn rerouted(&self, group: &Group) {
-        let expected = || group.table().expected(self.shard).cloned();
+        let expected = || group.table.lock().expected(self.shard).cloned();
         let before = expected();
         while expected() == before {
             sleep(PAUSE_MAX).await;
@@ -108,21 +109,21 @@ impl Search {
     async fn probe(&self, group: &Group) -> Option<String> {
         let shard = self.shard;
         let cluster = group.cluster.upgrade()?;
-        let Some(route) = group.table().route(shard) else { return Some("no owner is known".into()) };
+        let Some(route) = group.table.lock().route(shard) else { return Some("no owner is known".into()) };
         let routed = Routed { fingerprint: group.fingerprint, shard, is_rescue: route.is_rescue, request: () };
         match wire::probe(&cluster, &route.to, group.channel, &Purpose::Locate(routed), PROBE_TIMEOUT).await {
             Ok(Answer::Done(())) => {
-                group.table().handle_owner(shard, &route.to);
+                group.table.lock().handle_owner(shard, &route.to);
                 None
             }
             Ok(Answer::Elsewhere(owner)) => Some(redirect(group, shard, &route.to, owner)),
             Err(ProbeError::NotOpened(error)) => note_error(group, shard, &route.to, &error).then(|| error.to_string()),
             Err(ProbeError::Timeout) => {
-                group.table().handle_silence(shard, &route.to);
+                group.table.lock().handle_silence(shard, &route.to);
                 Some(format!("{} does not answer", route.to))
             }
             Err(ProbeError::Unanswered) => {
-                let mut table = group.table();
+                let mut table = group.table.lock();
                 // The next request has to ask for the rescue instead.
                 if route.is_rescue
                     && let Some(owner) = table.expected(shard).cloned()
@@ -138,7 +139,7 @@ impl Search {
 /// Tells the table that a member does not serve a shard, and returns that in words.
 pub(super) fn redirect(group: &Group, shard: u32, from: &NodeId, owner: Option<String>) -> String {
     let owner = owner.and_then(|owner| owner.parse().ok());
-    group.table().handle_redirect(shard, from, owner.as_ref());
+    group.table.lock().handle_redirect(shard, from, owner.as_ref());
     format!("{from} has not got its lease, or has not loaded it; see its health")
 }
 
@@ -154,7 +155,7 @@ pub(super) fn note_error(group: &Group, shard: u32, from: &NodeId, error: &Messa
         )
     );
     if is_silent {
-        group.table().handle_silence(shard, from);
+        group.table.lock().handle_silence(shard, from);
     }
     let is_absent = error.is_unreachable()
         || matches!(
@@ -162,7 +163,7 @@ pub(super) fn note_error(group: &Group, shard: u32, from: &NodeId, error: &Messa
             MessageError::Peer(PeerError::Refused { code: CloseCode::UNSUPPORTED | CloseCode::DRAINING, .. })
         );
     if is_absent {
-        group.table().handle_redirect(shard, from, None);
+        group.table.lock().handle_redirect(shard, from, None);
     }
     is_absent
 }

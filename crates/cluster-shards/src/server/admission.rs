@@ -4,15 +4,16 @@
 //! shards, which would otherwise queue in their store, where nothing can refuse them. That limit is off until handlers miss
 //! their deadlines. It then falls with each miss, and rises with each timely answer.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_manager::HandlerError;
 use cluster_manager::pool::limiter::{Limiter, Permit};
+use cluster_manager::types::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::group::{Group, lock};
+use crate::group::Group;
 use crate::planted::Bug;
 
 /// The limiter's capacity is fixed, so each handler takes this divided by the limit.
@@ -120,7 +121,7 @@ impl Admission {
 
     fn refuse(&self, shard: u32) -> HandlerError {
         self.group.host.update_stats(|stats| stats.requests_refused += 1);
-        let mut overload = lock(&self.overload);
+        let mut overload = self.overload.lock();
         if overload.is_none() {
             self.group.changed.notify_one();
         }
@@ -129,7 +130,7 @@ impl Admission {
     }
 
     pub(super) fn problem(&self) -> Option<String> {
-        let mut overload = lock(&self.overload);
+        let mut overload = self.overload.lock();
         overload.take_if(|(_, last)| last.elapsed() >= self.group.pause_budget / 2);
         let (shard, _) = (*overload)?;
         Some(format!(
@@ -139,7 +140,7 @@ impl Admission {
 
     /// Lets a handler begin if there is no limit.
     pub(super) fn try_begin<'a>(&'a self, turn: &'a Queue, budget: Budget, now: Instant) -> Option<Admitted<'a>> {
-        let mut concurrency = lock(&self.concurrency);
+        let mut concurrency = self.concurrency.lock();
         if concurrency.limit < UNLIMITED {
             return None;
         }
@@ -155,13 +156,13 @@ impl Admission {
         budget: Budget,
         awaited: impl Future<Output = ()>,
     ) -> Result<Admitted<'a>, HandlerError> {
-        let weigh = || CAPACITY / lock(&self.concurrency).limit as usize;
+        let weigh = || CAPACITY / self.concurrency.lock().limit as usize;
         let permit = tokio::select! {
             biased;
             permit = self.wait(&self.handlers, shard, budget, weigh) => Some(permit?),
             () = awaited => None,
         };
-        lock(&self.concurrency).running += 1;
+        self.concurrency.lock().running += 1;
         Ok(Admitted { admission: self, turn, budget, began: Instant::now(), is_answered: false, _permit: permit })
     }
 }
@@ -188,7 +189,7 @@ impl Drop for Admitted<'_> {
         let took = now - self.began;
         let total = self.budget.total();
         let handlers = &self.admission.handlers;
-        let Concurrency { running, limit, missed_at } = &mut *lock(&self.admission.concurrency);
+        let Concurrency { running, limit, missed_at } = &mut *self.admission.concurrency.lock();
         // A caller's cancellation may come a little before the deadline here. One that gives less than the usual time
         // says nothing about the store.
         let has_missed = || self.budget.deadline - now <= total / 16 && took >= handlers.usual();

@@ -76,22 +76,22 @@ impl<'a, S: Service> Handover<'a, S> {
         let group = &self.slots.group;
         let mut pause = PAUSE_MIN;
         loop {
-            if !group.table().is_crashing(member) {
+            if !group.table.lock().is_crashing(member) {
                 let permit = self.slots.departures.acquire().await.ok();
                 match self.offer(member, Purpose::Offer { is_urgent: false, failures: 0 }).await {
                     Ok(successor) => {
                         // From here on it is the owner that takes its time.
-                        self.slot.state().refused_since = None;
+                        self.slot.state.lock().refused_since = None;
                         return Successor { permit, ..successor };
                     }
                     Err(Refusal::Busy) => {
-                        self.slot.state().refused_since = None;
+                        self.slot.state.lock().refused_since = None;
                         continue;
                     }
                     Err(Refusal::Other) => {}
                 }
             }
-            self.slot.state().refused_since.get_or_insert_with(Instant::now);
+            self.slot.state.lock().refused_since.get_or_insert_with(Instant::now);
             sleep(pause).await;
             pause = Doubling::new(PAUSE_MIN, group.pause_budget).after(pause);
         }
@@ -134,9 +134,9 @@ impl<'a, S: Service> Handover<'a, S> {
         let last_round = Instant::now() + group.pause_budget / 8;
         let mut pause = PAUSE_MIN;
         loop {
-            let mut members = group.table().successors(self.slot.shard, preferred);
+            let mut members = group.table.lock().successors(self.slot.shard, preferred);
             members.retain(|member| Some(member) != excluded);
-            let refusing = self.slot.state().refusing().cloned();
+            let refusing = self.slot.state.lock().refusing().cloned();
             members.sort_by_key(|member| Some(member) == refusing.as_ref());
             for member in members.iter().take(SUCCESSORS_MAX) {
                 if let Ok(mut successor) =
@@ -166,8 +166,8 @@ impl<'a, S: Service> Handover<'a, S> {
         }
         self.slots.moves.fetch_add(1, Ordering::Relaxed);
         tracing::debug!(group = group.name, shard, to = %successor.member, "a shard moves");
-        group.table().handle_owner(shard, &successor.member);
-        self.slot.state().has_successor = true;
+        group.table.lock().handle_owner(shard, &successor.member);
+        self.slot.state.lock().has_successor = true;
         if let Some(saved) = saved.take() {
             saved.release();
         }
@@ -231,7 +231,7 @@ async fn accept<S: Service>(
     let group = &slots.group;
     let mut reservation = None;
     let slot = if is_urgent {
-        if !group.table().takes_shards(&group.own) || slots.probation().problem().is_some() {
+        if !group.table.lock().takes_shards(&group.own) || slots.probation.lock().problem().is_some() {
             return Err("this node takes no shards");
         }
         slots.stand_in(offer.shard).await
@@ -243,7 +243,7 @@ async fn accept<S: Service>(
     }
     if !is_urgent {
         reservation = Some(reserve(slots, from).await?);
-    } else if slot.state().load_failed_at.is_some_and(|at| at.elapsed() < group.pause_budget) {
+    } else if slot.state.lock().load_failed_at.is_some_and(|at| at.elapsed() < group.pause_budget) {
         return Err("this node has just failed to load it");
     }
     slot.update(|state| {
@@ -264,8 +264,8 @@ async fn accept<S: Service>(
 async fn reserve<S: Service>(slots: &Slots<S>, from: &NodeId) -> Result<Reservation, &'static str> {
     loop {
         let loaded = slots.loaded.notified();
-        let is_owner_leaving = !slots.group.table().takes_shards(from);
-        let verdict = slots.probation().handle_offer(Instant::now(), is_owner_leaving);
+        let is_owner_leaving = !slots.group.table.lock().takes_shards(from);
+        let verdict = slots.probation.lock().handle_offer(Instant::now(), is_owner_leaving);
         match verdict {
             Verdict::Accept(trial) => {
                 return Ok(Reservation { trial, permit: slots.loads.acquire(Need::Offered, false).await });

@@ -3,11 +3,12 @@
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_manager::pool::limiter::Permit;
+use cluster_manager::types::sync::Mutex;
 use cluster_manager::{Context, HandlerError, TypedRequest};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -18,7 +19,6 @@ use tokio_util::task::task_tracker::{TaskTracker, TaskTrackerToken};
 
 use super::admission::{Admission, Admitted, Budget, Queue};
 use crate::cycles::{HANDLER, Handler, Waits};
-use crate::group::lock;
 use crate::planted::Bug;
 use crate::service::{Service, Shard};
 use crate::wire::{RequestId, Suspect};
@@ -82,7 +82,7 @@ impl<S: Service> Drop for Running<'_, S> {
     fn drop(&mut self) {
         if let Some((handling, turn)) = self.work.take() {
             let abandoned = Abandoned { from: self.from.clone(), began: self.began, handling, turn };
-            *lock(&self.instance.abandoned) = Some(abandoned);
+            *self.instance.abandoned.lock() = Some(abandoned);
             self.instance.trouble.notify_one();
         }
     }
@@ -119,12 +119,12 @@ impl<S: Service> Instance<S> {
     }
 
     pub(super) fn culprit(&self) -> Option<Culprit> {
-        *lock(&self.culprit)
+        *self.culprit.lock()
     }
 
     fn blame(&self, from: &Context, held_since: Option<Instant>) {
         let held_for = held_since.map_or(Duration::ZERO, |since| since.elapsed());
-        *lock(&self.culprit) = Suspect::of(from.headers()).map(|suspect| Culprit { suspect, held_for });
+        *self.culprit.lock() = Suspect::of(from.headers()).map(|suspect| Culprit { suspect, held_for });
     }
 
     /// Takes the state for good. It waits for the running requests and the first in the queue.
@@ -133,11 +133,11 @@ impl<S: Service> Instance<S> {
         let state = self.take().ok_or("the state is gone")?;
         self.concurrent.close();
         self.concurrent.wait().await;
-        lock(&self.failure).take().map_or(Ok(state), Err)
+        self.failure.lock().take().map_or(Ok(state), Err)
     }
 
     fn take(&self) -> Option<S::State> {
-        match std::mem::replace(&mut *lock(&self.state), Location::Taken(None)) {
+        match std::mem::replace(&mut *self.state.lock(), Location::Taken(None)) {
             Location::Here(state) => Some(state),
             Location::Taken(_) => None,
         }
@@ -145,7 +145,7 @@ impl<S: Service> Instance<S> {
 
     /// For how long calls of this have found the same request running.
     pub(super) fn busy_for(&self) -> Duration {
-        match &mut *lock(&self.state) {
+        match &mut *self.state.lock() {
             Location::Here(_) => Duration::ZERO,
             Location::Taken(noticed) => noticed.get_or_insert_with(Instant::now).elapsed(),
         }
@@ -210,7 +210,7 @@ impl<S: Service> Instance<S> {
     }
 
     fn share(&self, request: &S::Request) -> Option<(S::State, TaskTrackerToken)> {
-        let Location::Here(state) = &*lock(&self.state) else { return None };
+        let Location::Here(state) = &*self.state.lock() else { return None };
         Some((self.context.0.share(state, request)?, self.concurrent.token()))
     }
 
@@ -278,7 +278,7 @@ impl<S: Service> Instance<S> {
 
     fn finish(&self, from: &Context, began: Instant, state: S::State, outcome: &Result<Reply<S>, HandlerError>) {
         if self.note(from, Some(began), outcome) {
-            *lock(&self.state) = Location::Here(state);
+            *self.state.lock() = Location::Here(state);
         }
     }
 
@@ -286,7 +286,7 @@ impl<S: Service> Instance<S> {
     fn note(&self, from: &Context, held_since: Option<Instant>, outcome: &Result<Reply<S>, HandlerError>) -> bool {
         if let Err(HandlerError::Failed(words)) = outcome {
             self.blame(from, held_since);
-            *lock(&self.failure) = Some(format!("a request failed: {words}"));
+            *self.failure.lock() = Some(format!("a request failed: {words}"));
             self.trouble.notify_one();
             return false;
         }
@@ -306,10 +306,10 @@ impl<S: Service> Instance<S> {
     async fn failed(&self) -> String {
         loop {
             self.trouble.notified().await;
-            if let Some(failure) = lock(&self.failure).take() {
+            if let Some(failure) = self.failure.lock().take() {
                 return failure;
             }
-            let Some(Abandoned { from, began, handling, turn: _turn }) = lock(&self.abandoned).take() else { continue };
+            let Some(Abandoned { from, began, handling, turn: _turn }) = self.abandoned.lock().take() else { continue };
             match tokio::time::timeout(S::TIMEOUT, from.clone().run(handling)).await {
                 Ok((state, outcome)) => self.finish(&from, began, state, &outcome),
                 Err(_elapsed) => {

@@ -89,8 +89,8 @@ impl<S: Service> Keeper<'_, S> {
     async fn hold_again_and_again(&self) {
         let group = &self.slots.group;
         let shard = self.slot.shard;
-        while self.is_needed(&self.slot.state()) {
-            if std::mem::take(&mut self.slot.state().has_successor) && !self.slots.terms.has_queue() {
+        while self.is_needed(&self.slot.state.lock()) {
+            if std::mem::take(&mut self.slot.state.lock().has_successor) && !self.slots.terms.has_queue() {
                 self.let_successor_claim().await;
             }
             let problem = match self.slots.terms.hold(shard, |term| Box::pin(self.own(term))).await {
@@ -101,12 +101,12 @@ impl<S: Service> Keeper<'_, S> {
                 Err(error) => error.to_string(),
             };
             let brief = self.in_brief(&problem);
-            let is_news = self.slot.state().problem.replace(brief.clone()) != Some(brief);
+            let is_news = self.slot.state.lock().problem.replace(brief.clone()) != Some(brief);
             if is_news && !self.slots.terms.is_outage_logged() {
                 tracing::warn!(node = %group.own, group = group.name, shard, problem, "a shard is not served");
             }
             group.changed.notify_one();
-            if self.slot.state().passed.is_none() {
+            if self.slot.state.lock().passed.is_none() {
                 self.back_off().await;
             }
         }
@@ -115,7 +115,7 @@ impl<S: Service> Keeper<'_, S> {
     /// A stand-in still wants a shard that it has handed over. If it is nearer to the arbiter than its successor, it would
     /// get the shard back at once, and hand it over again and again.
     async fn let_successor_claim(&self) {
-        let assigned = self.slot.state().assigned.clone();
+        let assigned = self.slot.state.lock().assigned.clone();
         let is_over = |state: &SlotState<S>| state.assigned != assigned || state.is_receiving || state.passed.is_some();
         let _ = timeout(self.slots.group.pause_budget / 8, self.slot.until(|state| is_over(state).then_some(()))).await;
     }
@@ -145,7 +145,7 @@ impl<S: Service> Keeper<'_, S> {
     async fn own(&self, term: Term) -> Result<(), String> {
         let group = &self.slots.group;
         let stopping = term.stopping();
-        let handed_over_by = self.slot.state().passed.as_ref().map(|passed| passed.token);
+        let handed_over_by = self.slot.state.lock().passed.as_ref().map(|passed| passed.token);
         let shard = Shard { index: self.slot.shard, count: group.count, term, tasks: Arc::default(), handed_over_by };
         let handover = Handover { slots: self.slots, slot: &self.slot, token: shard.token() };
         let _holding = Holding(self);
@@ -190,10 +190,10 @@ impl<S: Service> Keeper<'_, S> {
         let Parting { mut saved, from, mut successor } = parting;
         let group = &self.slots.group;
         let facts = |saved: &Option<Saved>| {
-            let takes_shards = group.table().takes_shards(&group.own);
+            let takes_shards = group.table.lock().takes_shards(&group.own);
             Facts {
                 failures: saved.as_ref().map(|saved| saved.failures),
-                is_wanted: self.slot.state().is_wanted,
+                is_wanted: self.slot.state.lock().is_wanted,
                 is_shutting_down: term.stop_reason() == Some(StopReason::Shutdown),
                 takes_shards,
             }
@@ -224,12 +224,12 @@ impl<S: Service> Keeper<'_, S> {
     /// Lets the request that has broken the shard back off, if it has done so before.
     fn blame(&self, instance: &Instance<S>) {
         let Some(Culprit { suspect, held_for }) = instance.culprit() else { return };
-        let outage = held_for + self.slot.state().load_time + PAUSE_MIN;
-        self.slots.quarantine().handle_failure(Instant::now(), (self.slot.shard, suspect), outage);
+        let outage = held_for + self.slot.state.lock().load_time + PAUSE_MIN;
+        self.slots.quarantine.lock().handle_failure(Instant::now(), (self.slot.shard, suspect), outage);
     }
 
     fn begin_term(&self, term: &Term) -> (Option<Saved>, Option<NodeId>, Option<Reservation>) {
-        let mut state = self.slot.state();
+        let mut state = self.slot.state.lock();
         state.phase = Phase::Loading;
         state.refused_since = None;
         let Some(passed) = state.passed.take() else { return (None, None, None) };
@@ -240,10 +240,10 @@ impl<S: Service> Keeper<'_, S> {
     /// Makes this node its own successor, if it takes shards at all.
     fn keep(&self, saved: Option<Saved>, token: u64) {
         let group = &self.slots.group;
-        if group.table().takes_shards(&group.own) {
+        if group.table.lock().takes_shards(&group.own) {
             let until = Instant::now() + 2 * group.pause_budget;
             // A shard has one precedence at a time.
-            self.slot.state().passed = None;
+            self.slot.state.lock().passed = None;
             let _precedence = self.slots.terms.precedence(self.slot.shard, token);
             let passed = Passed { token, saved, until, from: None, reservation: None, _precedence };
             self.slot.update(|state| state.passed = Some(passed));
@@ -259,7 +259,7 @@ impl<S: Service> Keeper<'_, S> {
         reservation: Option<Reservation>,
     ) -> Result<Option<S::State>, String> {
         let group = &self.slots.group;
-        let is_retry = self.slots.probation().has_failed(shard.index);
+        let is_retry = self.slots.probation.lock().has_failed(shard.index);
         let (trial, permit) = match reservation {
             Some(Reservation { trial, permit }) => (Some(trial), permit),
             None => tokio::select! {
@@ -284,24 +284,24 @@ impl<S: Service> Keeper<'_, S> {
         if let Some(permit) = permit {
             permit.finish(took, S::TIMEOUT, loaded.is_ok());
         }
-        self.slot.state().load_failed_at = loaded.is_err().then_some(now);
-        self.slot.state().load_time = took;
+        self.slot.state.lock().load_failed_at = loaded.is_err().then_some(now);
+        self.slot.state.lock().load_time = took;
         if let Err(problem) = &loaded {
             let failure = FailedLoad {
                 shard: shard.index,
                 took,
                 was_offered: trial.is_some(),
-                do_others_serve: group.table().is_served_by_others(),
+                do_others_serve: group.table.lock().is_served_by_others(),
                 problem: self.in_brief(problem),
             };
-            self.slots.probation().handle_failure(now, failure);
+            self.slots.probation.lock().handle_failure(now, failure);
             if let Some(saved) = saved {
                 // So that loads that hang are not tried ten times.
                 let weight = if took < group.pause_budget { 1 } else { FAILURES_TO_PASS_MAX };
                 saved.failures = saved.failures.saturating_add(weight);
             }
         } else {
-            self.slots.probation().handle_success(now, shard.index);
+            self.slots.probation.lock().handle_success(now, shard.index);
             if is_retry {
                 self.slots.recovered.notify_waiters();
             }
@@ -320,7 +320,7 @@ impl<S: Service> Keeper<'_, S> {
     async fn better_elsewhere(&self) {
         let unwanted = || self.slot.until(|state| (!state.is_wanted).then_some(()));
         while timeout(self.slots.group.pause_budget, unwanted()).await.is_err() {
-            if self.slots.probation().is_failing() {
+            if self.slots.probation.lock().is_failing() {
                 return;
             }
         }
@@ -353,10 +353,10 @@ impl<S: Service> Keeper<'_, S> {
     }
 
     fn close(&self) {
-        let Some(instance) = self.slot.state().stop_serving() else { return };
+        let Some(instance) = self.slot.state.lock().stop_serving() else { return };
         instance.close();
         if instance.has_answered() {
-            self.slot.state().pause = Duration::ZERO;
+            self.slot.state.lock().pause = Duration::ZERO;
         }
     }
 
@@ -399,7 +399,7 @@ impl<S: Service> Keeper<'_, S> {
         }
         drop(successor);
         wind_down.await?;
-        let is_assigned_here = self.slot.state().assigned.as_deref() == Some(&self.slots.group.own);
+        let is_assigned_here = self.slot.state.lock().assigned.as_deref() == Some(&self.slots.group.own);
         if !is_assigned_here && let Ok(successor) = timeout(pause_budget, find_successor()).await {
             return Ok(successor);
         }

@@ -3,13 +3,14 @@
 mod window;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use crate::group::{Group, lock};
+use crate::group::Group;
 use window::Window;
 
 /// Why a load is wanted, most urgent first.
@@ -66,7 +67,7 @@ impl Loads {
         });
         loop {
             let answer = {
-                let mut state = lock(&self.state);
+                let mut state = self.state.lock();
                 let is_first = state.queue.keys().next() == Some(&queued.position);
                 is_first.then(|| state.window.begin(Instant::now(), is_retry))
             };
@@ -79,11 +80,11 @@ impl Loads {
     }
 
     pub(super) fn has_queue(&self) -> bool {
-        !lock(&self.state).queue.is_empty()
+        !self.state.lock().queue.is_empty()
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let result = change(&mut state);
         self.group.host.update_stats(|stats| stats.loads_waiting = state.queue.len());
         if let Some(first) = state.queue.values().next() {
@@ -95,7 +96,7 @@ impl Loads {
 
 impl LoadPermit {
     pub(super) fn finish(self, took: Duration, timeout: Duration, has_succeeded: bool) {
-        let State { window, queue, .. } = &mut *lock(&self.loads.state);
+        let State { window, queue, .. } = &mut *self.loads.state.lock();
         if has_succeeded {
             window.handle_success(self.number, took, !queue.is_empty());
         } else {

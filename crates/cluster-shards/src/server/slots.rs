@@ -1,11 +1,12 @@
 //! The shards that this node wants or holds, as their keepers and the handlers of requests share them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use cluster_manager::shards::{Announcement, Arbiter, Succession};
+use cluster_manager::types::sync::Mutex;
 use cluster_manager::{Context, NodeId};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -16,7 +17,7 @@ use super::instance::Instance;
 use super::loads::{LoadPermit, Loads, Need};
 use super::probation::{Probation, Trial};
 use super::quarantine::Quarantine;
-use crate::group::{Group, lock};
+use crate::group::Group;
 use crate::service::Service;
 use crate::table::Member;
 use crate::terms::Terms;
@@ -39,8 +40,8 @@ pub(super) struct Slots<S: Service> {
     pub(super) departures: Semaphore,
     pub(super) admission: Admission,
     pub(super) loads: Arc<Loads>,
-    probation: Mutex<Probation>,
-    quarantine: Mutex<Quarantine>,
+    pub(super) probation: Mutex<Probation>,
+    pub(super) quarantine: Mutex<Quarantine>,
     /// Set by the first load, which does not wait for other servers: readiness depends on it.
     has_begun_loading: AtomicBool,
     /// Notified when the slots have followed the table.
@@ -53,7 +54,7 @@ pub(super) struct Slots<S: Service> {
 
 pub(super) struct Slot<S: Service> {
     pub(super) shard: u32,
-    state: Mutex<SlotState<S>>,
+    pub(super) state: Mutex<SlotState<S>>,
     changed: Notify,
 }
 
@@ -153,21 +154,13 @@ impl<S: Service> Slots<S> {
         }
     }
 
-    pub(super) fn probation(&self) -> MutexGuard<'_, Probation> {
-        lock(&self.probation)
-    }
-
-    pub(super) fn quarantine(&self) -> MutexGuard<'_, Quarantine> {
-        lock(&self.quarantine)
-    }
-
     /// The permit for a shard without state that nobody has asked for. It waits while servers keep arriving, for at most
     /// the pause budget. Otherwise the first server of a cold start would load nearly every shard, only to hand it over.
     pub(super) async fn unhurried_permit(&self, is_retry: bool) -> LoadPermit {
         let budget = self.group.pause_budget;
         let is_first = !self.has_begun_loading.swap(true, Ordering::Relaxed);
         let latest = Instant::now() + if is_first { Duration::ZERO } else { budget };
-        let calm_at = || latest.min(*lock(&self.group.arrived_at) + budget / CALM_SHARE);
+        let calm_at = || latest.min(*self.group.arrived_at.lock() + budget / CALM_SHARE);
         loop {
             while calm_at() > Instant::now() {
                 sleep_until(calm_at()).await;
@@ -180,12 +173,12 @@ impl<S: Service> Slots<S> {
     }
 
     pub(super) fn wanted(&self, shard: u32) -> Option<Arc<Slot<S>>> {
-        self.get(shard).filter(|slot| slot.state().is_wanted)
+        self.get(shard).filter(|slot| slot.state.lock().is_wanted)
     }
 
     /// Makes this node ask for a shard, whichever member it is assigned to.
     pub(super) async fn stand_in(&self, shard: u32) -> Arc<Slot<S>> {
-        self.group.table().stand_in(shard);
+        self.group.table.lock().stand_in(shard);
         self.group.changed.notify_one();
         loop {
             let planned = self.planned.notified();
@@ -197,18 +190,18 @@ impl<S: Service> Slots<S> {
     }
 
     pub(super) fn get(&self, shard: u32) -> Option<Arc<Slot<S>>> {
-        lock(&self.by_shard).get(&shard).cloned()
+        self.by_shard.lock().get(&shard).cloned()
     }
 
     pub(super) fn remove(&self, shard: u32) {
-        lock(&self.by_shard).remove(&shard);
+        self.by_shard.lock().remove(&shard);
         self.group.changed.notify_one();
     }
 
     /// Takes over the table's plan, and returns the slots that are new.
     pub(super) fn plan(&self, is_draining: bool) -> Vec<Arc<Slot<S>>> {
-        let mut slots = lock(&self.by_shard);
-        let table = self.group.table();
+        let mut slots = self.by_shard.lock();
+        let table = self.group.table.lock();
         let wanted = if is_draining { Default::default() } else { table.wanted() };
         let added =
             Vec::from_iter(wanted.iter().filter(|shard| !slots.contains_key(shard)).map(|shard| Slot::new(*shard)));
@@ -226,20 +219,20 @@ impl<S: Service> Slots<S> {
 
     /// Whether loads wait for their permits, or most have failed.
     pub(super) fn is_behind(&self) -> bool {
-        let slots = lock(&self.by_shard);
-        let failed = slots.values().filter(|slot| slot.state().load_failed_at.is_some()).count();
+        let slots = self.by_shard.lock();
+        let failed = slots.values().filter(|slot| slot.state.lock().load_failed_at.is_some()).count();
         2 * failed > slots.len() || self.loads.has_queue()
     }
 
     /// Fills in the announcement, and returns what is stuck without having failed.
     pub(super) fn describe(&self, said: &mut Announcement) -> Option<String> {
-        let held_back = self.group.table().crash_loop().map(|it| it.member.clone());
-        let slots = lock(&self.by_shard);
+        let held_back = self.group.table.lock().crash_loop().map(|it| it.member.clone());
+        let slots = self.by_shard.lock();
         let budget = self.group.pause_budget;
         let mut stuck = None;
         said.owned.clear();
         for (shard, slot) in slots.iter() {
-            let state = slot.state();
+            let state = slot.state.lock();
             let Some(instance) = state.instance() else { continue };
             if instance.busy_for() >= budget {
                 stuck.get_or_insert_with(|| {
@@ -260,7 +253,7 @@ impl<S: Service> Slots<S> {
                 stuck.get_or_insert_with(|| format!("shard {shard}: {member} does not take it over: {why}"));
             }
         }
-        said.problem = slots.values().find_map(|slot| slot.state().problem.clone());
+        said.problem = slots.values().find_map(|slot| slot.state.lock().problem.clone());
         said.moves = self.moves.load(Ordering::Relaxed);
         stuck
     }
@@ -278,10 +271,10 @@ impl<S: Service> Slots<S> {
             state.instance().cloned().filter(|instance| closed.is_none_or(|closed| !Arc::ptr_eq(closed, instance)))
         };
         let slot = self.get(shard)?;
-        if let Some(instance) = open(&slot.state()) {
+        if let Some(instance) = open(&slot.state.lock()) {
             return Some(instance);
         }
-        if !slot.state().is_asked {
+        if !slot.state.lock().is_asked {
             slot.update(|state| state.is_asked = true);
         }
         let settled = async {
@@ -292,8 +285,8 @@ impl<S: Service> Slots<S> {
                 let changed = slot.changed.notified();
                 {
                     let is_expected =
-                        self.group.table().expected(shard).is_some_and(|member| **member == self.group.own);
-                    let state = slot.state();
+                        self.group.table.lock().expected(shard).is_some_and(|member| **member == self.group.own);
+                    let state = slot.state.lock();
                     let is_coming = state.is_held() || state.passed.is_some() || (is_expected && state.is_wanted);
                     match open(&state) {
                         Some(instance) if is_nested || state.nested_waiting == 0 => return Some(instance),
@@ -317,7 +310,7 @@ struct Nested<'a, S: Service>(&'a Slot<S>);
 
 impl<'a, S: Service> Nested<'a, S> {
     fn new(slot: &'a Slot<S>) -> Self {
-        slot.state().nested_waiting += 1;
+        slot.state.lock().nested_waiting += 1;
         Self(slot)
     }
 }
@@ -348,12 +341,8 @@ impl<S: Service> Slot<S> {
         Arc::new(Self { shard, state: Mutex::new(state), changed: Notify::new() })
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, SlotState<S>> {
-        lock(&self.state)
-    }
-
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut SlotState<S>) -> T) -> T {
-        let result = change(&mut self.state());
+        let result = change(&mut self.state.lock());
         self.changed.notify_waiters();
         result
     }
@@ -361,7 +350,7 @@ impl<S: Service> Slot<S> {
     pub(super) async fn until<T>(&self, look: impl Fn(&SlotState<S>) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
-            if let Some(found) = look(&self.state()) {
+            if let Some(found) = look(&self.state.lock()) {
                 return found;
             }
             changed.await;

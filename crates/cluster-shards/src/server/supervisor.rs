@@ -66,18 +66,18 @@ impl<S: Service> Supervisor<S> {
                 Ok(()) = is_drained.changed() => {}
                 _ = timeout_at(due, group.changed.notified()) => {}
             }
-            let latest = group.table().revision();
+            let latest = group.table.lock().revision();
             if revision.replace(latest) != revision {
                 let added = slots.plan(self.is_draining).into_iter();
                 keepers.extend(added.map(|slot| Keeper { slots: &slots, slot, service: &service }.run()));
             }
             let is_behind = slots.is_behind();
-            group.table().is_behind = is_behind;
+            group.table.lock().is_behind = is_behind;
             let now = Instant::now();
             let has_shards = !keepers.is_empty();
             self.announce(now, has_shards);
             self.report_readiness();
-            let probation = slots.probation();
+            let probation = slots.probation.lock();
             let interval = if has_shards && !probation.has_served() { STARTING_INTERVAL } else { group.pause_budget };
             due = probation.withdrawn_until(now).unwrap_or(now + interval);
         }
@@ -87,11 +87,11 @@ impl<S: Service> Supervisor<S> {
 
     /// Whether this node leaves its share to the others, because it has never served and is not fit to.
     fn is_withdrawn(&self, now: Instant) -> bool {
-        let probation = self.slots.probation();
+        let probation = self.slots.probation.lock();
         let is_unfit =
             probation.withdrawn_until(now).is_some() || (!probation.has_served() && *self.is_unhealthy.borrow());
         drop(probation);
-        is_unfit && self.slots.group.table().is_served_by_others()
+        is_unfit && self.slots.group.table.lock().is_served_by_others()
     }
 
     fn weight(&self) -> u32 {
@@ -105,7 +105,7 @@ impl<S: Service> Supervisor<S> {
         let is_yielding = group.is_yielding.load(Ordering::Relaxed);
         let is_withdrawn = is_yielding || self.is_withdrawn(now) || matches!(access, Access::Refused(_));
         self.said.weight = if self.is_draining || is_withdrawn { 0 } else { self.weight() };
-        let quarantined = self.slots.quarantine().problem(now);
+        let quarantined = self.slots.quarantine.lock().problem(now);
         let mut stuck = self.slots.describe(&mut self.said).or(self.slots.admission.problem()).or(quarantined);
         // A shard that waits for its first lease has no failure to report.
         match access {
@@ -122,7 +122,7 @@ impl<S: Service> Supervisor<S> {
             tracing::warn!(node = %group.own, group = group.name, problem, "shards are stuck");
         }
         self.logged.clone_from(&stuck);
-        let failure = self.slots.probation().problem().map(str::to_owned);
+        let failure = self.slots.probation.lock().problem().map(str::to_owned);
         if failure.is_some() && self.has_share() && (self.said.problem.is_some() || stuck.is_none()) {
             // The failure that readiness names, so that health shows it once.
             self.said.problem = failure;
@@ -135,7 +135,7 @@ impl<S: Service> Supervisor<S> {
     /// Whether this node has shards to load, or may have once the assignment counts it.
     fn has_share(&self) -> bool {
         let weight = self.weight();
-        let table = self.slots.group.table();
+        let table = self.slots.group.table.lock();
         weight > 0 && (!table.is_server() || table.has_share())
     }
 
@@ -146,14 +146,14 @@ impl<S: Service> Supervisor<S> {
 
     fn unready(&self) -> Option<String> {
         let group = &self.slots.group;
-        if self.slots.probation().has_served() || !self.has_share() {
+        if self.slots.probation.lock().has_served() || !self.has_share() {
             return None;
         }
-        if let Some(problem) = self.slots.probation().problem() {
+        if let Some(problem) = self.slots.probation.lock().problem() {
             return Some(format!("this node cannot load any shard of the group {:?}: {problem}", group.name));
         }
         // A newcomer needs a moment to reach the voters. If others are served by them, it is given longer.
-        let grace = group.pause_budget / if group.table().is_unserved() { 16 } else { 1 };
+        let grace = group.pause_budget / if group.table.lock().is_unserved() { 16 } else { 1 };
         let waits_for_voters = self.had_quorum.elapsed() >= grace;
         (!waits_for_voters)
             .then(|| format!("this node has not loaded its first shard of the group {:?} yet", group.name))

@@ -1,8 +1,9 @@
 //! Runs many worlds, several at once.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
+
+use cluster_types::sync::Mutex;
 
 use crate::measure::{Conditions, Outcome, measure};
 
@@ -25,7 +26,7 @@ pub(super) fn run<T: Send>(jobs: usize, count: usize, work: impl Fn(usize) -> T 
                 return;
             }
             let outcome = work(i);
-            outcomes.lock().unwrap_or_else(PoisonError::into_inner)[i] = Some(outcome);
+            outcomes.lock()[i] = Some(outcome);
         }
     };
     std::thread::scope(|scope| {
@@ -33,7 +34,7 @@ pub(super) fn run<T: Send>(jobs: usize, count: usize, work: impl Fn(usize) -> T 
             scope.spawn(take);
         }
     });
-    outcomes.into_inner().unwrap_or_else(PoisonError::into_inner)
+    outcomes.into_inner()
 }
 
 /// Runs every cell, the largest first. Returns those whose worlds have all finished, in the order given.
@@ -49,7 +50,7 @@ pub(super) fn run_all(jobs: usize, all: &[Conditions]) -> Vec<(Conditions, Outco
         let (cell, world) = worlds[i];
         let conditions = &all[cell];
         // A panic in another large world has been reported already; this one continues.
-        let guard = (conditions.nodes >= LARGE).then(|| alone.lock().unwrap_or_else(PoisonError::into_inner));
+        let guard = (conditions.nodes >= LARGE).then(|| alone.lock());
         let began = Instant::now();
         let sample = measure(conditions, world);
         drop(guard);

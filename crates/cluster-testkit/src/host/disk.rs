@@ -7,13 +7,14 @@ mod user;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster_manager::Storage;
 use cluster_types::Seed;
+use cluster_types::sync::Mutex;
 
 use crate::reachable;
 use crate::scenario::DiskFault;
@@ -58,45 +59,37 @@ impl SimDisk {
         Self(Arc::new(Inner { seed, files: Mutex::default(), users: Mutex::default(), slow_by_ms, full }))
     }
 
-    fn users(&self) -> MutexGuard<'_, UserFiles> {
-        self.0.users.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn fault(&self) -> Option<DiskFault> {
-        self.files().fault
-    }
-
-    fn files(&self) -> MutexGuard<'_, Files> {
-        self.0.files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.files.lock().fault
     }
 
     /// Loses everything on the disk.
     pub(crate) fn wipe(&self) {
-        let mut files = self.files();
+        let mut files = self.0.files.lock();
         files.now.clear();
         files.before.clear();
         files.damaged.clear();
-        self.users().wipe();
+        self.0.users.lock().wipe();
     }
 
     /// Damaged files that were overwritten instead of being set aside, so their remaining data is gone.
     pub(crate) fn lost(&self) -> Vec<PathBuf> {
-        self.files().lost.clone()
+        self.0.files.lock().lost.clone()
     }
 
     /// Sets or clears a fault. Data that the previous fault held back is now on the disk.
     pub(crate) fn set_fault(&self, fault: Option<DiskFault>) {
-        let mut files = self.files();
+        let mut files = self.0.files.lock();
         files.before.clear();
         files.fault = fault;
-        self.users().persist_acked();
+        self.0.users.lock().persist_acked();
     }
 
     /// The machine goes down: data that was not really on the disk is lost.
     pub(crate) fn go_down(&self) {
-        let mut files = self.files();
+        let mut files = self.0.files.lock();
         let fault = files.fault;
-        self.users().go_down(fault, self.0.seed);
+        self.0.users.lock().go_down(fault, self.0.seed);
         for (path, before) in std::mem::take(&mut files.before) {
             match (fault, before) {
                 (Some(DiskFault::TornWrite), _) => {
@@ -126,7 +119,7 @@ impl SimDisk {
 #[async_trait]
 impl Storage for SimDisk {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let files = self.files();
+        let files = self.0.files.lock();
         if files.fault == Some(DiskFault::ReadError) {
             return Err(io::Error::other("the disk cannot be read"));
         }
@@ -142,7 +135,7 @@ impl Storage for SimDisk {
         if self.0.full.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let mut files = self.files();
+        let mut files = self.0.files.lock();
         if files.damaged.remove(path) {
             files.lost.push(path.to_owned());
         }
@@ -155,7 +148,7 @@ impl Storage for SimDisk {
 
     fn set_aside(&self, path: &Path) -> io::Result<PathBuf> {
         let to = path.with_extension("damaged");
-        let mut files = self.files();
+        let mut files = self.0.files.lock();
         let bytes = files.now.remove(path).ok_or(io::ErrorKind::NotFound)?;
         files.damaged.remove(path);
         files.now.insert(to.clone(), bytes);

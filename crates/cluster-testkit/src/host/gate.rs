@@ -7,13 +7,14 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use cluster_pool::{Spawner, Task};
 use cluster_types::Seed;
+use cluster_types::sync::Mutex;
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
@@ -81,11 +82,11 @@ impl Gate {
 
     /// At how many different moments its tasks have run.
     pub(crate) fn wakeups(&self) -> u64 {
-        self.0.wakeups.lock().unwrap_or_else(PoisonError::into_inner).1
+        self.0.wakeups.lock().1
     }
 
     fn note_awake(&self) {
-        let (now, mut wakeups) = (self.now(), self.0.wakeups.lock().unwrap_or_else(PoisonError::into_inner));
+        let (now, mut wakeups) = (self.now(), self.0.wakeups.lock());
         wakeups.1 += u64::from(wakeups.0.replace(now) != Some(now));
     }
 
@@ -129,7 +130,7 @@ impl Gate {
         let halted = [STOPPED, HALF].contains(&self.0.mode.load(Ordering::Acquire));
         if halted {
             self.0.mode.store(RUNNING, Ordering::Release);
-            let parked = std::mem::take(&mut *self.0.parked.lock().unwrap_or_else(PoisonError::into_inner));
+            let parked = std::mem::take(&mut *self.0.parked.lock());
             sometimes!(!parked.is_empty(), "a process receives a wake-up while it is stopped");
             parked.into_iter().for_each(Waker::wake);
         }
@@ -138,7 +139,7 @@ impl Gate {
     /// Ends all tasks. Their futures are dropped when the runtime runs next.
     pub(crate) fn kill(&self) {
         self.0.mode.store(DEAD, Ordering::Release);
-        let tasks = std::mem::take(&mut *self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let tasks = std::mem::take(&mut *self.0.tasks.lock());
         tasks.iter().for_each(|task| task.handle.abort());
     }
 
@@ -148,7 +149,7 @@ impl Gate {
 
     /// Where the live tasks were spawned, one line each. Empty if backtraces are disabled.
     pub(crate) fn origins(&self) -> Vec<String> {
-        let tasks = self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let tasks = self.0.tasks.lock();
         let live = tasks.iter().filter(|task| !task.handle.is_finished());
         live.filter(|task| task.origin.status() == BacktraceStatus::Captured).map(|task| places(&task.origin)).collect()
     }
@@ -172,7 +173,7 @@ impl Gate {
         self.0.live.fetch_add(1, Ordering::AcqRel);
         self.0.live_transport.fetch_add(usize::from(transport), Ordering::AcqRel);
         let handle = self.0.runtime.spawn(Gated { task, transport, gate: self.clone() }).abort_handle();
-        let mut tasks = self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.0.tasks.lock();
         if tasks.len() == tasks.capacity() {
             tasks.retain(|task| !task.handle.is_finished());
         }
@@ -223,7 +224,7 @@ impl Future for Gated {
                 Poll::Ready(())
             }),
             STOPPED => {
-                let mut parked = self.gate.0.parked.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut parked = self.gate.0.parked.lock();
                 // Keeps a task only once, however often it is woken while stopped.
                 if !parked.iter().any(|waker| waker.will_wake(cx.waker())) {
                     parked.push(cx.waker().clone());
@@ -277,7 +278,7 @@ mod tests {
             Box::pin(async move {
                 loop {
                     sleep(Duration::from_secs(1)).await;
-                    notes.lock().unwrap().push(began.elapsed());
+                    notes.lock().push(began.elapsed());
                 }
             }),
         );
@@ -299,11 +300,11 @@ mod tests {
         pass(2).await;
         gate.stop();
         pass(5).await;
-        assert_eq!(noted.lock().unwrap().len(), 2);
+        assert_eq!(noted.lock().len(), 2);
         gate.resume();
         tokio::task::yield_now().await;
-        assert_eq!(noted.lock().unwrap().len(), 3, "the timer that ran out meanwhile fires once, late");
-        assert_eq!(noted.lock().unwrap()[2], Duration::from_secs(7));
+        assert_eq!(noted.lock().len(), 3, "the timer that ran out meanwhile fires once, late");
+        assert_eq!(noted.lock()[2], Duration::from_secs(7));
     }
 
     /// Makes twenty tasks ready at once and returns the order in which they ran.
@@ -311,12 +312,12 @@ mod tests {
         let ran: Arc<Mutex<Vec<usize>>> = Arc::default();
         for n in 0..20 {
             let ran = Arc::clone(&ran);
-            Spawner::spawn(gate, Box::pin(async move { ran.lock().unwrap().push(n) }));
+            Spawner::spawn(gate, Box::pin(async move { ran.lock().push(n) }));
         }
         for _ in 0..20 {
             tokio::task::yield_now().await;
         }
-        ran.lock().unwrap().clone()
+        ran.lock().clone()
     }
 
     #[tokio::test(start_paused = true)]
@@ -349,11 +350,11 @@ mod tests {
         pass(2).await;
         gate.half_stop();
         pass(3).await;
-        assert_eq!((noted.lock().unwrap().len(), turns.load(Ordering::Relaxed)), (2, 5));
+        assert_eq!((noted.lock().len(), turns.load(Ordering::Relaxed)), (2, 5));
         gate.resume();
         pass(1).await;
         assert_eq!(turns.load(Ordering::Relaxed), 6);
-        assert!(noted.lock().unwrap().len() > 2, "it goes on");
+        assert!(noted.lock().len() > 2, "it goes on");
     }
 
     #[tokio::test(start_paused = true)]
@@ -366,7 +367,7 @@ mod tests {
         gate.kill();
         pass(1).await;
         assert_eq!((gate.live(), Arc::strong_count(&noted)), (0, 1));
-        assert_eq!(noted.lock().unwrap().len(), 1);
+        assert_eq!(noted.lock().len(), 1);
         Spawner::spawn(&gate, Box::pin(async {}));
         gate.resume();
         assert_eq!(gate.live(), 0, "nothing starts in a dead process");

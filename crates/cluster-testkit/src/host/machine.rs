@@ -3,7 +3,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cluster_manager::pool::quic::UnixTime;
@@ -12,6 +12,7 @@ use cluster_manager::{
 };
 use cluster_pool::{QuicTransport, Transport};
 use cluster_types::Seed;
+use cluster_types::sync::Mutex;
 use tokio::time::Instant as Moment;
 
 use super::disk::{STATE_FILE, SimDisk};
@@ -137,14 +138,10 @@ impl Machine {
             seed: self.seed.draw(0),
         };
         let cluster = builder.start_on(host)?;
-        self.lives.lock().unwrap_or_else(PoisonError::into_inner).push(cluster.life());
+        self.lives.lock().push(cluster.life());
         let subscriber = self.observe(&cluster);
         let starts = &self.witness.starts;
-        starts.lock().unwrap_or_else(PoisonError::into_inner).push((
-            self.index,
-            self.boots,
-            self.witness.origin.elapsed(),
-        ));
+        starts.lock().push((self.index, self.boots, self.witness.origin.elapsed()));
         // It was checked above to be unset, and all this runs on one thread.
         let _ = self.started.set(Started { cluster: cluster.clone(), first: own_incarnation(&cluster), subscriber });
         Ok(cluster)
@@ -160,13 +157,13 @@ impl Machine {
         self.observer.spawn_here(async move {
             while let Some(delivery) = events.recv().await {
                 let at = origin.elapsed();
-                taking.lock().unwrap_or_else(PoisonError::into_inner).take(&delivery);
+                taking.lock().take(&delivery);
                 match delivery {
                     Delivery::Event { event, .. } => {
                         trace.note_report(at, by, &event.kind);
                         counted(event.kind.as_str());
                         let reported = Reported { at: Instant::after_origin(at), by, kind: event.kind.clone() };
-                        reports.lock().unwrap_or_else(PoisonError::into_inner).push(reported);
+                        reports.lock().push(reported);
                     }
                     // The checks would be wrong if events were missing.
                     Delivery::Lagged { missed } => troubles.add(format!("{missed} events of node {by} were missed")),

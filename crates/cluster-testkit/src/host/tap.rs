@@ -3,8 +3,8 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use cluster_pool::{
     CloseCode, Connection, ConnectionError, Credentials, LinkClass, ReloadError, Revocations, Spawner, Transport,
 };
 use cluster_types::envelope::{HEADER_LEN, parse_header};
+use cluster_types::sync::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::Instant as Moment;
 
@@ -54,7 +55,7 @@ impl Tap {
 
     fn record(&self, from: usize) {
         let packet = Packet::new(self.origin.elapsed(), from, self.node);
-        self.packets.lock().unwrap_or_else(PoisonError::into_inner).push(packet);
+        self.packets.lock().push(packet);
     }
 }
 

@@ -70,7 +70,7 @@ impl SimNet {
     /// [`heal`](Self::heal).
     pub(crate) fn forge(&self, at: &[usize], about: usize, orderly: bool, refused: bool) {
         let pairs = || at.iter().filter(|host| **host != about).map(|host| (*host, about));
-        let mut net = self.lock();
+        let mut net = self.net.lock();
         net.forged.count += 1;
         let next = net.forged.count;
         net.forged.ends.extend(pairs().map(|pair| (pair, (next, orderly))));
@@ -90,7 +90,7 @@ impl SimLifelines {
     /// How a lifeline to this process has ended, if it has. Forged ends up to number `since` are older than the
     /// lifeline.
     fn end_of(&self, addr: SocketAddr, (there, life): (usize, u64), since: u64) -> Option<LifelineEnd> {
-        let net = self.net.lock();
+        let net = self.net.net.lock();
         if net.process_at(addr) != Some((there, life)) {
             return Some(LifelineEnd::Closed);
         }
@@ -103,7 +103,7 @@ impl SimLifelines {
             let next_end = self.net.ends.notified();
             if let Some(end) = self.end_of(addr, process, since) {
                 loop {
-                    let way = self.net.lock().way(process.0, self.host);
+                    let way = self.net.net.lock().way(process.0, self.host);
                     tokio::time::sleep(way.unwrap_or(SENT_AGAIN_AFTER)).await;
                     if way.is_some() {
                         return end;
@@ -124,7 +124,7 @@ impl Lifelines for SimLifelines {
 
     async fn hold(&self, addr: SocketAddr, _keys: &Keys) -> Result<LifelineEnded, String> {
         let (process, since) = {
-            let net = self.net.lock();
+            let net = self.net.net.lock();
             let process = net.process_at(addr).filter(|(there, _)| {
                 net.way(self.host, *there).is_some() && !net.forged.refused.contains(&(self.host, *there))
             });
@@ -135,7 +135,7 @@ impl Lifelines for SimLifelines {
 
     async fn port_probe(&self, addr: SocketAddr) -> PortProbe {
         let (refused, way) = {
-            let net = self.net.lock();
+            let net = self.net.net.lock();
             let there = net.hosts.get(&addr).copied();
             let way = there.and_then(|there| Some(net.way(self.host, there)? + net.way(there, self.host)?));
             (there.is_some_and(|there| net.forged.refused.contains(&(self.host, there))), way)
@@ -148,7 +148,7 @@ impl Lifelines for SimLifelines {
             }
             Some(way) => {
                 tokio::time::sleep(way).await;
-                if self.net.lock().process_at(addr).is_some() { PortProbe::Taken } else { PortProbe::Refused }
+                if self.net.net.lock().process_at(addr).is_some() { PortProbe::Taken } else { PortProbe::Refused }
             }
         }
     }

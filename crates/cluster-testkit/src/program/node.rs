@@ -2,14 +2,15 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use cluster_manager::{Cluster, ClusterBuilder, JoinError, JoinSeed, NodeId, StartError, WallClock};
 use cluster_pool::Spawner;
 use cluster_types::Seed;
 use cluster_types::seed::Draws;
+use cluster_types::sync::Mutex;
 
 use crate::host::Values;
 use crate::host::disk::Disk;
@@ -262,20 +263,16 @@ pub(crate) fn shared<T: Any + Send + Sync>(values: &Values) -> Arc<T> {
 pub(crate) struct Live(Arc<Mutex<BTreeMap<usize, SimNode>>>);
 
 impl Live {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, SimNode>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn insert(&self, node: SimNode) {
-        self.lock().insert(node.index(), node);
+        self.0.lock().insert(node.index(), node);
     }
 
     pub(crate) fn remove(&self, index: usize) {
-        self.lock().remove(&index);
+        self.0.lock().remove(&index);
     }
 
     /// The processes whose node has been started, in order of their numbers.
     pub(crate) fn nodes(&self) -> Vec<SimNode> {
-        self.lock().values().filter(|node| node.machine.cluster().is_some()).cloned().collect()
+        self.0.lock().values().filter(|node| node.machine.cluster().is_some()).cloned().collect()
     }
 }

@@ -1,8 +1,8 @@
 //! The operations that nodes and clients count towards goodput.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use cluster_types::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::host::Values;
@@ -14,11 +14,11 @@ pub(crate) struct Successes(Mutex<Vec<Instant>>);
 impl Successes {
     pub(crate) fn note(shared: &Values) {
         if let Some(successes) = shared.get::<Self>() {
-            successes.0.lock().unwrap_or_else(PoisonError::into_inner).push(Instant::now());
+            successes.0.lock().push(Instant::now());
         }
     }
 
     pub(crate) fn since(&self, origin: Instant) -> Vec<Duration> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().map(|at| *at - origin).collect()
+        self.0.lock().iter().map(|at| *at - origin).collect()
     }
 }

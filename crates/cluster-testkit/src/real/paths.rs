@@ -6,12 +6,13 @@ use std::fmt;
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use cluster_pool::{Credentials, QuicConfig, QuicTransport, in_words};
 use cluster_types::Seed;
+use cluster_types::sync::Mutex;
 use quinn::udp::{EcnCodepoint, RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, Runtime, TokioRuntime, UdpPoller};
 use tokio::time::Instant;
@@ -115,7 +116,7 @@ impl Paths {
         let bound = std::net::UdpSocket::bind(SocketAddr::from(([127, 0, 0, 1], 0)))
             .and_then(|socket| TokioRuntime.wrap_udp_socket(socket))
             .and_then(|inner| Ok(FaultySocket { own: inner.local_addr()?, inner, paths: self.clone() }));
-        self.lock().origin.get_or_insert_with(Instant::now);
+        self.0.lock().origin.get_or_insert_with(Instant::now);
         bound.unwrap_or_else(|e| panic!("a test needs a port: {e}"))
     }
 
@@ -132,29 +133,24 @@ impl Paths {
 
     /// Adds a fault to the path from `from` to `to`, as in a simulated world. The other direction is not affected.
     pub fn fault(&self, from: SocketAddr, to: SocketAddr, fault: &PathFault) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let [from, to] = [from, to].map(|addr| Group::of([inner.number(addr)]));
         inner.rules.add(from, to, Effect::from(fault));
     }
 
     /// Removes all faults and sends the packets that were held back. Must be called within a tokio runtime.
     pub fn mend(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.rules.clear();
         let held = std::mem::take(&mut inner.held);
         drop(inner);
         held.iter().for_each(Packet::send);
     }
 
-    /// The lock is never held across an await.
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Handles a packet if its path has a fault. Returns `false` if it has none, so that the caller sends the packet
     /// itself.
     fn carry(&self, from: SocketAddr, socket: &Arc<dyn AsyncUdpSocket>, transmit: &Transmit<'_>) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         if inner.rules.is_empty() {
             return false;
         }

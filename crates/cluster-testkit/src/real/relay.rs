@@ -4,9 +4,10 @@
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_types::sync::Mutex;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
@@ -60,10 +61,6 @@ impl Rules {
     }
 }
 
-fn lock(rules: &Mutex<Rules>) -> MutexGuard<'_, Rules> {
-    rules.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 struct Flow {
     /// The socket connected to the destination.
     onward: Arc<UdpSocket>,
@@ -96,7 +93,7 @@ impl Relay {
             tokio::spawn(async move {
                 let mut connections = JoinSet::new();
                 while let Ok((mut here, _)) = listener.accept().await {
-                    let there = lock(&rules).leads_to;
+                    let there = rules.lock().leads_to;
                     connections.spawn(async move {
                         if let Ok(mut there) = TcpStream::connect(there).await {
                             // Ends when either side does.
@@ -118,18 +115,18 @@ impl Relay {
     /// Sets the destination of new flows. Existing flows keep their destination for as long as packets are sent on
     /// them.
     pub fn lead_to(&self, there: SocketAddr) {
-        lock(&self.rules).leads_to = there;
+        self.rules.lock().leads_to = there;
     }
 
     /// Drops all packets between this client address and the relay from now on. Other ports of the client are not
     /// affected.
     pub fn kill_path_of(&self, client: SocketAddr) {
-        lock(&self.rules).dead.insert(client);
+        self.rules.lock().dead.insert(client);
     }
 
     /// Drops all packets longer than this many bytes, in both directions.
     pub fn narrow_to(&self, bytes: usize) {
-        lock(&self.rules).widest = bytes;
+        self.rules.lock().widest = bytes;
     }
 }
 
@@ -155,7 +152,7 @@ async fn relay(socket: Arc<UdpSocket>, rules: Arc<Mutex<Rules>>) {
         // An error here belongs to a packet sent earlier.
         let Ok((len, client)) = socket.recv_from(&mut packet).await else { continue };
         let (passes, leads_to) = {
-            let rules = lock(&rules);
+            let rules = rules.lock();
             (rules.pass(client, len), rules.leads_to)
         };
         if !passes {
@@ -188,7 +185,7 @@ async fn pass_back(onward: Arc<UdpSocket>, socket: Arc<UdpSocket>, client: Socke
     loop {
         // As above, an error belongs to a packet sent earlier.
         let Ok(len) = onward.recv(&mut packet).await else { continue };
-        let passes = lock(&rules).pass(client, len);
+        let passes = rules.lock().pass(client, len);
         if passes {
             let _ = socket.send_to(&packet[..len], client).await;
         }

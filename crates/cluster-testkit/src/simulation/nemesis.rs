@@ -8,12 +8,13 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use cluster_types::Seed;
 use cluster_types::seed::Draws;
+use cluster_types::sync::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -53,10 +54,6 @@ impl Nemesis {
     pub(super) fn new(world: &StackWorld, seed: Seed, size: usize) -> Self {
         let (live, shared, trace) = (world.live().clone(), world.shared().clone(), world.trace().clone());
         Self { requests: Arc::default(), live, shared, trace, seed, origin: world.origin(), size }
-    }
-
-    fn requests(&self) -> MutexGuard<'_, VecDeque<Request>> {
-        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The nodes that are running now, with the values their systems [expose](SimNode::expose).
@@ -112,7 +109,7 @@ impl Nemesis {
     /// Once polled, the act is carried out even if this future is dropped.
     pub async fn act(&self, act: Act) -> Result<(), String> {
         let (answer, answered) = oneshot::channel();
-        self.requests().push_back(Request { act, answer });
+        self.requests.lock().push_back(Request { act, answer });
         answered.await.unwrap_or_else(|_gone| Err("the world has ended".to_owned()))
     }
 
@@ -228,7 +225,7 @@ impl NemesisRun {
                 self.error = error;
                 self.run = None;
             }
-            match self.hands.requests().pop_front() {
+            match self.hands.requests.lock().pop_front() {
                 Some(request) => Poll::Ready(Some(request)),
                 None => over.as_mut().poll(cx).map(|()| None),
             }

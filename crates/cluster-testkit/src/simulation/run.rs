@@ -3,8 +3,9 @@
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use cluster_types::sync::Mutex;
 
 use super::environment::Environment;
 use super::failure::{Failure, LIVELOCKED};
@@ -161,7 +162,7 @@ impl Simulation {
     fn first_failure(&self, wanted: &[Wanted], environment: &Environment) -> Option<(u64, Ran)> {
         let (next, done) = (AtomicUsize::new(0), AtomicUsize::new(0));
         let failed: Mutex<Option<(usize, u64, Ran)>> = Mutex::new(None);
-        let lock = || failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || failed.lock();
         let comes_first = |n: usize| lock().as_ref().is_none_or(|(first, ..)| n < *first);
         let progress = Progress::new(&self.scenario.name, wanted.len());
         let work = || {
@@ -185,7 +186,7 @@ impl Simulation {
                 .into_iter()
                 .for_each(|worker| worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
         });
-        let (_, seed, ran) = failed.into_inner().unwrap_or_else(PoisonError::into_inner)?;
+        let (_, seed, ran) = failed.into_inner()?;
         Some((seed, ran))
     }
 
@@ -263,7 +264,7 @@ impl<'a> Progress<'a> {
 
     fn say(&self, done: usize) {
         let passed = self.began.elapsed();
-        let mut last_printed = self.last_printed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_printed = self.last_printed.lock();
         if passed.saturating_sub(*last_printed) >= PROGRESS {
             *last_printed = passed;
             say(&format!("simulation {}: {done} of {} seeds in {:.0} s", self.name, self.seeds, passed.as_secs_f64()));

@@ -6,14 +6,15 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use cluster_manager::pool::identity::Validity;
 use cluster_manager::pool::{QuicConfig, QuicTransport};
 use cluster_manager::{Authority, Cluster, Credentials, Delivery, Host, Instant, JoinSeed, Profile, State};
 use cluster_pool::in_words;
+use cluster_types::sync::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant as Moment;
 
@@ -21,8 +22,7 @@ use crate::host::disk::{STATE_FILE, SimDisk};
 use crate::net::LinkModel;
 use crate::panics::ProblemLog;
 use crate::scenario::{Act, Scenario};
-use crate::world::World;
-use crate::world::{Reported, cluster_name, name_of};
+use crate::world::{Reported, World, cluster_name, name_of};
 
 /// How long a node may take to shut down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
@@ -158,7 +158,7 @@ impl LoopbackWorld {
                 if let Delivery::Event { event, .. } = delivery {
                     let at = Instant::after_origin(origin.elapsed());
                     let reported = Reported { at, by: i, kind: event.kind.clone() };
-                    reports.lock().unwrap_or_else(PoisonError::into_inner).push(reported);
+                    reports.lock().push(reported);
                 }
             }
         }));
@@ -286,7 +286,7 @@ impl World for LoopbackWorld {
     }
 
     fn reports(&self) -> Vec<Reported> {
-        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut reports = self.reports.lock().clone();
         reports.sort_by_key(|reported| reported.at);
         reports
     }

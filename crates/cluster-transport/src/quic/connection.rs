@@ -5,12 +5,13 @@ mod halves;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_identity::{Fingerprint, Identity, Role, Shown, Standing, TlsRole, encode_chain};
+use cluster_types::sync::Mutex;
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Incoming, SendDatagramError, ServerConfig, VarInt};
 use rustls::pki_types::CertificateDer;
@@ -19,11 +20,10 @@ use super::config::{QuicConfig, uni_streams};
 use super::connection_ids::Announced;
 use super::detour::Detour;
 use super::fault::connection_error;
-use super::packet_len;
 use super::socket::tunnels::{Tunnels, as_known_by};
 use super::tasks::Mover;
 use super::tls::{Judge, alpn_of};
-use super::window;
+use super::{packet_len, window};
 use crate::spawn::Spawner;
 use crate::transport::{
     BiStream, CertificateFault, CloseCode, ConnectError, Connection, ConnectionError, LinkClass, PathStats, RecvHalf,
@@ -70,15 +70,11 @@ impl Common {
         self.config.accepting(server, announced, peer.and_then(|peer| self.route_mtu(own, peer)))
     }
 
-    fn served(&self) -> MutexGuard<'_, BTreeMap<usize, quinn::Connection>> {
-        self.served.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits until no connection uses this address, which stands for a peer that came over TCP.
     pub(super) async fn wait_unused(&self, addr: SocketAddr) {
         loop {
             tokio::time::sleep(USE_EVERY).await;
-            if !self.served().values().any(|connection| connection.remote_address() == addr) {
+            if !self.served.lock().values().any(|connection| connection.remote_address() == addr) {
                 return;
             }
         }
@@ -124,7 +120,7 @@ impl QuicConnection {
         if protocol.as_deref() == Some(alpn_of(&accepted.shown.identity().role)) {
             if accepted.common.tunnels.is_some() {
                 let connection = accepted.connection.clone();
-                accepted.common.served().insert(connection.stable_id(), connection);
+                accepted.common.served.lock().insert(connection.stable_id(), connection);
             }
             return Ok(accepted);
         }
@@ -166,7 +162,7 @@ impl QuicConnection {
 impl Drop for QuicConnection {
     fn drop(&mut self) {
         if self.common.tunnels.is_some() {
-            let last = self.common.served().remove(&self.connection.stable_id());
+            let last = self.common.served.lock().remove(&self.connection.stable_id());
             drop(last);
         }
     }

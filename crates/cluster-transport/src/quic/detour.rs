@@ -5,9 +5,10 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cluster_types::sync::Mutex;
 use quinn::{Endpoint, EndpointConfig, Runtime, VarInt};
 
 use super::receiver::Receiver;
@@ -42,10 +43,6 @@ pub(super) struct Detours {
     known: Mutex<BTreeSet<SocketAddr>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Detours {
     /// Opens an endpoint on a new port, at the address of `usual`.
     pub(super) fn open(
@@ -58,14 +55,14 @@ impl Detours {
         let over = Arc::clone(&socket) as _;
         let (endpoint, task) = Mover::of(|| Endpoint::new_with_abstract_socket(config, None, over, runtime));
         let detour = Arc::new(Detour { endpoint: endpoint?, receiver: Receiver { socket, task } });
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         open.retain(|detour| detour.strong_count() > 0);
         open.push(Arc::downgrade(&detour));
         Ok(detour)
     }
 
     fn all(&self) -> Vec<Arc<Detour>> {
-        lock(&self.open).iter().filter_map(Weak::upgrade).collect()
+        self.open.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
     pub(super) fn close(&self, code: CloseCode) {
@@ -84,18 +81,18 @@ impl Detours {
     }
 
     pub(super) fn is_known(&self, addr: SocketAddr) -> bool {
-        lock(&self.known).contains(&addr)
+        self.known.lock().contains(&addr)
     }
 
     /// Notes that an address answers only another port. Returns whether that is new.
     pub(super) fn note(&self, addr: SocketAddr) -> bool {
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         known.len() < KNOWN_MAX && known.insert(addr)
     }
 
     /// Notes that the usual port works for an address.
     pub(super) fn forget(&self, addr: SocketAddr) {
-        lock(&self.known).remove(&addr);
+        self.known.lock().remove(&addr);
     }
 }
 

@@ -12,10 +12,11 @@ use std::collections::BTreeSet;
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::task::{Context, Poll, ready};
 
+use cluster_types::sync::{Mutex, RwLock};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
@@ -150,7 +151,7 @@ impl NodeSocket {
     /// Sends the shortest path question. [`expect`](Self::expect) tells of the answer.
     pub(super) fn ask(&self, addr: SocketAddr) {
         let (destination, contents) = (tunnels::as_known_by(self.local_addr, addr), &question::ask(0, 0)[..]);
-        if let Some(io) = &*self.io() {
+        if let Some(io) = &*self.io.read() {
             let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip: None };
             // What cannot be sent is not answered.
             let _ = self.state.try_send((&**io).into(), &transmit);
@@ -180,7 +181,7 @@ impl NodeSocket {
     /// # Errors
     /// The system's error. Nothing has changed then.
     pub(super) fn receive_here(&self) -> io::Result<()> {
-        let mut io = self.io.write().unwrap_or_else(PoisonError::into_inner);
+        let mut io = self.io.write();
         if let Some(current) = &mut *io {
             let socket = std::net::UdpSocket::from(socket2::SockRef::from(&**current).try_clone()?);
             *current = Arc::new(tokio::net::UdpSocket::from_std(socket)?);
@@ -195,12 +196,12 @@ impl NodeSocket {
         let looked = std::mem::replace(seen, looks) != looks;
         // Not `peek`: on Windows it fails if the packet is longer than the buffer.
         let peek = |io: &Arc<tokio::net::UdpSocket>| socket2::SockRef::from(&**io).peek_sender().is_ok();
-        !looked && (self.tunnels.has_arrived() || self.io().as_ref().is_some_and(peek))
+        !looked && (self.tunnels.has_arrived() || self.io.read().as_ref().is_some_and(peek))
     }
 
     /// Closes the socket and frees its port.
     pub fn release(&self) {
-        *self.io.write().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.io.write() = None;
     }
 
     /// The next address to which the system refused to send.
@@ -208,7 +209,7 @@ impl NodeSocket {
         loop {
             let mut newly = std::pin::pin!(self.newly_refused.notified());
             newly.as_mut().enable();
-            if let Some(addr) = self.refused.lock().unwrap_or_else(PoisonError::into_inner).pop_first() {
+            if let Some(addr) = self.refused.lock().pop_first() {
                 return addr;
             }
             newly.await;
@@ -218,7 +219,7 @@ impl NodeSocket {
     fn note_refused(&self, addr: SocketAddr) {
         // A dual-stack socket has IPv4 addresses in mapped form; the rest of the program does not.
         let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.refused.lock();
         if refused.len() < REFUSED_MAX {
             refused.insert(addr);
         } else if !refused.contains(&addr) {
@@ -226,10 +227,6 @@ impl NodeSocket {
         }
         drop(refused);
         self.newly_refused.notify_waiters();
-    }
-
-    fn io(&self) -> RwLockReadGuard<'_, Option<Arc<tokio::net::UdpSocket>>> {
-        self.io.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -240,7 +237,7 @@ impl NodeSocket {
         bufs: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let guard = self.io();
+        let guard = self.io.read();
         let Some(io) = &*guard else { return Poll::Pending };
         if HELPS.get() {
             // The runtime responsible has not noticed these packets.
@@ -295,7 +292,7 @@ impl AsyncUdpSocket for NodeSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let guard = self.io();
+        let guard = self.io.read();
         let Some(io) = &*guard else { return Ok(()) };
         if self.tunnels.send(transmit) {
             return Ok(());

@@ -10,16 +10,16 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::net::UdpSocket;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
+use cluster_types::sync::Mutex;
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -53,10 +53,6 @@ impl Runtime for At {
     fn now(&self) -> Instant {
         TokioRuntime.now()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug)]
@@ -94,7 +90,7 @@ impl Wake for Work {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if let Some(task) = &*lock(&self.task) {
+        if let Some(task) = &*self.task.lock() {
             task.wake_by_ref();
         }
     }
@@ -140,7 +136,7 @@ impl Mover {
 
     /// Moves the task to that spawner.
     pub(super) fn move_to(&self, there: Arc<dyn Spawner>) {
-        *lock(&self.0.way) = Some(there);
+        *self.0.way.lock() = Some(there);
         self.0.wake_by_ref();
     }
 
@@ -152,7 +148,7 @@ impl Mover {
 
     /// Polls the task's work on this thread, unless it is being polled already.
     pub(super) fn help(&self) {
-        if let Ok(mut future) = self.0.future.try_lock() {
+        if let Some(mut future) = self.0.future.try_lock() {
             self.0.poll(&mut future);
         }
     }
@@ -163,7 +159,7 @@ pub(super) struct Tasks(Arc<State>);
 
 impl fmt::Debug for Tasks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Tasks({})", lock(&self.0.works).len())
+        write!(f, "Tasks({})", self.0.works.lock().len())
     }
 }
 
@@ -176,7 +172,7 @@ impl Tasks {
     /// Ends all tasks. Returns how many there were.
     pub(super) fn end(&self) -> usize {
         self.0.ended.store(true, Ordering::Release);
-        let works = std::mem::take(&mut *lock(&self.0.works));
+        let works = std::mem::take(&mut *self.0.works.lock());
         works.values().for_each(Wake::wake_by_ref);
         works.len()
     }
@@ -192,7 +188,7 @@ impl Runtime for Tasks {
         let (future, task, way) = (Mutex::new(Some(future)), Mutex::default(), Mutex::default());
         let work =
             Arc::new(Work { number, future, task, way, moves: AtomicU32::default(), goes_last: AtomicBool::default() });
-        lock(&self.0.works).insert(number, Arc::clone(&work));
+        self.0.works.lock().insert(number, Arc::clone(&work));
         NEWEST.set(Some(Mover(Arc::clone(&work))));
         self.0.home.spawn(Box::pin(Task { work, state: Arc::clone(&self.0), place: Place::Home, has_yielded: false }));
     }
@@ -269,7 +265,7 @@ impl Future for Task {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let work = Arc::clone(&self.work);
         {
-            let mut task = lock(&work.task);
+            let mut task = work.task.lock();
             if !task.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
                 *task = Some(cx.waker().clone());
             }
@@ -278,7 +274,7 @@ impl Future for Task {
         if self.state.ended.load(Ordering::Acquire) {
             return Poll::Ready(());
         }
-        let there = lock(&work.way).take();
+        let there = work.way.lock().take();
         if let Some(there) = there {
             there.spawn(self.moved(Place::Away));
             return Poll::Ready(());
@@ -290,7 +286,7 @@ impl Future for Task {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        if work.poll(&mut lock(&work.future)) { Poll::Ready(()) } else { Poll::Pending }
+        if work.poll(&mut work.future.lock()) { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 
@@ -303,16 +299,16 @@ impl Drop for Task {
         if self.place == Place::Left {
             return;
         }
-        let is_over = lock(&self.work.future).is_none();
+        let is_over = self.work.future.lock().is_none();
         if self.place == Place::Away && !is_over && !self.state.ended.load(Ordering::Acquire) {
             // The runtime that it was moved to has ended.
             let task = self.moved(Place::Home);
             return self.state.home.spawn(task);
         }
-        lock(&self.state.works).remove(&self.work.number);
+        self.state.works.lock().remove(&self.work.number);
         // The future holds its own waker. It is dropped without the lock, because it may hold the last handle to
         // something.
-        let future = lock(&self.work.future).take();
+        let future = self.work.future.lock().take();
         drop(future);
     }
 }

@@ -1,8 +1,9 @@
 //! Threads for the data links, in addition to the one that receives packets and runs membership.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use cluster_types::sync::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::spawn::{RuntimeSpawner, Spawner};
@@ -26,7 +27,7 @@ impl Threads {
 
     /// Does not wait for the threads, because a handler may block one.
     pub(super) fn end(&self) {
-        let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let runtime = self.runtime.lock().take();
         runtime.into_iter().for_each(Runtime::shutdown_background);
     }
 }

@@ -3,10 +3,11 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::{fmt, io};
 
+use cluster_types::sync::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{BiStream, CloseCode, RecvHalf, SendHalf, StreamEnded};
@@ -44,12 +45,8 @@ pub struct Pipe(
 );
 
 impl Pipe {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn change(&self, change: impl FnOnce(&mut State)) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         change(&mut state);
         state.wake_all();
     }
@@ -62,7 +59,7 @@ impl Pipe {
     /// Whether no more data can follow.
     #[must_use]
     pub fn is_over(&self) -> bool {
-        let state = self.lock();
+        let state = self.0.lock();
         state.dead || state.reset.is_some() || (state.finished && state.bytes.is_empty()) || state.stopped.is_some()
     }
 }
@@ -124,7 +121,7 @@ impl SendHalf for PipeSend {
     }
 
     fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>> {
-        let mut state = self.pipe.lock();
+        let mut state = self.pipe.0.lock();
         if let Some(code) = state.stopped {
             return Poll::Ready(Some(code));
         }
@@ -139,7 +136,7 @@ impl SendHalf for PipeSend {
 impl AsyncWrite for PipeSend {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.announce();
-        let mut state = self.pipe.lock();
+        let mut state = self.pipe.0.lock();
         if state.dead {
             return Poll::Ready(Err(dead()));
         }
@@ -215,7 +212,7 @@ impl RecvHalf for PipeRecv {
 
 impl AsyncRead for PipeRecv {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let mut state = self.pipe.lock();
+        let mut state = self.pipe.0.lock();
         let ended = if state.dead {
             Err(dead())
         } else if let Some(code) = state.reset {

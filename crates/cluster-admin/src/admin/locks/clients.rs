@@ -2,9 +2,10 @@
 //! to leave room for other requests, and for each name, so that the waiters behind one hung job block no other lock.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use tokio::sync::Notify;
 
 pub(crate) const CLIENTS_MAX: usize = 96;
@@ -30,7 +31,7 @@ pub(super) struct Permit {
 impl Clients {
     /// The error says which limit is reached.
     pub(super) fn admit(&self, name: &str) -> Result<Permit, String> {
-        let mut queues = self.lock();
+        let mut queues = self.0.lock();
         if queues.values().map(|queue| queue.len).sum::<usize>() >= CLIENTS_MAX {
             return Err(format!(
                 "{CLIENTS_MAX} clients already hold or wait for locks here: more would leave no room for others"
@@ -48,14 +49,10 @@ impl Clients {
 
     /// The holder of this name is still there.
     pub(super) fn confirm(&self, name: &str) {
-        let confirmed = self.lock().get(name).map(|queue| Arc::clone(&queue.confirmed));
+        let confirmed = self.0.lock().get(name).map(|queue| Arc::clone(&queue.confirmed));
         if let Some(confirmed) = confirmed {
             confirmed.notify_waiters();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Queue>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -68,7 +65,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.clients.lock().retain(|name, queue| {
+        self.clients.0.lock().retain(|name, queue| {
             queue.len -= usize::from(*name == self.name);
             queue.len > 0
         });

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cluster_manager::Term;
+use cluster_manager::types::sync::Mutex;
 use subtle::ConstantTimeEq as _;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -86,7 +87,7 @@ impl fmt::Debug for Holders {
 impl Holders {
     /// Begins an acquisition, or joins the one that the client has begun.
     pub(super) fn acquisition(&self, client: Credentials<'_>) -> Arc<Acquisition> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.acquisitions.retain(|_, acquisition| acquisition.strong_count() > 0);
         let known = state.acquisitions.entry((client.name.to_owned(), client.secret.to_owned())).or_default();
         if let Some(acquisition) = known.upgrade() {
@@ -112,7 +113,7 @@ impl Holders {
         let now = Instant::now();
         let end = now + ttl;
         let (deadlines, followed) = watch::channel(Deadlines { promise: end, ttl: end, busy: now, is_released: false });
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         // A request that was held up for a whole term must not displace its successor.
         if !term.is_valid() || *acquisition.is_withdrawn.borrow() {
             return;
@@ -129,7 +130,7 @@ impl Holders {
 
     /// Restarts the time to live. `None` if the client does not hold the name.
     pub(super) fn renew(&self, client: Credentials<'_>, busy: Duration) -> Option<Promise> {
-        let state = self.lock();
+        let state = self.state.lock();
         let holder = state.find(client)?;
         let left = holder.term.promise(holder.ttl);
         if left.is_zero() {
@@ -148,7 +149,7 @@ impl Holders {
     pub(super) async fn held_by(&self, client: Credentials<'_>) {
         loop {
             let added = self.added.notified();
-            if self.lock().find(client).is_some() {
+            if self.state.lock().find(client).is_some() {
                 return;
             }
             added.await;
@@ -165,7 +166,7 @@ impl Holders {
     }
 
     fn remove(&self, client: Credentials<'_>) -> Option<Holder> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if client.token.is_none()
             && let Some(known) = state.acquisitions.remove(&(client.name.to_owned(), client.secret.to_owned()))
             && let Some(acquisition) = known.upgrade()
@@ -174,10 +175,6 @@ impl Holders {
         }
         state.find(client)?;
         state.by_name.remove(client.name)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use cluster_types::sync::Mutex;
 use cluster_types::{Instant, NodeId};
 use tokio::sync::Notify;
 
@@ -26,34 +26,26 @@ pub(crate) struct Watched {
 }
 
 impl Watched {
-    fn seeds(&self) -> MutexGuard<'_, BTreeSet<Seed>> {
-        self.seeds.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn tried(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Instant>> {
-        self.tried.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A join dials this address.
     pub(crate) fn note_dial(&self, now: Instant, addr: SocketAddr) {
-        let mut tried = self.tried();
+        let mut tried = self.tried.lock();
         tried.retain(|_, until| now < *until);
         tried.insert(addr, now + JOIN_MAX);
     }
 
     /// The dial has ended, and another one may find more than it did.
     pub(crate) fn release(&self, addr: SocketAddr) {
-        self.tried().remove(&addr);
+        self.tried.lock().remove(&addr);
     }
 
     /// Whether a join may still be waiting for this address. If the seed there is slow, a second handshake makes it slower.
     pub(crate) fn is_tried(&self, now: Instant, addr: SocketAddr) -> bool {
-        self.tried().get(&addr).is_some_and(|until| now < *until)
+        self.tried.lock().get(&addr).is_some_and(|until| now < *until)
     }
 
     /// Adds as many as there is room for.
     pub(crate) fn add(&self, more: impl IntoIterator<Item = Seed>) {
-        let mut seeds = self.seeds();
+        let mut seeds = self.seeds.lock();
         let before = seeds.len();
         seeds.extend(more.into_iter().take(SEEDS_MAX - before));
         let has_grown = seeds.len() > before;
@@ -64,19 +56,19 @@ impl Watched {
     }
 
     pub(crate) fn contains(&self, seed: &Seed) -> bool {
-        self.seeds().contains(seed)
+        self.seeds.lock().contains(seed)
     }
 
     pub(crate) fn all(&self) -> Vec<Seed> {
-        self.seeds().iter().cloned().collect()
+        self.seeds.lock().iter().cloned().collect()
     }
 
     pub(crate) fn set_only_member(&self, node: Option<NodeId>) {
-        *self.only_member.lock().unwrap_or_else(PoisonError::into_inner) = node;
+        *self.only_member.lock() = node;
     }
 
     pub(crate) fn note_leave(&self, node: &NodeId) {
-        if self.only_member.lock().unwrap_or_else(PoisonError::into_inner).take_if(|only| only == node).is_some() {
+        if self.only_member.lock().take_if(|only| only == node).is_some() {
             self.changed.notify_one();
         }
     }

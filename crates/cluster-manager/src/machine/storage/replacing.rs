@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use cluster_types::sync::Mutex;
 
 use super::files::Files;
 
@@ -15,7 +17,7 @@ use super::files::Files;
 static BEING_WRITTEN: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 fn being_written() -> MutexGuard<'static, BTreeSet<PathBuf>> {
-    BEING_WRITTEN.lock().unwrap_or_else(PoisonError::into_inner)
+    BEING_WRITTEN.lock()
 }
 
 /// A name next to a file that nothing else in this process uses.

@@ -1,11 +1,12 @@
 //! What the handles, the watches and the task of member keys share.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cluster_gossip::keys::{KeyError, KeyTable, Lack, MESSAGE_LEN_MAX, Replica, TOTAL_SIZE_MAX, Writer};
 use cluster_gossip::{Seal, SharedNodeRegistry};
 use cluster_pool::{InboundRequest, Spawner, WeakPool};
+use cluster_types::sync::Mutex;
 use cluster_types::{Instant, Life, NodeId};
 use tokio::sync::Notify;
 
@@ -48,9 +49,9 @@ pub(crate) struct KeyContext {
 pub(super) struct Shared {
     pub(super) context: KeyContext,
     /// Never locked while anything is hashed or signed.
-    state: Mutex<State>,
+    pub(super) state: Mutex<State>,
     /// Locked only by the task, before `state`. It is here to outlive a task whose runtime ends.
-    replica: Mutex<Replica>,
+    pub(super) replica: Mutex<Replica>,
     /// Apart from `state`, so that the membership loop never waits for a writer. Locked only to push or to take.
     requests: Mutex<Vec<InboundRequest>>,
     pub(super) is_running: AtomicBool,
@@ -107,20 +108,12 @@ impl Shared {
         }
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn replica(&self) -> MutexGuard<'_, Replica> {
-        self.replica.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Lets `change` use the writer, and shows the result to this node's readers.
     pub(super) fn write<T>(
         &self,
         change: impl FnOnce(&mut Writer, Instant) -> Result<T, KeyError>,
     ) -> Result<T, KeyError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.is_stopped {
             return Err(KeyError::Stopped);
         }
@@ -139,18 +132,18 @@ impl Shared {
 
     /// A request that is dropped fails at its sender.
     pub(super) fn queue(&self, request: InboundRequest) {
-        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut requests = self.requests.lock();
         if requests.len() < REQUESTS_MAX && request.frame.body.len() <= MESSAGE_LEN_MAX {
             requests.push(request);
         }
     }
 
     pub(super) fn take_requests(&self) -> Vec<InboundRequest> {
-        std::mem::take(&mut self.requests.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.requests.lock())
     }
 
     pub(super) fn stop(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_stopped = true;
         let dropped = (std::mem::take(&mut state.table), self.take_requests());
         drop(state);

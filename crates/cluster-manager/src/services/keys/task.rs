@@ -61,7 +61,7 @@ struct Task {
 /// If the task's runtime ends before the node, the next use starts it again on the node's own.
 impl Drop for Task {
     fn drop(&mut self) {
-        let (mut replica, now) = (self.shared.replica(), self.shared.context.clock.now());
+        let (mut replica, now) = (self.shared.replica.lock(), self.shared.context.clock.now());
         Vec::from_iter(replica.neighbours().cloned()).iter().for_each(|peer| replica.handle_link_down(now, peer));
         self.shared.is_running.store(false, Ordering::Release);
     }
@@ -90,13 +90,13 @@ impl Task {
     fn turn(&mut self, input: Input) -> Option<Instant> {
         let shared = Arc::clone(&self.shared);
         let (pool, now) = (shared.context.pool.upgrade()?, shared.context.clock.now());
-        let mut replica = shared.replica();
+        let mut replica = shared.replica.lock();
         // Before the events: a watch that begins after a join must wait for the members that the join has brought.
         let is_joining = shared.context.first_join.is_pending();
         // Locks and shards rest on their voters, not on a complete list.
         let is_isolated = shared.context.space.is_application() && shared.context.first_join.contact_epoch().is_none();
         let (watches, waiting, size_max) = {
-            let state = shared.state();
+            let state = shared.state.lock();
             (state.watches, state.waiting, state.size_max)
         };
         if is_isolated && waiting > 0 && !std::mem::replace(&mut self.has_warned, true) {
@@ -186,18 +186,18 @@ impl Task {
         });
         if due.ok()?.is_some_and(|keys| !replica.publish(now, &keys)) {
             tracing::debug!(target: "cluster_manager::keys::task", "this node's keys cannot be signed; trying again");
-            self.shared.state().writer.renew();
+            self.shared.state.lock().writer.renew();
         }
-        Some(self.shared.state().writer.next_deadline().unwrap_or(Instant::END))
+        Some(self.shared.state.lock().writer.next_deadline().unwrap_or(Instant::END))
     }
 
     /// Shows what has arrived to readers. `watches` had begun before this turn, and may catch up.
     fn show(&self, replica: &mut Replica, watches: u64) {
         let updates = Vec::from_iter(std::iter::from_fn(|| replica.poll_update()));
         let lacking = replica.lacking().iter().map(|(node, lack)| (node.clone(), *lack)).collect();
-        let catches_up = self.shared.state().caught_up < watches && replica.is_caught_up();
+        let catches_up = self.shared.state.lock().caught_up < watches && replica.is_caught_up();
         let confirmed = replica.confirmed();
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         if state.is_stopped {
             return;
         }

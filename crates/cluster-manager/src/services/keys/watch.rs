@@ -44,7 +44,7 @@ enum Progress {
 
 impl KeyWatch {
     pub(super) fn new(shared: Arc<Shared>, prefix: &str) -> Self {
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         state.watches += 1;
         state.waiting += 1;
         let progress = Progress::Waiting(state.watches);
@@ -98,7 +98,7 @@ impl KeyWatch {
 
     /// `None` if the node has stopped.
     fn look(&mut self) -> Option<()> {
-        let mut state = Some(self.shared.state()).filter(|state| !state.is_stopped)?;
+        let mut state = Some(self.shared.state.lock()).filter(|state| !state.is_stopped)?;
         self.cursor.look(&state.table);
         if matches!(self.progress, Progress::Waiting(number) if number <= state.caught_up) {
             self.progress = Progress::Looked;
@@ -111,7 +111,7 @@ impl KeyWatch {
 impl Drop for KeyWatch {
     fn drop(&mut self) {
         if matches!(self.progress, Progress::Waiting(_)) {
-            self.shared.state().waiting -= 1;
+            self.shared.state.lock().waiting -= 1;
         }
     }
 }

@@ -40,7 +40,7 @@ pub(crate) struct Tenure<'a> {
 
 impl<'a> Candidacy<'a> {
     pub(crate) fn new(leading: &'a Leading, name: Name, mode: Mode) -> Result<Self, LeadError> {
-        let mut state = leading.lock();
+        let mut state = leading.state.lock();
         if state.seats.len() >= NAMES_MAX && state.seats.get(&name).is_none() {
             return Err(LeadError::TooManyNames);
         }
@@ -60,7 +60,7 @@ impl<'a> Candidacy<'a> {
     }
 
     fn look(&self) -> Result<Option<Term>, LeadError> {
-        let state = &mut *self.leading.lock();
+        let state = &mut *self.leading.state.lock();
         let own = &self.leading.own;
         if state.is_stopping {
             return Err(LeadError::Stopped);
@@ -95,7 +95,7 @@ impl<'a> Candidacy<'a> {
     }
 
     fn leave(&self) {
-        let state = &mut *self.leading.lock();
+        let state = &mut *self.leading.state.lock();
         if state.seats.get(&self.name).is_some() {
             let seat = state.seats.touch(&self.name);
             seat.queue.remove(&self.number);

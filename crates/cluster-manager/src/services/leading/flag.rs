@@ -1,8 +1,7 @@
 //! A flag that the servers of several groups follow. Each has a channel of its own, because one channel would wake them
 //! in a random order, and a simulated run would not repeat.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use cluster_types::sync::Mutex;
 use tokio::sync::watch;
 
 #[derive(Debug, Default)]
@@ -15,12 +14,8 @@ struct State {
 }
 
 impl Flag {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn is_set(&self) -> bool {
-        self.lock().is_set
+        self.0.lock().is_set
     }
 
     pub(crate) fn set(&self, is_set: bool) {
@@ -29,14 +24,14 @@ impl Flag {
 
     /// Concurrent calls run `also` in the order in which they change the flag.
     pub(crate) fn set_with(&self, is_set: bool, also: impl FnOnce()) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         also();
         state.is_set = is_set;
         state.followers.retain(|follower| follower.send(is_set).is_ok());
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<bool> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let (follower, receiver) = watch::channel(state.is_set);
         state.followers.retain(|former| !former.is_closed());
         state.followers.push(follower);

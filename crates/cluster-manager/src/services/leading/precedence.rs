@@ -18,7 +18,7 @@ pub struct Precedence {
 impl Precedence {
     pub(crate) fn new(leading: Arc<Leading>, name: Name) -> Self {
         let confirmed = CancellationToken::new();
-        leading.lock().seats.set_precedence(&name, Some(confirmed.clone()));
+        leading.state.lock().seats.set_precedence(&name, Some(confirmed.clone()));
         leading.requested.notify_one();
         Self { leading, name, confirmed }
     }
@@ -31,7 +31,7 @@ impl Precedence {
 
 impl Drop for Precedence {
     fn drop(&mut self) {
-        self.leading.lock().seats.set_precedence(&self.name, None);
+        self.leading.state.lock().seats.set_precedence(&self.name, None);
         self.leading.requested.notify_one();
     }
 }

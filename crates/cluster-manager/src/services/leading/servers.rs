@@ -1,7 +1,9 @@
 //! What the servers of shards on this node report to its health, its metrics and its shutdown.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+use cluster_types::sync::Mutex;
 
 use super::flag::Flag;
 
@@ -82,12 +84,8 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    fn lock(&self) -> MutexGuard<'_, Vec<ShardStats>> {
-        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn update(&self, group: &str, change: impl FnOnce(&mut ShardStats)) {
-        let mut all = self.lock();
+        let mut all = self.stats.lock();
         let index = all.iter().position(|stats| stats.group == group).unwrap_or(all.len());
         if index == all.len() {
             all.push(ShardStats { group: group.to_owned(), ..ShardStats::default() });
@@ -98,21 +96,21 @@ impl Servers {
     /// The group counts as followed until the result is dropped.
     pub(crate) fn follow(&self, name: &str, count: u32) -> Arc<Followed> {
         let group = Arc::new(Followed { name: name.to_owned(), count });
-        let mut all = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.followed.lock();
         all.retain(|group| group.strong_count() > 0);
         all.push(Arc::downgrade(&group));
         group
     }
 
     pub(crate) fn followed(&self) -> Vec<Arc<Followed>> {
-        self.followed.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).collect()
+        self.followed.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
     pub(crate) fn stats(&self) -> Vec<ShardStats> {
-        self.lock().clone()
+        self.stats.lock().clone()
     }
 
     pub(crate) fn total(&self, count: impl Fn(&ShardStats) -> u64) -> u64 {
-        self.lock().iter().map(count).sum()
+        self.stats.lock().iter().map(count).sum()
     }
 }

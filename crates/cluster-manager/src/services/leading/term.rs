@@ -3,12 +3,13 @@
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
 use cluster_failure::lease::{Held, Name};
 use cluster_types::Instant;
+use cluster_types::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::machine::clock::Clock;
@@ -76,7 +77,7 @@ impl Renewal {
 impl Term {
     pub(super) fn new(name: Name, held: Held, clock: Clock, pause_budget: Duration) -> Self {
         let term = Self::with_tokens(name, held.previous..held.token, clock, pause_budget);
-        term.validity().until = held.until;
+        term.0.validity.lock().until = held.until;
         term
     }
 
@@ -96,10 +97,6 @@ impl Term {
             reason: OnceLock::new(),
             is_graceful: AtomicBool::new(false),
         }))
-    }
-
-    fn validity(&self) -> MutexGuard<'_, Validity> {
-        self.0.validity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The name that is led.
@@ -136,7 +133,7 @@ impl Term {
     /// How long the term stays valid if it is not renewed, and its job goes on.
     #[must_use]
     pub fn left(&self) -> Duration {
-        self.left_of(&mut self.validity())
+        self.left_of(&mut self.0.validity.lock())
     }
 
     /// Promises time to work that does not stop when the job is dropped, such as another process. Returns how long that
@@ -146,7 +143,7 @@ impl Term {
     /// [`trust_kernel`](crate::ClusterConfig::trust_kernel) and fast failover cut it short, when this process dies.
     #[must_use]
     pub fn promise(&self, at_most: Duration) -> Duration {
-        let mut validity = self.validity();
+        let mut validity = self.0.validity.lock();
         let promised = self.left_of(&mut validity).min(at_most);
         if !promised.is_zero() {
             validity.promised_until = validity.promised_until.max(self.0.clock.now() + promised);
@@ -157,11 +154,11 @@ impl Term {
     /// Says that nothing relies on the [promises](Self::promise) any more. Call it before the job ends, so that the name
     /// is then handed over at once.
     pub fn clear_promises(&self) {
-        self.validity().promised_until = Instant::ORIGIN;
+        self.0.validity.lock().promised_until = Instant::ORIGIN;
     }
 
     pub(super) fn promised_until(&self) -> Instant {
-        self.validity().promised_until
+        self.0.validity.lock().promised_until
     }
 
     fn left_of(&self, validity: &mut Validity) -> Duration {
@@ -214,7 +211,7 @@ impl Term {
             if left.is_zero() || (is_asked && !self.0.is_graceful.load(Ordering::Acquire)) {
                 return;
             }
-            self.validity().confirmed_until = self.0.clock.now() + self.0.pause_budget;
+            self.0.validity.lock().confirmed_until = self.0.clock.now() + self.0.pause_budget;
             tokio::select! {
                 biased;
                 () = self.0.stopping.cancelled(), if !is_asked => is_asked = true,
@@ -224,11 +221,11 @@ impl Term {
     }
 
     pub(super) fn confirmed_until(&self) -> Instant {
-        self.validity().confirmed_until
+        self.0.validity.lock().confirmed_until
     }
 
     pub(super) fn extend(&self, until: Instant, renewal: Arc<Renewal>) {
-        let mut validity = self.validity();
+        let mut validity = self.0.validity.lock();
         validity.until = until;
         validity.renewal = validity.renewal.as_ref().map(|_| renewal);
     }
@@ -239,7 +236,7 @@ impl Term {
     }
 
     pub(super) fn end(&self) {
-        self.validity().renewal = None;
+        self.0.validity.lock().renewal = None;
         self.ask_to_stop(StopReason::Over);
     }
 }

@@ -1,8 +1,9 @@
 //! A node as a peer of itself. Its handlers run where the others do, and move with them if that runtime ends.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use cluster_pool::{Own, Router, Spawner};
+use cluster_types::sync::Mutex;
 use cluster_types::{Life, NodeId};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -46,7 +47,7 @@ impl Itself {
     }
 
     pub(super) fn get(&self) -> Arc<Own> {
-        let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut own = self.own.lock();
         if own.is_closed() && !self.place.stop.is_cancelled() {
             *own = Arc::new(self.place.start());
         }

@@ -15,7 +15,7 @@ struct Entered {
 
 impl Drop for Entered {
     fn drop(&mut self) {
-        self.shared.ledger().close(self.number);
+        self.shared.ledger.lock().close(self.number);
     }
 }
 
@@ -33,7 +33,7 @@ impl Drop for Unfinished {
 }
 
 pub(super) fn start(shared: &Arc<Shared>, peer: &Peer, driver: PeerDriver) {
-    let entered = Entered { number: shared.ledger().enter(peer), shared: Arc::clone(shared) };
+    let entered = Entered { number: shared.ledger.lock().enter(peer), shared: Arc::clone(shared) };
     let mut unfinished = Unfinished(Some((driver, entered)));
     shared.links.spawn(Box::pin(shared.tasks.track_future(async move {
         if let Some((driver, _)) = &mut unfinished.0 {

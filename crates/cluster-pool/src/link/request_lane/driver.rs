@@ -26,11 +26,10 @@ impl Link {
         let requests = &self.0.requests;
         let Ok(stream) = self.open_with_guard(None).await else { return requests.end_all(0, None) };
         let reader = FrameBuffer::default();
-        /// The frames that were taken from the shared buffer, and are not written yet.
         let mut lane = Lane { link: self, stream, reader, writing: Bytes::new(), written: 0, code: None };
         // The lane stays open for later requests, so it does not count as use of the link.
         let _aside = self.set_aside();
-        match &mut requests.state().stage {
+        match &mut requests.state.lock().stage {
             Stage::Closed => return,
             stage => *stage = Stage::Open,
         }
@@ -54,6 +53,7 @@ struct Lane<'a> {
     link: &'a Link,
     stream: LinkStream,
     reader: FrameBuffer,
+    /// The frames that were taken from the shared buffer, and are not written yet.
     writing: Bytes,
     /// The bytes written since the lane began.
     written: u64,
@@ -84,7 +84,7 @@ impl Lane<'_> {
                 self.writing.advance(written);
                 self.written += written as u64;
             }
-            let mut state = self.link.0.requests.state();
+            let mut state = self.link.0.requests.state.lock();
             if state.out.is_empty() {
                 if is_winding_down && state.in_flight.is_empty() {
                     // No more requests will come. The other side ends the lane when it sees that.

@@ -97,7 +97,7 @@ impl<'a> Session<'a> {
                 return End::WoundDown;
             }
             let rest_at = after(self.used_at, shared.config.rest_after);
-            if shared.state().queue.is_empty() {
+            if shared.state.lock().queue.is_empty() {
                 // The messages that the new lane was for have expired.
                 self.opening = None;
             }
@@ -105,7 +105,7 @@ impl<'a> Session<'a> {
             if resting && Instant::now() >= rest_at {
                 return End::Rested;
             }
-            let expiry = shared.state().queue.next_expiry().map(|at| shared.at(at));
+            let expiry = shared.state.lock().queue.next_expiry().map(|at| shared.at(at));
             let wake_at = expiry.into_iter().chain(resting.then_some(rest_at)).min();
             tokio::select! {
                 biased;
@@ -128,7 +128,7 @@ impl<'a> Session<'a> {
 
     /// Whether the peer's owner has closed it, or asked for another link.
     fn requested_end(&mut self) -> Option<End> {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         if state.lifecycle.state() == PeerState::Closed {
             self.is_winding_down = true;
             return (!state.lingers).then_some(End::Closed);
@@ -141,7 +141,7 @@ impl<'a> Session<'a> {
         let life = self.lease.life();
         let now = self.shared.now();
         let stamp = self.lease.clock().stamp(self.shared.origin + now.since_origin());
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         let len_before = state.queue.len();
         let (mut without_lane, mut too_late) = (None, Vec::new());
         loop {
@@ -205,7 +205,7 @@ impl<'a> Session<'a> {
             Step::Written => {}
             Step::Settled(settled) => {
                 self.used_at = Instant::now();
-                self.shared.state().lifecycle.handle_proof();
+                self.shared.state.lock().lifecycle.handle_proof();
                 let mut settled = settled.into_iter().peekable();
                 while let Some((first, code)) = settled.next() {
                     // Most have the same outcome, and are reported together.
@@ -218,7 +218,7 @@ impl<'a> Session<'a> {
             Step::Failed(error) => self.lose_lane(index, &error, link),
         }
         let in_flight = self.lanes.iter().flatten().map(Lane::in_flight).sum();
-        self.shared.state().metrics.in_flight = in_flight;
+        self.shared.state.lock().metrics.in_flight = in_flight;
     }
 
     /// The receiver ended one lane, or the link is over, which `run_loop` notices next.
@@ -273,7 +273,7 @@ impl<'a> Session<'a> {
     fn put_back(&self, writing: Vec<QueuedMessage>) {
         for queued in writing.into_iter().rev() {
             cluster_sites::reachable!(crate::sites::PUT_BACK);
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             if self.shared.pool.has(Bug::ReorderAfterReconnect) {
                 state.queue.push_back_again(queued);
             } else {
@@ -298,7 +298,7 @@ impl<'a> Session<'a> {
                 self.send_again(writing, in_flight);
             }
         }
-        self.shared.state().metrics.in_flight = 0;
+        self.shared.state.lock().metrics.in_flight = 0;
     }
 }
 

@@ -16,12 +16,13 @@ pub(super) async fn watch_queue(shared: &Shared) -> Infallible {
     loop {
         shared.queued.notified().await;
         let mut _stalled: Vec<StallGuard<'_>> = Vec::new();
-        while shared.state().has_messages() {
+        while shared.state.lock().has_messages() {
             tokio::time::sleep(STALL_TIMEOUT).await;
             // Room that a sender has left unused goes to the next.
             shared.offer_room();
             let now = shared.now();
-            let still: Vec<_> = shared.state().flows.heads().filter(|(_, at)| now.since(*at) >= REPORT_AFTER).collect();
+            let still: Vec<_> =
+                shared.state.lock().flows.heads().filter(|(_, at)| now.since(*at) >= REPORT_AFTER).collect();
             let hold = |(channel, at)| stalls.hold(StallKind::OutgoingMessages, &shared.node, channel, shared.at(at));
             _stalled = still.into_iter().map(hold).collect();
         }

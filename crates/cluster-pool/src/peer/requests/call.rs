@@ -45,7 +45,7 @@ impl<'a> Call<'a> {
         let shared = peer.shared();
         let began = Instant::now();
         let deadline = context::inherit_deadline(after(began, timeout));
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         state.metrics.requests += 1;
         if state.lifecycle.state() == PeerState::Closed {
             return Err(PeerError::Closed { node: shared.node.clone() });
@@ -61,7 +61,7 @@ impl<'a> Call<'a> {
         let shared = self.peer.shared();
         let max = shared.config.message_len_max;
         if body.len() > max {
-            shared.state().metrics.requests_too_long += 1;
+            shared.state.lock().metrics.requests_too_long += 1;
             return Err(PeerError::TooLong { node: self.node(), len: body.len(), max });
         }
         Ok(())
@@ -199,7 +199,7 @@ impl<'a> Call<'a> {
         }
         let reply = result?;
         counted.permit.into_iter().for_each(Permit::succeed);
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         state.lifecycle.handle_proof();
         state.metrics.replies += 1;
         state.metrics.request_latency.note(self.began.elapsed());
@@ -212,7 +212,7 @@ impl<'a> Call<'a> {
     }
 
     fn note_busy(&self) {
-        self.peer.shared().state().metrics.requests_busy += 1;
+        self.peer.shared().state.lock().metrics.requests_busy += 1;
         self.note_failure();
     }
 

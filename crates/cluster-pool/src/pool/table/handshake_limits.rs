@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use cluster_types::sync::Mutex;
 use tokio::sync::Semaphore;
 
 /// With this many handshakes in flight, an address must be proven.
@@ -53,18 +54,14 @@ impl HandshakeLimits {
         self.is_paced.store(true, Ordering::Relaxed);
     }
 
-    fn in_flight(&self) -> MutexGuard<'_, BTreeMap<IpAddr, usize>> {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether so many handshakes are in flight that the next peer must prove its address.
     pub(crate) fn is_busy(&self) -> bool {
-        self.in_flight().values().sum::<usize>() >= UNPROVEN_MAX.min(self.max)
+        self.in_flight.lock().values().sum::<usize>() >= UNPROVEN_MAX.min(self.max)
     }
 
     /// Admits one more handshake; `None` at the limit.
     pub(crate) fn enter(self: &Arc<Self>, from: IpAddr) -> Option<HandshakeGuard> {
-        let mut in_flight = self.in_flight();
+        let mut in_flight = self.in_flight.lock();
         let here = in_flight.get(&from).copied().unwrap_or(0);
         if here >= self.max.div_ceil(2) || in_flight.values().sum::<usize>() >= self.max {
             return None;
@@ -79,7 +76,7 @@ impl HandshakeGuard {
     /// Otherwise probes would wait behind hundreds of handshakes, and these would all end together, too late.
     pub(crate) async fn wait_to_begin(&self) -> bool {
         let limits = &self.handshake_limits;
-        if !limits.is_paced.load(Ordering::Relaxed) || limits.in_flight().values().sum::<usize>() <= UNPACED_MAX {
+        if !limits.is_paced.load(Ordering::Relaxed) || limits.in_flight.lock().values().sum::<usize>() <= UNPACED_MAX {
             return true;
         }
         let permit = tokio::time::timeout(WAIT_MAX, limits.beginning.acquire()).await;
@@ -90,7 +87,7 @@ impl HandshakeGuard {
 
 impl Drop for HandshakeGuard {
     fn drop(&mut self) {
-        let mut in_flight = self.handshake_limits.in_flight();
+        let mut in_flight = self.handshake_limits.in_flight.lock();
         if let Some(here) = in_flight.get_mut(&self.from) {
             *here -= 1;
             if *here == 0 {
@@ -140,7 +137,7 @@ mod tests {
         inside.truncate(31);
         assert!(!handshake_limits.is_busy() && handshake_limits.enter(third).is_some());
         drop(inside);
-        assert!(handshake_limits.in_flight().is_empty());
+        assert!(handshake_limits.in_flight.lock().is_empty());
         assert!(HandshakeLimits::new(1).enter(one).is_some(), "with one place there is one for everybody");
     }
 }

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use cluster_identity::Fingerprint;
 use cluster_types::NodeId;
+use cluster_types::sync::Mutex;
 
 use crate::pool::error::PoolError;
 
@@ -92,12 +93,6 @@ struct Inner {
     counts: Mutex<Counts>,
 }
 
-impl Inner {
-    fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// The permits of one pool. Clones share them.
 #[derive(Debug, Clone)]
 pub(crate) struct Limits(Arc<Inner>);
@@ -117,7 +112,7 @@ impl Limits {
     /// Takes a permit for one more connection. The error says which limit is reached: the owner's is checked
     /// first, then the total.
     pub(crate) fn reserve(&self, owner: PermitOwner) -> Result<Permit, Full> {
-        let mut counts = self.0.counts();
+        let mut counts = self.0.counts.lock();
         let (of_owner, max) = (counts.of(&owner), self.0.max.of(&owner));
         if of_owner >= max {
             return Err(Full { current: of_owner, max, of_peer: true });
@@ -132,14 +127,14 @@ impl Limits {
 
     /// The number of permits taken.
     pub(crate) fn taken(&self) -> usize {
-        self.0.counts().total
+        self.0.counts.lock().total
     }
 }
 
 impl Permit {
     /// Transfers the permit to another owner, if that owner may have one more.
     pub(crate) fn pass_to(mut self, owner: PermitOwner) -> Result<Self, Full> {
-        let mut counts = self.limits.0.counts();
+        let mut counts = self.limits.0.counts.lock();
         let (of_owner, max) = (counts.of(&owner), self.limits.0.max.of(&owner));
         if of_owner >= max {
             return Err(Full { current: of_owner, max, of_peer: true });
@@ -154,7 +149,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut counts = self.limits.0.counts();
+        let mut counts = self.limits.0.counts.lock();
         counts.total -= 1;
         counts.take(&self.owner);
     }

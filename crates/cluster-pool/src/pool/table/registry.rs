@@ -4,9 +4,10 @@
 //! A link's task enters it, and holds the [`Registration`] until it ends.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use cluster_transport::transport::LinkClass;
+use cluster_types::sync::Mutex;
 
 use crate::link::{Link, LinkId};
 
@@ -22,47 +23,42 @@ pub(crate) struct Registration(Registry, LinkId);
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let gone = self.0.links().remove(&self.1);
+        let gone = self.0.0.lock().remove(&self.1);
         // Dropped after the lock is released: it may be the last handle.
         drop(gone);
     }
 }
 
 impl Registry {
-    /// Locked for one read or write, never across an await.
-    fn links(&self) -> MutexGuard<'_, Links> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn enter(&self, link: &Link) -> Registration {
-        self.links().insert(link.id(), link.clone());
+        self.0.lock().insert(link.id(), link.clone());
         Registration(self.clone(), link.id())
     }
 
     /// The number of links of a class.
     pub(crate) fn count(&self, class: LinkClass) -> usize {
-        self.links().values().filter(|link| link.class() == class).count()
+        self.0.lock().values().filter(|link| link.class() == class).count()
     }
 
     /// The links of a class, sorted by peer.
     pub(crate) fn of_class(&self, class: LinkClass) -> Vec<Link> {
-        let mut links: Vec<Link> = self.links().values().filter(|link| link.class() == class).cloned().collect();
+        let mut links: Vec<Link> = self.0.lock().values().filter(|link| link.class() == class).cloned().collect();
         links.sort_by(|a, b| a.remote().node.cmp(&b.remote().node));
         links
     }
 
     /// Every link.
     pub(crate) fn all(&self) -> Vec<Link> {
-        self.links().values().cloned().collect()
+        self.0.lock().values().cloned().collect()
     }
 
     /// The data links, private and bulk ones included.
     pub(crate) fn of_users(&self) -> Vec<Link> {
-        self.links().values().filter(|link| link.class() != LinkClass::Control).cloned().collect()
+        self.0.lock().values().filter(|link| link.class() != LinkClass::Control).cloned().collect()
     }
 
     /// The links that clients opened.
     pub(crate) fn of_clients(&self) -> Vec<Link> {
-        self.links().values().filter(|link| link.remote().client).cloned().collect()
+        self.0.lock().values().filter(|link| link.remote().client).cloned().collect()
     }
 }

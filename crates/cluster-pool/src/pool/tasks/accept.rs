@@ -3,13 +3,14 @@
 //! Each handshake has a task of its own, so a slow peer delays no other. The permit is taken during the hello, so a
 //! full pool can tell the peer why it refuses.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use cluster_identity::Fingerprint;
 use cluster_sites::{reachable, sometimes};
 use cluster_transport::transport::{CloseCode, ConnectionError, Incoming, LinkClass};
+use cluster_types::sync::Mutex;
 
 use super::install::install;
 use crate::link::credit::STREAMS_AT_FIRST;
@@ -70,7 +71,6 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
             shared: Arc::clone(&shared),
             certificate,
             permit: Mutex::default(),
-            /// Set if the connection is refused at a limit.
             limit: LimitReached::new(),
         };
         let greeted = greet_naming_limit(&*connection, &shared.hello_to_dialler(), &gate, &gate.limit).await;
@@ -89,7 +89,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
             connection.set_stream_limit(STREAMS_AT_FIRST);
         }
         connection.set_class(shared.settings_for(class));
-        let permit = gate.permit.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let permit = gate.permit.into_inner();
         let for_link = shared.link_options(false);
         Ok::<_, Option<String>>((Link::new(shared.new_link_id(), connection, remote, class, false, for_link), permit))
     };
@@ -129,6 +129,7 @@ struct PoolAdmission {
     certificate: Fingerprint,
     /// The permit taken by the admitted connection.
     permit: Mutex<Option<Admitted>>,
+    /// Set if the connection is refused at a limit.
     limit: LimitReached,
 }
 
@@ -177,7 +178,7 @@ impl Admission for PoolAdmission {
             shared.limit_counters.note(Limit::Peers);
             Refusal::Full
         })?;
-        *self.permit.lock().unwrap_or_else(PoisonError::into_inner) = Some(permit);
+        *self.permit.lock() = Some(permit);
         Ok(())
     }
 }

@@ -12,11 +12,11 @@
 //! [`Link::clock`] estimates delays. Reports of a drain arrive here too.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_transport::transport::{CloseCode, ConnectionError, PathStats};
+use cluster_types::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::link::Link;
@@ -76,14 +76,10 @@ fn datagram(link: &Link, kind: u8, number: u64) -> Bytes {
 }
 
 impl Heartbeat {
-    fn last_ping(&self) -> MutexGuard<'_, Option<(u64, Instant)>> {
-        self.last_ping.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sends a ping, and returns its number.
     fn ping(&self, link: &Link) -> Result<u64, ConnectionError> {
-        let number = self.last_ping().map_or(1, |(last, _)| last + 1);
-        *self.last_ping() = Some((number, Instant::now()));
+        let number = self.last_ping.lock().map_or(1, |(last, _)| last + 1);
+        *self.last_ping.lock() = Some((number, Instant::now()));
         let mut ping = datagram(link, PING, number);
         if self.is_padding.load(Ordering::Relaxed) && link.counts_bytes() {
             ping = ping.into_iter().chain(std::iter::repeat(0)).take(PADDED_LEN).collect();
@@ -115,7 +111,7 @@ impl Heartbeat {
         if let (PING | PONG, Some(stamp)) = (kind, bytes[9..].first_chunk()) {
             let stamp = u64::from_le_bytes(*stamp);
             link.clock().due(stamp, Instant::now());
-            if let Some((_, sent_at)) = self.last_ping().filter(|(last, _)| kind == PONG && *last == number) {
+            if let Some((_, sent_at)) = self.last_ping.lock().filter(|(last, _)| kind == PONG && *last == number) {
                 link.clock().note_answer(stamp, sent_at);
             }
         }

@@ -106,7 +106,7 @@ impl Disk {
     /// Safe.
     pub async fn open(&self, name: &str) -> io::Result<DiskFile> {
         self.turn().await?;
-        let mut files = self.disk.users();
+        let mut files = self.disk.0.users.lock();
         if files.find(name).is_none() && self.disk.is_full() {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -122,7 +122,7 @@ impl Disk {
     /// Safe.
     pub async fn list(&self) -> io::Result<Vec<String>> {
         self.reading().await?;
-        Ok(self.disk.users().names())
+        Ok(self.disk.0.users.lock().names())
     }
 
     /// Renames a file. An existing file with the new name is replaced, but open handles to it stay valid. The new name
@@ -135,7 +135,7 @@ impl Disk {
     /// Safe.
     pub async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.turn().await?;
-        self.disk.users().rename(from, to)
+        self.disk.0.users.lock().rename(from, to)
     }
 
     /// Removes a file. The removal survives a crash after [`sync_names`](Self::sync_names).
@@ -147,7 +147,7 @@ impl Disk {
     /// Safe.
     pub async fn remove(&self, name: &str) -> io::Result<()> {
         self.turn().await?;
-        self.disk.users().remove(name)
+        self.disk.0.users.lock().remove(name)
     }
 
     /// Makes all names created, changed and removed so far survive a crash of the machine, like `fsync` on the
@@ -161,7 +161,7 @@ impl Disk {
     pub async fn sync_names(&self) -> io::Result<()> {
         self.turn().await?;
         let fault = self.disk.fault();
-        self.disk.users().sync_names(fault);
+        self.disk.0.users.lock().sync_names(fault);
         Ok(())
     }
 }
@@ -224,7 +224,7 @@ impl DiskFile {
     pub async fn append(&self, bytes: &[u8]) -> io::Result<()> {
         self.turn().await?;
         self.disk.writable()?;
-        self.disk.disk.users().write(self.file, None, bytes)
+        self.disk.disk.0.users.lock().write(self.file, None, bytes)
     }
 
     /// Sets the length of the file, by truncating it or appending zeros.
@@ -266,23 +266,23 @@ impl DiskFile {
 
     pub(super) fn contents<T>(&self, read: impl FnOnce(&[u8]) -> io::Result<T>) -> io::Result<T> {
         self.disk.readable()?;
-        self.disk.disk.users().contents(self.file).and_then(read)
+        self.disk.disk.0.users.lock().contents(self.file).and_then(read)
     }
 
     pub(super) fn write(&self, at: usize, bytes: &[u8]) -> io::Result<()> {
         self.disk.writable()?;
-        self.disk.disk.users().write(self.file, Some(at), bytes)
+        self.disk.disk.0.users.lock().write(self.file, Some(at), bytes)
     }
 
     pub(super) fn cut(&self, length: usize) -> io::Result<()> {
         self.disk.writable()?;
-        self.disk.disk.users().set_len(self.file, length)
+        self.disk.disk.0.users.lock().set_len(self.file, length)
     }
 
     pub(super) fn save(&self) -> io::Result<()> {
         self.disk.alive()?;
         let fault = self.disk.disk.fault();
-        self.disk.disk.users().sync(self.file, fault)
+        self.disk.disk.0.users.lock().sync(self.file, fault)
     }
 }
 

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::hash::Hasher as _;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cluster_gossip::Seal;
 use cluster_gossip::seal::{CertificateTag, Checked, Proof};
+use cluster_types::sync::Mutex;
 use cluster_types::{NodeId, Seed};
 
 use crate::world::hashing::Mixing;
@@ -43,10 +43,6 @@ impl WorldSeal {
         certificate_of(&self.own)
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<CertificateTag, NodeId>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn signature(&self, signer: &NodeId, statement: &[u8]) -> [u8; SIGNATURE_LEN] {
         let mut hash = Mixing::default();
         hash.write_u64(self.secret.draw(1));
@@ -80,7 +76,8 @@ impl Seal for WorldSeal {
 
     fn check(&self, signer: &NodeId, statement: &[u8], proof: &Proof) -> Checked {
         let tag = proof.certificate();
-        let holder = if tag == tag_of(&self.own) { Some(self.own.clone()) } else { self.known().get(&tag).cloned() };
+        let holder =
+            if tag == tag_of(&self.own) { Some(self.own.clone()) } else { self.known.lock().get(&tag).cloned() };
         self.verified.fetch_add(holder.is_some().into(), Ordering::Relaxed);
         match holder {
             None => Checked::Unknown,
@@ -95,14 +92,14 @@ impl Seal for WorldSeal {
         if tag == tag_of(&self.own) {
             return Some(self.shown());
         }
-        self.known().get(&tag).map(certificate_of)
+        self.known.lock().get(&tag).map(certificate_of)
     }
 
     fn learn(&self, certificate: &[u8]) -> bool {
         let name = certificate.split(|byte| *byte == 0).next().unwrap_or_default();
         let node = std::str::from_utf8(name).ok().and_then(|name| NodeId::new(name).ok());
         let Some(node) = node.filter(|node| certificate_of(node) == certificate) else { return false };
-        let is_new = self.known().insert(tag_of(&node), node).is_none();
+        let is_new = self.known.lock().insert(tag_of(&node), node).is_none();
         self.verified.fetch_add(is_new.into(), Ordering::Relaxed);
         true
     }

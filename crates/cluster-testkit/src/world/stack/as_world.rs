@@ -1,6 +1,5 @@
 //! Plays scenarios in the stack world.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use cluster_types::{Instant, Life, State};
@@ -67,7 +66,7 @@ impl World for StackWorld {
     }
 
     fn recorded_packets(&self) -> Option<Vec<Packet>> {
-        Some(self.recorded.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        Some(self.recorded.as_ref()?.lock().clone())
     }
 
     fn state(&self, i: usize, j: usize) -> Option<State> {

@@ -3,11 +3,12 @@
 //! When a run is killed, its users have not yet heard of some outcomes. The world's record may lack exactly those.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use cluster_manager::Metrics;
 use cluster_pool::Outcome;
 use cluster_pool::peer::NotSent;
+use cluster_types::sync::Mutex;
 
 /// A node and the number of its run.
 pub(super) type Run = (usize, u64);
@@ -74,12 +75,8 @@ struct Book {
 pub(super) struct Counts(Arc<Mutex<Book>>);
 
 impl Counts {
-    fn lock(&self) -> MutexGuard<'_, Book> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn change(&self, run: Run, change: impl FnOnce(&mut Count)) {
-        change(self.lock().runs.entry(run).or_default());
+        change(self.0.lock().runs.entry(run).or_default());
     }
 
     fn add(&self, run: Run, number: Number) {
@@ -129,13 +126,13 @@ impl Counts {
 
     /// A ball was sent to a node.
     pub(super) fn hit(&self, at: usize) {
-        *self.lock().balls.entry(at).or_default() += 1;
+        *self.0.lock().balls.entry(at).or_default() += 1;
     }
 
     /// A ball was taken out of an inbox at the node.
     pub(super) fn caught(&self, run: Run) {
         self.taken(run);
-        if let Some(waiting) = self.lock().balls.get_mut(&run.0) {
+        if let Some(waiting) = self.0.lock().balls.get_mut(&run.0) {
             *waiting = waiting.saturating_sub(1);
         }
     }
@@ -148,7 +145,7 @@ impl Counts {
     /// Compares a node's metrics with the counts of its run, when the run ends or on demand. `all` says whether the
     /// world itself sent all messages of the run.
     pub(super) fn compare(&self, run: Run, scrape: &Scrape, all: bool) {
-        let mut book = self.lock();
+        let mut book = self.0.lock();
         let count = book.runs.get(&run).cloned().unwrap_or_default();
         let asking = book.runs.values().map(|count| count.unanswered).sum();
         let balls = book.balls.get(&run.0).copied().unwrap_or_default();
@@ -168,7 +165,7 @@ impl Counts {
 
     /// Describes the differences found.
     pub(super) fn wrong(&self) -> Vec<String> {
-        self.lock().wrong.clone()
+        self.0.lock().wrong.clone()
     }
 }
 

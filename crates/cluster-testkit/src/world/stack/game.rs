@@ -1,16 +1,16 @@
 //! Ping-pong between two nodes of a stack world, over their peers. The balls are messages, sent again if it is unknown
 //! whether one arrived.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::{Channel, Cluster, Message, NodeId, Outcome, Peer};
 use cluster_pool::Received;
+use cluster_types::sync::Mutex;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use super::counts::Counts;
-use super::counts::Run;
+use super::counts::{Counts, Run};
 use crate::reachable;
 
 /// The channel of the balls. It has no handler, so they arrive in the peers' inboxes.
@@ -32,13 +32,9 @@ pub(super) struct Game {
 pub(super) struct Games(Arc<Mutex<Vec<Game>>>);
 
 impl Games {
-    fn lock(&self) -> MutexGuard<'_, Vec<Game>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Plays the side that serves.
     pub(super) async fn play(self, game: Game, cluster: Cluster, to: NodeId, counts: (Counts, Run)) {
-        self.lock().push(game);
+        self.0.lock().push(game);
         let Ok(peer) = cluster.peer(&to) else { return };
         let player = Player { peer, at: game.to, counts: counts.0, run: counts.1 };
         for round in 0..game.rounds {
@@ -48,7 +44,7 @@ impl Games {
         }
         reachable!("a game of ping-pong is played to its end");
         // Removes only one, as there may be several equal games.
-        let mut games = self.lock();
+        let mut games = self.0.lock();
         if let Some(at) = games.iter().position(|other| *other == game) {
             games.remove(at);
         }
@@ -56,7 +52,7 @@ impl Games {
 
     /// The games that are not finished.
     pub(super) fn unfinished(&self) -> Vec<Game> {
-        self.lock().clone()
+        self.0.lock().clone()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Inspects a stack world from outside.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::{Cluster, Delivery, Instant, NodeId, State};
@@ -47,13 +47,13 @@ impl StackWorld {
     /// Everything reported so far, in order.
     #[must_use]
     pub fn reports(&self) -> Vec<Reported> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.reports.lock().clone()
     }
 
     /// The number of events of this kind, reported by all nodes together.
     #[must_use]
     pub fn count(&self, event: &str) -> usize {
-        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let reports = self.reports.lock();
         reports.iter().filter(|reported| reported.kind.as_str() == event).count()
     }
 
@@ -97,13 +97,13 @@ impl StackWorld {
 
     /// When each process started its node: the node, the number of its process, and the time since the world's origin.
     pub(crate) fn starts(&self) -> Vec<(usize, u64, Duration)> {
-        self.starts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.starts.lock().clone()
     }
 
     /// The lives of a node's processes so far, in order.
     #[must_use]
     pub fn lives(&self, i: usize) -> Vec<Life> {
-        self.hosts[i].lives.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.hosts[i].lives.lock().clone()
     }
 
     /// Describes each subscriber whose snapshot and deltas do not add up to its node's member table, and each gap in
@@ -114,9 +114,7 @@ impl StackWorld {
             let started = self.process(i).machine.started.get();
             let differences = started.map_or_else(Vec::new, |Started { cluster, subscriber, .. }| {
                 match cluster.subscribe().try_recv() {
-                    Ok(Delivery::Snapshot { state, .. }) => {
-                        subscriber.lock().unwrap_or_else(PoisonError::into_inner).differs_from(&state)
-                    }
+                    Ok(Delivery::Snapshot { state, .. }) => subscriber.lock().differs_from(&state),
                     _ => vec!["a new subscriber got no snapshot".to_owned()],
                 }
             });

@@ -2,12 +2,13 @@
 //! must agree.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::{Cluster, MessageError, NodeId, State};
 use cluster_pool::{Fate, Outcome, Priority, Ticket};
 use cluster_types::Life;
+use cluster_types::sync::Mutex;
 use tokio::time::Instant;
 
 use super::counts::{Counts, Run};
@@ -89,13 +90,9 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    fn lock(&self) -> MutexGuard<'_, Book> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records that something is about to be sent, and returns its number.
     pub(super) fn begin(&self, kind: Kind, from: Run) -> u64 {
-        let mut book = self.lock();
+        let mut book = self.book.lock();
         let number = book.entries.len() as u64 + 1;
         book.entries.insert(number, Entry { kind, from, end: None, taken: 0 });
         number
@@ -106,7 +103,8 @@ impl Ledger {
         let alive = sender.member(to.as_str()).filter(|member| member.state == State::Alive);
         if let (Some(member), Some(to)) = (alive, index_of(to)) {
             let sent = Instant::now();
-            self.lock()
+            self.book
+                .lock()
                 .expected
                 .insert(number, Expected { to, life: member.life, sent, until: sent + within, why: None });
         }
@@ -135,12 +133,12 @@ impl Ledger {
     /// Like [`end`](Self::end), with the reason.
     pub(super) fn fail(&self, number: u64, end: End, why: &dyn std::fmt::Display) {
         self.end(number, end);
-        self.lock().expected.entry(number).and_modify(|expected| expected.why = Some(why.to_string()));
+        self.book.lock().expected.entry(number).and_modify(|expected| expected.why = Some(why.to_string()));
     }
 
     /// What was expected and not delivered in time. The judge knows what is an excuse.
     pub(super) fn undelivered(&self, origin: Instant) -> Vec<Undelivered> {
-        let book = self.lock();
+        let book = self.book.lock();
         let of = |(number, Expected { to, life, sent, until, why }): (&u64, &Expected)| {
             let Entry { kind, from, end, .. } = &book.entries[number];
             let how = why.clone().or(end.map(|end| format!("{end:?}")));
@@ -152,7 +150,7 @@ impl Ledger {
 
     /// Records the outcome that the sender learnt.
     pub(super) fn end(&self, number: u64, end: End) {
-        let mut book = self.lock();
+        let mut book = self.book.lock();
         match book.expected.get_mut(&number).filter(|expected| Instant::now() <= expected.until) {
             Some(_) if end == End::Done => drop(book.expected.remove(&number)),
             Some(expected) => expected.until = Instant::now(),
@@ -166,12 +164,12 @@ impl Ledger {
 
     /// Records a violation.
     pub(super) fn violation(&self, what: String) {
-        self.lock().wrong.push(what);
+        self.book.lock().wrong.push(what);
     }
 
     /// Records that a handler received the item.
     pub(super) fn take(&self, number: u64, by: Run) {
-        let mut book = self.lock();
+        let mut book = self.book.lock();
         let Some(entry) = book.entries.get_mut(&number) else {
             return book.wrong.push(format!("number {number} arrived but was never sent"));
         };
@@ -184,13 +182,13 @@ impl Ledger {
 
     /// The number of items sent, and how many of them are known to have arrived.
     pub(super) fn sent_and_arrived(&self) -> (usize, usize) {
-        let book = self.lock();
+        let book = self.book.lock();
         (book.entries.len(), book.entries.values().filter(|entry| entry.end == Some(End::Done)).count())
     }
 
     /// Describes the contradictions. `ended` says which runs have ended: items they had in flight need no outcome.
     pub(super) fn balance(&self, ended: impl Fn(Run) -> bool) -> Vec<String> {
-        let book = self.lock();
+        let book = self.book.lock();
         let mut wrong = book.wrong.clone();
         for (number, Entry { kind, from, end, taken }) in &book.entries {
             let fits = match end {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster_manager::{JoinSeed, Resolver};
+use cluster_types::sync::Mutex;
 
 use super::StackWorld;
 use crate::reachable;
@@ -24,13 +25,9 @@ struct Service {
 }
 
 impl Names {
-    fn lock(&self) -> MutexGuard<'_, Service> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The server's current answer and its delay; `None` if it does not answer.
     fn answer(&self, name: &str) -> Option<(Duration, Result<Vec<SocketAddr>, String>)> {
-        let service = self.lock();
+        let service = self.0.lock();
         let found = || service.names.get(name).cloned().ok_or_else(|| "no such name".to_owned());
         match &service.fault {
             None => Some((Duration::ZERO, found())),
@@ -67,13 +64,13 @@ impl StackWorld {
     pub fn set_name(&mut self, name: &str, nodes: &[usize]) {
         self.note(&format!("{name} is {nodes:?}"));
         let addrs = nodes.iter().map(|&node| addr_of(node)).collect();
-        self.names.lock().names.insert(name.to_owned(), addrs);
+        self.names.0.lock().names.insert(name.to_owned(), addrs);
     }
 
     /// Gives the name server a fault from now on, or none.
     pub fn set_name_fault(&mut self, fault: Option<NameFault>) {
         self.note(&format!("names: {fault:?}"));
-        self.names.lock().fault = fault;
+        self.names.0.lock().fault = fault;
     }
 
     /// Like [`start`](Self::start), joining through a name.
@@ -96,7 +93,7 @@ impl StackWorld {
     fn named(&self, node: usize) -> JoinSeed {
         let name = format!("{}:{}", name_of(node), addr_of(node).port());
         let addr = self.hosts.get(node).map_or_else(|| addr_of(node), |host| host.addr);
-        self.names.lock().names.insert(name.clone(), vec![addr]);
+        self.names.0.lock().names.insert(name.clone(), vec![addr]);
         JoinSeed::Name(name)
     }
 }

@@ -1,6 +1,6 @@
 //! User transfers in a stack world: bytes on a stream, counted by the receiver.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -9,6 +9,7 @@ use cluster_pool::link::LinkStream;
 use cluster_pool::router::RouterBuilder;
 use cluster_pool::{Context, StreamHandler};
 use cluster_types::NodeId;
+use cluster_types::sync::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::reachable;
@@ -65,22 +66,18 @@ pub(super) struct Transfer {
 pub(super) struct Transfers(Arc<Mutex<Vec<Transfer>>>);
 
 impl Transfers {
-    fn lock(&self) -> MutexGuard<'_, Vec<Transfer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sends `bytes` bytes and waits until the receiver has counted them.
     pub(super) async fn run(self, transfer: Transfer, cluster: Cluster, to: NodeId, bytes: u64) {
-        self.lock().push(transfer);
+        self.0.lock().push(transfer);
         if send(&cluster, &to, bytes).await == Some(bytes) {
             reachable!("a transfer is acknowledged in full");
-            self.lock().retain(|other| *other != transfer);
+            self.0.lock().retain(|other| *other != transfer);
         }
     }
 
     /// The transfers that have not been fully acknowledged.
     pub(super) fn unfinished(&self) -> Vec<Transfer> {
-        self.lock().clone()
+        self.0.lock().clone()
     }
 }
 

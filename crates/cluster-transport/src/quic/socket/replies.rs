@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use cluster_types::sync::Mutex;
 
 use crate::quic::question;
 
@@ -42,7 +44,7 @@ impl Replies {
     pub(super) fn expect(&self, addr: SocketAddr) -> Reply {
         let addr = canonical(addr);
         let heard = Arc::default();
-        let mut expected = self.0.expected.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut expected = self.0.expected.lock();
         expected.entry(addr).or_default().push(Arc::clone(&heard));
         self.0.waiting.fetch_add(1, Ordering::Relaxed);
         Reply { all: Arc::clone(&self.0), addr, heard }
@@ -53,7 +55,7 @@ impl Replies {
         if self.0.waiting.load(Ordering::Relaxed) == 0 {
             return;
         }
-        let expected = self.0.expected.lock().unwrap_or_else(PoisonError::into_inner);
+        let expected = self.0.expected.lock();
         for heard in expected.get(&canonical(from)).into_iter().flatten() {
             heard.anything.store(true, Ordering::Relaxed);
             heard.quic.fetch_or(!question::is_question_or_answer(packet), Ordering::Relaxed);
@@ -75,7 +77,7 @@ impl Reply {
 
 impl Drop for Reply {
     fn drop(&mut self) {
-        let mut expected = self.all.expected.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut expected = self.all.expected.lock();
         if let Some(dials) = expected.get_mut(&self.addr) {
             dials.retain(|dial| !Arc::ptr_eq(dial, &self.heard));
             if dials.is_empty() {
@@ -105,7 +107,7 @@ mod tests {
         assert_eq!(heard(), [true, true, false]);
         assert!(dials[2].has_any_come());
         drop(dials);
-        assert!(replies.0.expected.lock().unwrap().is_empty());
+        assert!(replies.0.expected.lock().is_empty());
         assert_eq!(replies.0.waiting.load(Ordering::Relaxed), 0);
     }
 }

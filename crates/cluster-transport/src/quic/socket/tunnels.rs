@@ -9,10 +9,11 @@ mod carrying;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::IoSliceMut;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Context;
 
+use cluster_types::sync::Mutex;
 use futures_util::task::AtomicWaker;
 use quinn::udp::{RecvMeta, Transmit};
 use tokio::sync::mpsc;
@@ -66,10 +67,6 @@ struct Shared {
     reader: AtomicWaker,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Converts an address to the socket's form: a dual-stack socket has IPv4 addresses in mapped form.
 pub(in super::super) fn as_known_by(own: SocketAddr, addr: SocketAddr) -> SocketAddr {
     match addr.ip() {
@@ -90,26 +87,26 @@ fn is_reserved(addr: SocketAddr) -> bool {
 impl Tunnels {
     /// Whether packets for an address go over TCP.
     pub(in super::super) fn carry(&self, addr: SocketAddr) -> bool {
-        self.0.open.load(Ordering::Relaxed) > 0 && lock(&self.0.routes).contains_key(&canonical(addr))
+        self.0.open.load(Ordering::Relaxed) > 0 && self.0.routes.lock().contains_key(&canonical(addr))
     }
 
     /// The real address of a peer.
     pub(in super::super) fn real(&self, addr: SocketAddr) -> SocketAddr {
-        let came_from = || lock(&self.0.came_from).get(&canonical(addr)).copied();
+        let came_from = || self.0.came_from.lock().get(&canonical(addr)).copied();
         is_reserved(addr).then(came_from).flatten().unwrap_or(addr)
     }
 
     /// Sends packets for an address over TCP from now on. `own` is the socket's address. `None` if a tunnel to the
     /// address exists.
     pub(in super::super) fn open(&self, own: SocketAddr, addr: SocketAddr) -> Option<Tunnel> {
-        let mut routes = lock(&self.0.routes);
+        let mut routes = self.0.routes.lock();
         let known = canonical(addr);
         (!routes.contains_key(&known)).then(|| self.add(&mut routes, as_known_by(own, addr), None))
     }
 
     /// The same for a peer that connected from `from`; `None` at the limit.
     pub(in super::super) fn open_for(&self, own: SocketAddr, from: SocketAddr) -> Option<Tunnel> {
-        let (mut routes, ip) = (lock(&self.0.routes), from.ip().to_canonical());
+        let (mut routes, ip) = (self.0.routes.lock(), from.ip().to_canonical());
         let inbound = routes.values().filter_map(|way| way.from);
         let (all, of_one) = inbound.fold((0, 0), |(all, of_one), from| (all + 1, of_one + usize::from(from == ip)));
         if all >= INBOUND_MAX || of_one >= INBOUND_OF_ONE_MAX {
@@ -117,7 +114,7 @@ impl Tunnels {
         }
         let [_, a, b, c] = (self.0.next.fetch_add(1, Ordering::Relaxed) as u32).to_be_bytes();
         let known = SocketAddr::from((Ipv4Addr::new(NOBODY, a, b, c), from.port()));
-        let mut came_from = lock(&self.0.came_from);
+        let mut came_from = self.0.came_from.lock();
         came_from.insert(known, canonical(from));
         if came_from.len() > REMEMBERED
             && let Some(ended) = came_from.keys().copied().find(|old| *old != known && !routes.contains_key(old))
@@ -137,7 +134,7 @@ impl Tunnels {
 
     /// Sends packets for an address over UDP from now on.
     fn leave(&self, addr: SocketAddr) {
-        if lock(&self.0.routes).remove(&canonical(addr)).is_some() {
+        if self.0.routes.lock().remove(&canonical(addr)).is_some() {
             self.0.open.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -147,7 +144,7 @@ impl Tunnels {
         if self.0.open.load(Ordering::Relaxed) == 0 {
             return is_reserved(transmit.destination);
         }
-        let routes = lock(&self.0.routes);
+        let routes = self.0.routes.lock();
         let Some(way) = routes.get(&canonical(transmit.destination)) else { return is_reserved(transmit.destination) };
         let each = transmit.segment_size.unwrap_or(transmit.contents.len()).max(1);
         for packet in transmit.contents.chunks(each) {
@@ -169,7 +166,7 @@ impl Tunnels {
         if !self.has_arrived() {
             return 0;
         }
-        let (mut arrived, mut count) = (lock(&self.0.arrived), 0);
+        let (mut arrived, mut count) = (self.0.arrived.lock(), 0);
         for (buf, meta) in bufs.iter_mut().zip(meta) {
             let Some((addr, packet)) = arrived.pop_front() else { break };
             let len = packet.len().min(buf.len());
@@ -182,7 +179,7 @@ impl Tunnels {
     }
 
     pub(super) fn note_arrived(&self, from: SocketAddr, packet: Vec<u8>) {
-        let mut arrived = lock(&self.0.arrived);
+        let mut arrived = self.0.arrived.lock();
         if arrived.len() < ARRIVED_MAX {
             arrived.push_back((from, packet));
         }
@@ -239,8 +236,8 @@ mod tests {
         let open = tunnels.open_for(own, from).unwrap();
         (0..REMEMBERED + 9).for_each(|_| drop(tunnels.open_for(own, from)));
         assert!(open.addr().is_ipv6(), "quinn knows it in the family of its socket");
-        assert_eq!((tunnels.real(open.addr()), lock(&tunnels.0.came_from).len()), (from, REMEMBERED));
+        assert_eq!((tunnels.real(open.addr()), tunnels.0.came_from.lock().len()), (from, REMEMBERED));
         (0..ARRIVED_MAX + 9).for_each(|_| tunnels.note_arrived(from, Vec::new()));
-        assert_eq!(lock(&tunnels.0.arrived).len(), ARRIVED_MAX);
+        assert_eq!(tunnels.0.arrived.lock().len(), ARRIVED_MAX);
     }
 }

@@ -42,7 +42,7 @@ impl UdpPoller for WritablePoller {
         if refills == self.refills {
             return Poll::Ready(Ok(()));
         }
-        let Some(io) = self.socket.io().clone() else { return Poll::Ready(Ok(())) };
+        let Some(io) = self.socket.io.read().clone() else { return Poll::Ready(Ok(())) };
         if std::mem::replace(&mut self.moves, moves()) != moves() {
             self.waiting = None;
         }
