@@ -3,11 +3,12 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
@@ -45,6 +46,8 @@ pub struct Relay {
     addr: SocketAddr,
     rules: Arc<Mutex<Rules>>,
     work: AbortHandle,
+    /// Keeps the port's number free for TCP until the relay listens there. It refuses connections meanwhile.
+    reserved: Mutex<Option<TcpSocket>>,
 }
 
 #[derive(Debug)]
@@ -64,6 +67,24 @@ fn lock(rules: &Mutex<Rules>) -> MutexGuard<'_, Rules> {
     rules.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn bind_tcp(addr: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    // As for any listener, because one that binds for the second time may find its former connections still closing.
+    socket.set_reuseaddr(cfg!(unix))?;
+    socket.bind(addr).map(|()| socket)
+}
+
+/// The kernel numbers the ports of UDP and TCP apart, so a free one of the first may be taken in the second.
+async fn bind_both() -> io::Result<(UdpSocket, TcpSocket)> {
+    for _ in 0..100 {
+        let udp = UdpSocket::bind("127.0.0.1:0").await?;
+        if let Ok(tcp) = bind_tcp(udp.local_addr()?) {
+            return Ok((udp, tcp));
+        }
+    }
+    Err(io::Error::other("none is free for both UDP and TCP"))
+}
+
 struct Flow {
     /// The socket connected to the destination.
     onward: Arc<UdpSocket>,
@@ -77,20 +98,23 @@ impl Relay {
     /// No port can be bound.
     #[expect(clippy::disallowed_methods, reason = "ended when the relay is dropped")]
     pub async fn to(there: SocketAddr) -> Self {
-        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap_or_else(|e| panic!("a test needs a port: {e}"));
+        let (socket, tcp) = bind_both().await.unwrap_or_else(|e| panic!("a test needs a port: {e}"));
         let addr = socket.local_addr().unwrap_or_else(|e| panic!("a bound socket has an address: {e}"));
         let rules = Arc::new(Mutex::new(Rules { leads_to: there, dead: HashSet::new(), widest: PACKET }));
         let work = tokio::spawn(relay(Arc::new(socket), Arc::clone(&rules))).abort_handle();
-        Self { addr, rules, work }
+        Self { addr, rules, work, reserved: Mutex::new(Some(tcp)) }
     }
 
     /// Also forwards TCP connections to the same port, until the returned value is dropped.
     ///
     /// # Panics
-    /// The TCP port is taken.
+    /// The relay listens already, or has stopped listening and another program has taken the port since.
     #[expect(clippy::disallowed_methods, reason = "ended when what it returns is dropped")]
+    #[expect(clippy::unused_async, reason = "its signature is released")]
     pub async fn listen_over_tcp(&self) -> TcpRelay {
-        let listener = TcpListener::bind(self.addr).await.unwrap_or_else(|e| panic!("a test needs the port: {e}"));
+        let reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let listener = reserved.map_or_else(|| bind_tcp(self.addr), Ok).and_then(|socket| socket.listen(128));
+        let listener = listener.unwrap_or_else(|e| panic!("a test needs the port: {e}"));
         let rules = Arc::clone(&self.rules);
         TcpRelay(
             tokio::spawn(async move {
@@ -177,7 +201,7 @@ async fn relay(socket: Arc<UdpSocket>, rules: Arc<Mutex<Rules>>) {
     }
 }
 
-async fn onward(leads_to: SocketAddr) -> std::io::Result<Arc<UdpSocket>> {
+async fn onward(leads_to: SocketAddr) -> io::Result<Arc<UdpSocket>> {
     let socket = UdpSocket::bind("127.0.0.1:0").await?;
     socket.connect(leads_to).await?;
     Ok(Arc::new(socket))
@@ -192,5 +216,20 @@ async fn pass_back(onward: Arc<UdpSocket>, socket: Arc<UdpSocket>, client: Socke
         if passes {
             let _ = socket.send_to(&packet[..len], client).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_relay_keeps_its_port_free_for_tcp_and_refuses_connections_until_it_listens() {
+        let relay = Relay::to(([127, 0, 0, 1], 9).into()).await;
+        // This is how the kernel would give the port to any outgoing connection of another test.
+        assert!(TcpSocket::new_v4().unwrap().bind(relay.addr()).is_err());
+        assert!(TcpStream::connect(relay.addr()).await.is_err());
+        let _listening = relay.listen_over_tcp().await;
+        TcpStream::connect(relay.addr()).await.unwrap();
     }
 }
