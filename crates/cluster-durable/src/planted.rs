@@ -65,6 +65,12 @@ pub enum Bug {
     CallsAnySide,
     /// A server whose answers from the store come too late goes on beating, and goes on asking for its shards.
     KeepsUnservedShards,
+    /// A shard's floor is raised to the time up to which commits are likely visible, instead of the one that is proven.
+    RaisesFloorTooHigh,
+    /// An owner keeps no floor, so each read of a key passes all its deleted messages.
+    ForgetsFloors,
+    /// The simulated store lets floors hold although a commit has added a message before them.
+    KeepsFloorAfterLateCommit,
 }
 
 impl Bug {

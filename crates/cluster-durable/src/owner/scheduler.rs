@@ -23,6 +23,7 @@
 
 mod cursors;
 mod failures;
+mod floor;
 pub(crate) mod handle;
 mod mailbox;
 pub(crate) mod retries;
@@ -321,7 +322,7 @@ impl Scheduler {
         let mut unreadable = None;
         for (source, scan) in read.sources.into_iter().zip(read.scans.scans) {
             let Some((mailboxes, resources)) = self.shard(source.term) else { continue };
-            mailboxes.handle_failure(source.kind);
+            mailboxes.handle_failure(source.kind, &scan, now);
             let culprit = source.key.clone().map_or(Unreadable::After(source.term, scan.after), Unreadable::Key);
             if resources.sources.retry(source, answers, now) {
                 unreadable = Some(culprit);

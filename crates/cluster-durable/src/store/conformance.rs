@@ -57,6 +57,7 @@ pub async fn check_proofs(store: &dyn Store) -> io::Result<()> {
     let by_key = Case::new(store, "by key").await?;
     Case::new(store, "polls").await?.polls(&by_key).await?;
     by_key.by_key().await?;
+    Case::new(store, "floors").await?.floors().await?;
     if store.limits_bytes() {
         Case::new(store, "bytes").await?.bytes().await?;
     }
@@ -262,6 +263,19 @@ impl<'a> Case<'a> {
             Page { earlier, ..page(&[6]) },
             "a scan skips keys, and lists the others' earlier messages"
         );
+        Ok(())
+    }
+
+    async fn floors(&self) -> io::Result<()> {
+        let [late, first] = [message(0, 1, 1), message(0, 2, 1)];
+        self.commit(&[&Commit { sent: vec![first.clone()], ..commit(0, 0) }]).await?;
+        let of_key = Scan { key: Some(first.key.clone()), ..scan(start_of(0), 9) };
+        let read =
+            async |scan| self.store.due_proven(self.group, &scans(&[scan], 9)).await.map(|mut it| it.rows.remove(0));
+        let floor = read(Scan { renews_floor: true, ..of_key.clone() }).await?.floor;
+        assert!(floor.is_none_or(|floor| floor.due <= first.position.due), "no message lies before a floor");
+        self.commit(&[&Commit { sent: vec![late.clone()], ..commit(0, 1) }]).await?;
+        assert_eq!(read(Scan { floor, ..of_key }).await?.messages, [late, first], "a floor hides no later commit");
         Ok(())
     }
 

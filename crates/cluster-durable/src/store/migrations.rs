@@ -13,7 +13,7 @@ use super::{StoreError, StoreErrorKind};
 /// The table that records the migrations. It holds no data of users, so it can be made again.
 const RECORD: &str = "durable_migrations";
 
-const TO_RESTORE: &str = "restore a whole backup; to begin empty instead, drop all views, tables and routines whose names begin with `durable_`";
+const TO_RESTORE: &str = "restore a whole backup; to begin empty instead, drop all views, tables, sequences and routines whose names begin with `durable_`";
 
 pub(super) struct Migration {
     /// The file's name, which begins with the migration's number.

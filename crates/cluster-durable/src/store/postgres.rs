@@ -286,7 +286,7 @@ impl Store for Postgres {
     }
 
     async fn due_proven(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
-        let row = self.call("durable_due_within", arguments::of_scans(group, scans), 9).await?;
+        let row = self.call("durable_due_from_floors", arguments::of_scans(group, scans), 10).await?;
         Ok(Proven::new(answers::pages(&row, scans)?, heads(&row, "_heads")?))
     }
 

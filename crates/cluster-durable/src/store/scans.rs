@@ -5,7 +5,7 @@
 //! file also has the paging that SQLite and the simulated store share, and the fall-backs on [`Store::due`].
 //!
 //! A [`Position`] is a message's shard, due time and id, and sorts in that order. A *plain* message is one that is no
-//! timer. PostgreSQL pages in its procedure `durable_due_within`, which must follow the same rules.
+//! timer. PostgreSQL pages in its procedure `durable_due_from_floors`, which must follow the same rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -79,6 +79,22 @@ pub struct Scan {
     pub key: Option<String>,
     /// If this is set, the page lists its keys' [earlier](Page::earlier) messages from this time on.
     pub earlier_from: Option<u64>,
+    /// The last floor that a page of this shard had. A store may ignore it.
+    pub floor: Option<Floor>,
+    /// Whether the page should have a new [floor](Page::floor).
+    pub renews_floor: bool,
+}
+
+/// A time before which a shard has no message. A store that keeps deleted rows for a while can pass them over with it.
+///
+/// A commit can add a message with any time, however old. So a store may use a floor only if it knows that none has done so
+/// since. The answer to a scan must be the same with and without its floor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Floor {
+    /// In milliseconds since 1970.
+    pub due: u64,
+    /// Any number by which the store can tell that the floor still holds.
+    pub epoch: u64,
 }
 
 #[cfg(any(feature = "postgres", feature = "sqlite", feature = "sim"))]
@@ -103,6 +119,8 @@ pub struct Page {
     /// For each key of `messages`, the ids of its first [`EARLIER_MAX`](Self::EARLIER_MAX) messages that are due and lie
     /// before the scan. A key without any is left out.
     pub earlier: BTreeMap<String, Vec<Bytes>>,
+    /// The shard's new floor, if the scan has [asked for one](Scan::renews_floor) and the store can prove one.
+    pub floor: Option<Floor>,
 }
 
 impl Page {

@@ -7,6 +7,7 @@
 //! if it decides which node owns each shard; otherwise voters do.
 
 mod arbiter;
+mod floors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,6 +22,7 @@ use super::{
     Receipt, Ruling, Scan, Scans, Selected, Selection, Store, async_trait,
 };
 use arbiter::{Nodes, Owner};
+use floors::Floors;
 
 /// The store's clock until its first poll, which is earlier than that of any simulated world.
 const CLOCK_BEFORE_POLL_MS: u64 = 1_600_000_000_000;
@@ -31,6 +33,7 @@ pub struct Tables {
     /// A group's id is its index here.
     groups: Vec<GroupRows>,
     nodes: Nodes,
+    floors: Floors,
     /// The store's clock is set by that of the first node that polls it.
     epoch: Arc<OnceLock<(Instant, u64)>>,
 }
@@ -54,6 +57,8 @@ struct GroupRows {
     messages: BTreeMap<Position, Message>,
     /// An index of `messages`, which `insert` and `remove` keep in step.
     by_key: BTreeSet<(String, Position)>,
+    /// The keys, times and ids that have been removed from `by_key`, while a long transaction keeps them there.
+    deleted: Option<BTreeSet<(String, u64, Bytes)>>,
     unreadable: BTreeSet<String>,
 }
 
@@ -79,6 +84,14 @@ impl Tables {
             } else {
                 rows.unreadable.remove(key);
             }
+        }
+    }
+
+    /// Begins or ends a transaction that keeps the vacuum from removing deleted messages, in all groups that exist. Each
+    /// one that a read of its key has to pass counts as a row that is read.
+    pub fn set_long_transaction(&mut self, is_open: bool) {
+        for rows in &mut self.groups {
+            rows.deleted = is_open.then(|| rows.deleted.take().unwrap_or_default());
         }
     }
 
@@ -150,12 +163,24 @@ impl Tables {
         }
         for commit in commits {
             if self.groups[group.id as usize].apply(commit) {
-                commit
-                    .messages(group)
-                    .for_each(|(receiver, message)| self.groups[receiver.id as usize].insert(message));
+                for (receiver, message) in commit.messages(group) {
+                    self.floors.handle_insert(message.position.due, self.clock_us());
+                    self.groups[receiver.id as usize].insert(message);
+                }
             }
         }
         Ok(self.rows(group)?.heads(commits.iter().map(|commit| commit.shard)))
+    }
+
+    /// Also returns how many deleted messages the scan has passed.
+    fn page(&self, rows: &GroupRows, scans: &Scans, scan: &Scan) -> io::Result<(Page, usize)> {
+        let floor = scan.renews_floor.then(|| {
+            let first = rows.in_shard(&Position::before(scan.after.shard, 0), Now::at(u64::MAX)).next();
+            self.floors.renewed(first.map(|(at, _)| at.due), self.clock_us())
+        });
+        let start = floor.map_or_else(|| self.floors.start_of(scan), |floor| floor.due);
+        let (page, passed) = rows.page(scans, scan, start)?;
+        Ok((Page { floor, ..page }, passed))
     }
 }
 
@@ -224,6 +249,9 @@ impl GroupRows {
 
     fn remove(&mut self, position: &Position) {
         if let Some(Message { key, position, .. }) = self.messages.remove(position) {
+            if let Some(deleted) = &mut self.deleted {
+                deleted.insert((key.clone(), position.due, position.id.clone()));
+            }
             self.by_key.remove(&(key, position));
         }
     }
@@ -242,15 +270,25 @@ impl GroupRows {
         due.map(|(key, at)| (at.clone(), key.clone()))
     }
 
-    fn page(&self, scans: &Scans, scan: &Scan) -> io::Result<Page> {
+    /// Reads of a key leave out what is due before `start`. Also returns how many deleted messages they have passed.
+    fn page(&self, scans: &Scans, scan: &Scan, start: u64) -> io::Result<(Page, usize)> {
         let now = scans.now;
+        let mut passed = 0;
+        let mut from = |key: &str, after: Position| {
+            let after = after.max(Position::before(scan.after.shard, start));
+            if let Some(deleted) = &self.deleted {
+                let later = deleted.range((key.to_owned(), after.due, after.id.clone())..);
+                passed += later.take_while(|(own, ..)| own == key).count();
+            }
+            after
+        };
         let rows: Box<dyn Iterator<Item = _>> = match &scan.key {
-            Some(key) => Box::new(self.of_key(key, scan.after.clone(), now)),
+            Some(key) => Box::new(self.of_key(key, from(key, scan.after.clone()), now)),
             None => Box::new(self.in_shard(&scan.after, now)),
         };
         let read = |at, key: String| self.check_readable(&key).map(|()| self.messages[&at].clone());
-        let earlier = |key: &str, from| scans.earlier_ids(scan, self.of_key(key, from, now).map(Ok));
-        scans.page(scan, rows.map(Ok), read, earlier)
+        let earlier = |key: &str, after| scans.earlier_ids(scan, self.of_key(key, from(key, after), now).map(Ok));
+        Ok((scans.page(scan, rows.map(Ok), read, earlier)?, passed))
     }
 
     fn expire(&mut self, shards: &[u32], limit: u32) -> u32 {
@@ -350,8 +388,10 @@ impl Store for SimStore<Tables> {
         let scans = scans.clone();
         let find = move |tables: &Tables| {
             let rows = tables.rows(group)?;
-            let pages = scans.scans.iter().map(|scan| rows.page(&scans, scan)).collect::<io::Result<Vec<_>>>()?;
-            let volume = Volume::of(pages.iter().flat_map(|page| &page.messages).map(|message| message.body.len()));
+            let pages = scans.scans.iter().map(|scan| tables.page(rows, &scans, scan));
+            let (pages, passed) = pages.collect::<io::Result<(Vec<_>, Vec<_>)>>()?;
+            let mut volume = Volume::of(pages.iter().flat_map(|page| &page.messages).map(|message| message.body.len()));
+            volume.rows += passed.iter().sum::<usize>();
             Ok((Proven::new(pages, rows.heads(scans.scans.iter().map(|scan| scan.after.shard))), volume))
         };
         match read(self, find).await? {
@@ -359,7 +399,12 @@ impl Store for SimStore<Tables> {
             (found, StoreServer::FormerPrimary) if found.rows.iter().any(|page| !page.messages.is_empty()) => {
                 Err(io::ErrorKind::TimedOut.into())
             }
-            (found, _) => Ok(found),
+            (found, StoreServer::Primary) => Ok(found),
+            // As on PostgreSQL, where each server has epochs of its own.
+            (mut found, _) => {
+                found.rows.iter_mut().for_each(|page| page.floor = None);
+                Ok(found)
+            }
         }
     }
 

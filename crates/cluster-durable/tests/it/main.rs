@@ -11,6 +11,7 @@ mod costs;
 mod customised;
 mod determinism;
 mod fleet;
+mod floors;
 mod groups;
 mod handlers;
 mod interruptions;

@@ -14,7 +14,7 @@
 //! A `Position` orders messages by due time, in milliseconds since 1970, and then by id. Timers are due by the wall
 //! clock, and the other, *plain* messages by the store's clock. A message is dated before its commit, so rows appear
 //! late: they are probably all visible up to `Time::likely_visible`. But nothing bounds how late a commit lands, so the
-//! order within a key rests on reads that begin at its first row.
+//! order within a key rests on reads that begin at its first row. The shard's `floor` keeps those short.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::cursors::Cursors;
+use super::floor::ShardFloor;
 use super::mailbox::{Mailbox, Memory, Overflow, Phase};
 use super::retries::Mark;
 use super::run_slots::RunSlots;
@@ -61,6 +62,7 @@ pub(super) struct ShardMailboxes {
     predecessor: Predecessor,
     opened: Time,
     cursors: Cursors,
+    floor: ShardFloor,
     /// Whether a read of each cursor is queued or in flight, indexed by `Kind::Front` and `Kind::Back`.
     is_read_queued: [bool; 2],
     mailboxes: BTreeMap<Arc<str>, Mailbox>,
@@ -87,6 +89,7 @@ impl ShardMailboxes {
             predecessor,
             opened: time,
             cursors: Cursors::new(term.shard, time),
+            floor: ShardFloor::new(time.instant),
             is_read_queued: [false; 2],
             mailboxes: BTreeMap::new(),
             overflowed: BTreeSet::new(),
@@ -212,10 +215,12 @@ impl ShardMailboxes {
                 scan.limit = if is_by_key { limit.min(mailbox.rows_to_read()) } else { limit } as u32;
             }
         }
+        self.floor.plan(&mut scan, time.instant);
         call.scans.push(scan);
     }
 
-    pub(super) fn handle_failure(&mut self, kind: Kind) {
+    pub(super) fn handle_failure(&mut self, kind: Kind, scan: &Scan, now: Instant) {
+        self.floor.handle_failure(scan, now);
         if kind == Kind::Front {
             self.cursors.handle_front_failure();
         }
@@ -246,6 +251,7 @@ impl ShardMailboxes {
         time: Time,
         resources: &mut Resources,
     ) {
+        self.floor.handle_page(&page, time);
         let last = page.messages.last().map(|message| message.position.clone());
         for (key, resumed) in self.deliver_page(source, scan, &mut page, time, resources) {
             self.update_overflow(&key, resumed, &page);

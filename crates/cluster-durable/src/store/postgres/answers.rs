@@ -9,7 +9,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
 
 use super::errors::describe;
-use crate::store::{Bytes, Found, Group, Head, Message, Page, Position, Scans, StoreError, body_bytes};
+use crate::store::{Bytes, Floor, Found, Group, Head, Message, Page, Position, Scans, StoreError, body_bytes};
 
 pub(super) fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T, StoreError> {
     row.try_get(name).map_err(describe)
@@ -57,7 +57,7 @@ fn headers(row: &Row) -> Result<impl Iterator<Item = (usize, u64, Bytes, String)
     }))
 }
 
-/// Decodes `durable_due_within` into a page for each scan. A page that has reached its limit of rows or bytes stops at
+/// Decodes `durable_due_from_floors` into a page for each scan. A page that has reached its limit of rows or bytes stops at
 /// its last message. *Earlier* messages are due, but lie before the scan.
 pub(super) fn pages(row: &Row, scans: &Scans) -> Result<Vec<Page>, StoreError> {
     let mut pages = vec![Page { is_by_key: column(row, "_is_by_key")?, ..Page::default() }; scans.scans.len()];
@@ -73,7 +73,11 @@ pub(super) fn pages(row: &Row, scans: &Scans) -> Result<Vec<Page>, StoreError> {
             _ => page.earlier.entry(key).or_default().push(position.id),
         }
     }
+    let epoch = column::<Option<i64>>(row, "_epoch")?;
+    let mut floors = list::<i64>(row, "_floors")?;
     for (page, scan) in pages.iter_mut().zip(&scans.scans) {
+        let floor = floors.next().zip(epoch).filter(|_| scan.renews_floor);
+        page.floor = floor.map(|(due, epoch)| Floor { due: due as u64, epoch: epoch as u64 });
         page.messages.sort_by(|a, b| a.position.cmp(&b.position));
         if scan.is_full(page.messages.len(), body_bytes(&page.messages)) {
             page.stop = page.messages.last().map(|last| last.position.clone());

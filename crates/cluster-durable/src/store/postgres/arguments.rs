@@ -57,7 +57,7 @@ impl<'a> Arguments<'a> {
     }
 }
 
-/// The arguments of `durable_due_within`. A scan's *reach* is the most rows that it may look at.
+/// The arguments of `durable_due_from_floors`. A scan's *reach* is the most rows that it may look at.
 pub(super) fn of_scans(group: Group, all: &Scans) -> Arguments<'_> {
     let scans = all.scans.iter();
     let earlier_from = Vec::from_iter(scans.clone().map(|scan| scan.earlier_from.map(|due| due as i64)));
@@ -67,11 +67,14 @@ pub(super) fn of_scans(group: Group, all: &Scans) -> Arguments<'_> {
         .positions(scans.clone().map(|scan| &scan.after))
         .byteas(scans.clone().map(|scan| scan.key.as_deref().map(str::as_bytes)))
         .ints(scans.clone().map(|scan| int(scan.limit as usize)))
-        .ints(scans.map(|scan| int(all.reach(scan))))
+        .ints(scans.clone().map(|scan| int(all.reach(scan))))
         .with(earlier_from, Type::INT8_ARRAY)
         .now(all.now)
         .byteas(all.skipped.iter().map(String::as_bytes))
         .with(bytes_max, Type::INT8_ARRAY)
+        .ints((1..).zip(scans.clone()).filter(|(_, scan)| scan.renews_floor).map(|(index, _)| index))
+        .bigints(scans.clone().map(|scan| scan.floor.map_or(0, |floor| floor.epoch)))
+        .bigints(scans.map(|scan| scan.floor.map_or(0, |floor| floor.due)))
 }
 
 /// The rows of one kind in all commits, each with the index of its commit, counted from 1.

@@ -21,13 +21,17 @@ const TABLES: [(&str, &str); 7] = [
 ];
 
 /// The routines that serve only older nodes, a trigger or reports.
-const NEVER_CALLED: [&str; 9] = [
+const NEVER_CALLED: [&str; 13] = [
     "durable_check_fence",
     "durable_commit",
     "durable_commit_all",
     "durable_due",
+    "durable_due_in_shard",
     "durable_due_pages",
+    "durable_due_rows",
+    "durable_due_within",
     "durable_find",
+    "durable_guard_floors",
     "durable_json",
     "durable_read",
     "durable_text",

@@ -3,6 +3,7 @@
 //! Each migration is one transaction under an advisory lock, so nodes can start together. It is sent as one message of
 //! the simple protocol, so no lock waits for a client. `store/migrations.rs` decides which migrations are pending.
 
+mod floors;
 mod view;
 
 use std::fmt;
@@ -16,7 +17,7 @@ use crate::store::{StoreError, StoreErrorKind, leftovers};
 
 /// Append a new migration here, and never edit a released one. Its SQL must be repeatable, and insert its own number
 /// into `durable_migrations`.
-pub(super) static MIGRATIONS: [Migration; 6] = [
+pub(super) static MIGRATIONS: [Migration; 7] = [
     Migration { file: "0001_format_1.sql", sql: include_str!("../../../migrations/postgres/0001_format_1.sql") },
     Migration {
         file: "0002_proven_reads.sql",
@@ -29,6 +30,7 @@ pub(super) static MIGRATIONS: [Migration; 6] = [
         file: "0006_bounded_calls.sql",
         sql: include_str!("../../../migrations/postgres/0006_bounded_calls.sql"),
     },
+    Migration { file: "0007_floors.sql", sql: include_str!("../../../migrations/postgres/0007_floors.sql") },
 ];
 
 /// PostgreSQL would cut a longer name.
@@ -149,6 +151,7 @@ pub(super) async fn migrate(client: &Client, schema: Schema, store: &str) -> Res
     if is_view_postponed {
         view::replace_or_warn(client, &schema, store, &pending).await;
     }
+    floors::add_trigger_or_warn(client, &schema, store, &pending).await?;
     view::warn_if_row_security_is_bypassed(client, &schema, store).await?;
     tracing::info!(store, database, schema = schema.0, "the store is PostgreSQL");
     Ok(())
@@ -233,6 +236,12 @@ fn in_transaction(schema: &Schema, create: &str, statements: &str) -> String {
         SET LOCAL search_path = {schema};
         {statements}"
     )
+}
+
+/// Repeats the step with which a migration ends, and which it skips if it gets no lock.
+async fn run_last_block(client: &Client, schema: &Schema, Migration { sql, .. }: &Migration) -> Result<(), StoreError> {
+    let block = &sql[sql.rfind("\nDO ").expect("the file ends with a block")..];
+    client.batch_execute(&in_transaction(schema, "", block)).await.map_err(describe)
 }
 
 /// A clause that names the sessions which can have made a lock time out, or nothing if none is found.

@@ -2,10 +2,9 @@
 
 use tokio_postgres::Client;
 
-use super::{MIGRATIONS, Schema, in_transaction, lock_holders, texts};
+use super::{MIGRATIONS, Schema, lock_holders, run_last_block, texts};
 use crate::store::StoreError;
 use crate::store::migrations::{Catalog, Migration};
-use crate::store::postgres::errors::describe;
 
 /// The fact that migration 6 records if it has found the view locked, and has left it as it was.
 const POSTPONED: &str = "migration -6";
@@ -27,13 +26,12 @@ pub(super) fn is_postponed(catalog: &Catalog) -> bool {
 
 /// Runs the last statement of migration 6 again, unless that migration is among those that have `just_run`.
 pub(super) async fn replace_or_warn(client: &Client, schema: &Schema, store: &str, just_run: &[&Migration]) {
-    let Migration { file, sql } = &MIGRATIONS[5];
+    let migration @ Migration { file, .. } = &MIGRATIONS[5];
     let stays_postponed = async {
         if just_run.iter().any(|migration| migration.file == *file) {
             return Ok(true);
         }
-        let statement = &sql[sql.rfind("\nDO ").expect("the file ends with a block")..];
-        client.batch_execute(&in_transaction(schema, "", statement)).await.map_err(describe)?;
+        run_last_block(client, schema, migration).await?;
         super::catalog(client, schema).await.map(|catalog| is_postponed(&catalog))
     };
     let cause = match stays_postponed.await {

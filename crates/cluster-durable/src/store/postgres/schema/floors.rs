@@ -1,0 +1,38 @@
+//! What a start does if the messages' table lacks the trigger that guards floors. Only speed depends on it, so that is a warning.
+
+use tokio_postgres::Client;
+
+use super::{MIGRATIONS, Schema, lock_holders, run_last_block, texts};
+use crate::store::StoreError;
+use crate::store::migrations::Migration;
+
+/// A trigger that its owner has disabled counts as present, and stays disabled.
+const TRIGGER: &str =
+    "SELECT tgname FROM pg_trigger WHERE tgrelid = to_regclass('durable_messages') AND tgname = 'durable_guard_floors'";
+
+/// Runs the last statement of migration 7 again if the trigger is missing, unless that migration has `just_run`.
+pub(super) async fn add_trigger_or_warn(
+    client: &Client,
+    schema: &Schema,
+    store: &str,
+    just_run: &[&Migration],
+) -> Result<(), StoreError> {
+    let migration @ Migration { file, .. } = &MIGRATIONS[6];
+    let is_present = async || texts(client, Some(schema), TRIGGER).await.map(|names| !names.is_empty());
+    if is_present().await? {
+        return Ok(());
+    }
+    let has_just_run = just_run.iter().any(|migration| migration.file == *file);
+    let outcome = if has_just_run { Ok(()) } else { run_last_block(client, schema, migration).await };
+    let cause = match outcome {
+        Ok(()) if is_present().await? => return Ok(()),
+        Ok(()) => lock_holders(client, schema).await,
+        Err(error) => format!(" ({error})"),
+    };
+    let problem = format!(
+        "a long transaction slows down busy keys without it, and it could not be added{cause}: the next start tries again, or the \
+         table's owner can run the last statement of {file}"
+    );
+    tracing::warn!(store, problem, "the table durable_messages lacks the trigger durable_guard_floors");
+    Ok(())
+}
