@@ -16,6 +16,7 @@ pub(crate) const SAMPLES: &[&str] = &[
     "durable::durable_state_is_linearizable_and_conserves_money",
     "durable::money_is_conserved_across_groups",
     "enumeration::no_schedule_gives_the_expected_members_two_views",
+    "floors::late_commits_keep_their_order_and_long_transactions_slow_no_read",
     "liars::each_mistake_that_believes_a_liar_is_found",
     "linearizable::counters_are_linearizable_under_faults_and_goodput_returns",
     "linearizable::it_is_one_store_whatever_happens_to_its_nodes",

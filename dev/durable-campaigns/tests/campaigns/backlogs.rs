@@ -2,7 +2,7 @@
 //! `SIMULATION_SEED=1000..1500` tries other seeds.
 
 mod isolation;
-mod process;
+pub(crate) mod process;
 mod recovery;
 
 use std::sync::atomic::{AtomicBool, Ordering};

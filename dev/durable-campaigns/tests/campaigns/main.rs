@@ -2,6 +2,7 @@
 
 mod backlogs;
 mod durable;
+mod floors;
 mod scale;
 mod strangers;
 

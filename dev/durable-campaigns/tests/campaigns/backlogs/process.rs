@@ -17,23 +17,23 @@ use tokio::time::sleep;
 use super::Setup;
 
 #[derive(Default)]
-pub(super) struct Neighbours {
+pub(crate) struct Neighbours {
     pub(super) have_recovered: AtomicBool,
 }
 
-pub(super) struct Keys(Arc<Neighbours>);
+pub(crate) struct Keys(pub(crate) Arc<Neighbours>);
 
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct State {
-    pub(super) count: u64,
-    pub(super) overtaken: u64,
+pub(crate) struct State {
+    pub(crate) count: u64,
+    pub(crate) overtaken: u64,
     /// By sender.
     last: BTreeMap<String, u64>,
     filling: String,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) enum Order {
+pub(crate) enum Order {
     Count,
     Grow(usize),
     /// These three count at once when the neighbours have recovered.
