@@ -7,26 +7,38 @@
 -- A message is dated before its commit, and nothing bounds how late that comes. The *horizon* is a second that trails the clock,
 -- and no floor passes it. A message that is inserted with an earlier date changes the *epoch*, and a floor holds only in the
 -- epoch in which it was found. Both are sequences, because others must see a change of either before its transaction ends.
---
--- The functions that use the sequences run as their owner, so no user needs a further right.
 
 INSERT INTO durable_migrations VALUES (7) ON CONFLICT DO NOTHING;
 
+-- Every sender uses the sequences, also one with only the rights of an earlier version, and `pg_dump` reads them. A needless change
+-- of the epoch only costs time. The statements begin their lines, so that they count among this file's objects.
+DO $sequences$ BEGIN
+    IF to_regclass(format('%I.durable_horizon', current_schema())) IS NULL THEN
 CREATE SEQUENCE IF NOT EXISTS durable_horizon MINVALUE 0;
+        GRANT SELECT ON durable_horizon TO PUBLIC;
+    END IF;
+    IF to_regclass(format('%I.durable_late_inserts', current_schema())) IS NULL THEN
 CREATE SEQUENCE IF NOT EXISTS durable_late_inserts;
+        GRANT SELECT, USAGE ON durable_late_inserts TO PUBLIC;
+    END IF;
+END $sequences$;
 
 -- Until its transaction ends, each insert holds an advisory lock whose number has a second that none of its messages precedes.
 -- The lock comes before the last look at the horizon, so whoever raises that either sees the lock or is seen.
-CREATE OR REPLACE FUNCTION durable_guard_floors() RETURNS trigger LANGUAGE plpgsql
-SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION durable_guard_floors() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
-    _horizon regclass := to_regclass(quote_ident(TG_TABLE_SCHEMA) || '.durable_horizon');
-    _late_inserts regclass := to_regclass(quote_ident(TG_TABLE_SCHEMA) || '.durable_late_inserts');
-    _earliest bigint := (SELECT min(due) FROM inserted);
+    _earliest bigint;
+    _horizon oid;
+    _late_inserts oid;
     _second bigint;
 BEGIN
-    -- Without the sequences there is no epoch, and so no floor to guard.
-    IF _earliest IS NOT NULL AND has_sequence_privilege(_horizon, 'SELECT') AND has_sequence_privilege(_late_inserts, 'UPDATE') THEN
+    -- The sender's search_path may lack the schema.
+    SELECT (SELECT min(due) FROM inserted),
+            (SELECT oid FROM pg_class WHERE relname = 'durable_horizon' AND relnamespace = messages.relnamespace),
+            (SELECT oid FROM pg_class WHERE relname = 'durable_late_inserts' AND relnamespace = messages.relnamespace)
+        INTO _earliest, _horizon, _late_inserts FROM pg_class messages WHERE oid = TG_RELID;
+    -- Without the sequences or these rights there is no epoch, and so no floor to guard.
+    IF _earliest IS NOT NULL AND has_sequence_privilege(_horizon, 'SELECT') AND has_sequence_privilege(_late_inserts, 'USAGE') THEN
         _second := coalesce(pg_sequence_last_value(_horizon), 0);
         -- The upper half of the number is "dura" in ASCII.
         PERFORM pg_advisory_xact_lock_shared(x'6475726100000000'::bigint + CASE WHEN _earliest < 1000 * _second THEN 0 ELSE _second END);
@@ -35,42 +47,47 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- The epoch, or NULL without the trigger. It also changes with anything that may have hidden a late insert: another server, a
--- restart, or a change of the trigger or the sequences.
-CREATE OR REPLACE FUNCTION durable_floor_epoch(_messages regclass) RETURNS bigint LANGUAGE plpgsql
-SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+-- The epoch, or NULL unless the trigger works for every sender. It also changes with anything that may have hidden a late insert:
+-- another server, a restart, or a change of the trigger, its function, the sequences or their rights.
+CREATE OR REPLACE FUNCTION durable_floor_epoch() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN
     RETURN (
-        SELECT hashtextextended(concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), guard.xmin, horizon.xmin, late.xmin,
-            pg_sequence_last_value(late.oid)), 0)
+        SELECT hashtextextended(concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), guard.xmin, code.xmin, horizon.xmin,
+            late.xmin, pg_sequence_last_value(late.oid)), 0)
         FROM pg_trigger guard, pg_class messages,
+            LATERAL (SELECT xmin FROM pg_proc WHERE oid = tgfoid LIMIT 1) AS code,
             LATERAL (SELECT oid, xmin FROM pg_class WHERE relname = 'durable_horizon' AND relnamespace = messages.relnamespace LIMIT 1) AS horizon,
             LATERAL (SELECT oid, xmin FROM pg_class WHERE relname = 'durable_late_inserts' AND relnamespace = messages.relnamespace LIMIT 1) AS late
-        WHERE messages.oid = _messages AND tgrelid = _messages AND tgname = 'durable_guard_floors' AND tgenabled IN ('O', 'A')
-            AND has_sequence_privilege(horizon.oid, 'SELECT') AND has_sequence_privilege(late.oid, 'SELECT')
-            AND has_sequence_privilege(late.oid, 'UPDATE'));
+        WHERE messages.oid = 'durable_messages'::regclass AND tgrelid = 'durable_messages'::regclass
+            AND tgname = 'durable_guard_floors' AND tgenabled IN ('O', 'A') AND has_sequence_privilege('public', horizon.oid, 'SELECT')
+            AND has_sequence_privilege('public', late.oid, 'USAGE'));
 END $$;
 
 -- Raises the horizon, and returns a time that no insert under way or to come precedes without changing the epoch. It returns NULL
--- instead of waiting. The locks keep raises apart, and keep anyone from using a horizon that a crash could still take back.
+-- instead of waiting. It runs as its owner, so that no other user needs the right to set the horizon, and it reads no table of theirs.
 CREATE OR REPLACE FUNCTION durable_floor_bound(_messages regclass) RETURNS bigint LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    _schema text := (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = _messages);
-    _horizon regclass := _schema || '.durable_horizon';
-    _lock int := _horizon::oid::int;
-    -- A commit that takes longer has been given up by its sender.
-    _wanted bigint := floor(extract(epoch FROM clock_timestamp())) - 5;
+    _schema oid := (SELECT relnamespace FROM pg_class WHERE oid = _messages);
+    _horizon oid := (SELECT oid FROM pg_class WHERE relname = 'durable_horizon' AND relnamespace = _schema);
     _second bigint;
 BEGIN
-    IF pg_sequence_last_value(_horizon) IS DISTINCT FROM _wanted AND pg_try_advisory_xact_lock(x'64757261'::int, _lock) THEN
-        _wanted := floor(extract(epoch FROM clock_timestamp())) - 5;
+    -- Only one transaction at a time changes the horizon.
+    IF pg_sequence_last_value(_horizon) IS DISTINCT FROM floor(extract(epoch FROM clock_timestamp())) - 5
+        AND pg_try_advisory_xact_lock(x'64757261'::int, _horizon::int)
+    THEN
+        -- A commit that takes longer has been given up by its sender.
+        _second := floor(extract(epoch FROM clock_timestamp())) - 5;
         -- The clock has been set back, and every insert would count as late until it had caught up.
-        IF pg_sequence_last_value(_horizon) > _wanted THEN PERFORM nextval(_schema || '.durable_late_inserts'); END IF;
-        PERFORM setval(_horizon, _wanted);
-    ELSIF NOT pg_try_advisory_xact_lock_shared(x'64757261'::int, _lock) THEN
+        IF pg_sequence_last_value(_horizon) > _second THEN
+            PERFORM nextval(oid) FROM pg_class WHERE relname = 'durable_late_inserts' AND relnamespace = _schema;
+        END IF;
+    ELSIF pg_try_advisory_xact_lock_shared(x'64757261'::int, _horizon::int) THEN
+        _second := coalesce(pg_sequence_last_value(_horizon), 0);
+    ELSE
         RETURN NULL;
     END IF;
-    _second := coalesce(pg_sequence_last_value(_horizon), 0);
+    -- An unchanged horizon is written too. The commit then flushes the log, so a crash takes back neither it nor the epoch.
+    PERFORM setval(_horizon, _second);
     RETURN 1000 * least(_second, (
         SELECT min(objid::bigint) FROM pg_locks WHERE locktype = 'advisory' AND classid = x'64757261'::int::oid AND objsubid = 1
             AND database = (SELECT oid FROM pg_database WHERE datname = current_database())));
@@ -97,7 +114,7 @@ BEGIN
     SET LOCAL enable_sort = off;
     -- Each of the three steps must see what has happened during the one before, which a stricter isolation would hide.
     IF _is_by_key AND cardinality(_renewed) > 0 AND current_setting('transaction_isolation') = 'read committed' THEN
-        _epoch := durable_floor_epoch('durable_messages');
+        _epoch := durable_floor_epoch();
         IF _epoch IS NOT NULL THEN _bound := durable_floor_bound('durable_messages'); END IF;
     END IF;
     IF _bound IS NULL THEN
@@ -114,7 +131,7 @@ BEGIN
     -- The kinds are 0 for a message, 1 for the position at which a scan has reached its bound, and 2 for an earlier message of a key.
     WITH scan AS (
         -- The epoch is read after this statement has taken its snapshot, so it has changed for each late message in that.
-        SELECT *, CASE WHEN last_floor > 0 AND epoch = (SELECT durable_floor_epoch('durable_messages')) THEN last_floor ELSE 0 END AS floor
+        SELECT *, CASE WHEN last_floor > 0 AND epoch = (SELECT durable_floor_epoch()) THEN last_floor ELSE 0 END AS floor
         FROM ROWS FROM (
             unnest(_shards), unnest(_after_dues), unnest(_after_ids), unnest(_only_keys), unnest(_limits), unnest(_reaches),
             unnest(_earlier_from), unnest(_bytes_max), unnest(_floors), unnest(_epochs)

@@ -29,16 +29,21 @@ impl Migration {
     /// The name after `prefix` in each line that begins with it. A `CREATE` that is indented or worded otherwise is
     /// missed.
     fn created(&self, prefix: &'static str) -> impl Iterator<Item = &'static str> {
-        self.sql.lines().filter_map(move |line| line.strip_prefix(prefix)?.split([' ', '(']).next())
+        self.sql.lines().filter_map(move |line| line.strip_prefix(prefix)?.split([' ', '(', ';']).next())
     }
 
     fn tables(&self) -> impl Iterator<Item = &'static str> {
         self.created("CREATE TABLE IF NOT EXISTS ")
     }
 
-    /// The names of the migration's tables, and then of its routines and views.
+    /// The names of the migration's tables, and then of its routines, views and sequences.
     pub(super) fn objects(&self) -> impl Iterator<Item = &'static str> {
-        let prefixes = ["CREATE OR REPLACE FUNCTION ", "CREATE OR REPLACE PROCEDURE ", "CREATE OR REPLACE VIEW "];
+        let prefixes = [
+            "CREATE OR REPLACE FUNCTION ",
+            "CREATE OR REPLACE PROCEDURE ",
+            "CREATE OR REPLACE VIEW ",
+            "CREATE SEQUENCE IF NOT EXISTS ",
+        ];
         self.tables().chain(prefixes.into_iter().flat_map(|prefix| self.created(prefix)))
     }
 }

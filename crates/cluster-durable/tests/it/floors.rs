@@ -125,8 +125,8 @@ async fn behind_a_long_transaction_a_message_does_not_pass_the_deleted_ones_of_i
     let entries = "SELECT idx_tup_read FROM pg_stat_user_indexes WHERE indexrelname = 'durable_messages_by_key'";
     server.until(&format!("SELECT ({entries}) > 0"), "t").await.unwrap();
     let entries: u32 = server.sql(entries).await.unwrap().parse().unwrap();
-    // Each message may pass those before it, which are too young for the floor.
-    assert!(entries <= 10 * 10, "{entries}");
+    // A read may pass the messages before it, which are too young for the floor. One pass over the others has 30,000 entries.
+    assert!(entries < 1_000, "{entries}");
 }
 
 /// The other tests would pass without any floor.
@@ -234,22 +234,44 @@ async fn a_floor_of_a_former_primary_hides_nothing_on_its_successor() {
 async fn without_its_guard_there_is_no_floor_and_an_older_one_never_holds_again() {
     skip_without!(POSTGRES);
     let (server, reader) = server_and_reader().await;
-    let migration = include_str!("../../migrations/postgres/0007_floors.sql");
+    server.sql("CREATE USER sender; GRANT SELECT, INSERT ON durable_groups, durable_messages TO sender").await.unwrap();
     let trigger = |verb| format!("ALTER TABLE durable_messages {verb} TRIGGER durable_guard_floors");
+    let (log, _guard) = Log::capture();
+    // A start repairs what is lost, and leaves alone what the owner has set.
     for (removal, repair) in [
-        (&*trigger("DISABLE"), &*trigger("ENABLE")),
-        ("DROP TRIGGER durable_guard_floors ON durable_messages", migration),
-        ("DROP SEQUENCE durable_horizon", migration),
-        ("DROP SEQUENCE durable_late_inserts", migration),
+        (&*trigger("DISABLE"), Some(&*trigger("ENABLE"))),
+        (
+            "REVOKE USAGE ON durable_late_inserts FROM PUBLIC",
+            Some("GRANT USAGE ON public.durable_late_inserts TO PUBLIC"),
+        ),
+        ("DROP TRIGGER durable_guard_floors ON durable_messages", None),
+        ("DROP SEQUENCE durable_horizon", None),
+        ("DROP SEQUENCE durable_late_inserts", None),
     ] {
         server.sql("DELETE FROM durable_messages").await.unwrap();
         let floor = reader.renew(None).await;
         assert!(floor.is_some(), "before {removal}");
-        server.sql(&format!("{removal}; {}", insertion(LONG_AGO))).await.unwrap();
+        server.sql(&format!("{removal}; SET ROLE sender; {}", insertion(LONG_AGO))).await.unwrap();
         assert_eq!((reader.dues(floor).await, reader.renew(floor).await), (vec![LONG_AGO], None), "{removal}");
-        server.sql(repair).await.unwrap();
+        store::connect(&server.url()).await.unwrap();
+        if let Some(repair) = repair {
+            assert_eq!(reader.renew(floor).await, None, "{removal}");
+            assert!(!repair.starts_with("GRANT") || log.text().contains(repair), "{}", log.text());
+            server.sql(repair).await.unwrap();
+        }
         assert_eq!(reader.dues(floor).await, [LONG_AGO], "{removal}");
     }
+    assert!(reader.renew(None).await.is_some());
+}
+
+#[tokio::test]
+async fn a_migrating_user_who_has_lost_all_rights_fails_no_commit_and_no_read() {
+    skip_without!(POSTGRES);
+    let (server, reader) = server_and_reader().await;
+    let retire = "CREATE USER retired; REVOKE ALL ON SCHEMA public FROM PUBLIC;
+        ALTER FUNCTION durable_guard_floors OWNER TO retired; ALTER FUNCTION durable_floor_bound OWNER TO retired";
+    server.sql(&format!("{retire}; {}", insertion(LONG_AGO))).await.unwrap();
+    assert_eq!((reader.renew(None).await, reader.dues(None).await), (None, vec![LONG_AGO]));
 }
 
 #[tokio::test]

@@ -1,4 +1,5 @@
-//! What a start does if the messages' table lacks the trigger that guards floors. Only speed depends on it, so that is a warning.
+//! What a start does if the messages' table lacks the trigger that guards floors, or the trigger lacks its rights. Only speed depends
+//! on them, so either is a warning.
 
 use tokio_postgres::Client;
 
@@ -9,6 +10,21 @@ use crate::store::migrations::Migration;
 /// A trigger that its owner has disabled counts as present, and stays disabled.
 const TRIGGER: &str =
     "SELECT tgname FROM pg_trigger WHERE tgrelid = to_regclass('durable_messages') AND tgname = 'durable_guard_floors'";
+
+/// The grants of migration 7 that are missing, as after a restore without privileges.
+const MISSING_GRANTS: &str = "SELECT format('`GRANT %s ON %I.%s TO PUBLIC`', privilege, current_schema(), name)
+    FROM (VALUES ('SELECT', 'durable_horizon'), ('USAGE', 'durable_late_inserts')) AS needed (privilege, name)
+    WHERE NOT has_sequence_privilege('public', to_regclass(name), privilege)";
+
+/// Whether the owner has revoked them on purpose cannot be known, so they are not granted again.
+pub(super) async fn warn_of_missing_grants(client: &Client, schema: &Schema, store: &str) -> Result<(), StoreError> {
+    let grants = texts(client, Some(schema), MISSING_GRANTS).await?;
+    if !grants.is_empty() {
+        let problem = format!("a long transaction slows down busy keys without it: run {}", grants.join(" and "));
+        tracing::warn!(store, problem, "the trigger durable_guard_floors lacks a right");
+    }
+    Ok(())
+}
 
 /// Runs the last statement of migration 7 again if the trigger is missing, unless that migration has `just_run`.
 pub(super) async fn add_trigger_or_warn(
