@@ -5,15 +5,23 @@ use std::process::Stdio;
 
 use cluster_durable::store;
 use outside_tools::postgres::Postgres;
-use outside_tools::skip_without;
-use tokio::io::AsyncWriteExt as _;
+use outside_tools::{skip_without, wait};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Child;
 
+use crate::fleet::S;
 use crate::node::Log;
 use crate::stores::refusal;
 
 const OF_0_5_0: &str = include_str!("../../../../compat/0.5.0/stored/wallet.sql");
 const OF_0_6_0: &str = include_str!("../../../../compat/0.6.0/stored/replicas.sql");
+const OF_0_7_0: &str = concat!(
+    include_str!("../../../../compat/0.7.0/stored/schema.sql"),
+    include_str!("../../../../compat/0.7.0/stored/replicas.sql")
+);
+
+/// The dump of each release, and the number of migrations that it has had.
+const RELEASES: [(&str, usize); 3] = [(OF_0_5_0, 1), (OF_0_6_0, 5), (OF_0_7_0, 6)];
 
 /// What an owner might add to the tables of the first release.
 const ON_TABLES: &str = "
@@ -39,16 +47,30 @@ const ON_VIEW: &str = "
     CREATE VIEW balances AS SELECT key FROM durable_json_states;
     COMMENT ON VIEW durable_json_states IS 'for reports'; COMMENT ON COLUMN durable_json_states.state IS 'a balance'";
 
-/// A line for each object of the schema, with all that its owner can set.
+/// What only the program keeps. A file that is run again by hand resets it.
+const ON_ROUTINES_AND_GRANTS: &str = "
+    DO $$ DECLARE _name text; BEGIN
+        FOR _name IN SELECT proname FROM pg_proc WHERE proname LIKE 'durable%' LOOP
+            EXECUTE format('ALTER ROUTINE %I SECURITY DEFINER SET work_mem = 4321', _name);
+        END LOOP;
+    END $$;
+    GRANT INSERT ON durable_states TO reports;
+    REVOKE ALL ON ALL TABLES IN SCHEMA public FROM PUBLIC";
+
+/// Lines for each object of the schema, with all that its owner can set. Each begins with the object's kind and name.
 const CATALOG: &str = "
-    SELECT (relname, relowner, relacl, reloptions, relrowsecurity)::text FROM pg_class WHERE relnamespace = 'public'::regnamespace
-    UNION ALL SELECT (attrelid::regclass, attname, attacl, atthasdef)::text FROM pg_attribute, pg_class c
+    SELECT 'relation ' || relname, (relowner, relacl, reloptions, relrowsecurity, relforcerowsecurity)::text
+        FROM pg_class WHERE relnamespace = 'public'::regnamespace
+    UNION ALL SELECT 'relation ' || relname, (attname, atttypid, attnotnull, attacl, atthasdef)::text FROM pg_attribute, pg_class c
         WHERE attrelid = c.oid AND relnamespace = 'public'::regnamespace AND attnum > 0
-    UNION ALL SELECT (proname, proowner, proacl, proconfig, prosecdef)::text FROM pg_proc WHERE pronamespace = 'public'::regnamespace
-    UNION ALL SELECT p::text FROM pg_policies p
-    UNION ALL SELECT (pg_get_triggerdef(oid), tgenabled)::text FROM pg_trigger
-    UNION ALL SELECT indexdef FROM pg_indexes WHERE schemaname = 'public'
-    UNION ALL SELECT d::text FROM pg_description d WHERE objoid >= 16384";
+    UNION ALL SELECT 'relation ' || conrelid::regclass, pg_get_constraintdef(oid) FROM pg_constraint
+        WHERE connamespace = 'public'::regnamespace
+    UNION ALL SELECT 'relation ' || indexname, indexdef FROM pg_indexes WHERE schemaname = 'public'
+    UNION ALL SELECT 'routine ' || proname, (proowner, proacl, proconfig, prosecdef)::text
+        FROM pg_proc WHERE pronamespace = 'public'::regnamespace
+    UNION ALL SELECT 'trigger ' || tgname, (pg_get_triggerdef(oid), tgenabled)::text FROM pg_trigger
+    UNION ALL SELECT 'policy ' || policyname, p::text FROM pg_policies p
+    UNION ALL SELECT 'comment ' || objoid, d::text FROM pg_description d WHERE objoid >= 16384";
 
 const SHOWS_OLD_ROWS: &str = "SELECT pg_get_viewdef('durable_json_states') NOT LIKE '%shards > 0%'";
 
@@ -67,12 +89,38 @@ async fn customise(server: &Postgres, dump: &str) {
     }
 }
 
-async fn assert_catalog_is_kept(server: &Postgres, what: &str, change: impl Future) {
-    let before = server.sql(CATALOG).await.unwrap();
+/// The objects that this SQL has a `CREATE` for, as [`CATALOG`] names them.
+fn created_by(sql: &str) -> BTreeSet<String> {
+    let objects_of = |statement: &str| {
+        let words = statement.split(|c: char| !c.is_alphanumeric() && c != '_');
+        let mut words = words.filter(|word| !["", "OR", "REPLACE", "UNIQUE", "IF", "NOT", "EXISTS"].contains(word));
+        match (words.next(), words.next().unwrap_or_default()) {
+            (Some("TABLE"), name) => vec![format!("relation {name}"), format!("relation {name}_pkey")],
+            (Some("INDEX" | "VIEW"), name) => vec![format!("relation {name}")],
+            (Some("FUNCTION" | "PROCEDURE"), name) => vec![format!("routine {name}")],
+            (Some("TRIGGER"), name) => vec![format!("trigger {name}")],
+            _ => Vec::new(),
+        }
+    };
+    sql.split("CREATE ").skip(1).flat_map(objects_of).collect()
+}
+
+/// Checks that a change leaves all objects as they are, and adds only those that `sql` creates.
+async fn assert_catalog_is_kept(server: &Postgres, what: &str, sql: &str, change: impl Future) {
+    let catalog = async || BTreeSet::from_iter(server.sql(CATALOG).await.unwrap().lines().map(String::from));
+    let object = |line: &String| line.split('|').next().unwrap().to_owned();
+    let before = catalog().await;
+    assert!(before.iter().any(|line| line.contains("money")));
     change.await;
-    let after = server.sql(CATALOG).await.unwrap();
-    let lost = Vec::from_iter(before.lines().filter(|line| !after.lines().any(|kept| kept == *line)));
-    assert!(before.contains("money") && lost.is_empty(), "{what} has changed {lost:#?}");
+    let may_be_new = &created_by(sql) - &before.iter().map(object).collect();
+    let differences = &before ^ &catalog().await;
+    let changed = Vec::from_iter(differences.iter().filter(|line| !may_be_new.contains(&object(line))));
+    assert!(changed.is_empty(), "{what} has changed {changed:#?}");
+}
+
+async fn assert_start_keeps_catalog(server: &Postgres, what: &str) {
+    let start = async { store::connect(&server.url()).await.unwrap() };
+    assert_catalog_is_kept(server, what, &files().concat(), start).await;
 }
 
 /// Runs statements in a transaction that stays open until its input is closed, and then commits it.
@@ -91,13 +139,33 @@ async fn hold(server: &Postgres, name: &str, statements: &str) -> Child {
 async fn each_file_keeps_what_the_owner_has_set_from_each_release_and_when_it_is_run_again() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
-    for (dump, done) in [(OF_0_5_0, 1), (OF_0_6_0, 5)] {
+    for (dump, done) in RELEASES {
         customise(&server, dump).await;
         let files = Vec::from_iter((1..).zip(files()));
         for (number, file) in files[done..].iter().chain(&files) {
             let run = async { server.sql(file).await.unwrap() };
-            assert_catalog_is_kept(&server, &format!("migration {number}"), run).await;
+            assert_catalog_is_kept(&server, &format!("migration {number}"), file, run).await;
         }
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn an_upgrade_and_each_repair_keep_the_settings_of_routines_and_repeat_no_grant() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    for (dump, done) in RELEASES {
+        customise(&server, dump).await;
+        server.sql(ON_ROUTINES_AND_GRANTS).await.unwrap();
+        assert_start_keeps_catalog(&server, &format!("the upgrade from migration {done}")).await;
+    }
+    let definitions = "SELECT proname, md5(prosrc) FROM pg_proc WHERE proname LIKE 'durable%' ORDER BY 1";
+    let whole = server.sql(definitions).await.unwrap();
+    let drops = whole.lines().map(|line| format!("DROP ROUTINE {} CASCADE", line.split('|').next().unwrap()));
+    for damage in drops.chain(["DROP TABLE durable_migrations".to_owned()]) {
+        server.sql(&format!("{damage}; {ON_ROUTINES_AND_GRANTS}")).await.unwrap();
+        assert_start_keeps_catalog(&server, &damage).await;
+        assert_eq!(server.sql(definitions).await.unwrap(), whole, "{damage}");
     }
 }
 
@@ -112,7 +180,7 @@ async fn a_role_that_saw_no_state_sees_none_after_an_upgrade_or_a_repair() {
     // An upgrade, and then the repairs of migrations 5 and 6.
     for damage in ["SELECT", "DROP PROCEDURE durable_list", "DROP PROCEDURE durable_find_proven"] {
         server.sql(damage).await.unwrap();
-        assert_catalog_is_kept(&server, damage, async { store::connect(&server.url()).await.unwrap() }).await;
+        assert_start_keeps_catalog(&server, damage).await;
         assert_eq!(server.sql(SHOWS_OLD_ROWS).await.unwrap(), "f", "{damage}");
         if version >= 150_000 {
             assert_eq!(server.sql(as_reports).await.unwrap(), "0", "{damage}");
@@ -158,7 +226,7 @@ async fn a_start_warns_exactly_if_the_view_bypasses_row_security_and_changes_not
     for (change, is_bypassed) in changes {
         server.sql(change).await.unwrap();
         let (log, _guard) = Log::capture_at(tracing::Level::WARN);
-        assert_catalog_is_kept(&server, "a start", async { store::connect(&server.url()).await.unwrap() }).await;
+        assert_start_keeps_catalog(&server, "a start").await;
         assert_eq!(log.text().contains("SET (security_invoker = on)"), is_bypassed, "{change}: {}", log.text());
     }
 }
@@ -169,25 +237,29 @@ async fn an_upgrade_beside_a_dump_starts_and_a_later_start_replaces_the_view_onc
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
     customise(&server, OF_0_6_0).await;
-    // The locks that `pg_dump` holds: the view's, from reading its definition, and those of all tables.
-    let mut dump = hold(&server, "a dump", "LOCK durable_json_states, durable_shards IN ACCESS SHARE MODE").await;
+    // `pg_dump` has all its locks before it writes a byte, and a pipe holds less than this table.
+    server.sql("CREATE TABLE filler AS SELECT repeat('x', 4000000)").await.unwrap();
+    let mut dump = server.program("pg_dump").stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    wait::bounded(120 * S, "the dump's first byte", dump.stdout.as_mut().unwrap().read_u8()).await.unwrap();
     for _ in 0..2 {
         let (log, _guard) = Log::capture_at(tracing::Level::WARN);
         store::connect(&server.url()).await.unwrap().open("g", 1, 0).await.unwrap();
-        assert!(log.text().contains("holding a dump"), "{}", log.text());
+        assert!(log.text().contains("(pg_dump, "), "{}", log.text());
         assert_eq!(server.sql(SHOWS_OLD_ROWS).await.unwrap(), "t");
     }
-    assert!(dump.wait().await.unwrap().success());
+    assert!(wait::bounded(120 * S, "the dump's end", dump.wait_with_output()).await.unwrap().status.success());
     let (log, _guard) = Log::capture_at(tracing::Level::WARN);
-    assert_catalog_is_kept(&server, "a later start", async { store::connect(&server.url()).await.unwrap() }).await;
+    assert_start_keeps_catalog(&server, "a later start").await;
     assert_eq!(server.sql(SHOWS_OLD_ROWS).await.unwrap(), "f");
     assert!(!log.text().contains("old rows"), "{}", log.text());
 
     let own = "CREATE OR REPLACE VIEW durable_json_states AS
         SELECT '' AS group_name, '' AS key, NULL::jsonb AS state, ''::bytea AS key_bytes";
-    server.sql(own).await.unwrap();
-    store::connect(&server.url()).await.unwrap();
-    assert_eq!(server.sql(SHOWS_OLD_ROWS).await.unwrap(), "t", "the owner's own definition was replaced");
+    for change in [own, "DROP PROCEDURE durable_find_proven"] {
+        server.sql(change).await.unwrap();
+        store::connect(&server.url()).await.unwrap();
+        assert_eq!(server.sql(SHOWS_OLD_ROWS).await.unwrap(), "t", "the owner's own definition was replaced");
+    }
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 //! Each migration is one transaction under an advisory lock, so nodes can start together. It is sent as one message of
 //! the simple protocol, so no lock waits for a client. `store/migrations.rs` decides which migrations are pending.
 
+mod repair;
 mod view;
 
 use std::fmt;
@@ -217,7 +218,7 @@ fn script(migration: &Migration, catalog: &Catalog, schema: &Schema, is_missing:
         END $migration$",
         objects.join(","),
         objects.len(),
-        migration.sql
+        repair::needed_sql(migration, catalog)
     );
     in_transaction(schema, &create, &block)
 }
