@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use cluster_durable::store::{self, Commit, Store, check_arbitration, check_conformance, check_proofs, check_services};
+use futures_util::future::join_all;
 use outside_tools::postgres::Postgres;
-use outside_tools::skip_without;
+use outside_tools::{skip_without, wait};
 
+use crate::fleet::S;
 use crate::node::Log;
 use crate::postgres::start_pgbouncer_with;
 
@@ -23,6 +25,43 @@ async fn write(store: &dyn Store, name: &str) {
     store.commit(store.open(name, 1, 0).await.unwrap(), &[Arc::new(commit)]).await.unwrap();
 }
 
+/// Runs one of PostgreSQL's programs through the pooler, and returns its output.
+async fn through_pooler(server: &Postgres, program: &str, args: &[&str]) -> String {
+    let mut command = server.program(program);
+    let ended = command.arg("--port=6432").args(args).kill_on_drop(true).output();
+    let output = wait::bounded(120 * S, program, ended).await.unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn calls_triggers_and_new_nodes_work_after_a_real_pg_dump_through_the_pooler() {
+    skip_without!(POSTGRES, PGBOUNCER);
+    let server = Postgres::new().await.unwrap();
+    store::connect(&server.url()).await.unwrap();
+    server.sql(AUDIT).await.unwrap();
+    let _pooler = start_pgbouncer_with(&server, "default_pool_size = 3\nserver_round_robin = 1").await;
+    let url = format!("{}&port=6432", server.url());
+    let running = store::connect(&url).await.unwrap();
+
+    // `pg_dump` empties the path twice, two statements apart, and the pooler closes the session of its transaction. So of
+    // three sessions that take turns, one keeps an empty path. These clients wait for each other, which opens all three.
+    let meet = "DO $$ BEGIN PERFORM pg_advisory_lock_shared(1);
+        WHILE (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory') < 3 LOOP PERFORM pg_sleep(0.01); END LOOP; END $$";
+    join_all((0..3).map(async |_| through_pooler(&server, "psql", &["-Xc", meet]).await)).await;
+    assert!(through_pooler(&server, "pg_dump", &[]).await.contains("durable_states"));
+    let is_empty = "--command=SELECT current_setting('search_path') = ''";
+    assert!(through_pooler(&server, "psql", &["-XAt", is_empty, is_empty, is_empty]).await.contains('t'));
+
+    for round in 0..3 {
+        write(&*running, &format!("old{round}")).await;
+        write(&*store::connect(&url).await.unwrap(), &format!("new{round}")).await;
+    }
+    assert_eq!(server.sql("SELECT count(*) FROM audit").await.unwrap(), "6");
+    check_conformance(&*running).await.unwrap();
+}
+
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 async fn calls_triggers_and_new_nodes_work_after_pg_dump_has_used_the_poolers_session() {
@@ -37,8 +76,7 @@ async fn calls_triggers_and_new_nodes_work_after_pg_dump_has_used_the_poolers_se
 
     // `pg_dump` begins with this. The pooler closes only the session that its later transaction happens to get.
     let statement = "SELECT pg_catalog.set_config('search_path', '', false)";
-    let dump = server.program("psql").args(["-Xqo/dev/null", "--port=6432", "-c", statement]).status().await;
-    assert!(dump.unwrap().success());
+    through_pooler(&server, "psql", &["-Xc", statement]).await;
     write(&*running, "after").await;
     write(&*store::connect(&url).await.unwrap(), "new").await;
     let audited = server.sql("SELECT string_agg(encode(key, 'escape'), ' ' ORDER BY key) FROM audit").await;
