@@ -52,7 +52,7 @@ pub(super) struct Connector {
     target: Target,
     system_roots: Arc<RootCertStore>,
     refused: Mutex<Option<Refused>>,
-    /// Whether a primary will do whose transactions are read-only by default. A standby never does.
+    /// Whether a primary will do whose transactions are read-only by default, if all other hosts are standbys.
     pub(super) accepts_read_only: bool,
 }
 
@@ -148,7 +148,7 @@ impl Connector {
             };
             match next {
                 Some(Ok(candidate)) => {
-                    if candidates.is_empty() {
+                    if candidates.is_empty() && !self.accepts_read_only {
                         // The other hosts get as long again as this one took, and a margin.
                         deadline = Some(Instant::now() + began.elapsed() + AFTER_SUCCESS);
                     }
@@ -163,6 +163,12 @@ impl Connector {
                 }
                 None => break,
             }
+        }
+        // A read-only primary may be the database that the service has left for a host that does not answer now.
+        let standbys = errors.iter().filter(|error| error.kind() == StoreErrorKind::ReadOnly).count();
+        if self.accepts_read_only && standbys + 1 < passwords.len() {
+            return Err(StoreErrorKind::ReadOnly
+                .with("none of its hosts allows writes, and several could be the primary: name only the one that is"));
         }
         let newest = candidates.into_iter().max_by_key(|(rank, _)| *rank).map(|(_, connection)| connection);
         newest.ok_or_else(|| most_telling(errors))

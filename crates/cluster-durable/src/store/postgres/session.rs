@@ -66,12 +66,10 @@ impl Session {
             _ => server,
         };
         let is_url_ambiguous = target.is_ambiguous;
-        // Of several hosts, a read-only one may be the database that the service has left.
-        let accepts_read_only = purpose == Purpose::Read && target.servers.len() == 1;
         let open = async {
             let mut connector = Connector::new(target).await?;
             let connection = match connector.connect(&Progress::default()).await {
-                Err(error) if accepts_read_only && error.kind() == StoreErrorKind::ReadOnly => {
+                Err(error) if purpose == Purpose::Read && error.kind() == StoreErrorKind::ReadOnly => {
                     connector.accepts_read_only = true;
                     connector.connect(&Progress::default()).await?
                 }

@@ -37,6 +37,32 @@ async fn a_read_only_primary_is_read_but_not_changed_and_a_standby_is_refused() 
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "long")]
+async fn of_several_hosts_a_read_only_primary_is_read_only_if_all_others_are_standbys() {
+    skip_without!(POSTGRES);
+    let primary = Postgres::new().await.unwrap();
+    fill(&primary.url(), "g").await;
+    let meant = succeed(&primary.url(), &["groups"]).await;
+    primary.sql("ALTER DATABASE postgres SET default_transaction_read_only = on").await.unwrap();
+    let mut other = primary.add_standby().await.unwrap();
+    let urls =
+        [(&primary, &other), (&other, &primary)].map(|(a, b)| format!("{}&host={}", a.url(), b.host().display()));
+    for url in &urls {
+        assert_eq!(succeed(url, &["groups"]).await, meant);
+        fail(url, &["remove", "g", "--yes"], "does not allow writes").await;
+    }
+    let check_refusal = async || {
+        for url in &urls {
+            fail(url, &["backup", "-"], "several could be the primary").await;
+        }
+    };
+    other.promote().await.unwrap();
+    check_refusal().await;
+    other.crash();
+    check_refusal().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_store_on_a_read_only_mount_is_backed_up() {
     skip_without!(UNSHARE);
     let dir = tempfile::tempdir().unwrap();
@@ -116,12 +142,16 @@ async fn a_service_that_starts_during_another_users_backup_can_write_and_the_bac
     let visitor = Visitor::new().await;
     // A pipe holds less than the first page, so the backup stands there.
     let mut backup = visitor.command(0o666, &["backup", "-"]).spawn().unwrap();
-    backup.stdout.as_mut().unwrap().read_exact(&mut [0; 10_000]).unwrap();
+    let mut streamed = vec![0; 10_000];
+    backup.stdout.as_mut().unwrap().read_exact(&mut streamed).unwrap();
     assert_eq!(fs::read_dir(&visitor.dir).unwrap().count(), 1);
     set_mode(&visitor.dir.path().join("store"), 0o644);
     let service = store::connect(&sqlite(&visitor.dir, "store")).await.unwrap();
     service.open("new", 1, 1).await.unwrap();
     let output = backup.wait_with_output().unwrap();
     assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("run this again"));
+    // A pipe hides the exit code, so what has been streamed must not pass for a backup.
+    streamed.extend(output.stdout);
+    assert!(run("", &["verify", "-"], &streamed).await.unwrap_err().contains("cut short"));
     visitor.check(0o644, &["backup", "-"], None);
 }
