@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use outside_tools::postgres::Postgres;
+use outside_tools::skip_without;
 use tempfile::TempDir;
 
 use super::{fill, sqlite};
@@ -41,6 +43,25 @@ async fn a_warning_that_nobody_would_see_fails_the_backup() {
     let (has_succeeded, said) = shell(&dir, r#""$TOOL" backup - > file 2>&1 || ! cat file >&2"#);
     assert!(!has_succeeded && said.contains("left out") && said.contains("standard error"), "{said}");
     assert!(shell(&dir, r#""$TOOL" backup - > /dev/null 2>&1"#).0, "no file is damaged by the warning");
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_backup_that_cannot_warn_of_an_ambiguous_url_fails() {
+    skip_without!(POSTGRES);
+    let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::new().await.unwrap());
+    let url = server.url();
+    fill(&url, "g").await;
+    server.sql("CREATE SCHEMA staging").await.unwrap();
+    for command in [
+        format!(r#"PGPORT=5433 "$TOOL" --store '{url}' backup -"#),
+        format!(r#""$TOOL" --store '{url}&options=-csearch_path%3Dstaging,public' export g -"#),
+    ] {
+        let (has_succeeded, said) = shell(&dir, &format!("{command} > file 2>&1 || ! cat file >&2"));
+        assert!(!has_succeeded && said.contains("may not be meant for"), "{command}: {said}");
+        let (has_succeeded, said) = shell(&dir, &format!(r#"{command} > file && "$TOOL" verify file"#));
+        assert!(has_succeeded && said.contains("WARN"), "{command}: {said}");
+    }
 }
 
 #[tokio::test]
