@@ -267,7 +267,9 @@ impl Move<'_> {
                  node, and export or remove the group"
             )));
         }
-        say("the move is finished; the source keeps its old rows until you run `prune` there");
+        say(
+            "the move is finished; the source keeps its old rows until you run `prune` there, with the same --to if any",
+        );
         Ok(())
     }
 }

@@ -204,8 +204,13 @@ impl Groups {
                  out of date: look for it there with `groups`"
             )));
         }
-        let doubt =
-            if successor == Some(Role::Open) { ", unless the target's group of that name stems from it" } else { "" };
+        // The `prune` of 0.7.0 passes no record on, and leaves the same rows as a removal and a move from elsewhere.
+        let doubt = match successor {
+            Some(Role::Open) => {
+                ", unless the target's group of that name stems from it, as after a change of shards with 0.7.0's program"
+            }
+            _ => "",
+        };
         let advice = match self.outgoing() {
             Some((own, _)) if own == id => "to go back, restore a backup",
             _ => "to go back to it, make sure that no node can serve the target, and run `undo-move --target-is-lost`",

@@ -4,7 +4,7 @@ use cluster_durable::store;
 use outside_tools::skip_without;
 
 use super::rig::{KINDS, Kind, PUBLISHED, Paused, Replica, Stores, fail, is_open, succeed};
-use super::run;
+use super::{command, run, sqlite};
 use crate::fleet::SHARDS;
 
 async fn remove(url: &str, names: &[&str]) {
@@ -105,4 +105,25 @@ async fn a_group_that_has_moved_on_is_not_taken_for_lost() {
     succeed(&second, &["prune", "--yes"]).await;
     let said = run(&first, &["undo-move", "--to", &second], &[]).await.unwrap_err();
     assert!(said.contains("has moved on") && !said.contains("--target-is-lost"), "{said}");
+}
+
+#[tokio::test]
+async fn a_prune_within_one_store_warns_exactly_if_the_moved_group_is_gone() {
+    let dir = tempfile::tempdir().unwrap();
+    let (url, backup) = (sqlite(&dir, "store"), format!("{}/backup", dir.path().display()));
+    store::connect(&url).await.unwrap().open("g", 1, 5).await.unwrap();
+    succeed(&url, &["backup", &backup]).await;
+    succeed(&url, &["move", "--shards=g=2"]).await;
+    let warns = |args: &[&str]| {
+        let said = String::from_utf8(command(&url, args).output().unwrap().stderr).unwrap();
+        assert!(said.contains("the old rows of g"), "{said}");
+        said.contains("only copy")
+    };
+    assert!(!warns(&["prune"]));
+    succeed(&url, &["restore", "--replace", &backup]).await;
+    assert!(warns(&["prune"]));
+    fail(&url, &["prune", "--yes", "--to", &url], "to go back, restore a backup").await;
+    // No other command deletes these rows, and `remove` needs them gone.
+    assert!(warns(&["prune", "--yes"]));
+    succeed(&url, &["remove", "g", "--yes"]).await;
 }
