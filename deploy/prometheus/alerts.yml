@@ -102,7 +102,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: messages of {{ $labels.group }} are not applied"
           description: They are kept, and tried again.
-          action: "`cluster durable messages GROUP --failing` or `--due` lists them. Correct the handler, or drop a message."
+          action: "`cluster durable messages {{ $labels.group }} --failing` or `--due` lists them. Correct the handler, or drop a message."
 
       - alert: ClusterShardsUnowned
         # Fires when no node sees an owner for every shard of a group that existed in the last hour.
