@@ -92,11 +92,11 @@ fn program() -> String {
     stem.unwrap_or_else(|| "simulation".to_owned())
 }
 
-/// The command that runs this test or program again.
+/// The command that runs this test or program again. Without its option, cargo would skip an ignored test and succeed.
 fn command() -> String {
     let thread = std::thread::current();
     match thread.name().filter(|name| *name != "main") {
-        Some(test) => format!("cargo test {test}"),
+        Some(test) => format!("cargo test {test} -- --include-ignored"),
         None => std::env::args().next().unwrap_or_else(program),
     }
 }
@@ -229,6 +229,12 @@ mod tests {
         assert!(!is_of_a_kind(&broken("all agree"), &broken("nobody counts too much")));
         let ours = |what: &str| Finding::new("story", what.to_owned());
         assert!(is_of_a_kind(&ours("a"), &ours("b")) && !is_of_a_kind(&ours("a"), &of_client("a")));
+    }
+
+    #[test]
+    fn the_command_also_runs_an_ignored_test() {
+        let test = std::thread::Builder::new().name("long::case".into()).spawn(command).unwrap();
+        assert_eq!(test.join().unwrap(), "cargo test long::case -- --include-ignored");
     }
 
     #[test]
