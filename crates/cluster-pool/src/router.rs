@@ -22,14 +22,52 @@
 //! # Terms
 //!
 //! - A *channel* is the number that selects a handler. A *lane* is a stream that many messages or requests share.
-//! - A sender numbers its messages within a *series*, across links. A `DeliveryLog` recognises those that come twice.
+//! - A *link* is an authenticated connection. One that *winds down* is about to close, and accepts nothing new.
+//! - A *member* is a node of the cluster, and a *client* is not. A *life* is one run of a sender's process. A member is
+//!   *reaped* when membership has removed it from its list.
+//! - Each `Peer` of a sender numbers its messages across links. Its *series* tells these numbers from those of the
+//!   sender's other peers.
 //! - A message is *settled* once it has an outcome, which is then *reported* on its lane. A *detail* adds the reason
-//!   for a refusal, or a reply.
-//! - A *stamp* is the sender's clock. It tells when a request was *due*: when it would have arrived without queueing.
-//!   Its timeout counts from then.
-//! - A body is *short* up to 4 KiB. A *long* one needs a *reservation* of memory before it is read. A *packed* one is
-//!   compressed.
-//! - A link that *winds down* is about to close, and accepts nothing new.
+//!   for a refusal, or a reply. A `Detail` of `None` means that the message was taken.
+//! - A *stamp* is the time of sending, on the sender's clock. The link's clock turns it into the time when the request
+//!   was *due*: when it would have arrived without queueing. Its timeout counts from then.
+//! - A body is *short* up to 4 KiB, and *long* above. A *packed* one is compressed.
+//! - A *stall* is work that has made no progress for `REPORT_AFTER`, ten seconds. It is logged and listed, not ended.
+//! - To *shed* a request is to refuse it as overloaded before its handler begins, so that it is safe to retry.
+//! - A link's `credit()` has its flow-control state, such as its unsent replies and its *start limit*. That limits the
+//!   handlers which have been given a task and have not yielded yet.
+//! - A channel's *placement* decides from the time that its handlers take whether the next one gets a task.
+//! - `Loss` and `buggify!` inject faults for the simulator. Their branches are never taken in production.
+//!
+//! # Handling each message once
+//!
+//! A sender repeats its unreported messages after a reconnect. So each lane of a series has a `DeliveryLog`, which
+//! outlives the link. A lane calls it in this order for each message:
+//!
+//! 1. `is_new` says whether the number is above all that the log has seen. If not, the lane skips the message, and the
+//!    log has its outcome reported again.
+//! 2. `enter` records the number, if the lane will read on before the message is settled. Its guard takes the number
+//!    back when it is dropped, unless `arrived` has been called.
+//! 3. `handle` returns a guard that settles the message: with the detail given to `ended`, or as failed if it is just
+//!    dropped. A message in the inbox is settled when it is taken or refused there, so `pass_on` disarms the guard.
+//!
+//! Only the latest lane of a log reports. `begin_lane` gives it a *generation*, `has_outcomes` waits for something to
+//! report or returns `false` to an older generation, and `report` returns the frames to write.
+//!
+//! # Memory
+//!
+//! Every charge is a guard, and is released by dropping it. So where a guard is dropped decides what is bounded.
+//!
+//! | what | charged by | held until | without room |
+//! |---|---|---|---|
+//! | a long body | the `FrameBuffer`, as a `Reservation` from `read_budget` | it is handled | reading waits |
+//! | a long unpacked body | `decompression`, from `unpacked_budget` | it is handled | unpacking waits |
+//! | a request, or a message with a key | `Memory::hold_item` | it is handled | it is shed |
+//! | a long reply | `Memory::hold_reply` | it is sent, or in the next report | an error replaces it |
+//!
+//! After each frame, the lane takes the reservation from its reader with `take_reservation`. A sender has a separate
+//! `Share` of each budget for messages, for items with keys and for requests, so that slow handlers of one kind do not
+//! use up the share of another.
 
 mod builder;
 mod decompression;
@@ -118,16 +156,18 @@ struct Table {
     streams: Handlers<dyn StreamHandler>,
     /// Where handlers run, if not in the links' own tasks.
     handler_spawner: Option<Arc<dyn Spawner>>,
+    /// The messages that no handler serves, for each node that has a `Peer` here.
     inboxes: DashMap<NodeId, Arc<Inbox>>,
     lane_order: lane_order::LaneOrder,
+    /// These three limit the rate of warnings that a sender or a handler could cause without end.
     violation_log: RateLimitedLog,
     blocked_log: RateLimitedLog,
     unserved_log: RateLimitedLog,
     memory: Memory,
     /// Memory for data that has been read but not handled yet.
     read_budget: ReadBudget,
-    /// The same for unpacked bodies. It is taken only while holding `read_budget` for the packed form, never the other way
-    /// round, which rules out a deadlock.
+    /// The same for unpacked bodies. It is taken only while holding `read_budget` for the packed form, never the other
+    /// way round, which rules out a deadlock.
     unpacked_budget: ReadBudget,
     counters: Counters,
 }
@@ -256,6 +296,7 @@ impl Router {
         self.0.unpacked_budget.prune();
     }
 
+    /// What this node's handlers and callers are doing. Waiters read it to tell whether they may be in a deadlock.
     pub(crate) fn activity(&self) -> &Activity {
         &self.2
     }

@@ -1,5 +1,8 @@
 //! Assembles a router before its node starts. Handlers can also be added to a running router, but the read limits and
 //! the handlers' spawner can be set only here.
+//!
+//! The builder only collects. [`RouterBuilder::build`] adds the handlers through the router's own methods, so both ways
+//! make the same checks.
 
 use std::sync::Arc;
 
@@ -14,6 +17,7 @@ use crate::message::Channel;
 #[derive(Debug, Default)]
 pub struct RouterBuilder {
     messages: Vec<(Channel, Arc<dyn MessageHandler>)>,
+    /// Each with the number of requests that it may handle at once.
     requests: Vec<(Channel, Arc<dyn RequestHandler>, usize)>,
     streams: Vec<(Channel, Arc<dyn StreamHandler>)>,
     limits: ReadLimits,

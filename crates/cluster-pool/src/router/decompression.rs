@@ -2,6 +2,10 @@
 //!
 //! A packed body states its plain length. That is checked against the limit and reserved before anything is allocated,
 //! so a small frame cannot expand into more than its sender may hold.
+//!
+//! The lanes of messages call [`unpack`], and `dispatch` calls [`Router::read_packed`] for a request. The plain body is
+//! charged to the router's `unpacked_budget`, while the packed one still holds its part of `read_budget`. Two budgets
+//! are needed: with one, packed bodies could fill it and then all wait for room to unpack.
 
 use bytes::Bytes;
 
@@ -21,22 +25,26 @@ pub(super) fn len_of(packed: &Bytes) -> Result<usize, FrameError> {
     compression::len_of(packed).map_err(unreadable)
 }
 
-/// Unpacks a body. Waits for the memory that it needs, and releases the memory of the packed form afterwards.
+/// Unpacks a body, once `room` has the memory for it. The caller must have checked [`len_of`] against the limit.
+///
+/// `reservation` is that of the packed form. The returned one replaces it, and must be kept until the body is handled.
 pub(super) async fn unpack(
     room: SenderBudget<'_>,
     packed: Bytes,
-    held: Option<Reservation>,
+    reservation: Option<Reservation>,
 ) -> Result<(Bytes, Option<Reservation>), FrameError> {
     let len = len_of(&packed)?;
+    // The packed format can also carry a body uncompressed, which needs no further memory.
     if compression::is_plain(&packed) {
-        return Ok((compression::unpack(&packed).map_err(unreadable)?, held));
+        return Ok((compression::unpack(&packed).map_err(unreadable)?, reservation));
     }
+    // `admit` charges the sender's own share, and `cover` the memory of all senders.
     let mut room = if len > SHORT_LEN_MAX { Some(room.admit(len).await) } else { None };
     if let Some(room) = &mut room {
         room.cover(len).await;
     }
     let body = compression::unpack(&packed).map_err(unreadable)?;
-    drop((packed, held));
+    drop((packed, reservation));
     Ok((body, room))
 }
 
@@ -49,12 +57,12 @@ pub(super) enum Unpacked {
 }
 
 impl Router {
-    /// Returns an error message if it is not a valid request.
+    /// Decodes the frame of a packed request, and unpacks its body. Returns an error message if it is malformed.
     pub(super) async fn read_packed(
         &self,
         link: &Link,
         body: Bytes,
-        held: Option<Reservation>,
+        reservation: Option<Reservation>,
     ) -> Result<Unpacked, String> {
         let mut request = wire::read_request(body).map_err(|e| e.to_string())?;
         let (wanted, packed) = compression::split_request(&request.body);
@@ -62,10 +70,11 @@ impl Router {
         if len > self.read_budget().limits.message_len_max {
             return Ok(Unpacked::TooLong(len));
         }
+        // This reference would keep the packed bytes alive after `unpack` has released their reservation.
         request.body = Bytes::new();
         let room = self.0.unpacked_budget.of(link, Share::Requests);
-        let (body, held) = unpack(room, packed, held).await.map_err(|e| e.to_string())?;
+        let (body, reservation) = unpack(room, packed, reservation).await.map_err(|e| e.to_string())?;
         request.body = body;
-        Ok(Unpacked::Request(request, wanted, held))
+        Ok(Unpacked::Request(request, wanted, reservation))
     }
 }

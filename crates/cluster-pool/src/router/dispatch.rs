@@ -2,6 +2,10 @@
 //!
 //! The router is the pool's `StreamServer` through this file. A new kind of stream gets an arm in `serve`. A kind that
 //! this version does not know is refused as unsupported, and a malformed frame is a violation of the protocol.
+//!
+//! A long request is itself the first frame, and waits for memory before it is read. That wait can be part of a
+//! deadlock, if the handlers that hold the memory are waiting for its sender. [`Preamble::stuck`] watches for this, and
+//! the request is then shed.
 
 use std::sync::atomic::Ordering;
 
@@ -23,11 +27,12 @@ use crate::sync::gauge::{Gauge, GaugeGuard};
 use crate::wire;
 use crate::wire::frame::{FrameBuffer, FrameError};
 
-/// A stream up to the frame that says what it is.
+/// Reads a stream up to the frame that says what it is for.
 struct Preamble<'a> {
     router: &'a Router,
     link: &'a Link,
-    /// If a stamp came first, a request follows: when that was due, and its count among the link's streams.
+    /// Set if a stamp came first, which means that a request follows. It has the time when that was due, and a guard
+    /// that counts the stream as a request's, so that the link grants its sender another stream meanwhile.
     stamped: Option<(Instant, GaugeGuard<'a>)>,
 }
 
@@ -39,6 +44,7 @@ impl Preamble<'_> {
         reader: &mut FrameBuffer,
     ) -> Result<Option<(u16, Bytes)>, FrameError> {
         match self.next_frame(stream, reader).await? {
+            // Only members that limit their requests by bytes, as they do from version 0.4 on, send stamps.
             Some((wire::KIND_STAMP, body)) if self.link.counts_bytes() => {
                 drop(reader.take_reservation());
                 let due = self.link.clock().due(wire::read_number(body)?, Instant::now());
@@ -49,12 +55,15 @@ impl Preamble<'_> {
         }
     }
 
+    /// Reads one frame, with memory for it if it is long. Returns `None` if the stream has ended, or if the frame is a
+    /// request that its sender has cancelled or that has been shed.
     async fn next_frame(
         &self,
         LinkStream { send, recv }: &mut LinkStream,
         reader: &mut FrameBuffer,
     ) -> Result<Option<(u16, Bytes)>, FrameError> {
         let max = self.router.frame_len_max();
+        // The reader raises this while it waits for memory, as opposed to bytes from the network.
         let waits = Gauge::default();
         let mut room = self.router.0.read_budget.of(self.link, Share::Requests);
         room.waits = Some(&waits);
@@ -77,6 +86,10 @@ impl Preamble<'_> {
 
     /// Returns when a wait for memory may be circular: the requests that hold it get no replies, and may themselves
     /// be waiting for a call of this node.
+    ///
+    /// `waits` says whether the request is waiting for memory. A second counts as still if it is, request handlers are
+    /// running (`answering`), and no long request of this link got a reply. One such second is enough if a request
+    /// handler has a call in flight (`forwarding`). With only other calls in flight (`calling`), it takes ten in a row.
     async fn stuck(&self, waits: impl Fn() -> bool) {
         let replied = || self.link.credit().replied.load(Ordering::Relaxed);
         let mut unsuspected_at = Instant::now();
@@ -104,6 +117,7 @@ impl Preamble<'_> {
 #[async_trait]
 impl StreamServer for Router {
     async fn serve(&self, link: &Link, mut stream: LinkStream) {
+        // On the link of a large transfer, any stream may turn out to be one of its parts, which are called stripes.
         let stripe = PendingStripe::of(link.stripe_assembler());
         let mut reader = FrameBuffer::reusing(link.buffers());
         let mut preamble = Preamble { router: self, link, stamped: None };
@@ -123,7 +137,7 @@ impl StreamServer for Router {
             }
         };
         // Holds the memory until the request is handled.
-        let held = reader.take_reservation();
+        let reservation = reader.take_reservation();
         // Any other stream may last, and must not keep the buffer pool alive.
         let _buffers = reader.take_buffers().filter(|_| kind == wire::KIND_REQUEST);
         // Each arm returns, unless the frame is malformed.
@@ -133,18 +147,22 @@ impl StreamServer for Router {
                 Ok(request) if self.is_too_long(&request.body) => {
                     return self.refuse_long(stream, request.body.len()).await;
                 }
-                Ok(request) => return self.serve_request(link, stream, (request, held), preamble.due(), None).await,
+                Ok(request) => {
+                    return self.serve_request(link, stream, (request, reservation), preamble.due(), None).await;
+                }
                 Err(error) => error.to_string(),
             },
             wire::KIND_PACKED_REQUEST => {
                 let unpacked = tokio::select! {
                     biased;
-                    unpacked = self.read_packed(link, body, held) => unpacked,
+                    unpacked = self.read_packed(link, body, reservation) => unpacked,
                     () = preamble.stuck(|| true) => return self.refuse_stuck(&mut *stream.send, &mut *stream.recv).await,
                 };
                 match unpacked {
-                    Ok(Unpacked::Request(request, wanted, held)) => {
-                        return self.serve_request(link, stream, (request, held), preamble.due(), wanted).await;
+                    Ok(Unpacked::Request(request, reply_compression, reservation)) => {
+                        return self
+                            .serve_request(link, stream, (request, reservation), preamble.due(), reply_compression)
+                            .await;
                     }
                     Ok(Unpacked::TooLong(len)) => return self.refuse_long(stream, len).await,
                     Err(problem) => problem,
@@ -163,7 +181,9 @@ impl StreamServer for Router {
             wire::KIND_REQUESTS => return request_lane::serve(self, link, stream, reader, wire::is_wide(&body)).await,
             wire::KIND_STREAM => match wire::read_stream(body) {
                 Ok(wire::StreamHeader { channel, headers, deadline_ms, open }) => {
-                    drop(held);
+                    drop(reservation);
+                    // A handler may keep its stream for long, so this one stops counting against the limit of served
+                    // streams.
                     let _handled = link.begin_handling(open as usize);
                     let deadline = (deadline_ms > 0).then(|| after_ms(Instant::now(), deadline_ms));
                     let context = self.context(link, channel, headers, deadline);

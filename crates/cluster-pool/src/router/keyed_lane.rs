@@ -1,10 +1,19 @@
 //! The receiving end of the keyed lane, which carries all of a sender's messages and requests that have an order key.
-//! These *items* arrive in one order, take their positions in the queues of their keys, and are handled concurrently
-//! from there.
+//! `dispatch` calls [`serve`] for each such stream. These *items* are handled one at a time for each key, and
+//! concurrently across keys.
 //!
-//! Items are numbered, so a `DeliveryLog` recognises those that are resent after a reconnect. It also collects each
-//! outcome with its *detail*: the reply to a request, or the reason for a refusal. `reporter` writes these back on the
-//! same stream.
+//! An item takes these steps:
+//!
+//! 1. [`Lane::accept`] checks its length, charges its memory, drops it if it is a duplicate, and gives it a position in
+//!    the queue of its key. This never waits, so the positions are in the order of arrival.
+//! 2. Its future waits until that position is the first. The queues belong to the router and not to the lane, so the
+//!    order also holds across a reconnect.
+//! 3. [`Receiver::handle`] passes it to its handler or the inbox, and settles it in the `DeliveryLog`.
+//! 4. `reporter` writes the outcome back on the same stream, with the reply or the reason for a refusal.
+//!
+//! A change must keep three rules. Every item uses up one number, also if it is refused, because the sender counts them
+//! too and the frames carry none. Every new item is settled exactly once. And an accepted item is handled even if the
+//! lane ends, because the log will call its repetition a duplicate.
 
 mod reporter;
 
@@ -35,10 +44,14 @@ use crate::wire::frame::{FrameBuffer, FrameError};
 use crate::wire::keyed::{Item, read_item};
 use reporter::Reporter;
 
-/// Unreported outcomes at which nothing more is read: twice the window of a sender that reads them.
+/// With this many unreported outcomes, nothing more is read. That bounds the log if a sender does not read its reports.
+/// One that does read them has at most half as many items in flight.
 const UNREPORTED_MAX: usize = 1 << 16;
 
+/// Serves the lane until it has ended and all its items are handled. `reader` has read the stream's first frame, which
+/// named the `series`.
 pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, reader: FrameBuffer, series: u64) {
+    // Waits until the lane of the sender's previous link has stopped reading, and gets the log that both share.
     let guard = tokio::select! {
         biased;
         _over = link.closed() => return,
@@ -47,7 +60,7 @@ pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, 
     let deliveries = Arc::clone(&guard.deliveries);
     let reporter = Reporter::begin(&deliveries);
     let receiver = Receiver { router, link, deliveries: &deliveries, reporter: &reporter };
-    let mut lane = Lane { receiver, reader, number: 0, running: FuturesUnordered::new() };
+    let mut lane = Lane { receiver, reader, last_number: 0, running: FuturesUnordered::new() };
     match lane.run(&mut stream).await {
         Ok(()) => stream.send.finish(),
         Err(FrameError::Io(_)) => {}
@@ -65,17 +78,20 @@ pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, 
 struct Lane<'a> {
     receiver: Receiver<'a>,
     reader: FrameBuffer,
-    /// The number of the last item.
-    number: u64,
+    /// The number of the last item that was read. The next one has this plus one.
+    last_number: u64,
     /// The items that are being handled, or wait for their key.
     running: FuturesUnordered<BoxFuture<'a, ()>>,
 }
 
 impl Lane<'_> {
+    /// Reads and reports side by side. Returns `Ok` when the sender has finished the stream, or a later lane has taken
+    /// over the reports.
     async fn run(&mut self, LinkStream { send, recv }: &mut LinkStream) -> Result<(), FrameError> {
         let Receiver { link, reporter, .. } = self.receiver;
         let mut reading = pin!(self.read_and_handle(&mut **recv));
         let reading = std::future::poll_fn(|cx| {
+            // A planted bug for the simulator. In production, this always polls `reading`.
             if link.writes_stop_handlers() && reporter.is_writing() { Poll::Pending } else { reading.as_mut().poll(cx) }
         });
         tokio::select! {
@@ -86,6 +102,7 @@ impl Lane<'_> {
         }
     }
 
+    /// Reads frames, and polls the futures of the accepted items, until the stream ends.
     async fn read_and_handle(&mut self, recv: &mut dyn RecvHalf) -> Result<(), FrameError> {
         let Receiver { router, link, deliveries, .. } = self.receiver;
         let room = Some(router.0.read_budget.of(link, Share::Keyed));
@@ -111,24 +128,28 @@ impl Lane<'_> {
     }
 
     fn handle_frame(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
-        let held = self.reader.take_reservation();
+        let reservation = self.reader.take_reservation();
         match kind {
-            wire::KIND_NUMBER => self.number = wire::read_number(body)?.saturating_sub(1).min(u64::MAX / 2),
-            wire::KIND_KEYED => self.accept(read_item(body)?, held)?,
+            // The sender announces the next number after a gap. The cap keeps the count from overflowing.
+            wire::KIND_NUMBER => self.last_number = wire::read_number(body)?.saturating_sub(1).min(u64::MAX / 2),
+            wire::KIND_KEYED => self.accept(read_item(body)?, reservation)?,
             found if wire::is_known(found) => {
                 return Err(FrameError::Unexpected { found, wanted: "an item with a key" });
             }
+            // A frame of a later version, which has no number.
             _ => add(&self.receiver.router.0.counters.unknown),
         }
         Ok(())
     }
 
-    /// The number of the item that has arrived, unless it is a duplicate.
+    /// Counts the item that has arrived, and returns its number. For a duplicate, it returns `None`, and the log sees
+    /// to it that the outcome is reported again.
     fn next_number(&mut self) -> Option<u64> {
-        self.number += 1;
-        self.receiver.deliveries.is_new(self.number).then_some(self.number)
+        self.last_number += 1;
+        self.receiver.deliveries.is_new(self.last_number).then_some(self.last_number)
     }
 
+    /// Counts the item that has arrived, and settles it as refused, unless it is a duplicate.
     fn refuse(&mut self, code: CloseCode, reason: &str) {
         if let Some(number) = self.next_number() {
             add(&self.receiver.router.0.counters.refused);
@@ -137,7 +158,9 @@ impl Lane<'_> {
     }
 
     /// Queues an item behind the others of its key, unless it is refused or a duplicate.
-    fn accept(&mut self, item: Item, held: Option<Reservation>) -> Result<(), FrameError> {
+    ///
+    /// `reservation` is the memory that the reader has reserved for a long body.
+    fn accept(&mut self, item: Item, reservation: Option<Reservation>) -> Result<(), FrameError> {
         let receiver @ Receiver { router, link, deliveries, .. } = self.receiver;
         let len = if item.is_packed { decompression::len_of(&item.body)? } else { item.body.len() };
         if len > router.0.read_budget.limits.message_len_max {
@@ -149,15 +172,19 @@ impl Lane<'_> {
             return Ok(());
         };
         let Some(number) = self.next_number() else { return Ok(()) };
+        // The log must know the number now, because the item may be repeated on another link while it waits for its
+        // key. Nothing can take the item back from here on, so the entry is confirmed at once.
         deliveries.enter(number).arrived();
+        // If the item's future is dropped, this guard settles it as failed, so its sender always gets an outcome.
         let handling = deliveries.handle(number);
         let position = router.activity().keys.enter((link.node().clone(), item.key));
         let due = link.clock().due(item.stamp, Instant::now());
         self.running.push(Box::pin(async move {
+            // Moves the charge into the future, which releases it when it ends.
             let _memory = memory;
             position.first().await;
             // Boxed, so that the items which wait stay small.
-            Box::pin(receiver.handle(item, handling, position, due, held)).await;
+            Box::pin(receiver.handle(item, handling, position, due, reservation)).await;
         }));
         Ok(())
     }
@@ -175,19 +202,23 @@ struct Receiver<'a> {
 }
 
 impl Receiver<'_> {
+    /// Handles an item that is the first of its key. Dropping `position` lets the next one begin.
+    ///
+    /// Each way out consumes `handling`, which settles the item. Only the inbox settles it later, when the application
+    /// takes it. A request's timeout counts from `due`.
     async fn handle(
         self,
         item: Item,
         handling: Handling<'_>,
         position: Position<(NodeId, OrderKey)>,
         due: Instant,
-        mut held: Option<Reservation>,
+        mut reservation: Option<Reservation>,
     ) {
         let Self { router, link, deliveries, reporter } = self;
         let Item { channel, priority, deadline_ms, headers, mut body, .. } = item;
         if item.is_packed {
-            (body, held) =
-                match decompression::unpack(router.0.unpacked_budget.of(link, Share::Keyed), body, held).await {
+            (body, reservation) =
+                match decompression::unpack(router.0.unpacked_budget.of(link, Share::Keyed), body, reservation).await {
                     Ok(unpacked) => unpacked,
                     Err(error) => return handling.ended(refusal(CloseCode::MISMATCH, &error.to_string())),
                 };
@@ -196,19 +227,26 @@ impl Receiver<'_> {
         if deadline_ms > 0 {
             let mut answer =
                 router.answer_on(link, wire::RequestFrame { channel, deadline_ms, headers, body }, due, due).await;
+            // Charges a long reply until the reporter has put it into the log.
             let _unsent = router.hold_reply(link, channel, &mut answer);
             // The key's next item need not wait until the reply is written.
-            drop((position, held));
+            drop((position, reservation));
             let detail = detail_of(answer, item.reply_len_max as usize);
             return reporter.reply(handling, channel, after_ms(due, deadline_ms), detail).await;
         }
         let context = router.context(link, channel, headers.clone(), None);
         let received = Received { channel, headers, body, priority, life: link.life() };
+        // Without an inbox, `handle_message` also refuses a message that has no handler.
         let Some(inbox) = router.inbox(link).filter(|_| !router.0.messages.takes(channel, &received.headers)) else {
             return handling.ended(router.handle_message(&context, received, Some(&link.credit().start_limit)).await);
         };
         match inbox
-            .put(InboxEntry { received, number: handling.number(), deliveries: Arc::clone(deliveries), _held: held })
+            .put(InboxEntry {
+                received,
+                number: handling.number(),
+                deliveries: Arc::clone(deliveries),
+                _held: reservation,
+            })
             .await
         {
             Ok(()) => {
@@ -220,7 +258,8 @@ impl Receiver<'_> {
     }
 }
 
-/// The answer to a request, as the detail of its outcome.
+/// The answer to a request, as the detail of its outcome. A reply above the sender's `reply_len_max` is replaced by an
+/// error here, because the sender would end the whole lane on reading it.
 fn detail_of(answer: Answer, reply_len_max: usize) -> Detail {
     match answer {
         Answer::Reply(reply) if reply.len() > reply_len_max => {

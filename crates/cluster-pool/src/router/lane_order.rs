@@ -4,6 +4,13 @@
 //! there is a lock for each sender and priority, which one link holds at a time. The new lane waits for it, and
 //! messages are handled in the order in which they were sent. Lanes of the same link share the lock, and do not wait
 //! for each other.
+//!
+//! `message_lane` and `keyed_lane` call [`LaneOrder::take`] before they read, and keep the guard while they do. The
+//! keyed lane has a lock of its own, like a fourth priority.
+//!
+//! Removing an entry loses its logs, so a message that is repeated afterwards would be handled twice. An entry is
+//! therefore removed only if no lane uses it, and its sender has restarted, has been reaped, or has long been silent.
+//! The manager reports what membership knows through `Router::forget` and `Router::drop_replies`.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -33,6 +40,7 @@ pub(super) struct LaneGuard<'a> {
 
 impl Drop for LaneGuard<'_> {
     fn drop(&mut self) {
+        // Frees the unreported replies, if `drop_replies` has found their requester gone.
         self.deliveries.end_lanes();
         if let Some(mut entry) = self.lane_order.0.get_mut(&self.sender) {
             entry.used_at = Instant::now();
@@ -44,6 +52,7 @@ impl Drop for LaneGuard<'_> {
 /// remembered.
 const SERIES_MAX: usize = 16;
 
+/// The lock and the logs for one [`Sender`].
 #[derive(Debug)]
 struct Entry {
     lock: Arc<Mutex<()>>,
@@ -68,6 +77,7 @@ impl Default for Entry {
 }
 
 impl Entry {
+    /// A share in the lock, if this link holds it.
     fn of(&self, link: LinkId) -> Option<Guard> {
         self.held.as_ref().filter(|(holder, _)| *holder == link).and_then(|(_, held)| held.upgrade())
     }
@@ -92,13 +102,15 @@ impl Entry {
     }
 }
 
+/// The entries of all senders of one router.
 #[derive(Debug, Default)]
 pub(super) struct LaneOrder(DashMap<Sender, Entry>);
 
 /// With more entries than this, those of senders that have gone are removed.
-const SENDERS: usize = 1_024;
+const SENDERS_MAX: usize = 1_024;
 
-/// Senders repeat messages only for as long as their queues keep them.
+/// How long an entry must be unused before it is removed for lack of room. Senders repeat messages only for as long as
+/// their queues keep them, which is a minute by default.
 const ENTRY_TTL: Duration = Duration::from_secs(3_600);
 
 impl LaneOrder {
@@ -113,6 +125,8 @@ impl LaneOrder {
                 let entry = self.0.entry(sender.clone()).or_default();
                 (Arc::clone(&entry.lock), Arc::clone(&entry.taken))
             };
+            // Registered before the check, so that the wake-up is not missed if another lane of this link gets the
+            // lock.
             let mut taken = std::pin::pin!(taken.notified());
             taken.as_mut().enable();
             if let Some(guard) = self.0.get(&sender).and_then(|entry| entry.of(link.id())) {
@@ -143,6 +157,8 @@ impl LaneOrder {
             let (_, life, lane) = *entry.key();
             if lane == KEYED_LANE && entry.member.as_ref().is_some_and(|member| has_ended(member, life)) {
                 for (_, deliveries) in &entry.deliveries {
+                    // `abandon` stops the log from keeping further replies, and `end_lanes` frees those that it has. If
+                    // a lane is still running, its guard does the second step.
                     deliveries.abandon();
                     if !entry.is_busy() {
                         deliveries.end_lanes();
@@ -165,7 +181,7 @@ impl LaneOrder {
     /// Removes entries for a sender's earlier lives, which send nothing more, and, if there are many entries, those
     /// unused for long.
     fn make_room(&self, (name, life, lane): &Sender) {
-        let many = self.0.len() > SENDERS;
+        let many = self.0.len() > SENDERS_MAX;
         self.0.retain(|(of, lived, of_lane), entry| {
             let is_former = of == name && of_lane == lane && lived < life;
             entry.is_busy() || !(is_former || many && entry.used_at.elapsed() >= ENTRY_TTL)
@@ -222,14 +238,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn senders_are_forgotten_only_if_they_are_many_and_long_silent() {
         let nth = |n: usize| sender(&n.to_string(), 1, Priority::Low);
-        let queues = LaneOrder((0..SENDERS).map(|n| (nth(n), Entry::default())).collect());
+        let queues = LaneOrder((0..SENDERS_MAX).map(|n| (nth(n), Entry::default())).collect());
         tokio::time::advance(ENTRY_TTL).await;
-        queues.make_room(&nth(SENDERS));
-        assert_eq!(queues.0.len(), SENDERS);
-        queues.0.insert(nth(SENDERS), Entry::default());
+        queues.make_room(&nth(SENDERS_MAX));
+        assert_eq!(queues.0.len(), SENDERS_MAX);
+        queues.0.insert(nth(SENDERS_MAX), Entry::default());
         let guard = Arc::new(Arc::<Mutex<()>>::default().lock_owned().await);
         drop(LaneGuard { deliveries: Arc::default(), _guard: guard, lane_order: &queues, sender: nth(0) });
-        queues.make_room(&nth(SENDERS + 1));
+        queues.make_room(&nth(SENDERS_MAX + 1));
         assert_eq!(queues.0.len(), 2, "the new one, and the one whose lane has just ended");
     }
 }

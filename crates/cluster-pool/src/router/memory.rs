@@ -2,6 +2,11 @@
 //!
 //! A long body waits for its memory before it is read. These cannot wait, because they exist already when they are
 //! counted. So beyond the limit, a request is refused as overloaded, and a reply is dropped.
+//!
+//! The lanes and `requests` charge an *item*, which is a request or a message with a key, before its handler runs. They
+//! charge a reply as soon as the handler has returned it. Each charge counts twice: for the whole router, which has the
+//! limit, and for the link, so that the link which holds most is refused first. Dropping the returned guards releases
+//! both.
 
 use crate::flow::read_budget::{ITEM_OVERHEAD, ReadLimits, SHORT_LEN_MAX};
 use crate::flow::reply_backlog::UnsentReply;
@@ -17,7 +22,9 @@ pub(super) const NO_MEMORY: &str =
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     limits: ReadLimits,
+    /// The bytes of the items that are not handled yet.
     short: Gauge,
+    /// The bytes of the long replies that are not sent yet.
     replies: Gauge,
 }
 
@@ -29,7 +36,8 @@ impl Memory {
         Self { limits, ..Self::default() }
     }
 
-    /// Counts an item, unless its link has as much as is still free. So a link that holds little always finds room.
+    /// Charges an item of `len` bytes. Returns `None` if its link already holds more than is still free. So one link
+    /// gets about half of what the others leave, and a link that holds nothing always finds room.
     pub(super) fn hold_item<'a>(&'a self, link: &'a Link, len: usize) -> Option<[GaugeGuard<'a>; 2]> {
         let of_link = &link.credit().short_bytes;
         // A long body has a reservation of its own.
@@ -38,7 +46,8 @@ impl Memory {
         (of_link.get() <= free).then(|| [of_link.raise(weight), self.short.raise(weight)])
     }
 
-    /// Counts a reply, or says why it must be dropped.
+    /// Charges a long reply, or says why it must be dropped. Short replies are not counted. The link's backlog also
+    /// holds back the channel's next handlers while it is full.
     pub(super) fn hold_reply<'a>(
         &'a self,
         link: &'a Link,

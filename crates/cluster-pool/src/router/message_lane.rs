@@ -6,6 +6,9 @@
 //!
 //! The lane goes on reporting during every wait, because what it waits for may depend on the sender learning an earlier
 //! outcome.
+//!
+//! `dispatch` calls [`serve`] for each such stream. Every message must use up one number, also if it is refused or a
+//! duplicate, because the sender counts them too.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -32,6 +35,7 @@ pub(super) const ACK_BATCH_MAX: usize = 64;
 /// The longest delay of a report for that reason.
 const ACK_DELAY_MAX: Duration = Duration::from_millis(1);
 
+/// Serves the lane until it ends. `reader` has read the stream's first frame, which named the priority and the series.
 pub(super) async fn serve(
     router: &Router,
     link: &Link,
@@ -42,6 +46,7 @@ pub(super) async fn serve(
     if cluster_sites::buggify!(crate::sites::LANE_MEETS_DRAIN) {
         return stream.end(CloseCode::DRAINING);
     }
+    // Waits until the lane of the sender's previous link has ended, and gets the log that both share.
     let guard = tokio::select! {
         biased;
         _over = link.closed() => return,
@@ -59,7 +64,7 @@ pub(super) async fn serve(
         priority,
         deliveries,
         generation,
-        number: 0,
+        last_number: 0,
         unreported: 0,
         unwritten: Bytes::new(),
     };
@@ -76,7 +81,7 @@ struct Lane<'a> {
     /// Identifies this lane in the log. After a reconnect, only the latest lane reports.
     generation: u64,
     /// The number of the last message.
-    number: u64,
+    last_number: u64,
     /// Messages whose outcome has not been reported yet.
     unreported: u64,
     /// The rest of a report whose writing was interrupted.
@@ -100,7 +105,7 @@ impl Lane<'_> {
                         // The sender has finished this lane and continues on another one.
                         return self.stream.send.finish();
                     }
-                    if self.write_settled().await.is_err() {
+                    if self.write_report().await.is_err() {
                         return;
                     }
                 }
@@ -163,22 +168,22 @@ impl Lane<'_> {
 
     /// Refuses a message that is too long to read. Its sender is told, and the messages behind it are not affected.
     fn refuse_long(&mut self) {
-        self.number += 1;
+        self.last_number += 1;
         self.unreported += 1;
-        if self.deliveries.is_new(self.number) {
+        if self.deliveries.is_new(self.last_number) {
             add(&self.router.0.counters.refused);
             tracing::debug!(target: "cluster_pool::router::lanes", peer = %self.link.node(), "a message exceeds this node's size limit");
-            self.deliveries.settle(self.number, CloseCode::TOO_LARGE);
+            self.deliveries.settle(self.last_number, CloseCode::TOO_LARGE);
         }
     }
 
     /// Handles one frame to its end: until its handler has returned, or the inbox has it.
     async fn handle_frame(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
         // Holds the memory until the message is handled or taken from the inbox.
-        let mut held = self.reader.take_reservation();
+        let mut reservation = self.reader.take_reservation();
         if kind == wire::KIND_NUMBER {
             // The next message adds one.
-            self.number = wire::read_number(body)?.saturating_sub(1).min(u64::MAX / 2);
+            self.last_number = wire::read_number(body)?.saturating_sub(1).min(u64::MAX / 2);
             return Ok(());
         }
         if !matches!(kind, wire::KIND_MESSAGE | wire::KIND_PACKED_MESSAGE) {
@@ -196,22 +201,24 @@ impl Lane<'_> {
             self.refuse_long();
             return Ok(());
         }
-        self.number += 1;
+        self.last_number += 1;
         self.unreported += 1;
-        let number = self.number;
+        let number = self.last_number;
         if !self.deliveries.is_new(number) {
             return Ok(());
         }
         if is_packed {
             // This may have to wait for memory.
             let unpacked =
-                decompression::unpack(self.router.0.unpacked_budget.of(self.link, Share::Messages), body, held);
-            (body, held) = self.while_reporting(unpacked).await??;
+                decompression::unpack(self.router.0.unpacked_budget.of(self.link, Share::Messages), body, reservation);
+            (body, reservation) = self.while_reporting(unpacked).await??;
         }
         let received = Received { channel, headers, body, priority: self.priority, life: self.link.life() };
         if self.router.0.messages.takes(channel, &received.headers) {
             let (router, deliveries) = (self.router, Arc::clone(&self.deliveries));
             let context = router.context(self.link, channel, received.headers.clone(), None);
+            // No `enter` is needed: this lane reads nothing, and a later link's lane waits, until the guard has settled
+            // the message.
             let handling = deliveries.handle(number);
             let detail = tokio::select! {
                 biased;
@@ -222,12 +229,13 @@ impl Lane<'_> {
             handling.ended(detail);
             return Ok(());
         }
-        let arrived = InboxEntry { received, number, deliveries: Arc::clone(&self.deliveries), _held: held };
+        let arrived = InboxEntry { received, number, deliveries: Arc::clone(&self.deliveries), _held: reservation };
         let Some(inbox) = self.router.inbox(self.link) else {
             self.reject(&arrived);
             return Ok(());
         };
-        // Recorded before the application can take the message.
+        // Entered before the application can take the message. If the lane ends during the wait for room, the guard
+        // takes the number back, so that the repeated message counts as new.
         let deliveries = Arc::clone(&self.deliveries);
         let entering = deliveries.enter(number);
         let put = self.while_reporting(inbox.put(arrived)).await?;
@@ -254,24 +262,26 @@ impl Lane<'_> {
                     if !is_latest {
                         return Err(gone());
                     }
-                    self.write_settled().await?;
+                    self.write_report().await?;
                 }
             }
         }
     }
 
+    /// Settles a message as refused, because neither a handler nor an inbox takes it.
     fn reject(&self, arrived: &InboxEntry) {
         self.deliveries.handle(arrived.number).ended(self.router.unserved(self.link.node(), arrived.received.channel));
     }
 
-    /// May be dropped in the middle of a report, if another outcome follows.
+    /// Reports outcomes while a handler runs. It may be dropped in the middle of a report: the handler's own outcome
+    /// follows, and its report writes the rest first.
     async fn keep_reporting(&mut self) -> std::convert::Infallible {
-        while self.deliveries.has_outcomes(self.generation).await && self.write_settled().await.is_ok() {}
+        while self.deliveries.has_outcomes(self.generation).await && self.write_report().await.is_ok() {}
         std::future::pending().await
     }
 
     /// Writes one report. If it is cancelled, the next call writes the rest first.
-    async fn write_settled(&mut self) -> std::io::Result<()> {
+    async fn write_report(&mut self) -> std::io::Result<()> {
         self.stream.send.write_all_buf(&mut self.unwritten).await?;
         let (reported, frames) = self.deliveries.report(ACK_BATCH_MAX);
         // Some may belong to an earlier link.

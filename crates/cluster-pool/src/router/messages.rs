@@ -1,5 +1,8 @@
 //! Calls the handler of one message, whether it came on a lane or from the node itself, and turns the result into the
 //! detail of its outcome. `None` means that the message was taken.
+//!
+//! Both lanes of messages and `Own` call [`Router::handle_message`]. They keep the order, hold the memory and settle
+//! the message; nothing here does.
 
 use cluster_transport::transport::CloseCode;
 use cluster_types::NodeId;
@@ -14,8 +17,11 @@ use crate::handler::placement::{RUNTIME_ENDED, in_task};
 use crate::message::{Channel, Detail, Received};
 
 impl Router {
-    /// Passes a message to its handler. Returns why it was not taken, if so. A caller whose task runs other handlers
-    /// too passes its `start_limit`.
+    /// Passes a message to its handler. Returns why it was not taken, if so.
+    ///
+    /// A caller that runs many handlers in one task passes its `start_limit`. The handler then gets a task of its own
+    /// if the channel's placement asks for one, so that a slow handler does not hold up the others. Without a
+    /// `start_limit`, it always runs in the caller's task.
     pub(crate) async fn handle_message(
         &self,
         context: &Context,
@@ -33,6 +39,7 @@ impl Router {
         let context = context.clone();
         let threads = messages.placement.threads();
         let taking = Box::pin(async move { router.handle_message_inline(&messages, &context, received).await });
+        // The task is aborted if this future is dropped. It has no result if its runtime ends first.
         in_task(Some(start), Some(threads), taking).await.unwrap_or_else(|| refusal(CloseCode::FAILED, RUNTIME_ENDED))
     }
 

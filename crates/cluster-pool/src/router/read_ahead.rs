@@ -1,5 +1,7 @@
 //! Puts bytes back in front of a stream. Reading a stream's first frame may also read bytes behind it, which belong to
 //! the stream's handler.
+//!
+//! `dispatch` and `streams` wrap the receiving half in a [`ReadAhead`] before they pass a raw stream on.
 
 use std::io;
 use std::pin::Pin;

@@ -2,10 +2,16 @@
 //! is done.
 //!
 //! A request is first polled in place. Most handlers that answer from memory are done then and cost no task; the others
-//! continue concurrently, or [get tasks](crate::handler::placement). Answers that are ready at the same time are sent together.
+//! continue concurrently, or [get tasks](crate::handler::placement). Answers that are ready at the same time are sent
+//! together.
 //!
 //! Each request has a number that its answer repeats, and by which its caller can cancel it. A long answer gets a
 //! stream of its own. A lane is *wide* if its sender limits requests by bytes; otherwise their number is limited here.
+//!
+//! `dispatch` calls [`serve`] for the one such lane that a link may have. The lane is a hand-written future: each
+//! [`Lane::poll`] collects finished answers, starts a batch of requests, and writes. It must not return `Pending` with
+//! requests left in its buffer unless something will wake it. Requests are not repeated after a reconnect, so there is
+//! no delivery log here.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -50,14 +56,15 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         due: None,
         ended: false,
         in_flight: FuturesUnordered::new(),
-        by_number: BTreeMap::new(),
-        out: BytesMut::new(),
+        abort_handles: BTreeMap::new(),
+        encoded: BytesMut::new(),
         writing: Bytes::new(),
     };
-    // The link counts as in use while requests are in flight, not merely because more may come.
+    // The pool closes links that are idle, and a link that winds down waits until it is. So the lane's own stream is
+    // not counted as a use, and each request in flight is.
     let idle = link.set_aside();
     let (mut winding_down, mut closed) = (pin!(link.winding_down()), pin!(link.closed()));
-    // From then on the link stays in use until the requester ends the lane: it has all answers by then.
+    // Once the link winds down, it stays in use until the requester ends the lane: it has all answers by then.
     let mut in_use = None;
     let ended = std::future::poll_fn(|cx| {
         if in_use.is_none() && winding_down.as_mut().poll(cx).is_ready() {
@@ -94,7 +101,8 @@ struct Lane<'a> {
     link: &'a Link,
     stream: LinkStream,
     reader: FrameBuffer,
-    /// A wide lane is always read, so that no channel holds up another. What finds no memory is refused.
+    /// How many requests may be in flight before reading pauses. A wide lane has no limit, so that no channel holds up
+    /// another; a request that finds no memory is refused instead.
     in_flight_max: usize,
     /// When the requests after the last stamp were due here.
     due: Option<Instant>,
@@ -103,9 +111,10 @@ struct Lane<'a> {
     /// Requests that were not answered at once.
     in_flight: FuturesUnordered<Abortable<InFlightRequest<'a>>>,
     /// Cancels the requests in `in_flight`.
-    by_number: BTreeMap<u64, AbortHandle>,
+    abort_handles: BTreeMap<u64, AbortHandle>,
     /// Answers that are encoded, and go into `writing` when that is empty.
-    out: BytesMut,
+    encoded: BytesMut,
+    /// The answers that the stream has not accepted yet.
     writing: Bytes,
 }
 
@@ -131,7 +140,7 @@ impl Lane<'_> {
         // Polls the requests that were just started, so that they register their wakers here.
         self.poll_answers(cx);
         self.poll_write(cx)?;
-        if self.ended && self.in_flight.is_empty() && self.out.is_empty() && self.writing.is_empty() {
+        if self.ended && self.in_flight.is_empty() && self.encoded.is_empty() && self.writing.is_empty() {
             return Poll::Ready(Ok(()));
         }
         // More requests may be waiting in the buffer, and nothing else would wake this task.
@@ -144,14 +153,15 @@ impl Lane<'_> {
     /// Whether no more requests are started until answers have been sent.
     fn is_full(&self) -> bool {
         // Reads one more than the limit: that frame may cancel one of the requests.
-        self.in_flight.len() > self.in_flight_max || self.out.len() + self.writing.len() >= UNREAD_MAX
+        self.in_flight.len() > self.in_flight_max || self.encoded.len() + self.writing.len() >= UNREAD_MAX
     }
 
+    /// Encodes the answers of the requests in flight that have finished.
     fn poll_answers(&mut self, cx: &mut Context<'_>) {
         while let Poll::Ready(Some(ended)) = Pin::new(&mut self.in_flight).poll_next(cx) {
             match ended {
                 Ok((number, answer)) => {
-                    self.by_number.remove(&number);
+                    self.abort_handles.remove(&number);
                     self.write_answer(number, answer);
                 }
                 // Already removed from the map when it was cancelled.
@@ -160,12 +170,13 @@ impl Lane<'_> {
         }
     }
 
+    /// Encodes an answer for the next write. `None` means that it went on a stream of its own.
     fn write_answer(&mut self, number: u64, answer: Option<Answer>) {
         match answer {
-            Some(Answer::Reply(reply)) => wire::lane_reply(&mut self.out, number, &reply),
-            Some(Answer::Refusal(code, words)) => wire::lane_refusal(&mut self.out, number, code, &words),
-            Some(Answer::NoHandler) => wire::lane_refusal(&mut self.out, number, CloseCode::UNSUPPORTED, ""),
-            Some(Answer::Late) => wire::lane_refusal(&mut self.out, number, CloseCode::DEADLINE, ""),
+            Some(Answer::Reply(reply)) => wire::lane_reply(&mut self.encoded, number, &reply),
+            Some(Answer::Refusal(code, words)) => wire::lane_refusal(&mut self.encoded, number, code, &words),
+            Some(Answer::NoHandler) => wire::lane_refusal(&mut self.encoded, number, CloseCode::UNSUPPORTED, ""),
+            Some(Answer::Late) => wire::lane_refusal(&mut self.encoded, number, CloseCode::DEADLINE, ""),
             None => {}
         }
     }
@@ -193,6 +204,7 @@ impl Lane<'_> {
         Ok(Backlog::More)
     }
 
+    /// Handles a stamp or a cancellation, or starts a request and polls it once.
     fn handle_frame(&mut self, kind: u16, body: Bytes, cx: &mut Context<'_>) -> Result<(), FrameError> {
         match kind {
             wire::KIND_REQUEST => {}
@@ -201,7 +213,7 @@ impl Lane<'_> {
                 return Ok(());
             }
             wire::KIND_GIVEN_UP => {
-                let given_up = self.by_number.remove(&wire::read_cancellation(body)?);
+                let given_up = self.abort_handles.remove(&wire::read_cancellation(body)?);
                 given_up.into_iter().for_each(|request| request.abort());
                 return Ok(());
             }
@@ -223,6 +235,7 @@ impl Lane<'_> {
                 return (number, Some(router.overloaded(NO_MEMORY)));
             };
             let mut answer = router.answer_on(link, request, due, due).await;
+            // Charges a long reply for as long as it is being sent on its own stream.
             let _unsent = router.hold_reply(link, channel, &mut answer);
             match answer {
                 Answer::Reply(reply) if reply.len() > ANSWER_LEN_MAX => {
@@ -237,7 +250,7 @@ impl Lane<'_> {
                 let (handle, registration) = AbortHandle::new_pair();
                 let counted = InFlightRequest { work, _in_use: link.in_use() };
                 self.in_flight.push(Abortable::new(counted, registration));
-                self.by_number.insert(number, handle);
+                self.abort_handles.insert(number, handle);
             }
         }
         Ok(())
@@ -247,10 +260,10 @@ impl Lane<'_> {
     fn poll_write(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         loop {
             if self.writing.is_empty() {
-                if self.out.is_empty() {
+                if self.encoded.is_empty() {
                     return Ok(());
                 }
-                self.writing = self.out.split().freeze();
+                self.writing = self.encoded.split().freeze();
             }
             match Pin::new(&mut *self.stream.send).poll_write(cx, &self.writing) {
                 Poll::Ready(written) => self.writing.advance(written?),
@@ -263,7 +276,9 @@ impl Lane<'_> {
 /// Whether more requests may be ready to start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Backlog {
+    /// The batch was cut short, and no waker is registered for the rest.
     More,
+    /// The stream has ended, or will wake the task when it has more.
     Wait,
 }
 

@@ -3,6 +3,12 @@
 //! [`Router::handle_request`] waits while the channel has too many unsent replies, chooses whether the handler gets a
 //! task, sheds a request that has waited too long, applies the channel's limit, and runs the handler until the
 //! deadline. [`Router::serve_request`] wraps that for a long request, and writes the answer.
+//!
+//! `request_lane` and `keyed_lane` come in through [`Router::answer_on`], `dispatch` through `serve_request`, and `Own`
+//! calls `handle_request` itself.
+//!
+//! A requester takes most refusals to mean that nothing was done, and may retry. So once a handler has begun, the
+//! router itself may answer only with `FAILED`, `REPLY_TOO_LARGE` or [`Answer::Late`].
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -51,6 +57,7 @@ impl Unanswered<'_> {
         router.activity().stalls.note_failure(StallKind::IncomingRequests, context.node(), context.channel(), since);
     }
 
+    /// Notes that the channel makes progress, and disarms the guard.
     fn answered(self) {
         let Self { router, context, .. } = self;
         router.activity().stalls.note_progress(StallKind::IncomingRequests, context.node(), context.channel());
@@ -87,7 +94,8 @@ impl Router {
         self.handle_request(&context, request.body, queued, Some(&link.credit().start_limit)).await
     }
 
-    /// Runs the handler of a request with a context from the caller.
+    /// Runs the handler of a request until the deadline of `context`. The request has been in a queue since `queued`.
+    /// Without a `start_limit`, a handler that gets a task is spawned at once.
     pub(crate) async fn handle_request(
         &self,
         context: &Context,
@@ -147,8 +155,10 @@ impl Router {
     ) -> Answer {
         let now = Instant::now();
         let deadline = context.deadline().unwrap_or_else(|| after_ms(now, u32::MAX));
+        // A request is stale after four fifths of its time. Behind a queue that long, every reply would come too late.
         let has_waited = is_stale(queued, now, deadline);
-        // The delay is only an estimate, so the link checks its clock.
+        // The delay is only an estimate from the sender's stamp. This makes the link ping at once, to correct its
+        // clock.
         if let Some(link) = context.link().filter(|_| has_waited || now >= deadline) {
             link.clock().doubted.notify_one();
         }
@@ -185,6 +195,7 @@ impl Router {
         };
         unanswered.answered();
         if let Some(permit) = permit {
+            // Tells the limiter that its queue moves. A permit that is only dropped does not count as progress.
             permit.succeed();
         }
         self.answer_of(context, handled)
@@ -229,17 +240,19 @@ impl Router {
         })
     }
 
-    /// Serves a request on a stream of its own.
+    /// Serves a request on a stream of its own. `reservation` is the memory of its body, and is released when the
+    /// handler has returned. `reply_compression` is what the requester has asked for.
     pub(super) async fn serve_request(
         &self,
         link: &Link,
         mut stream: LinkStream,
-        (request, held): (wire::RequestFrame, Option<Reservation>),
+        (request, reservation): (wire::RequestFrame, Option<Reservation>),
         due: Instant,
-        wanted: Option<Compression>,
+        reply_compression: Option<Compression>,
     ) {
         let deadline = after_ms(due, request.deadline_ms);
         let channel = request.channel;
+        // Reads the end of the stream if it is there. Dropping the half before that would cost a packet.
         note_end(&mut *stream.recv).await;
         let answering = async {
             match self.0.memory.hold_item(link, request.body.len() + request.headers.size()) {
@@ -257,13 +270,13 @@ impl Router {
             }
         };
         // Tells the requests that wait for memory that those which hold it are making progress.
-        if held.is_some() && matches!(answer, Answer::Reply(_)) {
+        if reservation.is_some() && matches!(answer, Answer::Reply(_)) {
             link.credit().replied.fetch_add(1, Ordering::Relaxed);
         }
-        drop(held);
+        drop(reservation);
         let _unsent = self.hold_reply(link, channel, &mut answer);
         let pieces = match answer {
-            Answer::Reply(reply) => match compression::pack(&reply, wanted, link.remote().unpacks) {
+            Answer::Reply(reply) => match compression::pack(&reply, reply_compression, link.remote().unpacks) {
                 Some(packed) => wire::reply_in_pieces(wire::KIND_PACKED_REPLY, &packed),
                 None => wire::reply_in_pieces(wire::KIND_REPLY, &reply),
             },
@@ -296,6 +309,7 @@ impl Router {
     }
 }
 
+/// Whether the channel has so many unsent replies on this link that no further handler should begin.
 fn replies_are_full(context: &Context) -> bool {
     context.link().is_some_and(|link| link.credit().replies.is_full(context.channel()))
 }
@@ -307,6 +321,9 @@ async fn room_for_reply(context: &Context) -> bool {
 }
 
 /// Writes an answer and finishes its stream, or resets it once the requester no longer waits.
+///
+/// A long answer first waits for a permit of the link's *send window*, which lets only some long bodies be in flight at
+/// once, so that the first ones arrive early.
 pub(super) async fn send_answer(link: &Link, send: &mut dyn SendHalf, [head, body]: wire::Pieces, deadline: Instant) {
     let (len, mut window_permit) = (body.len(), None);
     let write = async {

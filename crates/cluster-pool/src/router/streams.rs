@@ -2,6 +2,10 @@
 //!
 //! A large transfer arrives as many streams on a link of its own. They are collected and joined first, so the handler
 //! sees one stream either way.
+//!
+//! `dispatch` calls [`Router::serve_stream`] for a stream of a link, and `Own` calls [`Router::handle_stream`] for one
+//! within the process. A raw stream gets no outcome: the handler owns it, and the router only ends it with a code if it
+//! cannot be served.
 
 use std::time::Duration;
 
@@ -31,6 +35,8 @@ impl Router {
         stream.recv = Box::new(ReadAhead::new(read.rest(), stream.recv));
         // Messages and requests go first, unless the handler sets another priority.
         stream.send.set_priority(StreamPriority::Bulk);
+        // Only the link of a large transfer has an assembler. This stream is the first part, or stripe, and `dispatch`
+        // adds the others as they arrive.
         if let Some(stripe_assembler) = link.stripe_assembler() {
             match tokio::time::timeout(GATHER_TIMEOUT, stripe_assembler.all()).await {
                 Ok(Ok(others)) => stream = join([stream].into_iter().chain(others).collect()),

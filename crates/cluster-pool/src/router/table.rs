@@ -1,6 +1,10 @@
 //! The routing table: the handlers of one kind, by channel. They can be added and removed while the router serves.
 //!
 //! Operators' tools have a second table, which a header selects, so they take no channel from the application.
+//!
+//! The router has one [`Handlers`] each for messages, requests and streams. A look-up clones the handler's `Arc`, so no
+//! lock is held while a handler runs. Only `get`, `takes` and the methods with `admin` in their names concern the
+//! second table.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -52,6 +56,7 @@ impl<H: ?Sized> Handlers<H> {
         !self.admin.read().is_empty()
     }
 
+    /// Replaces the operators' handlers with a copy of the ordinary handlers of `other`.
     pub(super) fn set_admin(&self, other: &Self) {
         let handlers = other.application.read().clone();
         *self.admin.write() = handlers;
@@ -75,7 +80,7 @@ impl<H: ?Sized> Handlers<H> {
         }
     }
 
-    /// Work in progress is finished.
+    /// Returns whether the channel had a handler. Calls of it that have begun go on.
     pub(super) fn remove(&self, channel: Channel) -> bool {
         self.application.write().remove(&channel).is_some()
     }

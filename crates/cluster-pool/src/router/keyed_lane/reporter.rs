@@ -4,6 +4,11 @@
 //! All replies share one stream. For fairness, each channel has a queue for its short replies and one for its long
 //! ones, and only the first of each queue may enter the next report. So a channel with many or long replies delays the
 //! others little.
+//!
+//! The two halves meet in the lane's `DeliveryLog`, which holds the outcomes and replies until they are reported. The
+//! future of each request calls [`Reporter::reply`] to put its reply there, and [`Reporter::run`] takes out one
+//! *report* at a time and writes it. A reply must be in the log before its request is settled, because the sender takes
+//! the outcome as final.
 
 use std::io;
 
@@ -36,6 +41,7 @@ pub(super) struct Reporter<'a> {
 }
 
 impl<'a> Reporter<'a> {
+    /// Makes this lane the one that reports the log's outcomes. The reporter of an earlier lane then returns.
     pub(super) fn begin(deliveries: &'a DeliveryLog) -> Self {
         Self {
             deliveries,
@@ -46,7 +52,8 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// Writes until another lane takes over.
+    /// Writes reports until another lane takes over, or a write fails. If the link winds down, it tells the sender once
+    /// to begin nothing new.
     pub(super) async fn run(&self, link: &Link, send: &mut dyn SendHalf) -> io::Result<()> {
         let _ending = self.ended.drop_guard_ref();
         let mut winding_down = std::pin::pin!(link.winding_down());
@@ -75,17 +82,22 @@ impl<'a> Reporter<'a> {
     /// Settles a request once its reply is among the next to be written, or the lane has ended.
     ///
     /// A reply that waits for four fifths of its time is dropped: behind a queue that long, all would come too late.
+    ///
+    /// `handling` is the guard that settles the request in the log, and `detail` has the reply or the refusal.
     pub(super) async fn reply(&self, handling: Handling<'_>, channel: Channel, deadline: Instant, detail: Detail) {
         let Some((code, reply)) = detail.as_deref() else { return handling.ended(None) };
         let position = self.queues.enter((channel, is_long_detail(reply)));
         let explain = async {
             position.first().await;
+            // Waits until the next report has room, and adds the reply to it.
             self.deliveries.explain_when_next(handling.number(), *code, reply).await;
         };
         let stale_at = deadline - deadline.saturating_duration_since(Instant::now()) / 5;
         match self.ended.run_until_cancelled(timeout_at(stale_at, explain)).await {
+            // The reply is in the log, so only the outcome is left to record.
             Some(Ok(())) => handling.explained(*code),
             Some(Err(_elapsed)) => handling.ended(refusal(CloseCode::DEADLINE, "")),
+            // The log keeps the reply for the sender's next lane, if it has room.
             None => handling.ended(detail),
         }
     }
