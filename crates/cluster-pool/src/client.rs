@@ -10,7 +10,11 @@
 //! - A *call* is what the application asks for, and consists of one or more *attempts*.
 //! - An *avoided* host gets calls only if no other can. Afterwards it is *on trial*, with one call at a time, until one
 //!   succeeds.
-//! - A *link* is a connection in the client's pool, and a *life* is one run of a node's process.
+//! - A *link* is a connection in the client's pool, which lends it as a *lease*. A *life* is one run of a node's
+//!   process.
+//! - A process has *departed* when it has left the list of members that the client follows.
+//! - The *subset* is the hosts that the client keeps to, if its pool cannot hold connections to all.
+//! - `Loss` names bugs that tests plant. A branch behind `rules.has(Loss::..)` is never taken in production.
 //!
 //! # Files
 //!
@@ -21,6 +25,17 @@
 //! | `connection` | makes calls on the chosen host, and reports their outcomes to the table |
 //! | `attempts`, `retry`, `retry_budget` | retries a call |
 //! | `config`, `error`, `report` | has the types of the interface |
+//!
+//! # The way of an attempt
+//!
+//! The table counts two things for each host, and each count must be undone exactly once:
+//!
+//! 1. The table chooses a host, and counts the caller as one of its *users*. The caller gets a [`ManagedConnection`],
+//!    and dropping that calls the table's `handle_returned`.
+//! 2. A request or an operation on that connection is an *open call*, from the table's `begin_call` until its
+//!    `handle_outcome`. A [`TrackedCall`] makes both calls. The outcome decides the host's health.
+//!
+//! A user may have no open call, or many. The larger of the two counts is the host's load.
 
 mod attempts;
 mod config;
@@ -80,13 +95,14 @@ pub struct ClientHost {
     pub seed: u64,
 }
 
+/// What all clones of a [`ConnectionManager`] share.
 #[derive(Debug)]
 struct Inner {
     pool: ConnectionPool,
     config: ConnectionConfig,
     driver: Arc<Driver>,
     seed: Seed,
-    /// Locked to count.
+    /// The retry budget and the metrics.
     account: Mutex<RetryAccount>,
     /// Set by the first call of `follow_hosts`.
     is_following: AtomicBool,
@@ -235,7 +251,8 @@ impl ConnectionManager {
     /// stream is read until the client is closed or dropped.
     ///
     /// The configured hosts, and the last 16 that have left the list, remain the last resort. When a process leaves the
-    /// list, its calls with [`Retry::Always`] are repeated elsewhere at once, if they have a retry left. All others go on.
+    /// list, its calls with [`Retry::Always`] are repeated elsewhere at once, if they have a retry left. All others go
+    /// on.
     ///
     /// # Errors
     /// The client already follows a stream.
@@ -339,6 +356,7 @@ impl Inner {
         self.config.deadline.map(|deadline| after(Instant::now(), deadline))
     }
 
+    /// A connection for one attempt. `tried` has the hosts on which the call's earlier attempts have failed.
     async fn connect(
         &self,
         preferred: Option<&NodeId>,

@@ -2,6 +2,10 @@
 //!
 //! Each attempt prefers a host that the call has not tried. Another follows, after an exponential back-off, if the
 //! failure allows a repeat, and neither `max_retries`, the deadline nor the retry budget is used up.
+//!
+//! `ConnectionManager::execute_with_retry` makes one [`Attempts`] for each call. An operation that may have had an
+//! effect is repeated only with [`Retry::Always`]. A failure to connect has had none, so it is retried with either
+//! setting, and costs nothing from the budget.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -18,9 +22,10 @@ use super::health::CallOutcome;
 use super::retry::{MaybeUnsent, Retry};
 use super::table::HostId;
 
-/// Bounds the memory of a call that is retried without end.
+/// The list of tried hosts starts again at this length, which bounds the memory of a call that is retried without end.
 const TRIED_MAX: usize = 64;
 
+/// The state of one call between its attempts.
 pub(super) struct Attempts<'a> {
     client: &'a Inner,
     retry: Retry,
@@ -68,12 +73,13 @@ impl<'a> Attempts<'a> {
         let attempts = self.count;
         let host = connection.host;
         let connection = Arc::new(connection);
+        // The host is judged once, by the whole operation. Returning without `finish` reports it as abandoned.
         let tracked = connection.begin_operation();
         let result = tokio::select! {
             biased;
             result = operation(Arc::clone(&connection)) => result,
             () = sleep_until_some(self.deadline) => return Err(RetryError::Deadline { attempts }),
-            () = self.moving_from(&connection) => return Ok(ControlFlow::Continue(tokio::time::Instant::now())),
+            () = self.until_host_departs(&connection) => return Ok(ControlFlow::Continue(tokio::time::Instant::now())),
         };
         let source = match result {
             Ok(done) => {
@@ -89,13 +95,14 @@ impl<'a> Attempts<'a> {
         }
         self.tried.push(host);
         let may_repeat = !is_callers_fault && (self.retry == Retry::Always || source.is_unsent());
+        // The budget is asked last, so that it pays only for a retry that is made.
         let retry_at = self.next_retry().filter(|_| may_repeat && self.try_spend());
         retry_at.map(ControlFlow::Continue).ok_or(RetryError::Operation { attempts, source })
     }
 
-    /// Returns when the attempt is to be given up for one on another host. Its host may only be draining, so an attempt
-    /// that cannot be repeated goes on.
-    async fn moving_from(&self, connection: &ManagedConnection) {
+    /// Returns when the attempt is to be given up for one on another host, because the process at its host has left the
+    /// followed members. That process may only be draining, so if the attempt cannot be repeated, this never returns.
+    async fn until_host_departs(&self, connection: &ManagedConnection) {
         let is_following = self.client.is_following.load(Ordering::Relaxed);
         if is_following && self.retry == Retry::Always && self.has_retry() && !connection.had_departed {
             self.client.driver.departure(connection.host).await;
@@ -112,6 +119,7 @@ impl<'a> Attempts<'a> {
 
     /// When the next attempt may begin, or `None` if there is no retry or no time left.
     fn next_retry(&mut self) -> Option<tokio::time::Instant> {
+        // Only the returned delay is used, so the time given to the back-off does not matter.
         let at = tokio::time::Instant::now() + self.delays.note_failure(Instant::ORIGIN);
         (self.has_retry() && self.deadline.is_none_or(|deadline| at < deadline)).then_some(at)
     }

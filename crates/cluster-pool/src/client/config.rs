@@ -1,5 +1,8 @@
 //! A client's settings, with their defaults and checks. [`Rules`] is the part of them that the pure table of hosts
 //! gets.
+//!
+//! A new setting needs a default in [`ConnectionConfig::new`], a rule in `check` if it can be invalid, and a copy in
+//! `rules` if the table reads it.
 
 use std::time::Duration;
 
@@ -17,8 +20,8 @@ use crate::pool::PoolConfig;
 pub enum Policy {
     /// Each host in turn.
     RoundRobin,
-    /// Of two different hosts drawn at random, the one with less load; failures count as load. Balances slow and fast hosts
-    /// (Mitzenmacher, "The power of two choices in randomized load balancing", 2001).
+    /// Of two different hosts drawn at random, the one with less load; failures count as load. Balances slow and fast
+    /// hosts (Mitzenmacher, "The power of two choices in randomized load balancing", 2001).
     #[default]
     PowerOfTwoChoices,
 }
@@ -44,7 +47,8 @@ pub struct ConnectionConfig {
     /// Settings of the underlying pool: how many connections, and how long they may be idle.
     /// With more hosts than `max_total`, each client keeps to a subset of its own.
     pub pool: PoolConfig,
-    /// The longest time for a whole call of `ask`, `execute_with_retry` or `get_connection`, with its dials and retries.
+    /// The longest time for a whole call of `ask`, `execute_with_retry` or `get_connection`, with its dials and
+    /// retries.
     /// Default: none.
     pub deadline: Option<Duration>,
     /// Limits the retries of all calls together. Default: none.
@@ -60,10 +64,12 @@ pub(super) struct Rules {
     pub(super) idle_timeout: Duration,
     pub(super) connections_max: usize,
     pub(super) max_retries: u32,
+    /// The bug that a test has planted in the client, if any.
     planted: Option<Loss>,
 }
 
 impl Rules {
+    /// Whether a test has planted this bug. Always `false` in production.
     pub(super) fn has(&self, loss: Loss) -> bool {
         loss.is(self.planted)
     }
@@ -150,6 +156,7 @@ impl ConnectionConfig {
             .map_err(|e| ClientError::Config { reason: format!("retry_delay: {e}") })
     }
 
+    /// The delays between the attempts of one call.
     pub(super) fn delays(&self, seed: Seed) -> Backoff {
         // Checked when the manager was created.
         Backoff::new(self.retry_config().unwrap_or(BackoffConfig::reconnect()), seed)

@@ -3,6 +3,9 @@
 //! Load balancing needs to know which calls are open, and outlier detection how they end. A [`TrackedCall`] reports
 //! both to the table of hosts. A plain request is one such call. Within `execute_with_retry`, the whole [`Operation`]
 //! is one, however many requests it makes.
+//!
+//! Both reports are made in `Drop`, so a cancelled future cannot leave a count too high: a connection returns its host
+//! to the table, and a tracked call reports its outcome.
 
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -37,7 +40,8 @@ pub struct ManagedConnection {
     pub(super) host: HostId,
     /// Whether the host's process had already left the followed members when it was chosen.
     pub(super) had_departed: bool,
-    /// Set while an operation is judged as one call, and then has the outcome of its last request. Locked to read or set it.
+    /// Set while an operation is judged as one call, and then has the outcome of its last request. Locked to read or
+    /// set it.
     operation: Mutex<Option<CallOutcome>>,
 }
 
@@ -121,7 +125,8 @@ impl ManagedConnection {
     }
 
     /// Says how a call over a [stream](Self::open_stream) has ended, inside an operation of
-    /// [`execute_with_retry`](super::ConnectionManager::execute_with_retry). If the operation fails, its host is judged by this.
+    /// [`execute_with_retry`](super::ConnectionManager::execute_with_retry). If the operation fails, its host is judged
+    /// by this.
     pub fn note_outcome(&self, outcome: CallOutcome) {
         if let Some(last) = &mut *self.operation.lock() {
             *last = outcome;
@@ -160,13 +165,16 @@ impl Drop for ManagedConnection {
     }
 }
 
-/// A call that counts towards the load of its host. Dropped before it is finished, it was [abandoned](CallOutcome::Abandoned).
+/// A call that counts towards the load of its host. Dropped before it is finished, it was
+/// [abandoned](CallOutcome::Abandoned).
 #[derive(Debug)]
 #[must_use = "dropping it reports that the call was abandoned"]
 pub struct TrackedCall {
     driver: Arc<Driver>,
     host: HostId,
+    /// The host's state when the call began. `None` if the host had left the table, so that nothing is reported.
     start: Option<CallStart>,
+    /// What is reported when this is dropped.
     outcome: CallOutcome,
 }
 
@@ -205,7 +213,8 @@ pub(super) struct Operation<'a> {
 }
 
 impl Operation<'_> {
-    /// If the last request has failed too, its outcome says more.
+    /// Reports how the operation has ended. If both it and its last request have failed, the request's outcome is
+    /// reported instead, because it tells a timeout or a lost link from an error.
     pub(super) fn finish(mut self, outcome: CallOutcome) {
         let has_failed = |last: &CallOutcome| outcome != CallOutcome::Succeeded && *last != CallOutcome::Succeeded;
         self.tracked.outcome = self.connection.operation.lock().filter(has_failed).unwrap_or(outcome);
@@ -225,7 +234,7 @@ impl CallOutcome {
         match error {
             PeerError::Timeout { timeout, .. } => Self::TimedOut(*timeout),
             PeerError::LinkLost { .. } | PeerError::Unwritten { .. } => Self::LinkLost,
-            // The end of its link steers the calls away.
+            // A host that shuts down is not at fault, and the end of its link will steer the calls away.
             PeerError::Refused { code: CloseCode::DRAINING, .. } => Self::Inconclusive,
             PeerError::Refused { .. } | PeerError::HandlerFailed { .. } | PeerError::Malformed { .. } => Self::Failed,
             _ => Self::Inconclusive,

@@ -2,6 +2,9 @@
 //!
 //! The table is pure, so every event goes through [`Driver::update`], which then starts what the table has asked for.
 //! Callers that wait for a host ask the table again whenever `changed` is notified.
+//!
+//! A caller must create its `notified()` future before it asks the table, or it could miss a change in between. The
+//! table's lock is never held across an await, or while a task is spawned.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -32,6 +35,7 @@ pub(super) struct Driver {
     table: Mutex<HostTable>,
     /// The table counts time from here.
     origin: tokio::time::Instant,
+    /// The configured hosts, as they are looked up.
     names: Vec<String>,
     /// Weak, so that the tasks do not keep the pool of a dropped client open.
     pool: WeakPool,
@@ -43,7 +47,8 @@ pub(super) struct Driver {
     pub(super) closed: CancellationToken,
 }
 
-/// Counts a caller towards the load of a host until it is dropped.
+/// Returns a host to the table when it is dropped. The table counts a caller as a user of each host that its `Choice`
+/// names, also of one that the caller only waits for.
 struct HostUse<'a> {
     driver: &'a Arc<Driver>,
     id: HostId,
@@ -56,6 +61,7 @@ impl Drop for HostUse<'_> {
 }
 
 impl Driver {
+    /// Looks up the configured hosts, and makes the table from them. Nothing is dialled yet.
     pub(super) async fn start(
         pool: &ConnectionPool,
         config: &ConnectionConfig,
@@ -97,8 +103,8 @@ impl Driver {
         result
     }
 
-    /// Runs a task until the client is closed or dropped. If its runtime ends first, that closes the client, whose calls
-    /// would otherwise wait for the task for ever.
+    /// Runs a task until the client is closed or dropped. If its runtime ends first, that closes the client, whose
+    /// calls would otherwise wait for the task for ever.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let closed = self.closed.clone();
         let unfinished = closed.clone().drop_guard();
@@ -111,7 +117,8 @@ impl Driver {
         }));
     }
 
-    /// Waits until the table has chosen a host with a link. The caller must return that host to the table.
+    /// Waits until the table has chosen a host with a link. The caller then counts as a user of that host, and must
+    /// call `handle_returned` once, as dropping a `ManagedConnection` does.
     pub(super) async fn connect(
         self: &Arc<Self>,
         pool: &ConnectionPool,
@@ -174,6 +181,7 @@ impl Driver {
     async fn dial(self: Arc<Self>, id: HostId, addr: SocketAddr) {
         let Some(pool) = self.pool.upgrade() else { return };
         let result = pool.get_or_create_at(addr).await.map(|lease| (lease.node().clone(), lease.life()));
+        // If a full server has refused the dial, this is the limit that it named, for the error message.
         let limit = pool.limit_reached_at(addr);
         drop(pool);
         self.update(|table, now| {
@@ -252,6 +260,7 @@ async fn resolve(resolver: &dyn Resolver, name: &str) -> Result<Vec<SocketAddr>,
     answer.unwrap_or_else(|_elapsed| Err(format!("no answer within {LOOK_UP_TIMEOUT:?}")))
 }
 
+/// Logs that a host is avoided or in use again. Only a fault of the host is a warning.
 fn log_change(HostHealth { host, addr, avoided_because, dial_error, .. }: &HostHealth) {
     match avoided_because {
         None => tracing::info!(target: "cluster_pool::client", %host, %addr, "a host is in use again"),

@@ -1,4 +1,9 @@
 //! Why a client has no connection, or why its operation failed.
+//!
+//! [`ClientError`] comes from starting a client or getting a connection, and [`RetryError`] from a call with retries.
+//! Applications decide by [`RetryError::fate`] whether to repeat a call, so it may say `NotSent` only if no handler can
+//! have acted on the last attempt. `blame` sorts an error by whose fault it is: the caller's, the peer's or the
+//! environment's.
 
 use std::net::SocketAddr;
 
@@ -26,6 +31,7 @@ pub struct HostFailure {
 }
 
 impl HostFailure {
+    /// The cause as text. If the server was full, it names the setting to raise there.
     pub(super) fn words(&self) -> String {
         let (PoolError::Dial { source, .. } | PoolError::DialAt { source, .. }) = &self.source else {
             return self.source.to_string();
@@ -172,7 +178,8 @@ pub enum RetryError<E> {
         /// The error of the last attempt.
         source: E,
     },
-    /// The [deadline](super::ConnectionConfig::deadline) passed during an attempt, which was cancelled and may have had an effect.
+    /// The [deadline](super::ConnectionConfig::deadline) passed during an attempt, which was cancelled and may have had
+    /// an effect.
     #[error("the deadline passed during attempt {attempts}")]
     Deadline {
         /// Attempts made.
@@ -181,7 +188,8 @@ pub enum RetryError<E> {
 }
 
 impl<E: MaybeUnsent> RetryError<E> {
-    /// Whether the last attempt may have had an effect. With [`Retry::WhenUnsent`](super::Retry::WhenUnsent), no earlier one had any.
+    /// Whether the last attempt may have had an effect. With [`Retry::WhenUnsent`](super::Retry::WhenUnsent), no
+    /// earlier one had any.
     pub fn fate(&self) -> Fate {
         match self {
             Self::NoConnection { .. } => Fate::NotSent,

@@ -4,6 +4,12 @@
 //! healthy --failure--> avoided --time--> on trial --success--> healthy
 //!                         ^-----failure, for twice as long--'
 //! ```
+//!
+//! Each row of the table of hosts has a [`Health`]. The table calls [`Health::begin_call`] for each call, and gives the
+//! returned [`CallStart`] back with the outcome. One fault often ends many calls, and must count once. So a failure is
+//! ignored if it is *stale*, which means that an avoidance has begun or been lifted since its call began.
+//!
+//! Apart from this, a host is *stalled* while several open calls get no answer. That only lowers its rank.
 
 use std::time::Duration;
 
@@ -54,6 +60,7 @@ pub(super) struct CallStart {
     was_avoided: bool,
 }
 
+/// A period in which the host is avoided. After `until`, the host is on trial.
 #[derive(Debug, Clone, Copy)]
 struct Avoidance {
     reason: AvoidReason,
@@ -77,6 +84,7 @@ pub(super) struct Health {
     avoidance: Option<Avoidance>,
     /// Avoidances since the last success.
     failures: u32,
+    /// Calls that have failed since the last success, up to [`ERRORS_MAX`].
     errors_in_a_row: u32,
     /// Rises when an avoidance begins or is lifted, so that one event counts once however many calls it ends.
     generation: u64,
@@ -108,8 +116,8 @@ impl Health {
         self.avoidance.is_none_or(|avoidance| now >= avoidance.until.max(avoidance.next_trial))
     }
 
-    /// Whether the host looks stuck although no call has timed out yet. Its calls may only be long, so it still gets one
-    /// now and then, which can clear it.
+    /// Whether the host looks stuck although no call has timed out yet. Its calls may only be long, so it still gets
+    /// one now and then, which can clear it.
     pub(super) fn is_stalled(&self, now: Instant, calls_open: usize) -> bool {
         self.backlog.is_some_and(|Backlog { calls, first_at, last_at }| {
             calls.min(calls_open) >= ERRORS_MAX as usize
@@ -118,6 +126,7 @@ impl Health {
         })
     }
 
+    /// Notes a new call, which is the trial if one is due. `calls_open` does not include it.
     pub(super) fn begin_call(&mut self, now: Instant, calls_open: usize, rules: &Rules) -> CallStart {
         self.backlog = Some(match self.backlog {
             Some(backlog) if calls_open > 0 => {
@@ -133,6 +142,7 @@ impl Health {
         CallStart { generation: self.generation, successes: self.successes, was_avoided }
     }
 
+    /// Judges the host by the outcome of a call. The order of the arms is their precedence.
     pub(super) fn handle_outcome(&mut self, now: Instant, start: CallStart, outcome: CallOutcome, rules: &Rules) {
         let is_stale = start.generation != self.generation;
         let has_served_others = start.successes != self.successes;
@@ -166,6 +176,7 @@ impl Health {
         }
     }
 
+    /// Avoids the host, unless it is avoided already: dials go on during an avoidance, and must not prolong it.
     pub(super) fn handle_failed_dial(&mut self, now: Instant, rules: &Rules) {
         if rules.has(Loss::ClientAvoidsRestartedHost) {
             self.failures = u32::BITS;
@@ -175,7 +186,9 @@ impl Health {
         }
     }
 
-    /// A stuck server completes handshakes too, so one proves only that the host is reachable, or has a new process.
+    /// Notes a successful dial. A stuck server completes handshakes too, so this does not restore the host. It only
+    /// shortens an avoidance for being unreachable, and gives a new process a clean record, unless the application has
+    /// marked the node.
     pub(super) fn handle_connected(&mut self, is_new_process: bool, rules: &Rules) {
         match &mut self.avoidance {
             _ if rules.has(Loss::ClientAvoidsRestartedHost) => {}
@@ -206,6 +219,7 @@ impl Health {
         self.generation += 1;
     }
 
+    /// Avoids the host if this error is one too many, or has ended its trial.
     fn count_error(&mut self, now: Instant, reason: AvoidReason, rules: &Rules) {
         self.errors_in_a_row = ERRORS_MAX.min(self.errors_in_a_row + 1);
         let is_on_trial = self.avoidance.is_some();

@@ -1,4 +1,7 @@
 //! The snapshots that a client gives its application: the health of each host, and the counts of calls and retries.
+//!
+//! These are plain data. The table fills in [`HostHealth`], and the retry loop counts into [`ClientMetrics`]. The names
+//! in [`AvoidReason::as_str`] appear in logs and metrics, so they must not change.
 
 use std::fmt;
 use std::net::SocketAddr;

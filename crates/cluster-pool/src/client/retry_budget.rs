@@ -1,4 +1,7 @@
 //! Limits a client's retries to a share of its calls, with a token bucket. Pure: time is an argument.
+//!
+//! The client has one [`RetryAccount`], under a lock. The retry loop in `attempts` calls `begin_call` once for each
+//! call, which earns a part of a token, and `try_spend` before a retry, which costs a whole one.
 
 use cluster_types::Instant;
 
@@ -46,7 +49,7 @@ impl RetryAccount {
         Self { budget, spent: 0.0, refilled_at: Instant::ORIGIN, metrics: ClientMetrics::default() }
     }
 
-    /// Returns the call's number.
+    /// Counts a call, and returns its number, which seeds the jitter of its delays.
     pub(super) fn begin_call(&mut self) -> u64 {
         self.earn(self.budget.map_or(0.0, |budget| f64::from(budget.percent) / 100.0));
         self.metrics.calls += 1;

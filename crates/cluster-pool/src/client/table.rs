@@ -1,9 +1,12 @@
-//! The table of a client's hosts, which makes all its decisions. Pure: it takes events and the time, and puts out the
-//! dials and look-ups to begin.
+//! The table of a client's hosts, which makes all its decisions. It is pure: it takes events and the time, and puts out
+//! the dials and look-ups to begin. `driver` owns it, and carries out [`HostTable::take_outputs`] after every event.
 //!
-//! Calls begin all upkeep, so an idle client is silent. Tasks finish it, so nothing is lost when a caller gives up.
+//! There is no timer. Only a call begins a dial or a look-up, so an idle client is silent. The driver's tasks finish
+//! them, so nothing is lost when a caller gives up.
 //!
-//! `host` is one row, `sources` adds and removes rows, and `choice` picks one for a call.
+//! This file has the events of dials, links and calls. `host` is one row, `sources` adds and removes rows, and `choice`
+//! picks one for a call. A row may be removed while a dial or a call is running, so every event must tolerate an
+//! unknown [`HostId`]. [`HostTable::change`] does that, and also has the change logged.
 //!
 //! # Terms
 //!
@@ -11,10 +14,17 @@
 //! - A client may *follow* a list of a cluster's members. A host is then *listed* if it is among them, *departed* if it
 //!   was, and otherwise *unlisted*. A *process* is a node's name with its *life*, which changes at each restart.
 //! - The *subset* is the hosts that the client keeps to, if its pool cannot hold connections to all.
-//! - A host is *avoided* for a while after failures, and *stalled* if its open calls get no answers.
+//! - A host's `users` are the callers that hold its connection or wait for its dial. `choose` adds one, and
+//!   [`HostTable::handle_returned`] removes it.
+//! - Its `open_calls` are the requests and operations that are running on those connections. [`HostTable::begin_call`]
+//!   adds one, and [`HostTable::handle_outcome`] removes it.
+//! - Its `health` is a circuit breaker. After failed calls, the host is *avoided* for a while, and then *on trial* with
+//!   one call at a time. It is *stalled* if its open calls get no answers.
+//! - Its `backoff` spaces its dials, and is separate from its health. It is *unreachable* if its last dial failed for
+//!   another reason than this client's own pool.
+//! - Its `avoid_reason()` sums up listing, dials and health: why other hosts are preferred to it, or `None`.
 //! - Dials are numbered as they end, so that a call can tell which have failed since it began.
-//!
-//! `Loss` names planted bugs, which are off outside tests.
+//! - `Loss` names bugs that tests plant. `rules.has(Loss::..)` is always `false` in production.
 
 mod choice;
 mod host;
@@ -45,11 +55,11 @@ pub use sources::MemberHost;
 /// What the table asks its owner to do.
 #[derive(Debug)]
 pub(super) enum Output {
-    /// Report to [`HostTable::handle_dialled`].
+    /// Dial this address, and report the result to [`HostTable::handle_dialled`].
     Dial((HostId, SocketAddr)),
-    /// Report to [`HostTable::handle_looked_up`].
+    /// Resolve the configured names, and report the result to [`HostTable::handle_looked_up`].
     LookUp,
-    /// The reason to avoid a host has changed.
+    /// Log that the reason to avoid this host has changed.
     Changed(Box<HostHealth>),
 }
 
@@ -61,7 +71,9 @@ pub(super) struct HostTable {
     /// The processes of the members that are followed, once they are known.
     members: Option<BTreeSet<(NodeId, Life)>>,
     look_up: LookUp,
+    /// The last [`HostId`] given out.
     hosts_added: u64,
+    /// The number of the last dial that has ended.
     dials_ended: u64,
     /// Counts the choices, for round robin and as the index of random draws.
     choices: u64,
@@ -69,6 +81,7 @@ pub(super) struct HostTable {
 }
 
 impl HostTable {
+    /// A table with the hosts that the first look-up has found.
     pub(super) fn new(now: Instant, rules: Rules, seed: Seed, found: Found) -> Self {
         let mut table = Self {
             rules,
@@ -93,16 +106,20 @@ impl HostTable {
         self.hosts.iter().map(|host| host.report(now)).collect()
     }
 
+    /// Why there is no connection, for an error message. A host of the subset without a failed dial is listed as not
+    /// answering.
     pub(super) fn failures(&self) -> Vec<HostFailure> {
         self.hosts.iter().filter(|host| host.dial_error.is_some() || host.is_in_subset).map(Host::failure).collect()
     }
 
+    /// Keeps the connection limit that a full server has named in refusing a dial. It serves only the error message.
     pub(super) fn note_limit(&mut self, id: HostId, limit: Option<ConnectionLimit>) {
         if let Some(host) = self.hosts.iter_mut().find(|host| host.id == id) {
             host.limit = limit;
         }
     }
 
+    /// A dial has ended, with the process that answered or with an error. Either may change the subset.
     pub(super) fn handle_dialled(&mut self, now: Instant, id: HostId, result: Result<(NodeId, Life), PoolError>) {
         self.dials_ended += 1;
         let dial = self.dials_ended;
@@ -110,6 +127,7 @@ impl HostTable {
         self.choose_subset();
     }
 
+    /// The host's link has closed, or accepts nothing new.
     pub(super) fn handle_link_end(&mut self, now: Instant, id: HostId) {
         self.change(now, id, |host, rules| host.handle_link_end(now, rules));
     }
@@ -119,35 +137,40 @@ impl HostTable {
         self.change(now, id, |host, _| host.users -= 1);
     }
 
-    /// Returns `None` if the host has left the table. Otherwise the caller must report the outcome.
+    /// Counts an open call. Returns `None` if the host has left the table. Otherwise the caller must pass the result to
+    /// [`handle_outcome`](Self::handle_outcome), exactly once.
     pub(super) fn begin_call(&mut self, now: Instant, id: HostId) -> Option<CallStart> {
         self.change(now, id, |host, rules| {
-            let start = host.health.begin_call(now, host.calls, rules);
-            host.calls += 1;
+            let start = host.health.begin_call(now, host.open_calls, rules);
+            host.open_calls += 1;
             start
         })
     }
 
+    /// Ends an open call, and judges its host by the outcome.
     pub(super) fn handle_outcome(&mut self, now: Instant, id: HostId, start: CallStart, outcome: CallOutcome) {
         let has_succeeded = outcome == CallOutcome::Succeeded;
-        let is_healthy = |host: &Host| host.link == LinkState::Connected && host.reason().is_none();
+        let is_healthy = |host: &Host| host.link == LinkState::Connected && host.avoid_reason().is_none();
         let had_healthy_host = self.hosts.iter().any(is_healthy);
         let has_recovered = self.change(now, id, |host, rules| {
             let had_failed = host.health.failures() > 0;
-            host.calls -= 1;
+            host.open_calls -= 1;
             host.health.handle_outcome(now, start, outcome, rules);
+            // Only a served call resets the delay between dials. A handshake does not, or a host that closes each link
+            // would be dialled in a loop.
             if has_succeeded && host.link == LinkState::Connected {
                 host.backoff.reset();
             }
             had_failed && host.health.failures() == 0
         });
-        // After a fault of all hosts, the first to recover would otherwise get all the load, and fail again.
+        // After a fault of all hosts, the first to recover would get all the load, and fail again. So the others are
+        // put on trial at once.
         if has_recovered == Some(true) && !had_healthy_host && !self.rules.has(Loss::ClientLoadsOneHost) {
             self.hosts.iter_mut().for_each(|host| host.health.allow_trial(now));
         }
     }
 
-    /// Returns whether the node is known.
+    /// Avoids all hosts of a node, because the application asks for it. Returns whether the node is known.
     pub(super) fn handle_marked(&mut self, now: Instant, node: &NodeId) -> bool {
         let ids = Vec::from_iter(self.hosts.iter().filter(|host| host.node() == Some(node)).map(|host| host.id));
         for id in &ids {
@@ -164,7 +187,7 @@ impl HostTable {
         self.hosts.iter().find(|host| host.id == id)
     }
 
-    /// Changes a host, unless it has left the table.
+    /// Changes a host, and puts out a change of the reason to avoid it. Returns `None` if it has left the table.
     fn change<T>(&mut self, now: Instant, id: HostId, change: impl FnOnce(&mut Host, &Rules) -> T) -> Option<T> {
         let host = self.hosts.iter_mut().find(|host| host.id == id)?;
         let result = change(host, &self.rules);
@@ -172,7 +195,9 @@ impl HostTable {
         Some(result)
     }
 
-    /// Marks as many hosts as the pool may have connections. An unreachable one makes way for the next.
+    /// Puts as many hosts into the subset as the pool may have connections: reachable ones first, and among those the
+    /// listed ones. `subset_rank` breaks ties. It is a hash of the address and the client's seed, so each client keeps
+    /// to the same hosts, and different clients to different ones.
     fn choose_subset(&mut self) {
         let mut ranked = Vec::from_iter(&mut self.hosts);
         ranked.sort_by_key(|host| (host.is_unreachable(), host.listing != Listing::Listed, host.subset_rank));
@@ -184,6 +209,6 @@ impl HostTable {
 
 /// An output, if the reason to avoid the host differs from the one that was last logged.
 fn change_to_log(host: &mut Host, now: Instant) -> Option<Output> {
-    let reason = host.reason();
-    (std::mem::replace(&mut host.logged, reason) != reason).then(|| Output::Changed(Box::new(host.report(now))))
+    let reason = host.avoid_reason();
+    (std::mem::replace(&mut host.logged_reason, reason) != reason).then(|| Output::Changed(Box::new(host.report(now))))
 }

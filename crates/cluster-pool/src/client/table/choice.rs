@@ -4,6 +4,9 @@
 //!
 //! If the chosen host has no link yet, the call waits briefly for its dial, and then chooses again. If no host is
 //! usable, it dials each once before it fails.
+//!
+//! The driver calls [`HostTable::begin_search`] once for each attempt, and then [`HostTable::choose`] until that no
+//! longer says to wait. All random choices come from the table's seed, so that a simulation can be repeated.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -31,11 +34,14 @@ pub(crate) struct Search<'a> {
     /// From its second retry on, or in its last, a call tries an avoided host rather than one that has failed it.
     needs_untried_host: bool,
     began: Instant,
+    /// For how long after `began` a host without a link still counts as usable.
     wait_max: Duration,
-    /// Dials that end after this one count as this call's tries.
+    /// The number of the last dial that had ended when the search began. A later one that fails counts as this call's
+    /// try of its host.
     dials_before: u64,
     has_begun_look_up: bool,
-    /// A name server that has just failed is not worth a wait.
+    /// Whether the call waits briefly for the look-up that it has begun. It does not if the last one has failed, or if
+    /// the hosts come from followed members.
     awaits_look_up: bool,
     /// The host whose dial the call has waited for.
     awaited: Option<HostId>,
@@ -61,6 +67,7 @@ pub(crate) struct Chosen {
     pub(crate) node: NodeId,
     /// Whether the link was there before the call.
     pub(crate) is_reused: bool,
+    /// Whether its process had already left the followed members.
     pub(crate) had_departed: bool,
 }
 
@@ -69,6 +76,7 @@ pub(crate) struct Chosen {
 struct Rank {
     is_avoided: bool,
     listing: Listing,
+    /// How many of the call's attempts have failed on it.
     tries: usize,
     is_stalled: bool,
     preference: Preference,
@@ -78,6 +86,8 @@ struct Rank {
     has_errors: bool,
 }
 
+/// How a host's node compares with the one that the call prefers, the best first. Without a preference, all are
+/// `Preferred`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Preference {
     Preferred,
@@ -91,12 +101,13 @@ impl Search<'_> {
         let may_wait = now < self.began + self.wait_max && !host.has_failed_after(self.dials_before);
         let is_usable = host.link == LinkState::Connected || may_wait && host.is_usable(now, self.wait_max);
         let tries = self.tried.iter().filter(|id| **id == host.id).count();
+        // Such a host gets the worst value in the first two fields, so that even an avoided one goes before it.
         let is_spent = tries > 0 && self.needs_untried_host;
         is_usable.then(|| Rank {
             is_avoided: is_spent || !host.health.admits_call(now),
             listing: if is_spent { Listing::Departed } else { host.listing() },
             tries,
-            is_stalled: host.health.is_stalled(now, host.calls),
+            is_stalled: host.health.is_stalled(now, host.open_calls),
             preference: match (self.preferred, host.node()) {
                 (Some(_), None) => Preference::UnknownNode,
                 (Some(preferred), Some(node)) if preferred != node => Preference::OtherNode,
@@ -120,6 +131,7 @@ impl HostTable {
         let has_look_up_failed = matches!(self.look_up, LookUp::Failed { .. });
         let has_begun_look_up = self.look_up_if_due(now, self.hosts.iter().any(|host| host.is_usable(now, WAIT_MAX)));
         for host in &mut self.hosts {
+            // Gives hosts whose dial failed long ago another chance, if this call has a special use for them.
             let may_be_preferred = preferred.is_some_and(|preferred| host.node().is_none_or(|node| node == preferred));
             if may_be_preferred || !tried.is_empty() && !host.is_in_subset {
                 host.forget_old_dial_error(now);
@@ -144,7 +156,8 @@ impl HostTable {
         if search.awaits_look_up && self.look_up == LookUp::Running && now < search.began + WAIT_MAX {
             return Choice::Wait { host: None, until: Some(search.began + WAIT_MAX) };
         }
-        // A call stays with the host that it has chosen. Otherwise a first burst would all go to the quickest handshake.
+        // A call stays with the host that it has chosen. Otherwise a first burst would all go to the quickest
+        // handshake.
         let is_awaited = |host: &Host| Some(host.id) == search.awaited && search.rank(now, host).is_some();
         let Some(index) = self.hosts.iter().position(is_awaited).or_else(|| self.best(now, search)) else {
             return self.dial_all(now, search);
@@ -164,7 +177,7 @@ impl HostTable {
             let is_reused = !host.was_dialled_after(search.dials_before);
             Choice::Use(Chosen { host: host.id, addr: host.addr, node, is_reused, had_departed: host.is_process_gone })
         };
-        let is_last_resort = host.reason().is_some();
+        let is_last_resort = host.avoid_reason().is_some();
         self.reconnect(now, is_last_resort);
         choice
     }
@@ -190,7 +203,8 @@ impl HostTable {
         [nth(first), nth(another)].into_iter().min_by_key(|index| hosts[*index].load())
     }
 
-    /// Begins the dials that are due, for which no call waits.
+    /// Begins the dials that are due, for which no call waits. Hosts that are not listed are dialled only with
+    /// `needs_last_resort`, which says that even the best host has a reason to be avoided.
     fn reconnect(&mut self, now: Instant, needs_last_resort: bool) {
         for host in &mut self.hosts {
             let is_wanted = host.is_in_subset && (needs_last_resort || host.listing == Listing::Listed);

@@ -1,4 +1,8 @@
 //! One row of the table: where a host's address came from, the state of its link, its load and its health.
+//!
+//! Three things about a host change independently. Its [`Listing`] comes from look-ups and lists of members, its
+//! [`LinkState`] from dials and the ends of links, and its [`Health`] from calls and failed dials. The table reports
+//! the events, and ranks the hosts by the queries here. Nothing here does I/O or reads a clock.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -34,17 +38,20 @@ pub(super) enum LinkState {
     Down,
     Dialling {
         since: Instant,
+        /// Whether the dial began in `Idle`. Otherwise it is a reconnect, which lowers the host's rank.
         was_idle: bool,
     },
     Connected,
 }
 
-/// The better one first.
+/// Whether a host is among the followed members. The order is that of preference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Listing {
     /// A followed member, or any configured host of a client that follows none.
     Listed,
+    /// A configured address that no followed member has.
     Unlisted,
+    /// It was a followed member's address, and no longer is.
     Departed,
 }
 
@@ -61,12 +68,13 @@ pub(super) struct Host {
     pub(super) is_in_subset: bool,
     /// The process that last answered there.
     pub(super) process: Option<(NodeId, Life)>,
-    /// Whether that process is said to have gone.
+    /// Whether that process has left the followed members.
     pub(super) is_process_gone: bool,
     pub(super) link: LinkState,
     pub(super) dial_error: Option<PoolError>,
     /// The limit at which the last dial was refused.
     pub(super) limit: Option<ConnectionLimit>,
+    /// Spaces its dials.
     pub(super) backoff: Backoff,
     dial_ended_at: Instant,
     /// The numbers of the last two dials that have ended, the later one first.
@@ -75,10 +83,10 @@ pub(super) struct Host {
     /// Callers that hold its connection, or wait for it.
     pub(super) users: usize,
     /// The calls that are open on it.
-    pub(super) calls: usize,
+    pub(super) open_calls: usize,
     pub(super) health: Health,
     /// The reason to avoid it that was last logged.
-    pub(super) logged: Option<AvoidReason>,
+    pub(super) logged_reason: Option<AvoidReason>,
 }
 
 impl Host {
@@ -102,9 +110,9 @@ impl Host {
             ended_dials: [0; 2],
             last_used: Instant::ORIGIN,
             users: 0,
-            calls: 0,
+            open_calls: 0,
             health: Health::default(),
-            logged: None,
+            logged_reason: None,
         }
     }
 
@@ -112,14 +120,16 @@ impl Host {
         self.process.as_ref().map(|(node, _)| node)
     }
 
-    /// A link to a killed process looks healthy for some seconds, even if a successor has its address.
+    /// The listing by which the host is ranked. It counts as departed while its link leads to a process that has gone,
+    /// even if a successor is listed at its address: a link to a killed process looks healthy for some seconds.
     pub(super) fn listing(&self) -> Listing {
         if self.is_process_gone && self.link == LinkState::Connected { Listing::Departed } else { self.listing }
     }
 
-    /// Errors multiply the work in progress, so an idle host still gets the call that clears them.
+    /// What the policy compares. Errors multiply the load and are not added to it, so an idle host still gets the call
+    /// that clears them.
     pub(super) fn load(&self) -> usize {
-        self.users.max(self.calls) * (1 + self.health.errors_in_a_row() as usize)
+        self.users.max(self.open_calls) * (1 + self.health.errors_in_a_row() as usize)
     }
 
     /// Whether it has a link, or may have one before a dial has taken `wait_max`.
@@ -148,7 +158,8 @@ impl Host {
         self.ended_dials[0] > dial
     }
 
-    /// Whether a dial has failed after that one, or two have given links that ended before they could be used.
+    /// Whether a dial has failed after the one with this number, or two have given links that ended before they could
+    /// be used.
     pub(super) const fn has_failed_after(&self, dial: u64) -> bool {
         let [last, previous] = self.ended_dials;
         self.dial_error.is_some() && last > dial || previous > dial
@@ -166,6 +177,7 @@ impl Host {
         (self.id, self.addr)
     }
 
+    /// Notes the result of a dial. `dial` is its number among those of all hosts.
     pub(super) fn handle_dialled(
         &mut self,
         now: Instant,
@@ -198,6 +210,7 @@ impl Host {
         }
     }
 
+    /// A link that was unused for the pool's idle timeout is not missed. Any other is to be replaced.
     pub(super) fn handle_link_end(&mut self, now: Instant, rules: &Rules) {
         if self.link == LinkState::Connected {
             let was_idle = now.since(self.last_used) >= rules.idle_timeout || rules.has(Loss::ClientAwaitsDeadHost);
@@ -205,13 +218,13 @@ impl Host {
         }
     }
 
-    /// A full pool is this side's limit, and not the host's fault.
+    /// Whether its last dial has failed at the host. A full pool is this side's limit, and does not count.
     pub(super) const fn is_unreachable(&self) -> bool {
         matches!(self.dial_error, Some(PoolError::DialAt { .. }))
     }
 
     /// Why other hosts are preferred to it, if they are.
-    pub(super) fn reason(&self) -> Option<AvoidReason> {
+    pub(super) fn avoid_reason(&self) -> Option<AvoidReason> {
         match self.listing() {
             Listing::Departed => Some(AvoidReason::Departed),
             _ if self.is_unreachable() => Some(AvoidReason::Unreachable),
@@ -220,6 +233,7 @@ impl Host {
         }
     }
 
+    /// Its entry in an error message. Without a failed dial, it is reported as not answering.
     pub(super) fn failure(&self) -> HostFailure {
         let addr = self.addr;
         let silent =
@@ -240,7 +254,7 @@ impl Host {
             in_use: self.users,
             failures: self.health.failures(),
             avoided_for: self.health.avoided_for(now),
-            avoided_because: self.reason(),
+            avoided_because: self.avoid_reason(),
             dial_error: self.dial_error.is_some().then(|| self.failure().words()),
             is_connected: self.link == LinkState::Connected,
         }

@@ -1,6 +1,10 @@
 //! Where hosts come from: the configured names, and the members of a cluster that the client follows.
 //!
 //! Names are looked up again when a call finds the last result too old. A failed look-up removes no host.
+//!
+//! The driver reports to [`HostTable::handle_looked_up`] and [`HostTable::handle_members`]. One address has one row,
+//! even if both sources name it. After rows have changed, the subset must be chosen again and the changes logged, which
+//! [`HostTable::refresh_subset_and_log`] does.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -41,6 +45,7 @@ impl MemberHost {
 /// The result of looking up all configured names.
 #[derive(Debug, Default)]
 pub(crate) struct Found {
+    /// Each address, with the name that resolved to it.
     pub(crate) addrs: Vec<(String, SocketAddr)>,
     /// The names whose look-ups have failed. They keep their addresses.
     pub(crate) unanswered: Vec<String>,
@@ -61,7 +66,7 @@ pub(super) enum LookUp {
 }
 
 impl HostTable {
-    /// Returns whether it has begun one.
+    /// Begins a look-up if the last result is too old, and returns whether it has.
     pub(super) fn look_up_if_due(&mut self, now: Instant, has_usable_host: bool) -> bool {
         let is_due = match self.look_up {
             LookUp::Running => false,
@@ -96,7 +101,7 @@ impl HostTable {
         }
         self.hosts.retain(|host| host.is_configured || is_following && host.listing != Listing::Unlisted);
         self.readmit_to_subset();
-        self.note_new_hosts(now);
+        self.refresh_subset_and_log(now);
     }
 
     /// Takes a complete list of the followed members.
@@ -104,6 +109,7 @@ impl HostTable {
         let present = BTreeSet::from_iter(members.iter().map(|member| (member.node.clone(), member.life)));
         let before = self.members.take();
         for host in &mut self.hosts {
+            // Every host loses its listing here, and those that are still members get it back below.
             if host.listing == Listing::Listed {
                 host.listing = if before.is_some() { Listing::Departed } else { Listing::Unlisted };
             }
@@ -115,6 +121,7 @@ impl HostTable {
             let host = self.host_at(*addr, node.as_str(), Listing::Listed, LinkState::Down);
             host.listing = Listing::Listed;
             let is_newcomer = before.as_ref().is_none_or(|before| !before.contains(&(node.clone(), *life)));
+            // The failed dials of an earlier process must not delay the dial of a new one.
             if is_newcomer {
                 host.backoff.reset();
             }
@@ -122,10 +129,11 @@ impl HostTable {
         }
         self.members = Some(present);
         self.forget_departed();
-        self.note_new_hosts(now);
+        self.refresh_subset_and_log(now);
     }
 
-    /// Whether a call on this host would be better off at another.
+    /// Whether a call on this host would be better off at another: its process has left the members, and another host
+    /// can take calls.
     pub(crate) fn should_leave(&self, now: Instant, id: HostId) -> bool {
         let can_take_over = |host: &Host| {
             host.listing() != Listing::Departed && host.dial_error.is_none() && host.health.admits_call(now)
@@ -169,7 +177,7 @@ impl HostTable {
         self.hosts.retain(|host| !forgotten.contains(&host.id));
     }
 
-    fn note_new_hosts(&mut self, now: Instant) {
+    fn refresh_subset_and_log(&mut self, now: Instant) {
         self.choose_subset();
         self.outputs.extend(self.hosts.iter_mut().filter_map(|host| change_to_log(host, now)));
     }

@@ -1,4 +1,8 @@
-//! The table's rules, with time moved by hand.
+//! Tests of the table's rules, without a network and with time moved by hand.
+//!
+//! Each test plays the driver: it reports dials and calls through a [`Rig`], and then checks which hosts new calls get.
+//! The settings are the defaults, so a host is first avoided for a second. The policy is round robin, so that a hundred
+//! choices reach every host of the best rank.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +29,7 @@ fn found(numbers: impl IntoIterator<Item = u16>) -> Found {
 }
 
 impl Rig {
+    /// A table of this many configured hosts, each with a link to the first life of its node.
     fn connected(hosts: u16) -> Self {
         let mut config = ConnectionConfig::new([""]).with_policy(Policy::RoundRobin);
         config.resolve_interval = Duration::MAX;
@@ -49,7 +54,7 @@ impl Rig {
         self.table.handle_dialled(self.now, HostId(number.into()), Err(PoolError::DialAt { addr, source }));
     }
 
-    /// Returns what ends the call.
+    /// Begins a call on a host, and returns the function that ends it with an outcome.
     fn begin(&mut self, number: u64) -> impl FnOnce(&mut Self, CallOutcome) + use<> {
         let start = self.table.begin_call(self.now, HostId(number)).unwrap();
         move |rig, outcome| rig.table.handle_outcome(rig.now, HostId(number), start, outcome)
@@ -59,7 +64,7 @@ impl Rig {
         self.begin(number)(self, outcome);
     }
 
-    /// The hosts that calls get without a wait, after attempts on those.
+    /// The numbers of the hosts that calls get after failed attempts on `tried`. Panics if a call would have to wait.
     fn in_use_after(&mut self, tried: &[HostId]) -> Vec<u16> {
         let choose = |_| {
             let mut search = self.table.begin_search(self.now, None, tried);
@@ -75,6 +80,7 @@ impl Rig {
         self.in_use_after(&[])
     }
 
+    /// The report on the first host.
     fn first(&self) -> HostHealth {
         self.table.report(self.now).remove(0)
     }
