@@ -28,6 +28,18 @@
 //! - The *reserve* is room beyond the queue's limits. A sender may *bypass* the wait and use it, if waiting could
 //!   deadlock.
 //! - The *inbox* holds the messages from this node that no handler serves.
+//! - A message is *outstanding* from when it is queued until it has an outcome, and *in flight* while it is written
+//!   and not settled. A lane's *window* limits what is in flight on it.
+//! - A message's *weight* is what it counts against a limit in bytes: its body, its headers and a fixed overhead.
+//! - A `Limiter` is a semaphore of weights. It *sheds* its waiters, with an error that is safe to retry, if they would
+//!   come too late or if it is stuck. It counts a permit as progress only if `succeed` is called on it.
+//! - A `KeyOrder` is a FIFO queue for each key. `enter` takes a *position* at once, `first` waits until those before
+//!   it have left, and dropping the position leaves.
+//! - A *stall* is work that has made no progress for `REPORT_AFTER`, ten seconds. A wait that may be a deadlock is
+//!   checked every `STALL_TIMEOUT`, one second.
+//! - `anywhere` polls a future inside a spare tokio runtime if the caller has none, since timers would panic there.
+//! - `Bug` and `Loss` name bugs that tests plant, and `sites` the points that the simulator watches. Neither has an
+//!   effect in production.
 //!
 //! # Files
 //!
@@ -249,6 +261,7 @@ impl Peer {
         of_session.or_else(|| self.link_now().map(|link| link.life()))
     }
 
+    /// The pool's current link to the node, whether or not this peer is using it.
     fn link_now(&self) -> Option<Link> {
         self.shared().pool.current(LinkClass::Data, self.node())
     }

@@ -4,6 +4,10 @@
 //! Each channel has a budget in bytes, so that no channel waits for another. A request is *nested* if a request handler
 //! makes it. Nested requests have a second budget, and never wait for it: those that fill it may be waiting for this
 //! very handler.
+//!
+//! A request first tries [`Admission::at_once`]. If that fails, `requests::call` waits in [`Admission::count`] and then
+//! in [`Admission::bytes`]. It holds both permits until the request has ended. A request with an order key takes only
+//! the first, because the queue of messages limits its bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +37,7 @@ pub(super) struct Admission {
     shared_permits: Option<Arc<Semaphore>>,
 }
 
-/// A request's part of `requests_max`.
+/// A request's part of `requests_max`, which is returned by dropping this. It is empty if no limit is set.
 #[derive(Debug, Default)]
 pub(super) struct CountPermit {
     pub(super) permit: Option<Permit>,
@@ -42,6 +46,7 @@ pub(super) struct CountPermit {
 }
 
 impl Admission {
+    /// `shares_permits` plants a bug, and is `false` in production.
     pub(super) fn new(config: &PeerConfig, shares_permits: bool) -> Self {
         Self {
             count: Limiter::new(config.requests_max),
@@ -68,8 +73,8 @@ impl Admission {
         Some((CountPermit::default(), budget.try_acquire(len + ITEM_OVERHEAD)?))
     }
 
-    /// Waits until fewer than `requests_max` are in flight, unless the caller has a permit. `stalled` is called for
-    /// each second without a reply.
+    /// Waits until fewer than `requests_max` are in flight, unless the caller already has a permit in `held`. `stalled`
+    /// is called at least once a second while no request gets a reply.
     pub(super) async fn count(
         &self,
         held: Option<OwnedSemaphorePermit>,
@@ -91,8 +96,11 @@ impl Admission {
         Ok(CountPermit { permit: Some(self.count.acquire(deadline, || 1, is_stuck).await?), _bare: None })
     }
 
-    /// Takes the request's bytes from its budget, or returns how many are in flight. `len` is called once the request
-    /// is the next. `is_stuck` is asked after each second without a reply, with the time since the last.
+    /// Takes the request's bytes from its budget. If it gets no room, the error is the number of bytes in flight.
+    ///
+    /// `len` is called only when the request is the next, so its body need not exist before, and it may be called
+    /// twice. While no request gets a reply, `is_stuck` is asked at least once a second, with the time that this has
+    /// lasted. If it agrees, the waiters are shed.
     pub(super) async fn bytes(
         &self,
         channel: Channel,

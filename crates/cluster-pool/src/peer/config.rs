@@ -197,6 +197,7 @@ impl PeerConfig {
         Ok(())
     }
 
+    /// The limits on what is in flight on the lane with this index. Those of the keyed lane are fixed.
     pub(super) const fn window(&self, lane: usize) -> Window {
         // Eight times what one key may have outstanding, so that a busy key leaves room for others.
         if lane == KEYED_LANE {
@@ -205,6 +206,7 @@ impl PeerConfig {
         Window { len: self.in_flight_len_max, bytes: self.in_flight_bytes_max }
     }
 
+    /// The limits of the queue. Senders that wait get them for each lane, so that no priority waits for another.
     pub(super) const fn bounds(&self) -> Bounds {
         Bounds {
             len_max: self.queue_len_max,

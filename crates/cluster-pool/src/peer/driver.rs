@@ -15,6 +15,15 @@
 //!   outcome. A *detail* adds a reason or a reply to that.
 //! - A link that *winds down* accepts nothing new, and closes when nothing is in flight.
 //! - The *inbox* holds the messages from the peer that no handler serves.
+//! - `Shared` is what the driver shares with the peer's handles, which notify `wake` when it has something to do.
+//!   `expire` fails the queued messages whose time is over, and `at` converts the queue's times to tokio's.
+//! - A *stamp* is the time of sending on the link's clock, from which the receiver sees how long a request was delayed.
+//!   A *packed* body is compressed.
+//! - A *stall* is work that has made no progress for `REPORT_AFTER`, ten seconds.
+//! - `Bug`, `Loss` and `buggify!` inject faults for tests. Their branches are never taken in production.
+//!
+//! Only the driver notices that a queued message expires. So each of its waits must also end at the queue's next
+//! expiry, and on `wake`.
 
 mod lane;
 mod session;
@@ -119,7 +128,8 @@ impl PeerDriver {
         }
     }
 
-    /// Returns `None` if the peer is closed in the meantime.
+    /// Gets a link from the pool, and starts again if the peer's address changes. Returns `None` if the peer is closed
+    /// in the meantime.
     async fn dial(&self) -> Option<Result<Lease, PoolError>> {
         let shared = &*self.0;
         let mut addr = {
@@ -155,6 +165,7 @@ impl PeerDriver {
         }
     }
 
+    /// Runs a session on the link, and tells the lifecycle how it has ended.
     async fn use_link(&self, lease: Lease) {
         let shared = &*self.0;
         let life = lease.life();

@@ -283,8 +283,8 @@ pub struct Rejected {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RejectReason {
-    /// The queue is full, and the [`Overflow`](super::Overflow) setting makes no room for this message. It also counts as
-    /// full while an earlier sender waits for room, however little it holds.
+    /// The queue is full, and the [`Overflow`](super::Overflow) setting makes no room for this message. It also counts
+    /// as full while an earlier sender waits for room, however little it holds.
     #[error("the queue is full: {len} messages ({bytes} bytes) are waiting")]
     Full {
         /// Messages in the queue.

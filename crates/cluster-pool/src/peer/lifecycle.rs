@@ -10,6 +10,10 @@
 //! Every state leads to `Closed`. A successful dial proves little: a link is *proven* only by an answer, or by lasting
 //! a second. One that ends before that counts as another failure for the back-off. Otherwise a peer that accepts and
 //! closes connections would be dialled in a loop.
+//!
+//! The driver calls [`Lifecycle::next`], and answers each [`Next::Dial`] with `handle_connected`, `handle_failed`,
+//! `handle_deferred` or `handle_abandoned`. Events may come late, so each method must tolerate every phase, and none
+//! may leave `Closed`. A change that makes events goes through `Shared::update_lifecycle`, which publishes them.
 
 use std::fmt;
 use std::time::Duration;
@@ -121,9 +125,20 @@ pub(super) enum Next {
 #[derive(Debug)]
 enum Phase {
     Idle,
-    Waiting { until: Instant, breaker: bool },
-    Connecting { permit: Permit },
-    Connected { life: Life, since: Instant, proven: bool },
+    /// No dial begins before `until`. `breaker` says whether the breaker or the back-off is the cause.
+    Waiting {
+        until: Instant,
+        breaker: bool,
+    },
+    /// The breaker has allowed this dial, and gets the permit back with its outcome.
+    Connecting {
+        permit: Permit,
+    },
+    Connected {
+        life: Life,
+        since: Instant,
+        proven: bool,
+    },
     Closed,
 }
 
@@ -257,8 +272,8 @@ impl Lifecycle {
             }
         }
         // Taking up a released link again is no news for subscribers.
-        let went_on = std::mem::take(&mut self.at_rest) && self.last_life == Some(life);
-        if went_on {
+        let is_resumed = std::mem::take(&mut self.at_rest) && self.last_life == Some(life);
+        if is_resumed {
             return;
         }
         if let Some(from) = self.last_life.replace(life)

@@ -1,5 +1,8 @@
 //! A peer's counters and latency histograms. They are plain numbers under the peer's lock, and readers get a copy. A
 //! new counter also needs a line in [`PeerMetrics::add`].
+//!
+//! `Peer::flushed` waits until `queued` equals [`PeerMetrics::ended`]. So every queued message must be counted in
+//! exactly one of the counters that `ended` adds up.
 
 use std::time::Duration;
 

@@ -8,6 +8,12 @@
 //! A message's *weight* is the bytes that it counts as. A *flow* is what must stay in order: the messages of one
 //! priority, or of one key. `flows` accounts for each until its outcomes arrive, and `wait_list` has the senders that
 //! wait for room.
+//!
+//! `send` checks for room and pushes, and the driver's session pops and puts back. Both hold the peer's lock. The queue
+//! itself enforces no limit in `push`, and resolves no ticket: whoever gets a message out of it must give that an
+//! outcome or put it back. Each change of a lane must keep `bytes`, `earliest` and `is_sorted` true.
+//!
+//! The *reserve* is room beyond the limits, for senders whose wait could deadlock.
 
 pub(super) mod flows;
 pub(super) mod wait_list;
@@ -116,9 +122,11 @@ impl Occupancy {
 pub(super) struct SendQueue {
     bounds: Bounds,
     lanes: [VecDeque<QueuedMessage>; LANES],
+    /// The weight of the messages in each lane.
     bytes: [usize; LANES],
     /// Nothing expires before this. Recomputed only once it has passed.
     earliest: Instant,
+    /// Chooses the priority whose turn it is.
     rotation: PriorityRotation,
     /// Whether each lane is in the order of its expiries, as it is unless times to live differ.
     is_sorted: [bool; LANES],
@@ -153,6 +161,7 @@ impl SendQueue {
         self.bytes.iter().sum()
     }
 
+    /// What counts against the limits for a new message of this lane.
     pub(super) fn room(&self, lane: usize) -> Occupancy {
         let bounds = self.bounds;
         if bounds.is_per_lane {
@@ -222,7 +231,7 @@ impl SendQueue {
         lane.push_front(queued);
     }
 
-    /// The planted bug: puts it at the end.
+    /// Like `push_front`, but at the wrong end. Only the planted bug `Bug::ReorderAfterReconnect` calls it.
     pub(super) fn push_back_again(&mut self, queued: QueuedMessage) {
         self.bytes[queued.message.lane()] += queued.weight();
         self.lanes[queued.message.lane()].push_back(queued);

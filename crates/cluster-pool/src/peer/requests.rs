@@ -16,6 +16,12 @@
 //!   compressed.
 //! - A *large transfer* has a link of its own, and is spread over many streams, its *stripes*.
 //! - A link that *winds down* opens no new streams. A request that fails as *unwritten* has not reached a handler.
+//! - A request's *deadline* is inherited: inside a handler, it is no later than that of the request being handled.
+//! - The router's *activity* counts the node's running handlers and calls, from which a waiter judges whether it may be
+//!   in a deadlock. It also records *stalls*: channels whose requests have only failed for `REPORT_AFTER`, ten seconds.
+//! - A link's *credit* limits its open streams, and its *send window* the long bodies in flight. A link *counts bytes*
+//!   if both ends are members of version 0.4 or later, which limit requests by size and not by number.
+//! - Each public method runs inside `anywhere`, which provides tokio's timers to a caller on another executor.
 
 mod call;
 pub(crate) mod exchange;
@@ -167,6 +173,7 @@ impl Peer {
         anywhere(pin!(self.open_shared(&StreamRequest::new(channel, headers, ends, timeout), timeout))).await
     }
 
+    /// Opens the stream on the link that messages and requests use too.
     async fn open_shared(&self, request: &StreamRequest, timeout: Duration) -> Result<LinkStream, PeerError> {
         loop {
             let lease = self.wait_for_link(request.deadline(), timeout).await?;
@@ -195,6 +202,7 @@ impl Peer {
         anywhere(pin!(self.open_dedicated(&StreamRequest::new(channel, Headers::new(), None, timeout), timeout))).await
     }
 
+    /// Opens the stream on a link of its own, or on the shared one if no other can be had.
     async fn open_dedicated(&self, request: &StreamRequest, timeout: Duration) -> Result<LinkStream, PeerError> {
         let deadline = request.deadline();
         // Wait for the shared link first: its back-off and breaker then protect an unreachable peer from these dials,

@@ -6,6 +6,10 @@
 //! Waiting can deadlock, if the receiver is itself waiting for this sender, as when two nodes' handlers send to each
 //! other. So a sender also watches its flow. If that does not move, the sender gets a [`Bypass`]: it uses the queue's
 //! reserve, or is rejected.
+//!
+//! [`Peer::queue`] does the waiting, and [`Peer::enqueue`] makes each attempt under the peer's lock. A message needs
+//! room in its lane and, if it has a key, within that key's own limit. A rejected message is handed back with its
+//! original body, so every rejection must pass through [`Peer::hand_back`].
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -62,7 +66,9 @@ impl Peer {
         self.queue(Flow::Priority(priority), None, async { make() }).await
     }
 
-    /// Queues a message once those that came before it in its flow are queued. A request has a deadline.
+    /// Queues a message once those that came before it in its flow are queued. `make` is awaited only then, so a sender
+    /// that waits for its turn holds no message. `deadline` is that of a request with a key, and becomes its time to
+    /// live.
     pub(super) async fn queue<E>(
         &self,
         flow: Flow,
@@ -125,11 +131,15 @@ impl Peer {
         };
         shared.queued.notify_one();
         shared.offer_room();
+        // The wait list wakes a sender by dropping its `wakeup`, when it grants room or the peer is closed.
         let _dropped = woken.await;
         Some(entry)
     }
 
     /// Returns when the caller must stop waiting for a flow that does not move, because that may be waiting for it.
+    ///
+    /// A handler stops after a second without progress. Any other sender stops after ten, and only if a handler of this
+    /// node's messages is stalled too. Either stops without that wait if the flow already has a bypass that covers it.
     async fn bypass_needed(&self, flow: Flow) -> Bypass {
         let shared = self.shared();
         if shared.pool.has_loss(Loss::HandlersWaitToSend) {
@@ -189,8 +199,8 @@ impl Peer {
         rejected
     }
 
-    /// A sender that has waited has an `entry`. Queues the message now, or rejects it. With a bypass, the message may
-    /// use the reserve.
+    /// Queues the message now, or rejects it. A sender that has waited passes its `entry`, for which room may have been
+    /// set aside. With a `bypass`, the message may use the reserve.
     fn enqueue(
         &self,
         mut message: Message,
@@ -238,6 +248,7 @@ impl Peer {
                 }
             }
         }
+        // The queue keeps `outcome`, with which the sender's ticket is resolved.
         let (outcome, ticket) = Ticket::new();
         let (expiry, first) = (state.queue.next_expiry(), !state.queue.holds(message.lane()));
         let was_idle = state.flows.is_empty();
@@ -247,6 +258,7 @@ impl Peer {
         state.metrics.queued += 1;
         drop(state);
         shared.resolve_all(dropped, Outcome::NotSent(NotSent::Dropped));
+        // The watchdog sleeps while nothing is outstanding.
         if was_idle {
             shared.queued.notify_one();
         }

@@ -3,6 +3,10 @@
 //!
 //! The pure parts (queue, flows, lifecycle, metrics) lie under one lock. They count time from `origin`, and
 //! [`Shared::now`] and [`Shared::at`] convert from and to tokio's clock.
+//!
+//! The lock is not reentrant, and most methods of [`Shared`] take it, so callers must not hold it. Every message that
+//! leaves the queue for good must pass through [`Shared::resolve_all`], which keeps the flows, the metrics and the
+//! waiting senders in step. `crossing!` marks a point where a test may interleave threads, and does nothing otherwise.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -43,19 +47,22 @@ pub(super) struct Shared {
     pub(super) wake: Notify,
     /// Senders that are not queued yet, by flow. The first of each may wait for room in its key.
     pub(super) flow_order: KeyOrder<Flow>,
-    /// Notified when a message is queued and none was outstanding, or a sender begins to wait.
+    /// Wakes the driver's watchdog when a message is queued and none was outstanding, or a sender begins to wait.
     pub(super) queued: Notify,
     /// Notified when a message has an outcome.
     pub(super) ended: Notify,
+    /// The lifecycle's state, for callers that wait for it to change.
     pub(super) status: Latest<PeerState>,
     pub(super) events: broadcast::Sender<PeerEvent>,
     pub(super) admission: Admission,
     pub(super) router: Router,
+    /// Shared with the router, which fills it, and with other peers for the same node.
     pub(super) inbox: Arc<Inbox>,
     /// Cleared when the peer is closed, so that it leaves the inbox only once.
     pub(super) has_inbox: AtomicBool,
 }
 
+/// What lies under the peer's lock.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) addr: SocketAddr,
@@ -123,7 +130,7 @@ impl Shared {
         result
     }
 
-    /// Reports the outcome of messages.
+    /// Gives messages their outcome: resolves their tickets, counts them, and wakes those who wait for their room.
     pub(super) fn resolve_all(&self, ended: impl IntoIterator<Item = QueuedMessage>, outcome: Outcome) {
         let now = self.now();
         let ended: Vec<QueuedMessage> = ended.into_iter().collect();
@@ -131,6 +138,7 @@ impl Shared {
             return;
         }
         {
+            // Only an outcome from the receiver shows that a flow moves.
             let is_answer = matches!(
                 outcome,
                 Outcome::Delivered { .. }
@@ -195,6 +203,7 @@ impl Shared {
         }
         self.wake.notify_one();
         self.flow_order.wake_all();
+        // Dropping the wait lists wakes their senders, which then find the peer closed.
         let _wakeups = std::mem::take(&mut self.state.lock().wait_lists);
     }
 }

@@ -1,9 +1,26 @@
 //! Loopback: what a node sends to itself is handled by the same handlers, with the same order and backpressure, but
-//! without a link.
+//! without a link. [`Own`] is the sending side, and the future that [`Own::new`] returns is the receiving side. It
+//! shares no queue and no driver with `Peer`.
 //!
-//! A request without a key calls its handler directly. Messages and requests with keys take permits for their bytes,
-//! take a position in their flow, and go through a channel to the future that [`Own::new`] returns. Streams are
-//! in-memory pipes.
+//! A request without a key calls its handler directly, and a stream is an in-memory pipe. Messages and requests with
+//! keys are *items*, and take these steps:
+//!
+//! 1. The sender takes permits for the item's bytes, from its key and from its lane ([`Own::permits`]).
+//! 2. It takes a position in the item's flow, and puts the item into a channel. There must be no await between the two,
+//!    or a sender that is not polled would hold up its flow.
+//! 3. [`Queued::handle`] waits until that position is the first. A message without a key also takes the handler lock.
+//! 4. It runs the handler and reports the result. Dropping the item releases its position and its permits.
+//!
+//! # Deadlocks
+//!
+//! A handler of an item may itself send to this node, and then the queue is waiting for the sender. Two rules deal with
+//! that:
+//!
+//! - Such a handler never waits for permits. If there are none, it uses the reserve, or its item is rejected.
+//! - The *handler lock* lets only one message without a key be handled at a time. If its holder awaits the ticket of a
+//!   message that it has sent, it lends the lock to that message and to those before it in their lane. A [`Loan`] names
+//!   that message, takes effect when the ticket is polled, and ends when it is dropped with the ticket. A loan does not
+//!   change the order, so it cannot help a message in the holder's own lane.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -43,7 +60,7 @@ use crate::sync::deadline::after;
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
 /// The most streams that may wait for their handlers; after that their callers do.
-const WAITING_MAX: usize = 100;
+const WAITING_STREAMS_MAX: usize = 100;
 
 /// The most streams open at once, as on a link to another node by default.
 const STREAMS_MAX: usize = 10_000;
@@ -59,15 +76,17 @@ pub struct Own {
     lane_limits: [Arc<Limiter>; LANES],
     /// For handlers of this queue, which cannot wait for room in it.
     reserve: Arc<Limiter>,
-    keys: Arc<Mutex<KeyLimits>>,
-    order: KeyOrder<Flow>,
+    /// Limits the queued bytes of each key, so that one key cannot fill the keyed lane.
+    key_limits: Arc<Mutex<KeyLimits>>,
+    /// The order of the items within each flow.
+    flow_order: KeyOrder<Flow>,
     /// Runs the messages without a key one at a time.
     handler_lock: Arc<HandlerLock>,
-    /// All messages that are not handled yet.
+    /// All items that are not handled yet, in one queue. `flushed` joins its end, and so waits for those before it.
     unhandled: KeyOrder<()>,
     streams: mpsc::Sender<Opened>,
-    /// Open streams.
-    open: TaskTracker,
+    /// Counts the streams whose handlers have not returned, for `flushed`.
+    open_streams: TaskTracker,
     /// Cancelled when open streams are to end soon.
     winding_down: CancellationToken,
 }
@@ -82,6 +101,7 @@ type Opened = (Context, LinkStream, TaskTrackerToken);
 #[derive(Debug, Default)]
 struct KeyLimits {
     limiters: BTreeMap<OrderKey, Weak<Limiter>>,
+    /// The size at which dead entries are removed. A limiter lives only while a permit or a waiter refers to it.
     prune_at: usize,
 }
 
@@ -105,11 +125,15 @@ struct Queued {
     item: Item,
     expires_at: Option<Instant>,
     lane: usize,
+    /// Holds back the later items of its flow.
     position: Position<Flow>,
+    /// Its bytes in its key and its lane, or in the reserve.
     permits: Vec<Permit>,
+    /// Holds back `flushed`.
     _unhandled: Position<()>,
 }
 
+/// The body, and where its result goes.
 #[derive(Debug)]
 enum Item {
     Message(Received, OutcomeSender),
@@ -123,6 +147,7 @@ impl Queued {
         let is_next = async {
             self.position.first().await;
             if self.lane != KEYED_LANE {
+                // The context remembers the lock, so that `send` can find and lend it when this handler calls.
                 self.context
                     .note_lock(guard.insert(Box::pin(handler_lock.take(self.lane, self.position.number())).await));
             }
@@ -151,6 +176,7 @@ impl Queued {
             }
         }
         drop(guard);
+        // Tells the limiters that the queue moves, so that they do not shed the senders which wait.
         self.permits.into_iter().for_each(Permit::succeed);
     }
 }
@@ -159,9 +185,9 @@ impl Own {
     /// Creates it for a node and its router. The returned future handles messages, requests with keys and
     /// streams. It ends when the last clone is dropped, and open streams end with it.
     pub fn new(router: &Router, node: NodeId, life: Life) -> (Self, impl Future<Output = ()> + Send + 'static) {
-        // The limiters bound it.
+        // In effect unbounded: each item holds permits, so the limiters bound the channel.
         let (messages, queued) = mpsc::channel(Semaphore::MAX_PERMITS);
-        let (streams, opened) = mpsc::channel(WAITING_MAX);
+        let (streams, opened) = mpsc::channel(WAITING_STREAMS_MAX);
         let own = Self {
             router: router.clone(),
             node: Arc::new(node),
@@ -169,15 +195,15 @@ impl Own {
             messages,
             lane_limits: std::array::from_fn(|_| Limiter::new(QUEUE_BYTES_MAX)),
             reserve: Limiter::new(QUEUE_BYTES_MAX),
-            keys: Arc::default(),
-            order: KeyOrder::default(),
+            key_limits: Arc::default(),
+            flow_order: KeyOrder::default(),
             handler_lock: Arc::new(HandlerLock::new()),
             unhandled: KeyOrder::default(),
             streams,
-            open: TaskTracker::new(),
+            open_streams: TaskTracker::new(),
             winding_down: CancellationToken::new(),
         };
-        // They take no senders with them, or they would never end.
+        // These futures must hold no clone of `own`: they end when the channels' last senders are dropped.
         let handle = serve_messages(router.clone(), Arc::clone(&own.handler_lock), queued);
         let serve = serve_streams(router.clone(), opened);
         (own, async move { _ = anywhere(pin!(async { tokio::join!(handle, serve) })).await })
@@ -205,13 +231,13 @@ impl Own {
     /// Safe.
     pub async fn flushed(&self) {
         self.unhandled.enter(()).first().await;
-        self.open.close();
-        self.open.wait().await;
-        self.open.reopen();
+        self.open_streams.close();
+        self.open_streams.wait().await;
+        self.open_streams.reopen();
     }
 
-    /// Like [`Peer::call`](crate::Peer::call). Without a key, the handler runs on the caller's runtime. Whether it runs in
-    /// the caller's task depends on the calls before it, so it must not rely on the caller's task-locals.
+    /// Like [`Peer::call`](crate::Peer::call). Without a key, the handler runs on the caller's runtime. Whether it runs
+    /// in the caller's task depends on the calls before it, so it must not rely on the caller's task-locals.
     ///
     /// # Errors
     /// As for [`Peer::call`](crate::Peer::call), except the errors of a link.
@@ -241,6 +267,7 @@ impl Own {
         }
     }
 
+    /// Queues a request behind the other items of its key, and waits for its answer.
     async fn call_in_order(
         &self,
         key: OrderKey,
@@ -261,6 +288,7 @@ impl Own {
         Ok(answer.unwrap_or_else(|_dropped| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned())))
     }
 
+    /// Gives an item its position. The caller must send the result without awaiting anything first.
     fn queued(
         &self,
         flow: Flow,
@@ -269,13 +297,14 @@ impl Own {
         expires_at: Option<Instant>,
         permits: Vec<Permit>,
     ) -> Queued {
+        // Lets `permits` recognise the calls that this item's handler makes.
         context.note_self_queued();
         Queued {
             context,
             item,
             expires_at,
             lane: flow.0,
-            position: self.order.enter(flow),
+            position: self.flow_order.enter(flow),
             permits,
             _unhandled: self.unhandled.enter(()),
         }
@@ -311,13 +340,15 @@ impl Own {
         let received = Received { channel, headers, body, priority, life: self.life };
         let (outcome, mut ticket) = Ticket::new();
         let queued = self.queued(flow, context, Item::Message(received, outcome), expires_at, permits);
+        // The caller is a handler that holds the handler lock, which this message may need.
         if context::current_lock().is_some() {
             let loan = Loan {
                 handler_lock: Arc::clone(&self.handler_lock),
                 lane: queued.lane,
                 number: queued.position.number(),
             };
-            // Not if a task follows the ticket, because that runs beside the handler.
+            // This runs in each poll of the ticket, and looks the lock up anew. So nothing is lent if another task
+            // polls the ticket: the handler would not be waiting then, and two handlers would run at once.
             ticket.on_wait(move || context::current_lock().into_iter().for_each(|guard| loan.grant(guard)));
         }
         slot.send(queued);
@@ -327,16 +358,17 @@ impl Own {
     /// Takes room for an item, in its key and in its lane. Returns `None` if there is none, and waiting could deadlock.
     async fn permits(&self, (lane, key): Flow, len: usize) -> Option<Vec<Permit>> {
         let weight = len + ITEM_OVERHEAD;
-        let of_key = key.map(|key| self.keys.lock().of(key));
+        let of_key = key.map(|key| self.key_limits.lock().of(key));
         let limiters = of_key.iter().chain([&self.lane_limits[lane]]);
         if Context::current().is_some_and(|context| context.is_self_queued()) {
-            // The queue waits for this handler.
+            // The caller is the handler of a queued item. The queue waits for it, so it must not wait for the queue.
             let at_once: Option<Vec<Permit>> = limiters.map(|limiter| limiter.try_acquire(weight)).collect();
             return at_once.or_else(|| Some(vec![self.reserve.try_acquire(weight)?]));
         }
         let never = after(Instant::now(), Duration::MAX);
         let mut permits = Vec::new();
         for limiter in limiters {
+            // There is no deadline, but the wait is given up if no item of this limiter is handled for ten seconds.
             let permit = limiter.acquire(never, || weight, |still_for| still_for >= REPORT_AFTER);
             permits.push(anywhere(pin!(permit)).await.ok()?);
         }
@@ -366,13 +398,14 @@ impl Own {
         };
         let (here, there) = pipe::pair();
         let stream = |(send, recv)| LinkStream { send, recv };
-        slot.send((context, stream(there), self.open.token()));
+        slot.send((context, stream(there), self.open_streams.token()));
         Ok(stream(here))
     }
 }
 
 /// Handles the queued items, until no more can be sent.
 async fn serve_messages(router: Router, handler_lock: Arc<HandlerLock>, mut queued: mpsc::Receiver<Queued>) {
+    // Limits the handlers that have been given a task and have not begun, as for the items of a link.
     let start_limit = StartLimit::default();
     let mut running = FuturesUnordered::new();
     loop {
@@ -400,6 +433,7 @@ async fn serve_streams(router: Router, mut opened: mpsc::Receiver<Opened>) {
                     drop(open);
                 });
                 served.push(async {
+                    // With several threads, each handler gets a task, so that a busy one does not hold up the others.
                     if has_threads() { in_task(None, None, handling).await.unwrap_or_default() } else { handling.await }
                 });
             }

@@ -4,6 +4,10 @@
 //! A message is first in `writing`, and moves to `in_flight` once its last byte has gone to the stream. The difference
 //! matters when the link ends: only the second kind may have arrived. Small frames are copied into one write, and long
 //! bodies are written as they are.
+//!
+//! The session asks [`Lane::is_ready_for`] before each [`Lane::write`], which only buffers. [`Lane::poll_step`] does
+//! all I/O. A lane never resolves a ticket itself: it returns each message exactly once, in [`Step::Settled`] or from
+//! [`Lane::into_unsettled`].
 
 use std::collections::VecDeque;
 use std::io;
@@ -49,14 +53,17 @@ pub(super) struct Lane {
     batch: BytesMut,
     /// Messages not yet written in full, in order.
     writing: VecDeque<Writing>,
-    /// Bytes of frames that were handed to this lane, and bytes that were written.
-    given: u64,
-    written: u64,
+    /// The bytes of all frames that this lane has encoded since it began.
+    bytes_buffered: u64,
+    /// How many of those the stream has accepted. A message is written in full once this reaches its `end`.
+    bytes_written: u64,
+    /// The most messages and bytes that may be unsettled at once.
     window: Window,
     /// Messages in flight, by ascending number. A settled one stays as `None` until all before it are settled, too.
     in_flight: VecDeque<(u64, Option<QueuedMessage>)>,
     /// How many of them are not settled.
     unsettled: usize,
+    /// The bytes of the unsettled bodies, including those in `writing`.
     in_flight_bytes: usize,
     /// The number that the receiver expects next.
     next_number: u64,
@@ -66,6 +73,7 @@ pub(super) struct Lane {
     reply_len_max: usize,
 }
 
+/// A message whose frame the stream has not accepted in full.
 struct Writing {
     /// `None` if the receiver refused the message before it was complete. The rest is still written, and the receiver
     /// skips it.
@@ -76,6 +84,7 @@ struct Writing {
 }
 
 impl Lane {
+    /// Begins the lane with this index on a new stream. The indices are the priorities, and then the keyed lane.
     /// `unpacks` comes from the receiver's hello.
     pub(super) fn new(index: usize, series: u64, mut stream: LinkStream, config: &PeerConfig, unpacks: u8) -> Self {
         let (head, reply_len_max) = match Priority::ALL.get(index) {
@@ -88,8 +97,8 @@ impl Lane {
         Self {
             stream,
             reader: FrameBuffer::default(),
-            given: head.len() as u64,
-            written: 0,
+            bytes_buffered: head.len() as u64,
+            bytes_written: 0,
             pieces: VecDeque::from([head]),
             batch: BytesMut::new(),
             writing: VecDeque::new(),
@@ -107,9 +116,10 @@ impl Lane {
     pub(super) fn is_ready_for(&self, len: usize) -> bool {
         let in_flight = self.unsettled + self.writing.len();
         let room = in_flight < self.window.len && self.in_flight_bytes + len <= self.window.bytes;
-        // Each settled message triggers another look, so a smaller window cannot stall the lane for good.
+        // The simulator may shrink the window to one message. That cannot stall the lane for good, because each settled
+        // message triggers another look.
         let full = in_flight > 0 && cluster_sites::buggify!(crate::sites::WINDOW_OF_ONE);
-        let unwritten = self.given - self.written;
+        let unwritten = self.bytes_buffered - self.bytes_written;
         // Little is handed over at a time, so that little has to be put back when the link ends. Long messages go
         // alone.
         (self.writing.is_empty() || unwritten + (len as u64) < BATCH_BYTES_MAX) && !full && (room || in_flight == 0)
@@ -121,14 +131,14 @@ impl Lane {
         // The receiver counts messages itself, so only a gap is announced.
         if number != self.next_number {
             let frame = wire::number(number);
-            self.given += frame.len() as u64;
+            self.bytes_buffered += frame.len() as u64;
             self.batch.extend_from_slice(&frame);
         }
         self.next_number = number + 1;
         let before = self.batch.len();
         // It may have been packed for an earlier process of the peer, and this one may support fewer formats.
-        let is_read = !is_packed || compression::is_read_by(body, self.unpacks);
-        let plain = if is_read { None } else { compression::unpack(body).ok() };
+        let is_readable = !is_packed || compression::is_read_by(body, self.unpacks);
+        let plain = if is_readable { None } else { compression::unpack(body).ok() };
         let kind = if *is_packed && plain.is_none() { wire::KIND_PACKED_MESSAGE } else { wire::KIND_MESSAGE };
         let payload = plain.as_ref().unwrap_or(body);
         let long = if let Some(key) = queued.message.order_key {
@@ -149,14 +159,14 @@ impl Lane {
         } else {
             wire::add_message(&mut self.batch, kind, *channel, headers, payload)
         };
-        self.given += (self.batch.len() - before) as u64;
+        self.bytes_buffered += (self.batch.len() - before) as u64;
         if let Some(long) = long {
-            self.given += long.len() as u64;
+            self.bytes_buffered += long.len() as u64;
             self.flush_batch();
             self.pieces.push_back(long);
         }
         self.in_flight_bytes += body.len();
-        self.writing.push_back(Writing { queued: Some(queued), end: self.given, number });
+        self.writing.push_back(Writing { queued: Some(queued), end: self.bytes_buffered, number });
     }
 
     fn flush_batch(&mut self) {
@@ -194,7 +204,7 @@ impl Lane {
         }
         let outcome = self.poll_write(cx);
         let mut has_written = false;
-        while self.writing.front().is_some_and(|writing| writing.end <= self.written)
+        while self.writing.front().is_some_and(|writing| writing.end <= self.bytes_written)
             && let Some(Writing { queued, number, .. }) = self.writing.pop_front()
         {
             self.unsettled += usize::from(queued.is_some());
@@ -215,7 +225,7 @@ impl Lane {
             }
             let Some(piece) = self.pieces.front_mut() else { break };
             let written = ready!(std::pin::Pin::new(&mut *self.stream.send).poll_write(cx, piece))?;
-            self.written += written as u64;
+            self.bytes_written += written as u64;
             piece.advance(written);
             if piece.is_empty() {
                 self.pieces.pop_front();

@@ -3,6 +3,11 @@
 //!
 //! Each round of the loop fills the lanes from the queue, and then waits for one event. However the session ends, each
 //! message on a lane either gets an outcome or returns to the front of the queue, in order.
+//!
+//! A message that was not written in full cannot have arrived, and is simply queued again. One that was in flight may
+//! have. It is queued with its number and the receiver's life (`Sent`), and is repeated only to that same process,
+//! which recognises the number. `Shared::resolve_all` gives messages their outcomes, and takes the state's lock, so it
+//! must not be called under that lock.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -38,6 +43,7 @@ pub(super) enum End {
     Closed,
 }
 
+/// The reason given if the receiver refuses the keyed lane.
 const NO_KEYS: &str = "it cannot order by key, which needs a member of version 0.4 or later";
 
 type LaneOpening = Pin<Box<dyn Future<Output = Result<LinkStream, String>> + Send>>;
@@ -51,7 +57,7 @@ pub(super) struct Session<'a> {
     /// When a message was last written or settled.
     used_at: Instant,
     /// The lane that is polled first. It rotates, so that a busy lane does not starve the others.
-    first: usize,
+    first_polled: usize,
     /// The link is winding down: nothing new begins on it.
     is_winding_down: bool,
 }
@@ -64,7 +70,7 @@ impl<'a> Session<'a> {
             lanes: [const { None }; LANES],
             opening: None,
             used_at: Instant::now(),
-            first: 0,
+            first_polled: 0,
             is_winding_down: false,
         }
     }
@@ -116,8 +122,8 @@ impl<'a> Session<'a> {
                         return end;
                     }
                 }
-                (index, step) = std::future::poll_fn(|cx| poll_lanes(&mut self.lanes, self.first, cx)) => {
-                    self.first = (self.first + 1) % LANES;
+                (index, step) = std::future::poll_fn(|cx| poll_lanes(&mut self.lanes, self.first_polled, cx)) => {
+                    self.first_polled = (self.first_polled + 1) % LANES;
                     self.note_step(index, step, link);
                 }
                 () = shared.wake.notified() => {}
@@ -126,7 +132,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Whether the peer's owner has closed it, or asked for another link.
+    /// Whether the peer's owner has closed it, or asked for another link. After a graceful close, the peer *lingers*:
+    /// the session begins nothing new, and goes on until the messages in flight are settled.
     fn requested_end(&mut self) -> Option<End> {
         let mut state = self.shared.state.lock();
         if state.lifecycle.state() == PeerState::Closed {
@@ -143,7 +150,7 @@ impl<'a> Session<'a> {
         let stamp = self.lease.clock().stamp(self.shared.origin + now.since_origin());
         let mut state = self.shared.state.lock();
         let len_before = state.queue.len();
-        let (mut without_lane, mut too_late) = (None, Vec::new());
+        let (mut without_lane, mut for_earlier_life) = (None, Vec::new());
         loop {
             let lanes = &self.lanes;
             let mut is_ready = |index: usize, len| match &lanes[index] {
@@ -158,7 +165,7 @@ impl<'a> Session<'a> {
             let Some(queued) = popped else { break };
             if queued.sent.is_some_and(|sent| sent.to != life) {
                 // The process that knew the message's outcome is gone.
-                too_late.push(queued);
+                for_earlier_life.push(queued);
                 continue;
             }
             let index = queued.message.lane();
@@ -174,7 +181,7 @@ impl<'a> Session<'a> {
             self.used_at = Instant::now();
             self.shared.offer_room();
         }
-        self.shared.resolve_all(too_late, Outcome::MaybeDelivered(Unknown::Restarted));
+        self.shared.resolve_all(for_earlier_life, Outcome::MaybeDelivered(Unknown::Restarted));
         if let (Some(index), None) = (without_lane, &self.opening) {
             self.open(index);
         }
@@ -205,6 +212,7 @@ impl<'a> Session<'a> {
             Step::Written => {}
             Step::Settled(settled) => {
                 self.used_at = Instant::now();
+                // An answer proves that the link works, which resets the back-off.
                 self.shared.state.lock().lifecycle.handle_proof();
                 let mut settled = settled.into_iter().peekable();
                 while let Some((first, code)) = settled.next() {
@@ -221,7 +229,8 @@ impl<'a> Session<'a> {
         self.shared.state.lock().metrics.in_flight = in_flight;
     }
 
-    /// The receiver ended one lane, or the link is over, which `run_loop` notices next.
+    /// Deals with the messages of a lane that has failed. Either the receiver has ended that one stream, or the link is
+    /// over, which `run_loop` notices next.
     fn lose_lane(&mut self, index: usize, error: &FrameError, link: &Link) {
         let code = if let FrameError::Io(e) = error { stream_code(e) } else { None };
         tracing::debug!(target: "cluster_pool::peer::session", peer = %self.shared.node, lane = LANE_LABELS[index], %error, "a lane ended");

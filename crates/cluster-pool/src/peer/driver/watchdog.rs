@@ -2,6 +2,9 @@
 //!
 //! Both functions run beside the driver, and never return. They poll once a second, but only while there are messages,
 //! so an idle peer has no timer. A stall is listed for as long as its guard is held.
+//!
+//! Each poll takes the new guards before it drops the old ones, so a stall that lasts is logged only once. A *flow* is
+//! the messages of one priority, or of one key.
 
 use std::convert::Infallible;
 
@@ -18,7 +21,7 @@ pub(super) async fn watch_queue(shared: &Shared) -> Infallible {
         let mut _stalled: Vec<StallGuard<'_>> = Vec::new();
         while shared.state.lock().has_messages() {
             tokio::time::sleep(STALL_TIMEOUT).await;
-            // Room that a sender has left unused goes to the next.
+            // Room that was set aside for a waiting sender, and has not been used, goes to the next one.
             shared.offer_room();
             let now = shared.now();
             let still: Vec<_> =
@@ -42,6 +45,8 @@ pub(super) async fn watch_inbox(shared: &Shared) -> Infallible {
             if shared.pool.has_loss(Loss::InboxWaitsForEver) {
                 continue;
             }
+            // The inbox gives up its messages if its first reader has not come in time. Each is settled as refused in
+            // the delivery log of the lane that brought it, which tells its sender.
             for arrived in inbox.expire(router.handles_messages()) {
                 arrived.deliveries.handle(arrived.number).ended(router.unserved(node, arrived.received.channel));
             }

@@ -1,4 +1,7 @@
 //! Tests of the state machine of a peer's connection: step by step, and under random sequences of events.
+//!
+//! The tests play the driver: they ask `next` for a step, with whether a link is wanted, and report its result. Time is
+//! an argument, so nothing sleeps. The back-off and the breaker have the defaults of `PeerConfig`.
 
 use super::*;
 use proptest::prelude::*;
@@ -11,6 +14,7 @@ fn lifecycle() -> Lifecycle {
     Lifecycle::new(&PeerConfig::default())
 }
 
+/// Two lives of the peer: before and after a restart.
 const FIRST: Life = Life::from_raw(1 << 20);
 const SECOND: Life = Life::from_raw(2 << 20);
 
@@ -158,14 +162,14 @@ fn a_dial_while_connected_or_connecting_is_none() {
     assert_eq!(lifecycle.take_events(), [over, restarted, PeerEvent::Connected { life: SECOND }]);
 }
 
-/// The operations on a course. Each comes with a delay in milliseconds.
+/// The calls that the driver and the handles make on a `Lifecycle`.
 #[derive(Debug, Clone, Copy)]
 enum Step {
     Next { wanted: bool },
     Connected { life: Life },
     Proof,
     Failed,
-    NotTried,
+    Deferred,
     Lost { orderly: bool },
     Rested,
     Alive,
@@ -179,7 +183,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         6 => prop_oneof![Just(FIRST), Just(SECOND)].prop_map(|life| Step::Connected { life }),
         1 => Just(Step::Proof),
         4 => Just(Step::Failed),
-        1 => Just(Step::NotTried),
+        1 => Just(Step::Deferred),
         3 => any::<bool>().prop_map(|orderly| Step::Lost { orderly }),
         1 => Just(Step::Rested),
         1 => Just(Step::Alive),
@@ -219,7 +223,7 @@ proptest! {
                 Step::Connected { life } => lifecycle.handle_connected(now, life),
                 Step::Proof => lifecycle.handle_proof(),
                 Step::Failed => lifecycle.handle_failed(now, "no".into()),
-                Step::NotTried => lifecycle.handle_deferred(now, "no room".into()),
+                Step::Deferred => lifecycle.handle_deferred(now, "no room".into()),
                 Step::Lost { orderly } => lifecycle.handle_disconnected(now, "over".into(), orderly),
                 Step::Rested => lifecycle.handle_rested(),
                 Step::Alive => lifecycle.handle_alive(),

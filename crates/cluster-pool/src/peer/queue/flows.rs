@@ -4,6 +4,10 @@
 //! This has two uses. A key may have only so many bytes outstanding, so that it cannot fill the lane that all keys
 //! share. And a flow that has not moved for a while may be deadlocked: its receiver may be waiting for a sender that
 //! waits for room here. Such senders then get a [`Bypass`], and use the queue's reserve instead of waiting.
+//!
+//! `send` calls [`Flows::add`] when it queues a message, and `Shared::resolve_all` calls [`Flows::remove`] with its
+//! outcome, once each. The message's weight must not change in between. A flow *moves* when the receiver settles one of
+//! its messages. An expiry does not count, since it shows nothing about the receiver.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,6 +17,7 @@ use crate::flow::key_order::KEY_BYTES_MAX;
 use crate::flow::read_budget::ITEM_OVERHEAD;
 use crate::message::{Channel, Message, OrderKey, Priority};
 
+/// What must stay in order. Keys must sort after priorities, on which [`Flows::remove`] relies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Flow {
     Priority(Priority),
@@ -34,6 +39,7 @@ pub(crate) enum Bypass {
     Everybody,
 }
 
+/// The messages of one flow that have no outcome yet.
 #[derive(Debug)]
 struct Outstanding {
     /// The channel of each message without an outcome, the oldest first; `None` for a request.
@@ -41,7 +47,7 @@ struct Outstanding {
     bytes: usize,
     /// When the receiver last settled one of them, or the first was added.
     moved_at: Instant,
-    /// With the number of outcomes after which the bypass ends.
+    /// Who may bypass the wait for room, and for how many more outcomes that holds.
     bypass: Option<(Bypass, usize)>,
 }
 
@@ -53,6 +59,8 @@ pub(crate) struct Flows {
     keys_moved_at: Option<Instant>,
 }
 
+/// What a message counts against its key's limit. The overhead is larger than in the queue, because it stands for what
+/// the item takes at the receiver.
 fn weight_of(message: &Message) -> usize {
     message.body.len() + message.headers.size() + ITEM_OVERHEAD
 }
@@ -66,7 +74,8 @@ impl Flows {
         self.flows.is_empty()
     }
 
-    /// If the message's key has too much outstanding for it: that many messages and bytes.
+    /// Returns `None` if the message has no key, or fits into its key's limit. Otherwise returns the number and the
+    /// bytes of the messages that the key has outstanding. A key with nothing outstanding takes any message.
     pub(crate) fn full(&self, message: &Message) -> Option<(usize, usize)> {
         let flow = self.flows.get(&Flow::Key(message.order_key?))?;
         (flow.bytes + weight_of(message) > KEY_BYTES_MAX).then_some((flow.channels.len(), flow.bytes))
@@ -100,7 +109,7 @@ impl Flows {
         }
     }
 
-    /// Grants a bypass, which lasts until the messages that are outstanding now have their outcomes.
+    /// Grants a bypass, or widens one. It lasts until the messages that are outstanding now have their outcomes.
     pub(crate) fn set_bypass(&mut self, flow: Flow, bypass: Bypass) {
         if let Some(flow) = self.flows.get_mut(&flow).filter(|flow| flow.bypass.is_none_or(|(known, _)| known < bypass))
         {
@@ -122,7 +131,8 @@ impl Flows {
         self.flows.get(&flow).map(|flow| flow.moved_at).or(of_lane)
     }
 
-    /// For each flow, the channel of its oldest message and since when it has not moved. Requests alone may be long polls.
+    /// For each flow, the channel of its oldest message and since when it has not moved. The watchdog reports stalls
+    /// from this. A flow that has only requests is left out, because they may be long polls.
     pub(crate) fn heads(&self) -> impl Iterator<Item = (Channel, Instant)> {
         self.flows.values().filter_map(|flow| Some((*flow.channels.iter().flatten().next()?, flow.moved_at)))
     }

@@ -1,4 +1,7 @@
-//! The queue's limits, its order, and what it drops.
+//! Tests of the queue's limits, its order, and what it drops. Time is an argument, so nothing sleeps.
+//!
+//! Each message carries a number as its channel, by which the tests recognise it. It weighs its body plus `ENTRY`
+//! bytes.
 
 use super::*;
 
@@ -13,6 +16,7 @@ fn message(priority: Priority, number: u16, len: usize) -> Message {
     Message::new(Channel(number), vec![0; len]).with_priority(priority)
 }
 
+/// A queue whose lanes share these limits, and which keeps a message for a minute.
 fn queue(len_max: usize, bytes_max: usize) -> SendQueue {
     SendQueue::new(Bounds { len_max, bytes_max, age_max: Duration::from_secs(60), is_per_lane: false })
 }

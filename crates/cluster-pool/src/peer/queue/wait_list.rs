@@ -6,6 +6,9 @@
 //!
 //! A sender [enters](WaitList::enter), is [granted](WaitList::grant) room and woken, and [leaves](WaitList::leave) when
 //! it queues its message or gives up.
+//!
+//! `send` enters and leaves, and `Shared::offer_room` grants whenever room may have become free. All hold the peer's
+//! lock, and `offer_room` drops the returned [`Wakeup`]s only after releasing it.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +23,7 @@ pub(crate) type Wakeup = oneshot::Sender<()>;
 
 #[derive(Debug, Default)]
 pub(crate) struct WaitList {
+    /// The last number given to a sender.
     numbers: u64,
     /// By number, with the weights of their messages.
     waiting: BTreeMap<u64, (usize, Wakeup)>,
@@ -42,7 +46,7 @@ impl WaitList {
         room.plus(self.granted.len(), self.granted_bytes).fits(weight)
     }
 
-    /// Returns the sender's number.
+    /// Adds a sender at the end, and returns the number with which it must leave.
     pub(crate) fn enter(&mut self, weight: usize, wakeup: Wakeup) -> u64 {
         self.numbers += 1;
         self.waiting.insert(self.numbers, (weight, wakeup));
@@ -64,7 +68,8 @@ impl WaitList {
         Some(wakeup)
     }
 
-    /// Takes back the room of senders that are not being polled. Their task may be waiting further back in this list.
+    /// Takes back the room that a sender has not used for a second. Its future is not being polled, perhaps because its
+    /// task awaits another send further back in this list, which would then wait for ever.
     pub(crate) fn revoke_unused(&mut self, now: Instant) {
         while let Some((&number, &(_, since))) = self.granted.first_key_value()
             && now.since(since) >= STALL_TIMEOUT

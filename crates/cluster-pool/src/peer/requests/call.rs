@@ -3,6 +3,9 @@
 //!
 //! A request is repeated here only if its link was winding down and nothing was written. Every result also feeds the
 //! peer's metrics and the detection of stalls.
+//!
+//! A request with an order key takes [`Call::send_keyed`] instead of the last two steps. Callers retry by the error's
+//! `fate`, so an error may say that nothing was sent only if no handler can have seen the request.
 
 use std::io;
 use std::time::Duration;
@@ -26,21 +29,24 @@ use crate::peer::queue::flows::Flow;
 use crate::sync::deadline::after;
 use crate::sync::gauge::GaugeGuard;
 
-/// A wait that may be circular gets this share of the request's timeout, so that the requests in the circle still have the
-/// time to fail as not sent.
+/// A wait that may be circular gets this share of the request's timeout, so that the requests in the circle still have
+/// the time to fail as not sent.
 const STUCK_WAIT_DIVISOR: u32 = 5;
 
+/// One request in progress.
 pub(crate) struct Call<'a> {
     peer: &'a Peer,
     channel: Channel,
     began: Instant,
     deadline: Instant,
+    /// The time from `began` to `deadline`, which is less than the caller asked for if the deadline is inherited.
     timeout: Duration,
     /// Tells this node's router that a call is in flight, so that it can suspect a deadlock.
     _calling: GaugeGuard<'a>,
 }
 
 impl<'a> Call<'a> {
+    /// Counts the request, and fixes its deadline. Fails if the peer is closed.
     pub(crate) fn begin(peer: &'a Peer, channel: Channel, timeout: Duration) -> Result<Self, PeerError> {
         let shared = peer.shared();
         let began = Instant::now();
@@ -67,7 +73,8 @@ impl<'a> Call<'a> {
         Ok(())
     }
 
-    /// Waits until the request may be in flight. `len` is called once it is the next.
+    /// Waits until the request may be in flight, and returns its permits for the number and the bytes of requests.
+    /// `held` is a permit that a tower service has taken already. `len` is called when the request is the next.
     pub(crate) async fn admit(
         &self,
         held: Option<OwnedSemaphorePermit>,
@@ -75,7 +82,8 @@ impl<'a> Call<'a> {
     ) -> Result<(CountPermit, Permit), PeerError> {
         let shared = self.peer.shared();
         let counted = self.count(held).await?;
-        // This may be a task that one of the running handlers has spawned and waits for. Most likely it is not.
+        // The wait can be a deadlock only if a request handler of this node is running (`answering`), and waits for
+        // this caller, such as a task that it has spawned. That is unlikely, so the wait is given up late.
         let stuck_after = REPORT_AFTER.min(self.timeout / STUCK_WAIT_DIVISOR);
         let is_stuck = |still_for| {
             self.note_failure();
@@ -124,6 +132,7 @@ impl<'a> Call<'a> {
                 result => break result,
             }
         };
+        // Only a reply tells the limiter that its queue moves.
         self.finish(result, counted).inspect(|_| permit.succeed())
     }
 
@@ -138,6 +147,7 @@ impl<'a> Call<'a> {
             return Err(self.peer.breaker_open());
         }
         let mut counted = CountPermit::default();
+        // Runs only once the request is the next of its key, so that it holds no permit while it waits for the others.
         let message = async {
             counted = self.count(held).await?;
             let message = Message::new(self.channel, request.body).with_headers(request.headers).with_order_key(key);
@@ -167,6 +177,7 @@ impl<'a> Call<'a> {
             (Outcome::Delivered { life }, Some((_, body))) => return Ok(Reply { life, body }),
             (_, Some((CloseCode::DEADLINE, _))) => self.timed_out(),
             (_, Some((CloseCode::UNSUPPORTED, reason))) if reason.is_empty() => exchange::unserved(node, self.channel),
+            // The reply or the outcome was lost with a link, so the handler may have run.
             (_, Some((CloseCode::DONE, _))) | (Outcome::Delivered { .. } | Outcome::MaybeDelivered(_), None) => {
                 PeerError::LinkLost { node, source: io::Error::from(io::ErrorKind::NotConnected).into() }
             }
@@ -186,7 +197,8 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Records the result.
+    /// Records the result for the detection of stalls. A reply also counts in the metrics, and proves that the link
+    /// works.
     fn finish(&self, result: Result<Reply, PeerError>, counted: CountPermit) -> Result<Reply, PeerError> {
         let shared = self.peer.shared();
         match &result {
@@ -206,6 +218,7 @@ impl<'a> Call<'a> {
         Ok(reply)
     }
 
+    /// Counts towards a stall of this channel. It is only reported, and ends no request.
     fn note_failure(&self) {
         let stalls = &self.peer.shared().router.activity().stalls;
         stalls.note_failure(StallKind::OutgoingRequests, self.peer.node(), self.channel, self.began);

@@ -3,6 +3,9 @@
 //!
 //! The second half of the file translates what can go wrong into a [`PeerError`]. That decides whether the caller may
 //! retry: an error counts as not sent only if the frame was not written in full, or the receiver has refused it.
+//!
+//! A peer's `call` and a client's connection both call [`exchange`]. It makes one attempt, and leaves admission and
+//! retries to them.
 
 use std::time::Duration;
 
@@ -37,7 +40,8 @@ impl Reply {
     }
 }
 
-/// Sends a request on a link. If the future is dropped early, the request is cancelled and the other side stops.
+/// Sends a request on a link. `len_max` limits both its body and the reply. If the future is dropped early, the request
+/// is cancelled and the other side stops.
 pub(crate) async fn exchange(
     link: &Link,
     request: &Request,
@@ -95,13 +99,15 @@ async fn send_on_own_stream(
         None => (wire::KIND_REQUEST, &request.body),
     };
     // Kept outside the future, so that after a timeout they tell how far the request has got.
-    let (mut opened, mut waits_for) = (None, NO_WINDOW);
+    let (mut opened, mut waits_for) = (None, WINDOW_FULL);
     let exchange = async {
+        // The request waits twice: for its bytes to fit into the link's send window, and for a stream.
         let mut window_permit = link.request_permit(body.len() + request.headers.size()).await;
         waits_for = NO_STREAM;
         let permit = link.credit().request_stream().await;
+        // With four fifths of its time gone, the reply would come too late. Unsent, it is still safe to retry.
         if is_stale(began, Instant::now(), deadline) {
-            return Err(refused(link.node(), CloseCode::OVERLOADED, NO_WINDOW.to_owned()));
+            return Err(refused(link.node(), CloseCode::OVERLOADED, WINDOW_FULL.to_owned()));
         }
         let stream = opened.insert(link.open_with_guard(None).await.map_err(|e| open_error(link, &e))?);
         // A member that counts bytes grants a further stream for this request, so the permit is returned at once.
@@ -126,6 +132,7 @@ async fn send_on_own_stream(
             });
             answer.await
         };
+        // Reads the end of the stream if it is there. Dropping the half before that would cost a packet.
         note_end(&mut *stream.recv).await;
         answer.map_err(|e| read_error(link.node(), e, timeout))
     };
@@ -171,8 +178,8 @@ async fn finish_on_lane(link: &Link, answer: Answer, timeout: Duration, len_max:
     }
 }
 
-/// Reads the reply or refusal. Skips frames of a later version before it. A reply needs no room: its caller has asked for
-/// it, and may be a handler that holds room itself.
+/// Reads the reply or refusal, and skips frames of a later version before it. A reply is not charged to the read
+/// budget: its caller has asked for it, and may be a handler that holds a part of that budget itself.
 async fn read_answer(link: &Link, recv: &mut dyn RecvHalf, len_max: usize) -> Result<Option<(u16, Bytes)>, FrameError> {
     let mut reader = FrameBuffer::reusing(link.buffers());
     loop {
@@ -189,8 +196,9 @@ pub(crate) fn open_error(link: &Link, error: &ConnectionError) -> PeerError {
     PeerError::Unwritten { node: link.node().clone(), reason: error.to_string() }
 }
 
+/// This and the next constant say what a request was waiting for when its deadline passed, for [`wait_error`].
 pub(crate) const NO_STREAM: &str = "the peer granted no stream: it has reached its limit of concurrent streams";
-const NO_WINDOW: &str = "the long requests before this one are still being sent";
+const WINDOW_FULL: &str = "the long requests before this one are still being sent";
 
 /// The deadline passed before anything was sent.
 pub(crate) fn wait_error(link: &Link, timeout: Duration, why: &str) -> PeerError {

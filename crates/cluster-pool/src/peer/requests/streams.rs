@@ -2,6 +2,10 @@
 //!
 //! Each stream begins with a frame that names the channel, the headers and the deadline. What follows belongs to the
 //! application.
+//!
+//! A peer and a client's connection each make a [`StreamRequest`], and call it with a link. Two times apply: `deadline`
+//! limits only the opening, and `ends` the whole life of the stream. Opening does not wait for an answer, so a refusal
+//! shows only when the stream is used.
 
 use std::time::Duration;
 
@@ -32,6 +36,7 @@ pub(crate) struct StreamRequest {
 }
 
 impl StreamRequest {
+    /// Inside a handler, the stream inherits the trace and the deadline of what is being handled.
     pub(crate) fn new(channel: Channel, mut headers: Headers, ends: Option<Instant>, timeout: Duration) -> Self {
         context::inherit_trace(&mut headers);
         let deadline = crate::sync::deadline::after(Instant::now(), timeout);
