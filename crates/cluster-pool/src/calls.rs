@@ -9,6 +9,18 @@
 //! ```
 //!
 //! `unary` has a peer's typed calls with one request or message, and `error` the error of both kinds.
+//!
+//! [`begin`] makes the caller's two halves from an open stream, and [`streaming_fn`] the handler's. Both use the same
+//! two types, which differ in how the items end: the caller finishes its stream, and the handler writes an outcome. The
+//! outcome travels in the frame of a refusal, with the code `DONE` for success. These frames are part of the wire
+//! format.
+//!
+//! # Terms
+//!
+//! - A *channel* is the number that selects the handler. A *peer* is the handle for another member, and a
+//!   [`ManagedConnection`] is a client's connection to one.
+//! - An error's *fate* says whether the other side may have acted, and so whether a retry is safe. Its *blame* says
+//!   whose fault it is: the caller's, the peer's or the environment's.
 
 mod error;
 mod unary;
@@ -75,7 +87,8 @@ struct SharedSend(
 
 struct SendState {
     half: Box<dyn SendHalf>,
-    /// A frame has been written in part.
+    /// Set while a frame is being written. It stays set if that write is cancelled or fails, and then no further frame
+    /// could be read.
     is_torn: bool,
 }
 
@@ -159,23 +172,34 @@ pub struct ItemReceiver<T> {
     name: &'static str,
     encoding: Encoding,
     reader: FrameBuffer,
+    /// The call's deadline. Only the caller has one here: the router stops a handler at its own.
     ends: Option<Instant>,
     /// Whether an outcome follows the items. If not, the end of the stream ends them.
     outcome_due: bool,
-    over: bool,
+    /// Set once the end or an error has been returned.
+    is_over: bool,
     of: PhantomData<fn() -> T>,
 }
 
 impl<T> std::fmt::Debug for ItemReceiver<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ItemReceiver").field("over", &self.over).finish_non_exhaustive()
+        f.debug_struct("ItemReceiver").field("over", &self.is_over).finish_non_exhaustive()
     }
 }
 
 impl<T: DeserializeOwned> ItemReceiver<T> {
     fn new<C: StreamingCall>(half: Box<dyn RecvHalf>, ends: Option<Instant>, outcome_due: bool) -> Self {
         let (name, encoding) = (C::name(), C::ENCODING);
-        Self { half, name, encoding, reader: FrameBuffer::default(), ends, outcome_due, over: false, of: PhantomData }
+        Self {
+            half,
+            name,
+            encoding,
+            reader: FrameBuffer::default(),
+            ends,
+            outcome_due,
+            is_over: false,
+            of: PhantomData,
+        }
     }
 
     /// The next item, or `None` when the call has ended successfully.
@@ -186,11 +210,12 @@ impl<T: DeserializeOwned> ItemReceiver<T> {
     /// # Cancel safety
     /// Safe: no item is lost.
     pub async fn next(&mut self) -> Result<Option<T>, CallError> {
-        if self.over {
+        if self.is_over {
             return Ok(None);
         }
         let next = match self.ends {
             Some(ends) => {
+                // `anywhere` provides tokio's timer to a caller on another executor.
                 let in_time = std::pin::pin!(async { tokio::time::timeout_at(ends, self.read()).await });
                 match crate::sync::any_executor::anywhere(in_time).await.unwrap_or(Err(CallError::Late)) {
                     // The other side cancels the call at its own deadline, which is rounded down to milliseconds.
@@ -202,7 +227,7 @@ impl<T: DeserializeOwned> ItemReceiver<T> {
             }
             None => self.read().await,
         };
-        self.over = !matches!(next, Ok(Some(_)));
+        self.is_over = !matches!(next, Ok(Some(_)));
         next
     }
 

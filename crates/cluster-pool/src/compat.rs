@@ -1,4 +1,7 @@
 //! What version 0.1 offered under other names. Programs written for it keep compiling; new ones use the new names.
+//!
+//! Each item is deprecated and only forwards to its successor. None may be removed, or behave differently:
+//! `cargo xtask compat` runs the released versions' tests against this code. Nothing inside the crate should use them.
 
 use std::net::SocketAddr;
 use std::time::Duration;

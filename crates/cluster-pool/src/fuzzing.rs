@@ -1,5 +1,9 @@
 //! The checks that the fuzz targets run. They are here and not in the targets so that stable Rust can run the committed
 //! corpus as an ordinary test.
+//!
+//! Each function takes arbitrary bytes, as a peer could send them. A decoder may reject them, but must not panic, and
+//! what it accepts must survive a round trip where that is asserted. A new kind of frame gets an arm in `frame`. A
+//! *hello* is the first message on a link, and *facts* are the features that it lists for its node.
 
 use bytes::{Bytes, BytesMut};
 pub use cluster_identity::fuzzing::files;

@@ -1,6 +1,10 @@
 //! Peers and handlers as [tower](https://docs.rs/tower) services, for use with its layers.
 //!
 //! [`PeerService`] is the calling side. [`service_handler`] and [`load_shedding_handler`] are the serving side.
+//!
+//! Tower asks a service whether it is ready before it gives it a request. On the calling side, readiness is a permit of
+//! the peer's `requests_max`. On the serving side, the error decides whether the caller may retry: `Rejected` promises
+//! that nothing was done, so this module makes it only before the service is called.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -119,9 +123,11 @@ where
     Arc::new(Serves { service: Mutex::new(service), sheds_load: true })
 }
 
+/// A tower service as a handler of requests.
 struct Serves<S> {
     /// Locked only to clone it.
     service: Mutex<S>,
+    /// Whether a request is rejected if the service is not ready, instead of waiting.
     sheds_load: bool,
 }
 

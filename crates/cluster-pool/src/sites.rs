@@ -4,6 +4,9 @@
 //! The code marks a site with the macro of its kind: `reachable!` (some run must get there), `sometimes!` (the
 //! condition must hold in some run), `always!` (it must hold in every run) or `buggify!` (the simulator may take the
 //! unusual branch). To add one, declare it here, below the name of the file that uses it.
+//!
+//! An entry has the constant's name, its kind and its text. Reports of simulations identify a site by that text, so it
+//! must stay the same. A site in `ALL` that no run of a campaign reaches is reported as missed.
 
 cluster_sites::sites! {
     /// The sites of links, pool, peers and clients that simulated clusters reach.

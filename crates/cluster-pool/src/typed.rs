@@ -8,6 +8,10 @@
 //!
 //! This layer adds only encoding: each function here wraps the untyped one of a message, a peer or the router. A
 //! *channel* is the number that selects a handler.
+//!
+//! Those two bytes are the type's *mark*. A reply has none, and nor has a *plain* value, which [`Message::encode`] and
+//! [`Request::encode`] make. Marks and encodings are part of the wire format, so they must not change. A body that
+//! cannot be decoded is refused as a mismatch, before the application's function is called.
 
 mod error;
 
@@ -76,6 +80,7 @@ fn encode<T: Serialize>(encoding: Encoding, value: &T) -> Result<Bytes, TypedErr
     encode_after(Vec::new(), encoding, value)
 }
 
+/// Appends the encoded value to `start`.
 fn encode_after<T: Serialize>(start: Vec<u8>, encoding: Encoding, value: &T) -> Result<Bytes, TypedError> {
     let failed = |reason| TypedError::Encode { type_name: name_of::<T>(), reason };
     encoding.encode(value, start).map(Bytes::from).map_err(failed)
@@ -109,10 +114,12 @@ fn mark_in(name: &str, encoding: Encoding) -> [u8; 2] {
     mark(name).map(|byte| if encoding == Encoding::Postcard { byte } else { !byte })
 }
 
+/// Encodes a value behind the mark of `name`.
 pub(crate) fn encode_named<T: Serialize>(name: &str, encoding: Encoding, value: &T) -> Result<Bytes, TypedError> {
     encode_after(mark_in(name, encoding).to_vec(), encoding, value)
 }
 
+/// Checks the mark of `name`, and decodes what follows it.
 pub(crate) fn decode_named<T: DeserializeOwned>(
     name: &'static str,
     encoding: Encoding,
@@ -126,7 +133,7 @@ pub(crate) fn decode_named<T: DeserializeOwned>(
     }
 }
 
-/// The last part of a type's path.
+/// A type's name for error messages: the last part of its path, or all of it if the type has parameters.
 fn name_of<T>() -> &'static str {
     let path = std::any::type_name::<T>();
     if path.contains('<') { path } else { path.rsplit("::").next().unwrap_or(path) }
@@ -141,8 +148,8 @@ pub(crate) fn bare_name_of<T: ?Sized>() -> &'static str {
 }
 
 impl Message {
-    /// A message with a value in [postcard](Encoding::Postcard), which may be of a type of another crate, for the [handler](typed_message_fn)
-    /// of a channel.
+    /// A message with a value in [postcard](Encoding::Postcard), which may be of a type of another crate, for the
+    /// [handler](typed_message_fn) of a channel.
     ///
     /// # Errors
     /// The value cannot be encoded.
@@ -179,8 +186,8 @@ impl Request {
         Ok(Self { order_key: request.order_key(), ..Self::new(R::CHANNEL, request_body(request)?, timeout) })
     }
 
-    /// A request with a value in [postcard](Encoding::Postcard), which may be of a type of another crate, for the [handler](typed_request_fn)
-    /// of a channel. Read the reply with [`Reply::decode`].
+    /// A request with a value in [postcard](Encoding::Postcard), which may be of a type of another crate, for the
+    /// [handler](typed_request_fn) of a channel. Read the reply with [`Reply::decode`].
     ///
     /// # Errors
     /// The value cannot be encoded.
@@ -287,6 +294,7 @@ where
     })
 }
 
+/// The untyped handler for a typed request.
 fn answerer<R, F, D>(handle: F) -> Arc<dyn RequestHandler>
 where
     R: TypedRequest,

@@ -1,4 +1,7 @@
 //! Why a typed or streaming call failed.
+//!
+//! A client retries by [`CallError::fate`], through [`MaybeUnsent`]. So a new variant may count as not sent only if no
+//! handler can have acted on the call.
 
 use std::io;
 
@@ -88,7 +91,9 @@ impl From<CallError> for HandlerError {
     }
 }
 
-/// Translates the error of a call's stream. `name` is that of the call.
+/// Translates the error of a call's stream, by the code with which the other side has ended it. `name` is that of the
+/// call. The router sends `UNSUPPORTED`, and a node that shuts down `DRAINING`, before any handler runs, so these two
+/// are refusals.
 pub(super) fn cut_short(name: &str, error: io::Error) -> CallError {
     match stream_code(&error) {
         Some(CloseCode::DEADLINE) => CallError::Late,

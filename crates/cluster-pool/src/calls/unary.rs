@@ -3,6 +3,9 @@
 //!
 //! Without an order key, the value is encoded only once it is the next to be sent, so callers that wait hold no encoded
 //! copy.
+//!
+//! That is what the `_lazily` methods are for. They take no key, so a value that has one is encoded at once, and goes
+//! through the ordinary method.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Why a typed value cannot be sent or read.
+//!
+//! The functions in `typed` make these errors. A handler sends the text of a decoding error to the requester, so each
+//! text names the type and the likely cause. `blame` tells a mistake in this program from two programs that disagree.
 
 use cluster_types::{Blame, Blamed};
 

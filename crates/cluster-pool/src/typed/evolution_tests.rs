@@ -1,4 +1,7 @@
 //! Tests of types that change between versions, and of serde's attributes in each encoding.
+//!
+//! Each version is a separate Rust type. A test encodes one and decodes another under the same name, as two programs
+//! would. Expected bytes are part of the wire format: if they fail, the code is wrong.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -11,6 +14,7 @@ use serde_json::json;
 use super::*;
 use Encoding::{MessagePack, Postcard};
 
+/// What a receiver that expects `To` makes of the value.
 fn carried<To: DeserializeOwned>(encoding: Encoding, value: &impl Serialize) -> Result<To, TypedError> {
     decode_named("Job", encoding, &encode_named("Job", encoding, value)?)
 }

@@ -1,4 +1,7 @@
 //! Tests of how typed messages are encoded and named on the wire.
+//!
+//! They encode with `Message::of` and decode with `Received::read`, without a network. The expected marks are part of
+//! the wire format, and must not be updated to match the code.
 
 use super::*;
 use cluster_types::Life;
