@@ -11,6 +11,13 @@
 //!   all *items* (messages and requests) that have an order key.
 //! - A *life* is one run of a node's process.
 //! - A *packed* body begins with a byte that names its compression.
+//! - A *link* is a connection between two nodes. A *peer* is the local handle that queues and sends to one node, across
+//!   reconnects. The *hello* is what both sides of a new link tell each other first.
+//! - A *member* is a node of the cluster. A *client* calls members without being one.
+//! - A *code* is a `CloseCode`, the number with which a receiver says how it has dealt with something.
+//!
+//! The public types here are released, so a change may only add to them. What goes on the wire must also stay readable
+//! for older versions, which meet newer ones in every rolling upgrade.
 
 pub(crate) mod compression;
 pub mod encoding;

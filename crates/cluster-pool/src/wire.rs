@@ -16,6 +16,10 @@
 //! frame of an unknown kind is skipped if another may follow it; if it begins a stream, the stream is refused. So a new
 //! field goes at the end of its head, and released bytes never change.
 //!
+//! Numbers in a head are little-endian. A function that is named after a frame encodes it with its envelope. Its
+//! `read_` counterpart takes what follows the envelope, and must return an error and never panic, whatever a peer
+//! sends. The snapshots of the `golden_bytes` tests pin the released bytes.
+//!
 //! # Terms
 //!
 //! - The *head* has a frame's fixed fields. The *payload* is a body, or the text of a refusal.
@@ -26,6 +30,11 @@
 //! - A *stamp* is the age of the link at the sender, in milliseconds.
 //! - A *stripe* is one of the streams of a large transfer.
 //! - A *packed* body begins with a byte that names its compression.
+//! - A *link* is a connection after the hello. A *control* link carries membership, and a *data* link carries the
+//!   application's messages, requests and streams.
+//! - A *channel* is the number that selects the receiver's handler. A *code* is a `CloseCode`, which says how something
+//!   has ended.
+//! - A request is *answered* by a *reply* or by a *refusal*.
 
 pub mod frame;
 #[doc(hidden)]
@@ -93,6 +102,7 @@ pub(crate) fn stream(StreamHeader { channel, headers, deadline_ms, open }: &Stre
     framed(KIND_STREAM, &head, headers.as_bytes())
 }
 
+/// The field of a head that gives the length of the headers.
 fn len_of(headers: &Headers) -> [u8; 2] {
     // At most `HEADERS_LEN_MAX`.
     (headers.as_bytes().len() as u16).to_le_bytes()
@@ -107,6 +117,7 @@ pub(crate) fn stripe(index: usize) -> Bytes {
 /// A frame in the pieces in which it is written. The second is a long body, which is not copied, or else empty.
 pub(crate) type Pieces = [Bytes; 2];
 
+/// Encodes a frame with headers and a body. `head` must include the length of the headers, if the kind has any.
 fn in_pieces(kind: u16, head: &[&[u8]], headers: &Headers, body: &Bytes) -> Pieces {
     let len: usize = head.iter().map(|field| field.len()).sum();
     // A head has a few bytes.
@@ -142,6 +153,7 @@ pub(crate) fn add_message(
     None
 }
 
+/// A request that has a stream of its own. `kind` says whether its body is packed.
 pub(crate) fn request_in_pieces(
     kind: u16,
     channel: Channel,
@@ -153,6 +165,7 @@ pub(crate) fn request_in_pieces(
     in_pieces(kind, &head, headers, body)
 }
 
+/// A reply that is not on a lane, and so has no number.
 pub(crate) fn reply_in_pieces(kind: u16, body: &Bytes) -> Pieces {
     in_pieces(kind, &[], &Headers::new(), body)
 }
@@ -228,9 +241,10 @@ pub(crate) fn lane_refusal(out: &mut BytesMut, number: u64, code: CloseCode, rea
     numbered(out, KIND_REFUSAL, &code.0.to_le_bytes(), number, truncate_reason(reason));
 }
 
-/// Reports the outcomes of up to 64 messages.
+/// Reports the outcomes of up to 64 messages, as pairs of number and code.
 ///
-/// A mismatch goes as a refusal with a bit in the head: 0.2.0 would take its code for "maybe delivered".
+/// Version 0.2.0 would take the code `MISMATCH` for "maybe delivered". So it is sent as `REFUSED`, and the head has a
+/// bit for each pair that marks the mismatches.
 pub(crate) fn settled(settled: &[(u64, CloseCode)]) -> Bytes {
     let (mut pairs, mut mismatches) = (Vec::with_capacity(settled.len() * 12), 0_u64);
     for (index, (number, code)) in (0..).zip(settled) {
@@ -254,6 +268,7 @@ fn truncate_reason(reason: &str) -> &[u8] {
     &reason.as_bytes()[..fitting.last().unwrap_or(0)]
 }
 
+/// A refusal that is not on a lane, and so has no number.
 pub(crate) fn refusal(code: CloseCode, reason: &str) -> Bytes {
     framed(KIND_REFUSAL, &[&code.0.to_le_bytes()], truncate_reason(reason))
 }
@@ -288,7 +303,8 @@ fn split_head<const KNOWN: usize>(
     Ok((known, body, payload))
 }
 
-/// Takes the headers off the front of a frame's contents; the first release had none.
+/// Takes the headers off the front of a frame's contents. `later` is the rest of the head, which begins with their
+/// length. The first release had no headers, so that field may be missing.
 fn take_headers(what: &'static str, later: &mut Bytes, payload: &mut Bytes) -> Result<Headers, FrameError> {
     let len = later.try_get_u16_le().map_or(0, usize::from);
     if len == 0 {

@@ -3,6 +3,10 @@
 //! The sender compresses in its own task, and uses only what the receiver's hello says that it can read. A packed body
 //! begins with a byte for the method: 0 none, 1 LZ4, 2 Zstandard. It also states its unpacked length, which is checked
 //! before unpacking, so that a short body cannot expand beyond what is accepted.
+//!
+//! In this file, `peer` is the byte `unpacks` of the receiver's hello, in which bit `n` says that it reads method `n`.
+//! A new method needs a new code, a bit in [`BUILT_IN`], and arms in `code`, `of`, `compress`, `len_of` and `expand`.
+//! Code 7 is not free, because that bit of the hello has another meaning.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -31,6 +35,7 @@ const SHORT_LEN_MAX: usize = 4 * 1024;
 /// The methods that are built in, one bit each, as announced in the hello.
 pub(crate) const BUILT_IN: u8 = (cfg!(feature = "lz4") as u8) << 1 | (cfg!(feature = "zstd") as u8) << 2;
 
+/// The code of a packed body that is not compressed. A short request has it if it wants a compressed reply.
 const PLAIN: u8 = 0;
 
 /// Why a body cannot be unpacked, as text.
@@ -58,6 +63,7 @@ impl Compression {
         BUILT_IN & peer & 1 << self.code() != 0
     }
 
+    /// Returns `None` if the method is not built in, or fails.
     fn compress(self, body: &[u8]) -> Option<Vec<u8>> {
         match self {
             #[cfg(feature = "lz4")]
@@ -101,6 +107,7 @@ pub(crate) fn split_request(body: &Bytes) -> (Option<Compression>, Bytes) {
     (wanted, body.slice(body.len().min(1)..))
 }
 
+/// Whether a packed body is not compressed, so that unpacking it takes no memory.
 pub(crate) fn is_plain(packed: &[u8]) -> bool {
     packed.first() == Some(&PLAIN)
 }
@@ -139,6 +146,7 @@ pub(crate) fn unpack(packed: &Bytes) -> Result<Bytes, Unreadable> {
     if body.len() == len { Ok(body.into()) } else { Err(format!("{} bytes where {len} were announced", body.len())) }
 }
 
+/// Decompresses what follows the method's byte. `len` is the stated length.
 fn expand(code: u8, body: &[u8], len: usize) -> Result<Vec<u8>, Unreadable> {
     match code {
         #[cfg(feature = "lz4")]

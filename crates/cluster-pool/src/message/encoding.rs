@@ -1,4 +1,10 @@
 //! How typed values become bytes, and why that fails.
+//!
+//! Typed messages, requests and streaming calls name an [`Encoding`] in their trait, and the layers above call `encode`
+//! and `decode` with it. The bytes do not say which encoding they have, and nodes of different versions read them. So
+//! the bytes of an existing encoding never change, and another format becomes a new variant.
+//!
+//! The input comes from other nodes, so decoding must fail with an error on any bytes, and never overflow the stack.
 
 #[cfg(feature = "protobuf")]
 mod protobuf;
@@ -103,6 +109,7 @@ pub fn take_message_pack<T: DeserializeOwned>(bytes: &mut &[u8], depth_max: usiz
     T::deserialize(&mut rmp_serde::Deserializer::new(bytes).with_human_readable()).map_err(|error| error.to_string())
 }
 
+/// Turns an error of postcard into one that names the likely cause.
 fn explain(error: postcard::Error) -> Undecodable {
     match error {
         postcard::Error::WontImplement => Undecodable::Type,

@@ -1,4 +1,7 @@
 //! Headers of messages and requests: names with values, as in HTTP and gRPC.
+//!
+//! [`Headers`] keeps them in their wire format, so sending copies them as they are, and a lookup scans them. Names and
+//! the total length are checked when a header is added. Received headers are only checked to be well formed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -94,6 +97,7 @@ impl Headers {
         Ok(())
     }
 
+    /// A copy with one more header at the end, after checking its name and the total length.
     fn with(&self, name: &str, value: &[u8]) -> Result<Self, HeaderError> {
         let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.');
         if name.is_empty() || name.len() > usize::from(u8::MAX) || !name.bytes().all(allowed) {
@@ -150,6 +154,7 @@ impl Headers {
         self.0.as_ref().map_or(&[], |bytes| bytes)
     }
 
+    /// Wraps bytes that are known to be well formed.
     fn of(bytes: Bytes) -> Self {
         Self((!bytes.is_empty()).then(|| Arc::new(bytes)))
     }
@@ -165,6 +170,7 @@ impl Headers {
     }
 }
 
+/// Appends one header in the wire format.
 fn write(bytes: &mut BytesMut, name: &str, value: &[u8]) {
     // Both lengths were checked, or were read from fields of this size.
     bytes.put_u8(name.len() as u8);

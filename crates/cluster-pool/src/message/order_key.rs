@@ -1,5 +1,8 @@
 //! The key by which messages and requests are ordered, like a partition key in Kafka. Only a 64-bit hash is sent, so
 //! two values that collide share an order, which costs nothing but concurrency.
+//!
+//! The sender hashes the value. The receiver treats the hash as an opaque number, and compares it only with others of
+//! the same sender.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZeroU64;
@@ -34,6 +37,7 @@ impl OrderKey {
         Self::from_raw(hasher.finish())
     }
 
+    /// The key with this hash, as it is computed here or read from the wire.
     pub(crate) fn from_raw(raw: u64) -> Self {
         // Not zero, so that an `Option<OrderKey>` needs no more space than the key.
         Self(NonZeroU64::new(raw).unwrap_or(NonZeroU64::MAX))

@@ -2,6 +2,9 @@
 //!
 //! Each message gets exactly one of three outcomes, which never claims more than is known. A ticket is the receiving
 //! end of a oneshot channel. The other end, [`OutcomeSender`], travels with the message through the sender's queue.
+//!
+//! Applications decide by the outcome whether they may send again. So `NotSent` is only for a message that certainly
+//! was not handled, and every doubt is `MaybeDelivered`: an unknown code, or an `OutcomeSender` that is dropped.
 
 use std::fmt;
 use std::future::Future;
@@ -137,9 +140,11 @@ pub(crate) type Detail = Option<Box<(CloseCode, Bytes)>>;
 #[doc(alias = "delivery future")]
 pub struct Ticket(Unresolved);
 
+/// The inside of a ticket.
 struct Unresolved {
     outcome: oneshot::Receiver<(Outcome, Detail)>,
-    /// Lets a node's queue to itself notice that a handler awaits this ticket; see `flow::handler_lock`.
+    /// Called in each poll. A node handles its messages to itself one at a time, so a handler that awaits the ticket of
+    /// such a message would wait for itself. The queue uses this hook to let that message run meanwhile.
     on_wait: Option<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -179,6 +184,7 @@ impl Ticket {
         Receipt { outcome, reason: detail.map(|detail| String::from_utf8_lossy(&detail.1).into_owned()) }
     }
 
+    /// Waits for the outcome and its detail. A request with an order key gets its reply like this.
     pub(crate) async fn detailed(mut self) -> (Outcome, Detail) {
         std::future::poll_fn(|cx| self.0.poll(cx)).await
     }
@@ -196,6 +202,7 @@ impl Future for Ticket {
 #[derive(Debug)]
 pub(crate) struct OutcomeSender {
     ticket: oneshot::Sender<(Outcome, Detail)>,
+    /// Set before `resolve` if the receiver has sent a detail, which arrives ahead of the outcome.
     pub(crate) detail: Detail,
 }
 

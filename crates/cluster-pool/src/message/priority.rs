@@ -1,5 +1,8 @@
 //! Priorities, the lanes that they map to, and the weighted round robin among them. While all three have messages
 //! waiting, six of ten are high, three normal and one low, so that none starves.
+//!
+//! The rotation is used where messages of several priorities wait: in a sender's queue, and in a receiver's inbox. A
+//! priority's index is on the wire and selects its lane, so the order of [`Priority::ALL`] must not change.
 
 use cluster_transport::transport::StreamPriority;
 
@@ -40,6 +43,7 @@ impl Priority {
 
 /// The index of the lane for items with a key, after those of the priorities.
 pub(crate) const KEYED_LANE: usize = Priority::ALL.len();
+/// The number of lanes from one sender to one receiver.
 pub(crate) const LANES: usize = KEYED_LANE + 1;
 
 /// The order while all three priorities have messages waiting: indices of [`Priority::ALL`].
@@ -50,7 +54,8 @@ const ORDER: [usize; 10] = [0, 1, 0, 0, 1, 0, 2, 0, 1, 0];
 pub(crate) struct PriorityRotation(usize);
 
 impl PriorityRotation {
-    /// The next of the priorities that are ready, by index.
+    /// The index of the priority to serve next, or `None` if none is ready. `ready` says by index which have a message
+    /// waiting. The turns of the others are skipped.
     pub(crate) fn next(&mut self, ready: [bool; 3]) -> Option<usize> {
         if !ready.contains(&true) {
             return None;

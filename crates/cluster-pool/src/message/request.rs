@@ -1,5 +1,8 @@
 //! A request as its caller describes it. Peers and clients send it; the type itself only holds the body and the
 //! options.
+//!
+//! A new option is a field with a default in [`Request::new`], and a `with_` method. It takes effect only where
+//! requests are sent: in `peer/requests/` for other nodes, and in `peer/to_self.rs` for the node itself.
 
 use std::time::Duration;
 

@@ -3,6 +3,10 @@
 //!
 //! [`current`] is for the sender, and [`follow`] for the receiver. Each has a stub for builds without the feature, in
 //! which spans and headers know nothing of each other.
+//!
+//! The headers are `traceparent` (`TRACE[0]`), which names the trace and the sending span, and `tracestate`
+//! (`TRACE[1]`), which vendors add to. A missing or invalid header never fails a message; the handler's span then has
+//! no remote parent. A change must compile with and without the feature.
 
 use std::future::Future;
 
@@ -16,7 +20,8 @@ pub(crate) fn current() -> Option<(TraceParent, String)> {
     use opentelemetry::trace::TraceContextExt;
     use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-    // A span that only a log has enabled is unknown to OpenTelemetry, whose own context has the next one around it.
+    // A span that is enabled only for logging is unknown to OpenTelemetry. In that case OpenTelemetry's own current
+    // context is used, which has the nearest recorded span around it.
     let recorded = Some(Span::current().context()).filter(TraceContextExt::has_active_span);
     let context = recorded.unwrap_or_else(opentelemetry::Context::current);
     let span = context.span();
@@ -48,7 +53,8 @@ pub(crate) fn follow<F: Future>(handler: F, span: Span, headers: &Headers) -> im
     let state = trace_state(headers).parse().unwrap_or_default();
     let span_context = SpanContext::new(trace, sent_by, TraceFlags::new(sender.flags), true, state);
     let remote = opentelemetry::Context::new().with_remote_span_context(span_context);
-    // A filter may hide the span from OpenTelemetry. The handler's own spans then find the sender's around them.
+    // This fails if a filter hides the span from OpenTelemetry. So the sender's span is also made the current context
+    // below, where the handler's own spans find it as their parent.
     let _ = span.set_parent(remote.clone());
     Either::Right(handler.instrument(span).with_context(remote))
 }

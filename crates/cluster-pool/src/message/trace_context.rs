@@ -1,4 +1,8 @@
 //! The trace that a message belongs to, in the W3C's format: <https://www.w3.org/TR/trace-context/>.
+//!
+//! This file only parses and prints the header `traceparent`: version, trace id, parent id and flags, in lower-case
+//! hexadecimal and separated by dashes. It always prints version 0, and reads the known fields of later versions.
+//! Handlers pass the value on to their own calls, and `spans` connects it with `tracing`.
 
 use std::fmt;
 use std::str::FromStr;

@@ -2,13 +2,17 @@
 //!
 //! Public async functions of the pool and the manager wrap their bodies in [`anywhere`], because tokio's timers panic
 //! outside a runtime.
+//!
+//! The future is still polled by the caller's executor and on its thread. Each poll only enters the spare runtime, so
+//! that the timers and tasks which the future creates belong to that. The crate exports this module as `anywhere`.
 
 use std::pin::Pin;
 use std::sync::LazyLock;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Started for the first caller outside tokio. No node's own runtime would do: callers outlive it.
+/// Started for the first caller outside tokio, and never stopped. No node's own runtime would do: callers outlive it.
+/// It is `None` if it could not be built, and futures are then polled as they are.
 static SPARE: LazyLock<Option<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread().worker_threads(1).thread_name("cluster-spare").enable_all().build().ok()
 });

@@ -1,21 +1,26 @@
 //! The arithmetic of request deadlines: from a timeout to a deadline, to milliseconds for the wire, and when a queued
 //! request is no longer worth starting.
+//!
+//! A caller turns its timeout into a deadline with [`after`], and sends the time that is left as a `u32` of [`millis`],
+//! because the clocks of two nodes cannot be compared. Both sides ask [`is_stale`] after a request has waited in a
+//! queue.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Limits every timeout to the 49 days that the wire can carry, so that no sum overflows.
+/// The deadline for a timeout. It is limited to the 49 days that the wire can carry, so that no sum overflows.
 pub(crate) fn after(now: Instant, timeout: Duration) -> Instant {
     now + timeout.min(Duration::from_millis(u64::from(u32::MAX)))
 }
 
-/// Whether a request has waited for four fifths of its time. Behind a queue that long, every reply would come too late.
+/// Whether a request that began to wait at `since` has used four fifths of its time. Behind a queue that long, every
+/// reply would come too late.
 pub(crate) fn is_stale(since: Instant, now: Instant, deadline: Instant) -> bool {
     4 * deadline.saturating_duration_since(now) < now.saturating_duration_since(since)
 }
 
-/// The time that is left, for the wire, where 0 stands for no deadline.
+/// The time that is left, for the wire. It is at least 1, because 0 stands for no deadline there.
 pub(crate) fn millis(left: Duration) -> u32 {
     u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1)
 }

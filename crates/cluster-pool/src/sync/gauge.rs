@@ -1,5 +1,8 @@
 //! A gauge: an atomic count of what is in use, such as bytes or running handlers. A guard subtracts its part when it is
 //! dropped, so a cancelled future cannot leave the count too high.
+//!
+//! A gauge enforces no limit and wakes nobody. Code that compares it with a limit and then raises it may overshoot,
+//! because another thread can do the same in between.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -16,6 +19,7 @@ impl Gauge {
         self.0.load(Ordering::Acquire)
     }
 
+    /// Adds `by` until the result is dropped.
     pub(crate) fn raise(&self, by: usize) -> GaugeGuard<'_> {
         self.0.fetch_add(by, Ordering::AcqRel);
         GaugeGuard { gauge: self, by }

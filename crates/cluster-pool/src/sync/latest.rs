@@ -2,6 +2,9 @@
 //!
 //! Like tokio's `watch`, except that waiters are woken in the order in which they came. `watch` wakes them in a random
 //! order from randomness that no caller can seed, so a simulated run with two waiters would not be reproducible.
+//!
+//! The pool publishes its revoked certificates with this, and a peer its state. There is one writer, and any number of
+//! readers. A reader may miss values in between, but never the last one.
 
 use std::sync::Arc;
 
@@ -42,7 +45,8 @@ impl<T> Latest<T> {
         });
     }
 
-    /// Changes the value. Wakes the waiters if `change` returns true.
+    /// Changes the value. Wakes the waiters if `change` returns true. `change` runs under the lock, so it must not use
+    /// this value or its readers.
     pub(crate) fn change(&self, change: impl FnOnce(&mut T) -> bool) {
         let mut state = self.0.state.lock();
         if change(&mut state.value) {
@@ -69,6 +73,7 @@ impl<T> Drop for Latest<T> {
 #[derive(Debug)]
 pub(crate) struct Reader<T> {
     inner: Arc<Inner<T>>,
+    /// The version that this reader has read last.
     seen: u64,
 }
 

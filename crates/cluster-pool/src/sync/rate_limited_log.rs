@@ -1,5 +1,8 @@
 //! Warnings that remote senders can cause, limited to one a second, so that a sender cannot fill this node's disk with
 //! log lines.
+//!
+//! The caller logs in a closure, so that the line keeps its own target and fields. All warnings that go through one
+//! [`RateLimitedLog`] share its limit. Those that are held back are only counted, and the next line gives their number.
 
 use std::time::Duration;
 

@@ -4,6 +4,10 @@
 //! [`read_frame`] and [`write_frame`] are for streams with a frame or two, such as those of control links. Inside the
 //! crate, `FrameBuffer` reads a sequence of frames, is cancel safe, and counts long frames against the receiver's
 //! memory.
+//!
+//! The *envelope* is the seven bytes before each body: a version, the kind and the length. `cluster-types` defines it.
+//! A frame is *long* above 4 KiB. Its memory is reserved in the receiver's budget while it is read, and whoever takes
+//! the frame must also take that reservation, with `FrameBuffer::take_reservation`, before reading the next.
 
 use std::io;
 use std::pin::pin;
@@ -109,11 +113,13 @@ pub async fn read_frame<R: AsyncRead + Unpin + ?Sized>(from: &mut R, max: usize)
     Ok(Frame { kind, body })
 }
 
-/// Most streams carry one small frame.
+/// The room for the first read of a stream. Most streams carry one small frame.
 const FIRST_READ: usize = 512;
+/// The least room for each later read.
 const FURTHER_READS: usize = 4 * 1024;
 
-/// A longer frame takes its memory with it. A reader that went on sharing it would keep it for as long as its stream.
+/// A frame up to this length shares the reader's buffer. A longer one takes the buffer with it, because a reader that
+/// went on sharing it would keep that memory for as long as its stream.
 const SHARED_MAX: usize = 64 * 1024;
 
 /// Checks whether a stream has ended, without waiting. Dropping a half before its end is known tells the peer to stop,
@@ -151,11 +157,13 @@ pub(crate) async fn read_frame_steadily<R: AsyncRead + Unpin + ?Sized>(
 /// at any time.
 #[derive(Debug, Default)]
 pub(crate) struct FrameBuffer {
+    /// The bytes that have been read, and not taken as frames yet.
     read: BytesMut,
     /// Bytes to skip as they come.
     to_skip: usize,
     /// Memory reserved for the next frame.
     reservation: Option<Reservation>,
+    /// Where the buffers of long frames come from and return to, if they are reused.
     buffers: Option<Arc<BufferPool>>,
 }
 
@@ -220,7 +228,8 @@ impl FrameBuffer {
         }
     }
 
-    /// The memory reserved for the last frame. Keep it until the frame is handled.
+    /// The memory reserved for the last frame. Take it before the next frame is read, which would otherwise use it as
+    /// its own, and keep it until the frame is handled.
     pub(crate) const fn take_reservation(&mut self) -> Option<Reservation> {
         self.reservation.take()
     }
@@ -281,6 +290,7 @@ impl FrameBuffer {
 
     /// Accounts for what has arrived of a long frame, and allocates for what comes next.
     async fn reserve_for(&mut self, len: usize, budget: Option<SenderBudget<'_>>) {
+        // The gauge tells the caller that this frame waits for memory and not for the network, which may be a deadlock.
         let _waits = budget.and_then(|budget| budget.waits).map(|waits| waits.raise(1));
         if let (None, Some(budget)) = (&self.reservation, budget) {
             self.reservation = Some(budget.admit(len).await);
@@ -320,6 +330,7 @@ pub(crate) fn frame_of(kind: u16, parts: &[&[u8]]) -> Bytes {
     bytes.freeze()
 }
 
+/// Encodes the body of a hello or of its refusal, in postcard.
 pub(crate) fn encode_body<T: Serialize>(body: &T) -> Vec<u8> {
     postcard::to_allocvec(body).expect("plain data in memory always encodes")
 }

@@ -18,6 +18,13 @@
 //! application's data. A *life* is one run of a node's process, and its *incarnation* orders what it says about itself.
 //!
 //! `fields` has the contents of a hello, `codec` its bytes, and `limit` the reason why a full server refuses.
+//!
+//! Here *server* and *client* mean the side that accepts and the side that dials. The field `Hello::client` means
+//! something else: a process that calls members without being one. A hello's *facts* are the features that its node
+//! supports.
+//!
+//! The bytes are released, and `docs/wire.md` specifies them. Nothing in a hello is believed before its names have been
+//! checked against the peer's certificate, and every wait for the peer has a timeout.
 
 mod codec;
 mod fields;
@@ -294,6 +301,7 @@ pub async fn read_hello(connection: &dyn Connection) -> Result<Hello, HelloError
     decode_hello(frame.kind, &frame.body, connection).map(|(hello, _)| hello)
 }
 
+/// The dialling side's steps. The caller closes the connection if they fail.
 async fn client_part(
     connection: &dyn Connection,
     own: &Hello,
@@ -359,12 +367,14 @@ pub(crate) async fn greet_naming_limit(
     judged
 }
 
+/// Sends the server's hello, and reads the client's.
 async fn server_part(
     connection: &dyn Connection,
     own: &Hello,
     send: &mut dyn SendHalf,
     recv: &mut dyn RecvHalf,
 ) -> Result<(Hello, LinkClass), HelloError> {
+    // The dialling side chooses the class, so the one in the server's hello means nothing.
     let hello = own.encode(LinkClass::Control);
     in_time(async { write_frame(send, KIND_HELLO, &hello).await.map_err(FrameError::from) }).await?;
     let frame = in_time(read_known(recv)).await.map_err(|error| codec::why_unanswered(error, connection))?;
@@ -412,6 +422,7 @@ async fn refuse(
     connection.close(code_for(error));
 }
 
+/// Discards what the stream has left, until it ends or fails.
 async fn recv_end(recv: &mut dyn RecvHalf) {
     let mut rest = [0; 64];
     while let Ok(1..) = tokio::io::AsyncReadExt::read(recv, &mut rest).await {}

@@ -1,5 +1,9 @@
 //! Encodes the frames of the keyed lane, which carries the messages and requests that have an order key. The detail of
 //! an outcome is here too, although any lane of messages may carry one back.
+//!
+//! The lane begins with [`lane`], and then carries one [`item`] after the other. Items are numbered implicitly, like
+//! messages. The receiver writes back each outcome on the same stream, after its [`detail`] if it has one. [`item`] and
+//! [`read_item`] must list the fields in the same order, and a new one goes after the length of the headers.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster_transport::transport::CloseCode;
@@ -21,9 +25,10 @@ pub(crate) struct Item {
     pub(crate) priority: Priority,
     pub(crate) is_packed: bool,
     pub(crate) key: OrderKey,
-    /// The sender's link clock.
+    /// The age of the link at the sender, in milliseconds. The receiver estimates from it how long the item was
+    /// delayed.
     pub(crate) stamp: u64,
-    /// Until the caller stops waiting; 0 for a message.
+    /// The milliseconds until the caller stops waiting. It is 0 for a message, and only that tells it from a request.
     pub(crate) deadline_ms: u32,
     /// The longest reply that the sender reads. A longer one is refused by the receiver, because it would end the lane.
     pub(crate) reply_len_max: u32,
@@ -31,6 +36,7 @@ pub(crate) struct Item {
     pub(crate) body: Bytes,
 }
 
+/// Begins a keyed lane.
 pub(crate) fn lane(series: u64) -> Bytes {
     framed(KIND_KEYED_LANE, &[&series.to_le_bytes()], &[])
 }
@@ -75,6 +81,7 @@ pub(crate) fn detail(out: &mut BytesMut, number: u64, code: CloseCode, payload: 
     numbered(out, KIND_DETAIL, &code.0.to_le_bytes(), number, payload);
 }
 
+/// The number of the message or item, its code, and the reply or reason.
 pub(crate) fn read_detail(body: Bytes) -> Result<(u64, CloseCode, Bytes), FrameError> {
     let ([c0, c1, c2, c3, number @ ..], payload) = split::<12>("the detail of an outcome", body)?;
     Ok((u64::from_le_bytes(number), CloseCode(u32::from_le_bytes([c0, c1, c2, c3])), payload))

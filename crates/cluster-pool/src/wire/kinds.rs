@@ -1,7 +1,10 @@
 //! The kinds of frames on data links. Their numbers are released and never change. A new kind takes the next free
 //! number, and is added to [`is_known`] and to `docs/wire.md`.
+//!
+//! The kind is a field of each frame's envelope. The comments below list the fields in their order on the wire. The
+//! number 69 is not in use, so `is_known` leaves it out.
 
-/// Begins a lane: its priority, and a number that all lanes of the same messages share.
+/// Begins a lane of messages: its priority and its series.
 pub(crate) const KIND_LANE: u16 = 64;
 /// A message on a lane: channel, length of the headers, headers, body. Its number is that of the previous message plus
 /// one.
@@ -35,17 +38,18 @@ pub(crate) const KIND_ITEM: u16 = 77;
 /// The number of the next message on a lane.
 pub(crate) const KIND_NUMBER: u16 = 68;
 
-/// A message, a request and a reply whose body [is packed](crate::message::compression). A packed request says first how its reply
-/// may be packed.
+/// A message whose body [is packed](crate::message::compression).
 pub(crate) const KIND_PACKED_MESSAGE: u16 = 78;
+/// A request whose body is packed. One more byte before the body says how its reply may be packed.
 pub(crate) const KIND_PACKED_REQUEST: u16 = 79;
+/// A reply whose body is packed.
 pub(crate) const KIND_PACKED_REPLY: u16 = 80;
 
 /// Comes before an outcome: code, number, and the reason for a refusal or the reply to a request with a key.
 pub(crate) const KIND_DETAIL: u16 = 81;
-/// The sender's link clock for the requests that follow.
+/// The stamp of the requests that follow.
 pub(crate) const KIND_STAMP: u16 = 82;
-/// Begins the lane for messages and requests with keys: a number that all lanes of the same items share.
+/// Begins the lane for messages and requests with keys: its series.
 pub(crate) const KIND_KEYED_LANE: u16 = 83;
 /// An item of that lane.
 pub(crate) const KIND_KEYED: u16 = 84;

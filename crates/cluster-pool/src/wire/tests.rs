@@ -1,4 +1,11 @@
 //! Tests that the encoding matches its documentation, and that frames can be read whatever a later version adds.
+//!
+//! `golden_bytes` compares what this version writes with the snapshot in `snapshots/`. Those bytes and the literal ones
+//! here are released, so a failure is mended in the code, and not by changing them. A new frame gets a line in
+//! `golden_bytes`, and its reader one in each of the two property tests.
+//!
+//! The encoders return whole frames, and the readers take what follows the envelope. So the tests cut off `HEADER_LEN`
+//! bytes, which are 7. The literal frames have no envelope, and begin with the length of their head.
 
 use super::*;
 use proptest::prelude::*;

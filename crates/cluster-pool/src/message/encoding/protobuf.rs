@@ -1,4 +1,8 @@
-//! Messages of prost inside typed messages.
+//! Messages of prost inside typed messages (feature `protobuf`).
+//!
+//! Typed messages are encoded with serde, which prost's types do not implement. [`Protobuf`] bridges that: to serde it
+//! is one string of bytes, whose content is the protobuf encoding. So it works with every `Encoding`. These bytes go to
+//! other nodes, and must not change.
 
 use std::fmt;
 

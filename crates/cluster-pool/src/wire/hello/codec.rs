@@ -1,5 +1,8 @@
 //! Encodes hellos and refusals, in postcard. That format has no field names, so the order of the fields here is the
 //! wire format. Later versions add their fields at the end, and must accept a hello without them.
+//!
+//! Postcard cannot skip a missing field. So a new one does not go into [`WireHello`], but is appended by hand after it,
+//! as `unpacks` is in `Hello::encode` and [`read`].
 
 use std::net::SocketAddr;
 
@@ -17,6 +20,7 @@ struct Range {
     protocol_max: u16,
 }
 
+/// A hello as it is sent, before it is checked against the certificate. [`Hello`] describes the fields.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct WireHello {
     range: Range,
@@ -69,7 +73,8 @@ pub(super) fn incompatibility(theirs_min: u16, theirs_max: u16) -> String {
     format!("the peer speaks protocol {theirs_min} to {theirs_max}, this node {PROTOCOL_MIN} to {PROTOCOL_MAX}")
 }
 
-/// The server speaks first, so a caller of another version cannot say which one it runs: it only hangs up.
+/// Replaces the error of a hello that did not come, if the caller's close code gives a better reason. The server speaks
+/// first, so a caller of another version cannot say which one it runs: it only hangs up.
 pub(super) fn why_unanswered(error: HelloError, connection: &dyn Connection) -> HelloError {
     match connection.closed().now_or_never() {
         Some(ConnectionError::ClosedByPeer { code: CloseCode::PROTOCOL }) => HelloError::Refused {

@@ -1,5 +1,8 @@
 //! The contents of a hello: what each side says about itself. A new field also goes at the end of the encoding in
 //! `codec`, where older versions skip it.
+//!
+//! The pool's owner provides the hello, and the pool sets `dial`, `draining` and `unpacks` for each connection.
+//! Membership interprets `incarnation`, `meta_version` and `proof`.
 
 use std::net::SocketAddr;
 
@@ -32,7 +35,8 @@ pub struct Hello {
     /// Its signature over its life, incarnation, address, facts and metadata version, as made by membership; empty for
     /// none.
     pub proof: Vec<u8>,
-    /// The [compressed](crate::Compression) bodies that it can read, one bit each. The pool sets this itself.
+    /// The [compressed](crate::Compression) bodies that it can read, one bit each. The highest bit says instead that it
+    /// limits requests by bytes. The pool sets this itself.
     pub unpacks: u8,
 }
 

@@ -1,5 +1,9 @@
 //! Which limit made a server refuse as full. [`Refusal::Full`](super::Refusal::Full) has no field for it, so it is
 //! passed beside the error, and sent in the refusal's text, which versions up to 0.6 ignore.
+//!
+//! The server's admission sets a [`LimitReached`], and the refusal then has the setting's name as its text. The
+//! dialling side parses that, so that its error can name the setting to raise. The texts are compared exactly, and must
+//! not change. A new limit must also be listed in `of_setting`.
 
 use std::sync::OnceLock;
 
@@ -9,9 +13,13 @@ pub(crate) type LimitReached = OnceLock<ConnectionLimit>;
 /// A limit on a pool's data connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConnectionLimit {
+    /// All data connections of the pool.
     Total,
+    /// Those with one member.
     PerPeer,
+    /// Those of all processes that present one client certificate.
     PerClient,
+    /// The connections for large transfers with one member.
     BulkPerPeer,
 }
 

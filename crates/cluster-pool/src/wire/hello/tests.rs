@@ -1,4 +1,8 @@
 //! The bytes of a hello, and the checks on it.
+//!
+//! `golden_bytes` compares what this version writes with the snapshot in `snapshots/`. The other tests read what older
+//! and later versions send. These bytes are released, so a failure is mended in the code, and not by changing them. A
+//! new field gets a new line in the snapshot.
 
 use super::*;
 use cluster_types::Features;
