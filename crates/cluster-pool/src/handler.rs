@@ -19,6 +19,22 @@
 //! - A message is *settled* once it has an *outcome*: a code that says whether it was taken. A *detail* is the reason
 //!   for a refusal, or the reply to a request with an order key. A *report* takes both back to the sender.
 //! - A *peer* is the local handle for another node.
+//! - A *link* is a connection to another node. A *life* is one run of a node's process.
+//! - The *keyed lane* carries the messages and requests that have an order key. The other lanes of messages have one
+//!   priority each.
+//! - A *poll* is one call of a handler's future, which holds its thread until it returns. A *worker* is one of the
+//!   threads on which tokio polls tasks, reads sockets and fires timers.
+//! - A node also sends to *itself*, through a queue in `peer/to_self.rs` and without a link.
+//!
+//! # The way of a message
+//!
+//! 1. The lane asks the sender's delivery log whether the message is new, and skips it if not.
+//! 2. If its channel has a handler, the router makes a context, and runs the handler with its panics caught. Otherwise
+//!    the message waits in the sender's inbox.
+//! 3. The handler's result, or the application's taking it from the inbox, settles the message in the log.
+//! 4. The lane writes the log's next report to the sender, which keeps the message until then.
+//!
+//! Every accepted message must be settled exactly once, or its sender waits for the outcome in vain.
 
 pub mod context;
 pub(crate) mod delivery_log;

@@ -1,8 +1,14 @@
 //! Counts what one node is doing, so that a waiter can tell whether its wait may be a deadlock.
 //!
-//! The router raises the gauges of handlers, and peers those of calls. Each side reads the other's: a caller whose
-//! budget is full gives up early only if `answering` is above zero, and a receiver whose memory is full only if
-//! `forwarding` or `calling` is too.
+//! The router owns the one [`Activity`] of a node, and raises the gauges of handlers. Peers raise those of calls. Each
+//! raises its gauge with a guard, for exactly as long as the work lasts. The gauges are read in two places:
+//!
+//! - A caller that waits for room among its requests (`peer/requests/call.rs`) gives up early only if `answering` is
+//!   above zero. A node that answers nothing cannot be what the other side is waiting for.
+//! - A request that waits for the receiver's memory (`router/dispatch.rs`) is refused only if `forwarding` or `calling`
+//!   is above zero as well.
+//!
+//! So a gauge that is too low leaves a deadlock in place, and one that is too high refuses work that is only slow.
 
 use cluster_types::NodeId;
 
@@ -16,7 +22,7 @@ use crate::sync::gauge::Gauge;
 pub(crate) struct Activity {
     /// Running handlers of requests.
     pub(crate) answering: Gauge,
-    /// Running handlers of messages and streams.
+    /// Running handlers of messages and streams. Only the statistics read this.
     pub(crate) handling: Gauge,
     /// Requests to other members that request handlers have made, and that have not ended.
     pub(crate) forwarding: Gauge,
@@ -25,5 +31,6 @@ pub(crate) struct Activity {
     /// Orders the received items that have a key, by sender. It is here, and not in a link, so that the order holds
     /// across reconnects.
     pub(crate) keys: KeyOrder<(NodeId, OrderKey)>,
+    /// The work that makes no progress, as the router and the peers have reported it.
     pub(crate) stalls: Stalls,
 }

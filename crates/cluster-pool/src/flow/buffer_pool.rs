@@ -2,6 +2,10 @@
 //! flight.
 //!
 //! An allocator gives such buffers back to the kernel, and fresh pages cost as much as receiving into them.
+//!
+//! The reader of a long frame (`FrameBuffer` in `wire/frame.rs`) calls [`BufferPool::take`] before it reads, and
+//! [`BufferPool::lend`] when the frame is complete. The buffer returns by itself when the application drops the body.
+//! Each request in flight holds an `Arc` of the pool and nothing else does, so the free buffers go with the last one.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -17,6 +21,7 @@ const FREE_BYTES_MAX: usize = 32 << 20;
 pub(crate) struct WeakBufferPool(Mutex<Weak<BufferPool>>);
 
 impl WeakBufferPool {
+    /// The pool of the requests in flight, or a new one if there are none.
     pub(crate) fn get(&self) -> Arc<BufferPool> {
         let mut slot = self.0.lock();
         slot.upgrade().unwrap_or_else(|| {
@@ -32,14 +37,16 @@ impl WeakBufferPool {
 pub(crate) struct BufferPool(Mutex<VecDeque<BytesMut>>);
 
 impl BufferPool {
-    /// A buffer for `len` bytes, and at most a quarter more: limits count a body by its length.
+    /// Takes a free buffer that holds `len` bytes. It is at most a quarter larger, because the limits on memory count a
+    /// body by its length and not by its capacity.
     pub(crate) fn take(&self, len: usize) -> Option<BytesMut> {
         let mut free = self.0.lock();
         let fitting = free.iter().rposition(|buffer| (len..=len + len / 4).contains(&buffer.capacity()))?;
         free.remove(fitting)
     }
 
-    /// The bytes of a buffer that comes back here, unless no other request could use it.
+    /// Turns a filled buffer into `Bytes` that return it to this pool when they are dropped. If the caller is the
+    /// pool's only user, no other request could reuse the buffer, and it is simply frozen.
     pub(crate) fn lend(self: &Arc<Self>, buffer: BytesMut) -> Bytes {
         if Arc::strong_count(self) == 1 {
             return buffer.freeze();

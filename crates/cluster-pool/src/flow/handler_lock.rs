@@ -6,6 +6,15 @@
 //! A handler may send its own node a message with another priority, and await the outcome. With a plain lock, that
 //! would deadlock. So while it awaits the ticket, it *lends* the lock to that message and to those before it in their
 //! lane, one at a time. Messages are numbered in the order of sending, so a loan is a lane and a last number.
+//!
+//! `peer/to_self.rs` is the only user, and follows these steps:
+//!
+//! 1. The first message of a lane calls [`HandlerLock::take`], and keeps the guard until its handler has returned.
+//! 2. If that handler sends a message to its own node, a [`Loan`] is stored in the message's ticket. Nothing is lent
+//!    yet, because the handler may never await the ticket.
+//! 3. Each poll of the ticket by a handler that has a guard calls [`Loan::grant`]. Dropping the ticket ends the loan.
+//!
+//! A borrower gets a guard of its own, and may lend that in turn.
 
 use std::sync::{Arc, Weak};
 
@@ -17,6 +26,7 @@ use crate::message::LANES;
 /// The lock of one node.
 #[derive(Debug)]
 pub(crate) struct HandlerLock {
+    /// Has one permit, which is the lock itself.
     free: Arc<Semaphore>,
     /// By lane: the lender, and the number of the last message that may borrow from it. Locked for one look or change.
     loans: Mutex<[(Weak<HandlerGuard>, u64); LANES]>,
@@ -75,10 +85,13 @@ impl HandlerLock {
     }
 }
 
-/// A handler's means to let one message run. Dropping it ends the loan for those that have not begun.
+/// The offer of a handler to let one message run while it waits for that message. Dropping it ends the loan for the
+/// messages that have not begun.
 pub(crate) struct Loan {
     pub(crate) handler_lock: Arc<HandlerLock>,
+    /// The index of the awaited message's lane.
     pub(crate) lane: usize,
+    /// The number of the awaited message. It and the earlier ones of its lane may borrow.
     pub(crate) number: u64,
 }
 
@@ -96,6 +109,7 @@ impl Loan {
 impl Drop for Loan {
     fn drop(&mut self) {
         let loan = &mut self.handler_lock.loans.lock()[self.lane];
+        // Otherwise this loan was never granted, or one for a later message has replaced it.
         if loan.1 == self.number {
             *loan = Default::default();
             self.handler_lock.lent.notify_waiters();

@@ -2,6 +2,12 @@
 //! it with the same key.
 //!
 //! Taking the position does not wait, so the order is that of the calls, however the futures are polled later.
+//!
+//! A user calls [`KeyOrder::enter`], awaits [`Position::first`], does its work, and drops the position, which wakes the
+//! next. A position that is kept holds up all later ones of its key. The router orders the items of a sender like this,
+//! and peers order the senders that wait for room and the messages of a node to itself.
+//!
+//! A position stores one waker, so only one task may wait on it. Wakers are called after the lock is released.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,8 +15,9 @@ use std::task::{Poll, Waker};
 
 use cluster_types::sync::Mutex;
 
-/// What one key may have outstanding. It is an eighth of the keyed lane's window, and of a node's queue to itself, so
-/// that a busy key leaves room for others.
+/// The bytes of one key that may be without an outcome at their sender. The senders in `peer` enforce this, not this
+/// file. It is an eighth of what all keys together may have in flight, and of a node's queue to itself, so that a busy
+/// key leaves room for others.
 pub(crate) const KEY_BYTES_MAX: usize = 4 << 20;
 
 /// The queues. A key without work takes no memory.
@@ -26,6 +33,7 @@ struct Queues<K> {
 }
 
 impl<K: Ord + Clone> Queues<K> {
+    /// The waker of the first position in the key's queue, or `None` if the queue is empty.
     fn first_of(&mut self, key: &K) -> Option<&mut Option<Waker>> {
         let ((found, _), waker) = self.positions.range_mut((key.clone(), 0)..).next()?;
         (found == key).then_some(waker)

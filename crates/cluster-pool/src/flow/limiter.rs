@@ -5,6 +5,10 @@
 //! sheds its queue. The callers in it get a refusal that is safe to retry, and the next ones find it empty.
 //!
 //! `Limiter::leave` detects the first case, and `Limiter::shed_when_stuck` the second.
+//!
+//! A caller takes a `Permit` before its work, and calls `Permit::succeed` if the work was done. Otherwise it only drops
+//! the permit. Peers limit their requests in flight like this, and the router the handlers of a channel.
+//! `cluster-shards` uses the limiter too, which is why it is public.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +26,11 @@ use crate::sync::gauge::Gauge;
 #[derive(Debug)]
 pub struct Limiter {
     capacity: usize,
+    /// Has one permit for each free unit of weight. They are forgotten when taken, and `Permit` adds them again.
     permits: Arc<Semaphore>,
     /// Held by the first in the queue, the only one whose weight has to be known.
     head: Semaphore,
+    /// The number of callers in the queue. While there are any, `acquire` lets no new caller overtake them.
     queued: Gauge,
     waiters: Mutex<Waiters>,
     /// Counts the permits that have [succeeded](Permit::succeed). If it stands still, the queue may be stuck.
@@ -35,10 +41,12 @@ pub struct Limiter {
 struct Waiters {
     /// By deadline and number. Dropping a sender sheds its waiter.
     by_deadline: BTreeMap<(Instant, u64), oneshot::Sender<()>>,
+    /// The last number given out. Numbers tell apart waiters with the same deadline.
     numbers: u64,
 }
 
 impl Waiters {
+    /// Removes the waiters whose deadlines are before `at`. Dropping the result sheds them.
     fn take_due_before(&mut self, at: Instant) -> BTreeMap<(Instant, u64), oneshot::Sender<()>> {
         let later = self.by_deadline.split_off(&(at, 0));
         std::mem::replace(&mut self.by_deadline, later)
@@ -115,6 +123,7 @@ impl Limiter {
         cluster_sites::reachable!(crate::sites::REQUESTS_BUSY);
         let _queued = self.queued.raise(1);
         let (waiter, shed) = self.enqueue(deadline);
+        // The permit is made before the wait, without weight, so that its drop calls `leave` however the wait ends.
         let mut permit = Permit { limiter: Arc::clone(self), weight: 0, waiter: Some(Box::new(waiter)) };
         let granted = async {
             let _head = self.head.acquire().await;
@@ -155,7 +164,8 @@ impl Limiter {
         let _shed = self.waiters.lock().take_due_before(waiter.deadline + timeout);
     }
 
-    /// If a caller that had to wait has used up its time, sheds those that have not much more.
+    /// Called when a caller that had to wait is done, with or without a permit. If it has used up its time, the queue
+    /// is too long, so this sheds the waiters that have less than twice that time left.
     fn leave(&self, waiter: Waiter) {
         let now = Instant::now();
         let spent = now - waiter.since;
@@ -168,6 +178,7 @@ impl Limiter {
     }
 }
 
+/// A caller that had to wait. `deadline` and `number` are its key in `Waiters::by_deadline`.
 #[derive(Debug, Clone, Copy)]
 struct Waiter {
     since: Instant,

@@ -10,6 +10,10 @@
 //!    takes at most half of what the others leave.
 //!
 //! Dropping the [`Reservation`] returns both.
+//!
+//! The reader of frames (`FrameBuffer` in `wire/frame.rs`) makes both calls. The router then takes the reservation from
+//! the reader, and keeps it until the handler has returned or the application has taken the message. A *share* is what
+//! one sender may hold for one purpose; see [`Share`].
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
@@ -26,9 +30,10 @@ pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// What a request or a keyed message counts on top of its body and headers: about what its idle handler takes.
 pub(crate) const ITEM_OVERHEAD: usize = 1024;
 
+/// The default size of a share.
 const SENDER_BYTES: usize = 32 * 1024 * 1024;
 
-/// Shorter messages are read as they come.
+/// The longest body that counts as short. It is read without waiting for this budget.
 pub(crate) const SHORT_LEN_MAX: usize = 4 * 1024;
 
 /// The unit in which memory is counted, in bytes. tokio's semaphore acquires at most `u32::MAX` permits.
@@ -146,7 +151,9 @@ pub(crate) struct ReadBudget {
 /// What all senders draw on.
 #[derive(Debug)]
 struct SharedMemory {
+    /// `ReadLimits::bytes_max`, in units.
     units_max: u32,
+    /// The units that no frame holds.
     free: AtomicU32,
     freed: Notify,
     /// One frame may go on without units: otherwise half-read frames could wait for each other.
@@ -171,6 +178,7 @@ impl SharedMemory {
         }
     }
 
+    /// Takes the units if that leaves as many free as the sender holds already, or a sixteenth of all if that is less.
     fn try_take(&self, units: u32, sender: &Account) -> bool {
         let to_leave = sender.arrived.load(Ordering::Acquire).min(self.units_max / 16);
         let rest = |free: u32| free.checked_sub(units).filter(|rest| *rest >= to_leave);
@@ -222,6 +230,7 @@ impl ReadBudget {
         SenderBudget { budget: self, sender, share, waits: None }
     }
 
+    /// The sender's account for this share. It is created if no frame holds one.
     fn share_of(&self, sender: String, share: Share, bytes_max: usize) -> Arc<Account> {
         if self.senders.len() > SENDERS {
             self.prune();
@@ -247,6 +256,8 @@ pub(crate) struct SenderBudget<'a> {
 }
 
 impl SenderBudget<'_> {
+    /// The size of this share. Unless the application has set a limit, the requests of a member get four times the
+    /// default.
     fn bytes_max(self) -> usize {
         let limits = &self.budget.limits;
         let is_default = !limits.is_sender_limit_set && limits.sender_bytes_max == SENDER_BYTES;
@@ -276,8 +287,11 @@ impl SenderBudget<'_> {
 pub(crate) struct Reservation {
     all: Arc<SharedMemory>,
     sender: Arc<Account>,
+    /// The units taken from the memory of all senders so far.
     of_all: u32,
+    /// Set if this is the one frame that is read to its end although that memory is used up.
     overdraft: Option<OwnedSemaphorePermit>,
+    /// The frame's announced length, taken from its sender's share.
     _of_sender: OwnedSemaphorePermit,
 }
 

@@ -2,6 +2,9 @@
 //!
 //! While a channel has many replies that wait to be sent, none of its handlers begins: it would only make more. This
 //! wait cannot be circular, because a reply needs nothing but the path and its reader.
+//!
+//! The router calls [`ReplyBacklog::add`] for each long reply, and holds the guard while the reply is unsent. Before it
+//! starts a request's handler, it asks [`ReplyBacklog::is_full`], and if so waits in [`ReplyBacklog::room`].
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -16,7 +19,8 @@ use crate::message::Channel;
 /// The weight at which a channel's handlers wait.
 const WEIGHT_MAX: usize = 64 << 20;
 
-/// A reply above a mebibyte counts less than its length, so that a few unread ones do not stop their channel.
+/// A reply above a mebibyte counts less than its length, so that a few unread ones do not stop their channel. A weight
+/// must never exceed the length, because [`ReplyBacklog::is_large`] compares bytes with the limit on weight.
 fn weight_of(len: usize) -> usize {
     len.min(1 << 20).max(len / 4)
 }
@@ -33,6 +37,7 @@ pub(crate) struct ReplyBacklog {
 #[derive(Debug, Default)]
 struct Backlog {
     weight: usize,
+    /// Wakes the handlers that wait, when the weight is below the limit again.
     shrunk: Arc<Notify>,
 }
 
@@ -42,10 +47,12 @@ impl ReplyBacklog {
         self.bytes.load(Ordering::Acquire) >= WEIGHT_MAX
     }
 
+    /// Whether the handlers of this channel must wait.
     pub(crate) fn is_full(&self, channel: Channel) -> bool {
         self.is_large() && self.full(channel).is_some()
     }
 
+    /// If the channel is at its limit, returns the signal to wait for.
     fn full(&self, channel: Channel) -> Option<Arc<Notify>> {
         let channels = self.channels.lock();
         channels.get(&channel).filter(|backlog| backlog.weight >= WEIGHT_MAX).map(|backlog| Arc::clone(&backlog.shrunk))
@@ -91,7 +98,8 @@ impl Drop for UnsentReply<'_> {
             channels.remove(&self.channel);
         }
         drop(channels);
-        // One for one, while that keeps the path busy: handlers that await something would otherwise all begin at once.
+        // While the backlog still keeps the path busy, each reply that leaves wakes only one handler. Handlers that
+        // await something would otherwise all begin at once, before any has added its reply.
         if weight < WEIGHT_MAX / 2 {
             shrunk.notify_waiters();
         } else if weight < WEIGHT_MAX {

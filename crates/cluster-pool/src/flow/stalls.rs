@@ -3,6 +3,10 @@
 //!
 //! A stall of messages is listed for as long as its observer holds a [`StallGuard`]. A stall of requests is a run of
 //! failures without a success in between.
+//!
+//! The router and the peers do the observing. They call [`Stalls::hold`] once messages have not moved for
+//! [`REPORT_AFTER`], and [`Stalls::note_failure`] or [`Stalls::note_progress`] when a request ends. The node's health
+//! report and metrics show the result of [`Stalls::list`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +22,7 @@ use crate::message::Channel;
 /// How long nothing must have moved: twice the pause that membership forgives.
 pub(crate) const REPORT_AFTER: Duration = Duration::from_secs(10);
 
-/// Channels whose failures are followed at once. Far more than anybody reads.
+/// With this many entries, no further run of failures is tracked. That bounds the memory which remote callers can use.
 const FAILING_MAX: usize = 1_024;
 
 /// Work for one member and channel that has made no progress for ten seconds or more.
@@ -89,11 +93,13 @@ type Subject = (StallKind, NodeId, Channel);
 
 #[derive(Debug)]
 struct Entry {
+    /// When the messages last moved, or the run of failures began.
     since: Instant,
     /// The guards that say that it is still stuck.
     guards: usize,
     /// When a request last failed.
     failed_at: Instant,
+    /// Whether it has been logged. Only then is it listed.
     is_reported: bool,
 }
 
@@ -102,7 +108,7 @@ impl Entry {
         Self { since, guards: 0, failed_at: since, is_reported: false }
     }
 
-    /// A channel on which nothing fails any more has no work.
+    /// Whether it is still stuck. A run of failures is over when no request has failed for `REPORT_AFTER`.
     fn is_current(&self) -> bool {
         self.guards > 0 || self.failed_at.elapsed() <= REPORT_AFTER
     }
@@ -128,6 +134,7 @@ pub(crate) struct Stalls {
 }
 
 impl Stalls {
+    /// Every access to the entries goes through this, which keeps `has_entries` right.
     fn change<T>(&self, change: impl FnOnce(&mut BTreeMap<Subject, Entry>) -> T) -> T {
         let mut entries = self.entries.lock();
         let result = change(&mut entries);
@@ -135,6 +142,7 @@ impl Stalls {
         result
     }
 
+    /// The stalls that have been logged and still last.
     pub(crate) fn list(&self) -> Vec<Stall> {
         self.change(|entries| {
             let listed = entries.iter().filter(|(_, entry)| entry.is_reported && entry.is_current());

@@ -3,6 +3,9 @@
 //!
 //! A handler holds its permit from before it is spawned until it first yields, so slow handlers that await something
 //! are not limited.
+//!
+//! Each link has one limit, and so has a node's queue to itself. The router acquires a permit and passes it to
+//! `in_task` in `handler/placement.rs`, which releases it. Permits must be granted in the order of asking.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::message::Channel;
 
-/// Enough to keep a thread busy until the next ones are spawned.
+/// The permits of a channel for each worker thread: enough to keep the thread busy until the next ones are spawned.
 const PER_THREAD: usize = 8;
 
 /// The permits of one sender, for each channel that has a handler.
@@ -21,10 +24,13 @@ const PER_THREAD: usize = 8;
 pub(crate) struct StartLimit(Mutex<BTreeMap<Channel, Arc<Semaphore>>>);
 
 impl StartLimit {
+    /// Waits until another handler of the channel may be spawned. Entries are never removed, so the channel must be one
+    /// that has a handler.
     pub(crate) async fn acquire(&self, channel: Channel) -> OwnedSemaphorePermit {
         let new = || Arc::new(Semaphore::new(PER_THREAD * Handle::current().metrics().num_workers()));
         let permit = Arc::clone(self.0.lock().entry(channel).or_insert_with(new)).acquire_owned();
-        // Out of its task's budget, a caller would not join the queue, and later ones would overtake it.
+        // tokio makes a task yield once it has used up its cooperative budget. Such a caller would not join the
+        // semaphore's queue, and later ones would overtake it.
         tokio::task::unconstrained(permit).await.expect("nobody closes it")
     }
 }

@@ -5,6 +5,10 @@
 //!
 //! The context is a task-local for that. Handlers get one for a message, a request or a stream, from a link or from
 //! their own node.
+//!
+//! The router makes a context for each call of a handler, calls `Context::begin`, and runs the handler with the context
+//! as the task-local. Code that sends reads it through the functions at the end of this file, which must also work
+//! outside any handler.
 
 mod for_tests;
 
@@ -28,14 +32,14 @@ tokio::task_local! {
     static CURRENT: Context;
 }
 
-/// The owner of the router, for its handlers.
+/// The value that `Router::owned_by` was given, which handlers get from [`Context::owner`].
 pub(crate) type Owner = Option<Arc<dyn Any + Send + Sync>>;
 
 /// What a handler knows about the message, request or stream it was given. Cheap to clone; clones share everything.
 #[derive(Clone)]
 pub struct Context(Arc<Inner>);
 
-/// Where it came from.
+/// Where a message, request or stream came from.
 #[derive(Clone)]
 pub(crate) enum Origin {
     Link(Link),
@@ -204,6 +208,8 @@ impl Context {
         if self.0.is_detached.load(Ordering::Relaxed) { None } else { self.0.deadline }
     }
 
+    /// Marks the handler as one that the node's queue to itself waits for. What it sends to that queue must then not
+    /// wait for room, which would be a deadlock.
     pub(crate) fn note_self_queued(&self) {
         self.0.is_self_queued.store(true, Ordering::Relaxed);
     }
@@ -212,6 +218,9 @@ impl Context {
         self.0.is_self_queued.load(Ordering::Relaxed)
     }
 
+    /// Records the guard under which the handler of a message from its own node runs. If the handler awaits another
+    /// such message, it lends that guard; see `flow::handler_lock`. The reference is weak, so that a clone of the
+    /// context does not keep the lock.
     pub(crate) fn note_lock(&self, guard: &Arc<HandlerGuard>) {
         self.0.guard.get_or_init(|| Arc::downgrade(guard));
     }

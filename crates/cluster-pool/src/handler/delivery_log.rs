@@ -3,10 +3,25 @@
 //! recognised, and the sender learns the outcome that it missed.
 //!
 //! Numbers only rise, so the highest one identifies duplicates. A message at or below it was delivered, unless it is
-//! listed as waiting or undelivered.
+//! listed as waiting or undelivered. An outcome is a `CloseCode`, of which `DONE` means delivered.
 //!
-//! A new message is [entered](DeliveryLog::enter) or [handled](DeliveryLog::handle), and then settled. The lane's
-//! writer waits in [`DeliveryLog::has_outcomes`], and sends what [`DeliveryLog::report`] returns.
+//! # The order of calls
+//!
+//! The router's lanes call [`DeliveryLog::is_new`] for each message, in the order of the numbers. That records nothing
+//! about a new message, so one of these must follow before the next:
+//!
+//! - To run its handler at once, call [`DeliveryLog::handle`], and then [`Handling::ended`]. The log does not know the
+//!   number until then, so this suits only a lane whose successor waits for the handler.
+//! - To put it into the inbox, call [`DeliveryLog::enter`] before, and [`PendingDelivery::arrived`] once it is there.
+//!   The inbox settles it later.
+//! - To queue it for a handler that may outlive the lane, call `enter` and `arrived` at once, and then `handle`. A
+//!   repetition on the next lane is then recognised while the handler runs.
+//! - To refuse it, call [`DeliveryLog::settle`], or `handle` and `ended` to give a reason.
+//!
+//! A detail must be recorded before its message is settled, so that it reaches the sender before the outcome.
+//!
+//! To report, a lane calls [`DeliveryLog::begin_lane`] once. It then waits in [`DeliveryLog::has_outcomes`], and writes
+//! what [`DeliveryLog::report`] returns.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,9 +40,10 @@ const UNDELIVERED_MAX: usize = 1_024;
 /// Bytes of unreported reasons and replies, beyond which only the outcomes are kept.
 const DETAILS_MAX: usize = 32 << 20;
 
-/// Bytes of short replies that fill a report. It takes one long one besides.
+/// The bytes of short replies that fill a report. A report may have one long reply in addition.
 const REPORT_LEN: usize = 64 << 10;
 
+/// Whether a reply would fill a report by itself. Long replies wait apart from short ones, and do not hold them up.
 pub(crate) const fn is_long_detail(detail: &[u8]) -> bool {
     detail.len() > REPORT_LEN
 }
@@ -46,7 +62,7 @@ struct State {
     settled: VecDeque<(u64, CloseCode)>,
     /// The frames with their reasons and replies.
     details: BytesMut,
-    /// The bytes of short and of long replies among them.
+    /// The bytes of short replies (index 0) and of long ones (index 1) that `explain_when_next` has added to `details`.
     staged: [usize; 2],
     /// The number of lanes so far. The latest one reports the outcomes.
     lanes: u64,
@@ -117,12 +133,13 @@ impl DeliveryLog {
         lane
     }
 
-    /// Keeps only outcomes for the next lane.
+    /// Notes that the sender's process seems to have ended. From now on details are dropped, because no lane may come
+    /// to report them. Outcomes are still kept.
     pub(crate) fn abandon(&self) {
         self.state.lock().is_abandoned = true;
     }
 
-    /// Notes that no lane reports any more.
+    /// Notes that no lane reports any more. If the log is abandoned, this frees the details that are left.
     pub(crate) fn end_lanes(&self) {
         let mut state = self.state.lock();
         if state.is_abandoned {
@@ -131,7 +148,7 @@ impl DeliveryLog {
     }
 
     /// Accepts a message, which is now on its way to the application. If the guard is dropped before the message has
-    /// [arrived](Entering::arrived), the application has not seen it, and the sender may repeat it.
+    /// [arrived](PendingDelivery::arrived), the application has not seen it, and the sender may repeat it.
     pub(crate) fn enter(&self, number: u64) -> PendingDelivery<'_> {
         let mut state = self.state.lock();
         state.highest = number;
@@ -207,7 +224,8 @@ impl DeliveryLog {
         }
     }
 
-    /// Takes up to `max` outcomes to report. Returns their number, and the frames to write.
+    /// Takes up to `max` outcomes to report. Returns their number, and the frames to write. `max` must not exceed 64,
+    /// which is what one frame can describe.
     pub(crate) fn report(&self, max: usize) -> (usize, Bytes) {
         // The outcomes first, so that none is taken without its detail.
         let settled = self.take(max);
@@ -229,10 +247,12 @@ impl DeliveryLog {
 pub(crate) struct PendingDelivery<'a> {
     deliveries: &'a DeliveryLog,
     number: u64,
+    /// Whether the message has reached the inbox or the queue of its key.
     is_there: bool,
 }
 
 impl PendingDelivery<'_> {
+    /// Keeps the message listed as waiting until it is settled.
     pub(crate) fn arrived(mut self) {
         self.is_there = true;
     }
@@ -243,6 +263,7 @@ impl Drop for PendingDelivery<'_> {
         if !self.is_there {
             let mut state = self.deliveries.state.lock();
             state.waiting.remove(&self.number);
+            // The number becomes new again, so that the sender's repetition is accepted.
             if state.highest == self.number {
                 state.highest -= 1;
             }
@@ -250,7 +271,7 @@ impl Drop for PendingDelivery<'_> {
     }
 }
 
-/// A message that is being handled.
+/// A message that is being handled. Dropping this settles it, as failed unless `ended` or `explained` has set a code.
 #[derive(Debug)]
 pub(crate) struct Handling<'a> {
     deliveries: &'a DeliveryLog,
@@ -268,12 +289,12 @@ impl Handling<'_> {
         std::mem::forget(self);
     }
 
-    /// For a message whose detail has been recorded.
+    /// Settles a message whose detail [`DeliveryLog::explain_when_next`] has recorded.
     pub(crate) fn explained(mut self, code: CloseCode) {
         self.code = code;
     }
 
-    /// Without a detail, the message was taken.
+    /// Settles the message with the detail's code, and records the detail. Without a detail, the message was taken.
     pub(crate) fn ended(mut self, detail: Detail) {
         self.code = CloseCode::DONE;
         if let Some((code, detail)) = detail.as_deref() {

@@ -3,6 +3,13 @@
 //!
 //! Most applications never read an inbox. There a message is one for a channel that they do not serve, and it must not
 //! hold up the sender's others. So an inbox that has never been read waits only a little for its first reader.
+//!
+//! Three parties use an inbox. The router's lanes call [`Inbox::put`]. The application calls [`Inbox::receive`] through
+//! its peer. The peer's watchdog waits in [`Inbox::filled`], and then calls [`Inbox::unread`] and [`Inbox::expire`]
+//! once a second.
+//!
+//! Every entry must be settled in its delivery log, or its sender gets no outcome. `receive` and [`Inbox::leave`] do
+//! that themselves. For the entries that `put` and `expire` return, the caller must.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,10 +27,11 @@ use crate::message::{Channel, PriorityRotation, Received};
 /// How many messages of each priority may wait here; further ones wait at their senders.
 const INBOX_LEN_MAX: usize = 100;
 
-/// How long messages wait for the first reader: if the application does not have the peer; if it has, but the inbox is
-/// full; and otherwise.
+/// How long messages wait for the first reader if the application does not have the peer, and so cannot read.
 const GRACE_UNCLAIMED: Duration = Duration::from_secs(1);
+/// How long they wait if `INBOX_LEN_MAX` or more have gathered, so that the sender may be held up.
 const GRACE_FULL: Duration = Duration::from_secs(5);
+/// How long they wait otherwise.
 const GRACE: Duration = Duration::from_secs(60);
 
 /// Whether anybody reads an inbox.
@@ -36,6 +44,7 @@ enum Reader {
     Unexpected,
     /// None came in time: messages are refused until one does.
     Missing,
+    /// The application has read at least once. Its messages never expire.
     Present,
 }
 
@@ -43,6 +52,7 @@ enum Reader {
 #[derive(Debug)]
 pub(crate) struct InboxEntry {
     pub(crate) received: Received,
+    /// The message's number in `deliveries`.
     pub(crate) number: u64,
     pub(crate) deliveries: Arc<DeliveryLog>,
     /// The room reserved for a long message, until the application has it.
@@ -56,6 +66,7 @@ struct State {
     rotation: PriorityRotation,
     /// Peers that share this inbox.
     peers: usize,
+    /// Set when the last peer has left. The inbox is never opened again.
     closed: bool,
     reader: Reader,
     /// Whether the application has ever had the peer.
@@ -147,7 +158,8 @@ impl Inbox {
         }
     }
 
-    /// Notes whether the application has the peer, through which it could read.
+    /// Notes whether the application has the peer, through which it could read. The manager also makes peers only to
+    /// send, which are unclaimed until the application asks for them. A claim is never taken back.
     pub(crate) fn set_claimed(&self, is_claimed: bool) {
         let mut state = self.state.lock();
         if state.reader != Reader::Present && !state.is_claimed {

@@ -1,4 +1,8 @@
 //! Contains a handler's panic, and notices a handler that blocks its thread.
+//!
+//! The router runs every handler through [`catch_panics`], because many handlers share the task of a lane, and a panic
+//! must fail only its own message or request. This file only measures the polls; the caller decides what follows from a
+//! long one. It reads tokio's clock, so that simulated runs repeat exactly.
 
 use std::any::Any;
 use std::future::Future;

@@ -6,6 +6,10 @@
 //! Each channel has a count of handlers that still get tasks. A handler uses up one, and a slow poll raises the count
 //! again. A runtime with one thread, such as the simulator's, never uses tasks. `threads` deals with polls that block
 //! for milliseconds.
+//!
+//! The router keeps a [`Placement`] for a channel's handler. It asks [`Placement::takes_task`] once for each call, and
+//! uses [`in_task`] if so. Wherever the handler runs, the router reports each poll to [`Placement::note_poll`], and the
+//! end to [`Placement::note_return`].
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -24,7 +28,7 @@ use super::threads::{LONG_POLL, Threads};
 /// A poll that takes this long is worth another thread.
 const SLOW_POLL: Duration = Duration::from_micros(100);
 
-/// About what a task costs. A slow poll pays for as many as take the same time.
+/// About what a task costs. After a slow poll, as many handlers get tasks as cost the time of that poll together.
 const TASK_COST: Duration = Duration::from_micros(4);
 
 /// How many handlers of a new channel get tasks.
@@ -67,7 +71,7 @@ impl Placement {
         }
     }
 
-    /// Decides for the next handler.
+    /// Decides whether the next handler gets a task. Each call uses up one of the count.
     pub(crate) fn takes_task(&self) -> bool {
         let has_task =
             self.tasks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
@@ -83,7 +87,9 @@ pub(crate) fn has_threads() -> bool {
 
 /// Runs a future in a task, which is aborted if the result is dropped. Returns `None` if the runtime ends first.
 ///
-/// `start` is held until the future first waits, or else until the caller has its result.
+/// `start` is a permit of `flow::start_limit`, which bounds the tasks that have not begun. It is held until the future
+/// first waits, or else until the caller has its result. With `threads`, polls that may be long are kept from taking
+/// the last worker.
 pub(crate) async fn in_task<T: Send + 'static>(
     start: Option<OwnedSemaphorePermit>,
     threads: Option<Arc<Threads>>,
@@ -104,10 +110,11 @@ pub(crate) async fn in_task<T: Send + 'static>(
         }
     };
     let task = AbortOnDropHandle::new(Handle::current().spawn(task.in_current_span()));
+    // Exempt from tokio's cooperative budget, so that the caller gets a result that is ready without yielding first.
     unconstrained(task).await.ok().map(|(result, _start)| result)
 }
 
-/// Makes a handler's first poll, the only one that may wait for a permit.
+/// Makes a handler's first poll, the only one that may wait for a permit of [`Threads`].
 async fn begin<F: Future>(work: Pin<&mut F>, threads: Option<&Threads>) -> Poll<F::Output> {
     wake_another_worker().await;
     let Some(threads) = threads.filter(|threads| threads.must_leave_worker()) else {
@@ -139,7 +146,8 @@ async fn with_context<T>(act: impl FnOnce(&mut Context<'_>) -> T) -> T {
     std::future::poll_fn(|cx| Poll::Ready(act.take().expect("it is ready at once")(cx))).await
 }
 
-/// Waits for a waker of this task that is already set.
+/// Returns `Pending` once, without storing a waker. The caller must have arranged to be woken, as a poll of the handler
+/// that returned `Pending` has.
 async fn until_woken() {
     let mut is_woken = false;
     std::future::poll_fn(|_| if std::mem::replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending })

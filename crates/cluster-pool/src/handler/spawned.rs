@@ -3,6 +3,9 @@
 //!
 //! [`Spawned`] wraps a handler and is one itself. It spawns each call, and passes the result, a panic or a cancellation
 //! across.
+//!
+//! A *spawner* is the crate's trait for a runtime. A task-local does not follow a future into another task, so the
+//! context is set again there. A new handler trait needs an implementation here that goes through `Spawned::run`.
 
 use std::fmt;
 use std::future::Future;
@@ -69,8 +72,8 @@ fn gone() -> HandlerError {
 #[async_trait]
 impl MessageHandler for Spawned<dyn MessageHandler> {
     async fn handle_message(&self, context: &Context, message: Received) -> Result<(), HandlerError> {
-        let (handler, with) = (Arc::clone(&self.handler), context.clone());
-        let work = async move { handler.handle_message(&with, message).await };
+        let (handler, cloned) = (Arc::clone(&self.handler), context.clone());
+        let work = async move { handler.handle_message(&cloned, message).await };
         self.run(context, work).await.unwrap_or(Err(gone()))
     }
 }
@@ -78,8 +81,8 @@ impl MessageHandler for Spawned<dyn MessageHandler> {
 #[async_trait]
 impl RequestHandler for Spawned<dyn RequestHandler> {
     async fn handle_request(&self, context: &Context, body: Bytes) -> Handled {
-        let (handler, with) = (Arc::clone(&self.handler), context.clone());
-        let work = async move { handler.handle_request(&with, body).await };
+        let (handler, cloned) = (Arc::clone(&self.handler), context.clone());
+        let work = async move { handler.handle_request(&cloned, body).await };
         self.run(context, work).await.unwrap_or(Err(gone()))
     }
 }
@@ -87,8 +90,8 @@ impl RequestHandler for Spawned<dyn RequestHandler> {
 #[async_trait]
 impl StreamHandler for Spawned<dyn StreamHandler> {
     async fn handle_stream(&self, context: &Context, stream: LinkStream) {
-        let (handler, with) = (Arc::clone(&self.handler), context.clone());
+        let (handler, cloned) = (Arc::clone(&self.handler), context.clone());
         // If the runtime is gone, the stream is dropped with the task, which resets it.
-        let _ended = self.run(context, async move { handler.handle_stream(&with, stream).await }).await;
+        let _ended = self.run(context, async move { handler.handle_stream(&cloned, stream).await }).await;
     }
 }

@@ -5,6 +5,10 @@
 //! last worker first hands that worker's duties to a spare thread.
 //!
 //! Only starts are limited. A handler that has begun may hold what the others wait for, so it never waits for a permit.
+//!
+//! `placement` is the caller. Before each poll in a task, it asks [`Threads::must_leave_worker`]. If so, it makes the
+//! poll through [`Threads::run`], and for a first poll it holds a [`Threads::permit`]. To *hand a worker over* is to
+//! call tokio's `block_in_place`, which moves the worker's other tasks to another thread.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
@@ -24,10 +28,11 @@ pub(crate) const LONG_POLL: Duration = Duration::from_millis(2);
 /// that still waits does not count, because it may block afterwards.
 const QUICK_HANDLERS: u32 = 64;
 
-/// Without one that is running already, a core would idle from the end of each poll until the next has a thread.
+/// Permits in addition to one for each worker. Without a spare handler that is running already, a core would idle from
+/// the end of each poll until the next has a thread.
 const SPARE_STARTS: usize = 1;
 
-/// The limit for handlers that call `block_in_place` themselves.
+/// How far the permits may grow for each worker, if handlers call `block_in_place` themselves.
 const STARTS_PER_WORKER_MAX: usize = 8;
 
 /// The polls that may be long, and run on workers. Channels and nodes share a runtime, so they share this count.
@@ -77,7 +82,8 @@ impl Threads {
             return poll();
         }
         if has_idle_worker(&runtime) {
-            // So the others have handed their workers over themselves, and wait instead of computing.
+            // The count says that all workers are taken, yet one is idle. So some handlers have handed their workers
+            // over themselves, and wait instead of computing. One more may start.
             self.add_permit(runtime.num_workers());
             return poll();
         }
@@ -90,6 +96,7 @@ impl Threads {
         self.permits.get_or_init(|| Semaphore::new(Handle::current().metrics().num_workers() + SPARE_STARTS))
     }
 
+    /// Lets one more handler begin at once, up to the limit. Permits are never taken away again.
     fn add_permit(&self, workers: usize) {
         let one_more = |added| (workers + added < workers * STARTS_PER_WORKER_MAX).then_some(added + 1);
         if self.permits_added.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok() {

@@ -1,5 +1,8 @@
 //! The traits for the handlers of a channel's messages, requests and streams, their error, and adapters that make
 //! closures into handlers.
+//!
+//! Applications implement these traits, so a new method needs a default. `spawned` wraps each trait, and must pass such
+//! a method on. A new error needs a code in `HandlerError::code` that tells the sender truly whether anything was done.
 
 use std::fmt;
 use std::future::Future;
@@ -57,6 +60,7 @@ impl HandlerError {
         }
     }
 
+    /// The reason that is sent with the code.
     pub(crate) fn words(&self) -> &str {
         match self {
             Self::Rejected(words) | Self::Failed(words) | Self::Mismatch(words) | Self::Overloaded(words) => words,
