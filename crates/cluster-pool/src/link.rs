@@ -16,6 +16,22 @@
 //!   *stopped* when its writer or reader aborts it.
 //! - The *request lane* is one stream that carries many small requests.
 //! - A *stripe* is one of the streams over which a large transfer is spread.
+//! - The *peer* is the other end. It is a *member* of the cluster, or a *client*, which only calls members. Its *hello*
+//!   says who it is, and which *life*, that is which run of its process.
+//! - A *slot* is the pool's entry for the shared link to one member. The *router* serves inbound streams, and passes
+//!   them to the *handler* of their *channel*.
+//! - A request is *answered* by a reply or a refusal. *Credit* is what flow control allows a sender to send.
+//! - A *planted bug* (`Bug`, `Loss`) is a wrong branch that tests switch on, to check that the simulations find it.
+//!   `reachable!` and `sometimes!` mark what the simulations must reach. Neither changes what a normal build does.
+//!
+//! # Rules
+//!
+//! - Every stream is opened or accepted through `open`, which counts it. A stream that is not counted can be lost when
+//!   the link is evicted or drained.
+//! - An error of the whole connection marks the link as dead before a caller sees it, so that a retry gets a new link.
+//! - The application gets its halves inside wrappers, each of which adds one duty. From the inside, they count the
+//!   stream (`stream`), follow its acknowledgement (`unacknowledged`), and share it with the link (`ended_streams`,
+//!   `unread`). A wrapper must pass on the methods that the layers outside it use.
 //!
 //! # Files
 //!
@@ -89,6 +105,7 @@ struct Inner {
     outbound: bool,
     /// When the link came up.
     since: Instant,
+    /// Set once the link is known to have ended.
     dead: AtomicBool,
     /// Streams open in either direction.
     active: AtomicUsize,
@@ -105,19 +122,25 @@ struct Inner {
     permit: Mutex<Option<AnyGuard>>,
     /// Cancelled when the link accepts nothing new any more.
     winding_down: CancellationToken,
+    /// The counts by which both sides agree that nothing is in flight.
     drain: Drain,
     /// The streams of a large transfer that the peer has begun.
     stripe_assembler: StripeAssembler,
     /// Small requests, which share a stream.
     requests: Requests,
+    /// The limits on streams and on bytes in flight.
     credit: Credit,
+    /// Estimates how long inbound requests were delayed.
     clock: LinkClock,
+    /// The receiving halves that the application holds.
     unread: Unread,
     /// The sending halves that the application holds.
     writers: Writers,
+    /// The finished streams whose data the peer has not acknowledged yet.
     unacknowledged: Unacknowledged,
     /// Planted bugs.
     bug: Option<Bug>,
+    /// Whether the bug `Loss::WritesStopHandlers` is planted.
     writes_stop_handlers: bool,
 }
 
@@ -359,6 +382,7 @@ impl Link {
         *self.0.last_used.lock()
     }
 
+    /// Records now as the time of the last use, by which the pool chooses links to evict.
     fn touch(&self) {
         *self.0.last_used.lock() = Instant::now();
     }

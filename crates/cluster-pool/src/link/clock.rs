@@ -4,6 +4,11 @@
 //! Each side *stamps* what it sends with the age of the link. The smallest recent difference between arrival and stamp
 //! is that of a packet which did not wait, like the base delay in LEDBAT (RFC 6817). Whatever a request's difference
 //! has on top of that is its delay.
+//!
+//! The router calls [`LinkClock::due`] with the stamp of a request, and the pool's heartbeat does so with that of each
+//! ping and answer. An *offset* is the age of the link here at the arrival, minus the stamp. It includes the unknown
+//! difference between the two clocks, so only the comparison of two offsets means anything. An estimate that is too
+//! high makes the receiver refuse requests whose callers still wait.
 
 use std::time::Duration;
 
@@ -11,12 +16,14 @@ use cluster_types::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// A minimum is kept for one or two of these, so that clocks may drift. Heartbeats, which no stream delays, renew it.
+/// The length of the periods for which the smallest offset is recorded. A minimum is forgotten after one or two of
+/// them, so that clocks may drift. Heartbeats, which no stream delays, renew it.
 const WINDOW_MS: i64 = 5_000;
 
 /// The clock of one end of a link.
 #[derive(Debug)]
 pub(crate) struct LinkClock {
+    /// When the link came up on this side.
     origin: Instant,
     offsets: Mutex<Offsets>,
     /// Notified when a request seems late. The peer's clock may merely have stood still, so the heartbeat then pings at
@@ -24,9 +31,10 @@ pub(crate) struct LinkClock {
     pub(crate) doubted: Notify,
 }
 
-/// The smallest differences of two windows, in milliseconds.
+/// The smallest offsets of the current period and of the one before, in milliseconds. `i64::MAX` stands for none.
 #[derive(Debug)]
 struct Offsets {
+    /// The age of the link when the current period began.
     window_began: i64,
     current: i64,
     previous: i64,

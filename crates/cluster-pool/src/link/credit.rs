@@ -6,6 +6,14 @@
 //! - *Inbound streams.* The pool serves a limited number at once. Those that have reached a handler or carry a request
 //!   no longer count, and [`Link::grant`] raises QUIC's limit for them.
 //! - *Long bodies.* A [`SendWindow`] lets only some be sent at once, so that the first ones arrive early.
+//!
+//! [`Credit`] also holds the other counts that the router keeps for each link. A stream of the peer is *served* from
+//! when the pool accepts it ([`Link::begin_serving`]) until its task ends. Once its first frame is read, the router may
+//! call [`Link::begin_handling`] or [`Link::begin_request`]. Their guards must be dropped before the [`Served`],
+//! because [`Credit::wait_to_serve`] subtracts their counts from that of the served streams.
+//!
+//! QUIC's limit starts at [`STREAMS_AT_FIRST`] and only rises. [`STREAMS_RESERVED`] is the *reserve*: the part of it
+//! that is kept for everything but the streams of handlers and of counted requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,11 +30,11 @@ use crate::flow::start_limit::StartLimit;
 use crate::sync::gauge::{Gauge, GaugeGuard};
 pub(crate) use cluster_transport::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
 
-/// Requests that are opening a stream of their own. Towards a node that grants no further streams for them, also those
-/// that have one.
+/// How many requests may be opening a stream of their own at once. If the peer grants no further streams for requests,
+/// those that have their stream count as well.
 const REQUEST_STREAMS: usize = 80;
 
-/// Streams that a member is granted for its requests. Its budgets in bytes end long before.
+/// The most streams that a member is granted for its requests. Its limits on bytes are reached long before.
 const REQUEST_STREAMS_GRANTED: usize = 1 << 17;
 
 /// Limits the long bodies in flight. One above `exempt_len` counts with at most `weight_max` against `total`, until the
@@ -49,7 +57,7 @@ const MEMBER_WINDOW: SendWindow =
 const CLIENT_WINDOW: SendWindow =
     SendWindow { exempt_len: SHORT_LEN_MAX, weight_max: 512 << 10, total: 512 << 10, is_strict: true };
 
-/// A link that sends less in this time, or in four round trips, is not busy.
+/// A link that sends fewer than these bytes in this time, or in four round trips if that is longer, is not busy.
 const BUSY: (u64, Duration) = (16 << 10, Duration::from_millis(100));
 
 /// The streams of one link.
@@ -57,35 +65,41 @@ const BUSY: (u64, Duration) = (16 << 10, Duration::from_millis(100));
 pub(crate) struct Credit {
     /// Whether this side is a client.
     pub(super) is_client: bool,
+    /// `PoolConfig::open_streams_max`, which is the number of permits of `streams`.
     streams_max: usize,
     /// For the streams that this side opens to handlers.
     streams: Arc<Semaphore>,
     /// Has [`REQUEST_STREAMS`] permits.
     requests: Semaphore,
+    /// The send window for this side's requests. Replies always use `MEMBER_WINDOW`.
     window: SendWindow,
     /// The free part of the send window for requests.
     unreceived: Semaphore,
     /// The same for replies.
     unreceived_replies: Semaphore,
-    /// The peer's streams that are being served, and how many of them have reached a handler.
+    /// The peer's streams that are being served.
     served: AtomicUsize,
+    /// How many of those have reached a handler.
     handled: AtomicUsize,
     /// Notified when a served stream stops counting.
     freed: Notify,
     /// The limit that the transport was given last.
     granted: AtomicUsize,
+    /// The buffers that long requests and replies reuse.
     buffers: WeakBufferPool,
     /// The most streams of handlers that have been open.
     streams_peak: AtomicUsize,
     /// The peer's requests that have a stream of their own.
     request_streams: Gauge,
-    /// How many of those have got a reply.
+    /// Counts the replies to such requests. If it stands still, the router suspects a deadlock.
     pub(crate) replied: AtomicUsize,
     /// Held to open a stream for a long answer: the transport wakes all that wait for one, for each that is freed.
     pub(super) answer_opening: Semaphore,
     /// The memory of the peer's short requests and keyed messages, until they are handled.
     pub(crate) short_bytes: Gauge,
+    /// The unsent replies, which hold back the handlers of their channels.
     pub(crate) replies: ReplyBacklog,
+    /// Limits the peer's handlers that are spawned and have not begun.
     pub(crate) start_limit: StartLimit,
 }
 
@@ -188,6 +202,8 @@ impl Link {
         BUSY.1.max(4 * self.rtt())
     }
 
+    /// Waits for room in a send window, whose free part is `unreceived`. Returns `None` if the body is exempt, or if
+    /// the window is not strict and the link has stopped sending.
     async fn acquire_window<'a>(
         &self,
         unreceived: &'a Semaphore,
@@ -237,7 +253,8 @@ impl Link {
         counted
     }
 
-    /// Raises the transport's limits, so that these streams of handlers leave the reserve untouched.
+    /// Raises the transport's limit on the peer's streams, so that the reserve stays free. `streams` is the number of
+    /// streams to handlers that are known to be open, or 0 if the caller has no news of them.
     pub(crate) fn grant(&self, streams: usize) {
         let credit = self.credit();
         let peak = credit.streams_peak.fetch_max(streams, Ordering::AcqRel).max(streams);

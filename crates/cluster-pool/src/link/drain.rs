@@ -7,6 +7,9 @@
 //! sides, nothing is in flight in either direction, and the link is closed.
 //!
 //! This file has the counts and the rule. The pool's `tasks/drain.rs` exchanges the reports, as datagrams.
+//!
+//! The rule is safe only if a stream is counted as opened before it can exist, and as seen only after it counts as
+//! open. `open.rs` keeps that order. The bytes of a report are released: later versions may only append to them.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
@@ -33,6 +36,7 @@ pub(crate) struct StreamCounts {
 const LEN: usize = 17;
 
 impl StreamCounts {
+    /// The datagram for this report. `kind` is its first byte, which tells it from heartbeats.
     pub(crate) fn encode(self, kind: u8) -> Bytes {
         let mut bytes = Vec::with_capacity(1 + LEN);
         bytes.push(kind);
@@ -58,7 +62,9 @@ impl StreamCounts {
 /// The state of a link's end.
 #[derive(Debug, Default)]
 pub(super) struct Drain {
+    /// The streams that this side has opened or is opening, since the link came up.
     opened: AtomicU64,
+    /// The streams of the other side that this one has accepted.
     seen: AtomicU64,
     /// The other side's last report. Locked only for a copy.
     peer_report: Mutex<Option<StreamCounts>>,
@@ -164,6 +170,8 @@ impl Link {
     pub(crate) fn close_if_drained(&self) -> bool {
         let settled = self.0.drain.is_settled(self.drain_report());
         if settled {
+            // The peer is done with every stream, so none counts as cut, even if its acknowledgement is still on its
+            // way.
             self.0.unacknowledged.clear();
             self.close(self.0.drain.code());
         }

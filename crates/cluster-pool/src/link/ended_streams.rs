@@ -4,6 +4,10 @@
 //! application therefore gets only shared handles. While the link drains, a half with nothing left to read or write is
 //! dropped, and its handle keeps the result. The sending halves are shared here, and the receiving ones in
 //! [`super::unread`].
+//!
+//! The router and the peers call [`Link::wrap_for_application`] before they hand out a stream. The pool's drain task
+//! calls [`Link::release_ended`] in each round. To *release* a half is to drop the transport's half behind the handle.
+//! The handle must then answer as that half would have.
 
 use std::io;
 use std::pin::Pin;
@@ -45,7 +49,8 @@ impl Link {
 }
 
 struct Writer {
-    /// Once it is released: the code with which the peer has stopped it, if so.
+    /// The transport's half, or `Err` once it is released. The error has the code with which the peer has stopped the
+    /// stream, or `None` if it ended without one.
     half: Result<Box<dyn SendHalf>, Option<CloseCode>>,
     /// The transport wakes only the task that polled last, so a check polls with the application's waker.
     waker: Waker,
@@ -61,6 +66,7 @@ impl Writer {
         }
     }
 
+    /// The half, or the error that a write gets after its release.
     fn open(&mut self) -> io::Result<&mut dyn SendHalf> {
         match &mut self.half {
             Ok(half) => Ok(&mut **half),
@@ -73,6 +79,7 @@ impl Writer {
 /// The application's handle to a half that it shares with its link.
 struct SharedSend {
     link: Link,
+    /// Its entry in the link's `Writers`.
     key: usize,
     /// Locked for one write or check.
     writer: Arc<Mutex<Writer>>,
@@ -86,6 +93,7 @@ impl SharedSend {
         writer
     }
 
+    /// Acts on the half, unless it is released.
     fn if_open<T>(&self, act: impl FnOnce(&mut dyn SendHalf) -> T) -> Option<T> {
         self.writer.lock().open().ok().map(act)
     }

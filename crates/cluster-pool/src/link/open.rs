@@ -3,6 +3,14 @@
 //! Every stream enters two counts. The number of open streams tells the pool whether the link is idle. The totals of
 //! streams opened and seen tell [`super::drain`] whether any is still on its way. A new way to open or accept a stream
 //! must keep both right.
+//!
+//! To open a stream, take a [`PendingOpen`] first, which counts it as opened. Then count it as open with an
+//! [`OpenStream`], ask the transport, and call `done`. If the future fails or is dropped, both guards take their counts
+//! back. To accept a stream, count it as open before `note_seen`: otherwise a drain could find it seen and the link
+//! idle, and close the link under it.
+//!
+//! Halves that go to the application pass through `follow_finish`, so that a shutdown waits until their data is
+//! acknowledged. Every error of the connection passes through `note_dead`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -62,6 +70,7 @@ impl Link {
         self.open_uni_for(PendingOpen::new(&self.0.drain), OneWay::Answer(number)).await
     }
 
+    /// Opens a one-way stream, and writes its purpose as its first bytes.
     async fn open_uni_for(&self, opening: PendingOpen<'_>, what: OneWay) -> Result<LinkSend, ConnectionError> {
         let counted = self.count_stream();
         let send = self.0.connection.open_uni().await.map_err(|e| self.note_dead(e))?;
@@ -107,6 +116,8 @@ impl Link {
             write_frame(&mut *stream.send, kind, body).await.map_err(FrameError::from)?;
             stream.send.finish();
             let answer = read_frame(&mut *stream.recv, answer_max).await?;
+            // Reads the end of the stream if it has arrived. Dropping the half before that costs a packet to stop the
+            // peer.
             note_end(&mut *stream.recv).await;
             Ok(answer)
         };

@@ -9,6 +9,13 @@
 //! A caller appends its frame to a buffer and waits in a slab. One task, in `driver`, writes the buffer and stores the
 //! answers. The lane is opened when a link makes its second request, and never reopened. It is *wide* between members
 //! that limit requests by bytes, and then has no limit on their number.
+//!
+//! A peer calls [`Link::request_on_lane`], and awaits the [`PendingRequest`]. The answering end is in
+//! `router/request_lane.rs`; it uses this file only to claim its role.
+//!
+//! Every request in flight must end with exactly one [`Answer`], however the lane ends. Whoever appends to `State::out`
+//! must add the same to `queued_bytes`, because those positions decide whether a lost request is safe to repeat. Wakers
+//! are called after the lock is released.
 
 mod driver;
 
@@ -64,6 +71,7 @@ pub(crate) enum Answer {
     },
 }
 
+/// Whether a request has its result. While it waits, this has the waker of its caller.
 #[derive(Debug)]
 enum Progress {
     Waits(Option<Waker>),
@@ -79,6 +87,7 @@ struct InFlight {
     progress: Progress,
 }
 
+/// The life of a link's lane. It only moves forward.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Stage {
     /// No request has been made.
@@ -102,7 +111,8 @@ struct State {
     out: BytesMut,
     /// Bytes that were handed to the lane.
     queued_bytes: u64,
-    /// The last stamp among them.
+    /// The last stamp among them. A stamp is the age of the link in milliseconds, from which the receiver estimates how
+    /// long the requests after it were delayed. It is sent only when it has changed.
     stamp: Option<u64>,
     /// The lane's writer, while it has nothing to write.
     writer: Option<Waker>,
@@ -115,6 +125,7 @@ struct State {
 const SLOTS: u64 = 1 << 24;
 
 impl State {
+    /// The index in `in_flight` of the request with this number, unless its caller has given up.
     fn slot_of(&self, number: u64) -> Option<usize> {
         let slot = (number % SLOTS) as usize;
         self.in_flight.get(slot).is_some_and(|in_flight| in_flight.number == number).then_some(slot)
@@ -132,7 +143,7 @@ impl State {
         }
     }
 
-    /// Whether a request on this channel is likely to have a long answer.
+    /// Whether a request on this channel is likely to have a long answer. Each call uses up one of the channel's count.
     fn is_long(&mut self, channel: Channel) -> bool {
         let Some(left) = self.long.get_mut(&channel) else { return false };
         *left -= 1;
@@ -185,7 +196,7 @@ impl Requests {
         }
     }
 
-    /// Ends the lane and every request on it.
+    /// Ends the lane and every request on it. `written` is the number of bytes that the stream has taken.
     fn end_all(&self, written: u64, code: Option<CloseCode>) {
         Self::end_locked(self.state.lock(), written, code);
     }

@@ -2,6 +2,10 @@
 //! connection marks the link as dead before the reader or writer sees it, so that the pool does not hand it out again.
 //!
 //! The transport's halves are wrapped for that in `WatchedSend` and `WatchedRecv`, which share one [`OpenStream`].
+//!
+//! `open.rs` creates these wrappers. Two guards adjust the same count without a stream: [`InUse`] adds one for a
+//! request on the request lane, and [`IdleGuard`] takes one off for the lane itself. Each increment must be matched by
+//! exactly one decrement, or the link never becomes idle, or is closed while in use.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -196,11 +200,13 @@ impl OneWay {
     }
 }
 
+/// A sending half that keeps its stream counted, and notices the end of the connection.
 struct WatchedSend {
     stream: Arc<OpenStream>,
     half: Box<dyn SendHalf>,
 }
 
+/// The same for a receiving half.
 struct WatchedRecv {
     stream: Arc<OpenStream>,
     half: Box<dyn RecvHalf>,
@@ -219,6 +225,7 @@ fn note<T>(link: &Link, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
 
 impl Drop for WatchedSend {
     fn drop(&mut self) {
+        // Only a planted bug finishes the half here. Otherwise the transport resets a half that is dropped unfinished.
         if Bug::CancelLooksComplete.is(self.stream.link.0.bug) {
             self.half.finish();
         }

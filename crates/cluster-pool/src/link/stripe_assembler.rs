@@ -3,6 +3,10 @@
 //!
 //! The streams that wait here count as open and refer to their link. So if one stream fails to arrive, the others must
 //! be ended: otherwise the link would neither close nor be freed, and a shutdown would wait for it.
+//!
+//! A bulk link carries one transfer, and has one assembler. The router makes a [`PendingStripe`] for each inbound
+//! stream before it reads the first frame, and adds the stream if that frame names an index from 1 up. The guard of
+//! stripe 0 is dropped only when its handler has ended, and then finds nothing left to abandon.
 
 use cluster_transport::transport::CloseCode;
 use cluster_types::sync::Mutex;

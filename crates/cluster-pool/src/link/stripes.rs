@@ -4,6 +4,10 @@
 //! connection if one stream has more than 1,024 gaps, which happens when a long path drops packets at full speed. With
 //! 32 streams a transfer has 32 times the window, and each stream has a 32nd of the gaps. Both sides count bytes and
 //! know which stream is next, so the streams carry nothing but the data.
+//!
+//! The peer that opens a transfer and the router that accepts it each call [`join`], and the application sees one
+//! ordinary stream. Each direction has its own cursor. [`STRIPES`] and [`CHUNK_LEN`] are not negotiated, so they are
+//! part of the wire format: with other values, a released version would put the chunks in the wrong order.
 
 use std::io;
 use std::pin::Pin;
@@ -30,6 +34,7 @@ struct Cursor {
 impl Cursor {
     const FIRST: Self = Self { stripe: 0, left: CHUNK_LEN };
 
+    /// Moves past `bytes`, which must not exceed `left`. `stripes` is the number of streams.
     const fn advance(&mut self, bytes: usize, stripes: usize) {
         self.left -= bytes;
         if self.left == 0 {

@@ -3,6 +3,11 @@
 //! Finishing only queues the data, and the application may drop the stream at once. A shutdown must wait for that data,
 //! or report the stream as *cut*. Nothing else needs to know, so the acknowledgements are polled only now and then, and
 //! wake no task until a shutdown waits.
+//!
+//! [`Link::follow_finish`] wraps each sending half that the application gets. The pool's `close` waits in
+//! [`Link::acknowledged`], and the link's task reads [`Link::cut_streams`] at its end. An [`Acknowledgement`] is a
+//! future of the transport: `true` means that nothing of the stream was lost, and `false` that the connection ended
+//! first.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -25,8 +30,11 @@ pub(super) struct Unacknowledged(Mutex<Streams>);
 
 #[derive(Default)]
 struct Streams {
+    /// By a number of this list, with which a half removes its entry if it is reset.
     unacknowledged: BTreeMap<u64, Acknowledgement>,
+    /// The last number given out.
     numbers: u64,
+    /// The length at which the next addition prunes the list.
     prune_at: usize,
     /// How many the end of the connection has cut.
     cut: usize,

@@ -10,6 +10,10 @@
 //!
 //! A *window* is the transport's flow-control window of one stream. `buffered` has the half that a sweep can read
 //! ahead.
+//!
+//! [`Link::limit_unread`] registers each receiving half that the application gets. The link's task in the pool calls
+//! [`Link::sweep_unread`] in a loop. A sweep yields often, and the application may read meanwhile. So it holds no lock
+//! across an await, and checks again that a stream is unread before it stops it.
 
 mod buffered;
 
@@ -64,6 +68,8 @@ impl Link {
         Box::new(LimitedRecv { link: self.clone(), key, half })
     }
 
+    /// Drops the transport's halves that have nothing left to read, so that the handles of the application do not keep
+    /// a draining link open.
     pub(super) fn release_ended_readers(&self) {
         let all: Vec<_> = self.0.unread.streams.lock().values().filter_map(Weak::upgrade).collect();
         for stream in all {

@@ -2,6 +2,10 @@
 //!
 //! When the link winds down, the lane is finished after its last answer. If it ends in any other way, each caller
 //! learns whether its request was written in full, and so whether it may have been handled.
+//!
+//! The link's task in the pool waits in [`Link::request_lane_wanted`], and then spawns [`Link::run_request_lane`], once
+//! for each link. Callers append their frames to `State::out`, and wake this task through `State::writer`. Reading must
+//! go on while a write waits for credit, because the other side may not read more until its answers are taken.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -49,6 +53,7 @@ impl Link {
     }
 }
 
+/// The open lane, as its task sees it.
 struct Lane<'a> {
     link: &'a Link,
     stream: LinkStream,

@@ -2,6 +2,11 @@
 //!
 //! The application reads the buffered bytes first, and then the stream, so it notices nothing unless a sweep *evicts*
 //! the stream: it is stopped, and further reads fail.
+//!
+//! The parent module keeps each [`Buffered`] behind a mutex. A sweep calls `note_sweep` on all of them, `unread_len` on
+//! those that are unread, and `evict_if_unread` on those that do not fit. While the link drains, `release_if_ended`
+//! *releases* the transport's half by dropping it, so that the stream no longer counts as open. Reading ahead must
+//! never lose or reorder bytes, nor hide the stream's end or its error.
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,7 +27,9 @@ const EVICTED: &str = "the stream was stopped here: it was not read, and the unr
 /// Which end of a stream the application has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StreamRole {
+    /// It has opened the stream.
     Opener,
+    /// The peer has opened the stream, and a handler serves it.
     Handler,
 }
 
@@ -32,6 +39,7 @@ pub(super) struct Buffered {
     role: StreamRole,
     /// The code with which the peer has reset it.
     reset: Option<CloseCode>,
+    /// The bytes that were read ahead, the oldest first.
     chunks: VecDeque<Bytes>,
     /// The bytes in `chunks`.
     len: usize,
@@ -87,6 +95,7 @@ impl Buffered {
         self.poll_half(cx, buf)
     }
 
+    /// Reads from the transport's half. After its release, repeats how it has ended.
     fn poll_half(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Some(half) = &mut self.half else {
             return Poll::Ready(self.reset.map_or(Ok(()), |code| Err(StreamEnded(code).into())));
@@ -98,7 +107,8 @@ impl Buffered {
         read
     }
 
-    /// Drops the half if all has been read. A handler whose stream was finished may still be working on what it read.
+    /// Drops the half if it has ended and all has been read. A handler's half is dropped only after a reset: if the
+    /// stream was finished, the handler may still be working on what it read, and the link must stay open for that.
     pub(super) fn release_if_ended(&mut self) {
         self.read_ahead(1);
         let is_finished = matches!(self.rest, Rest::Ended(None) | Rest::Evicted) && self.role == StreamRole::Opener;
@@ -149,6 +159,7 @@ impl Buffered {
         self.len > 0 && self.sweeps > 1
     }
 
+    /// Moves what has arrived into `chunks`, until they hold `len_max` bytes. It never waits.
     fn read_ahead(&mut self, len_max: usize) {
         let mut space = [MaybeUninit::uninit(); CHUNK_LEN];
         let reader = self.reader.clone();
