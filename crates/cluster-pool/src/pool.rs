@@ -16,7 +16,21 @@
 //!   *places*.
 //! - A [`Lease`] marks a link as in use. A link without leases and streams is *idle*, and may be *evicted* to free its
 //!   permit.
-//! - A link that *winds down* accepts nothing new, and is closed once it is *drained*, with nothing in flight.
+//! - A link that *winds down* accepts nothing new, and is closed once it is *drained*, with nothing in flight. A
+//!   finished stream is *cut* if its link ends before the peer has acknowledged its data.
+//! - A *peer* is the other end of a link: a *member* of the cluster, or a *client*, which only calls members.
+//!   Membership *reaps* a member when it forgets it, some time after it has failed or left.
+//! - The *transport* makes the connections, usually with QUIC. A *spawner* is the runtime on which a task runs.
+//! - A *planted bug* (`Bug`, `Loss`) is a wrong branch that tests switch on, to check that the simulations find it.
+//!   `has` and `has_loss` ask for one, and are false without the feature `planted`. `reachable!` and `sometimes!` mark
+//!   what the simulations must reach.
+//!
+//! # Rules
+//!
+//! - A permit is taken before a data connection is made or admitted, and is returned by dropping it.
+//! - Its tasks are spawned by `Shared`, so that `close` can wait for them. They hold an `Arc<Shared>` and never a
+//!   [`ConnectionPool`], which would keep the pool from stopping when its last handle is dropped.
+//! - No lock is held across an await.
 //!
 //! # Files
 //!
@@ -239,6 +253,7 @@ impl ConnectionPool {
         self.0.config.has(bug)
     }
 
+    /// The same for the bugs that `Loss` lists.
     pub(crate) fn has_loss(&self, loss: crate::planted::Loss) -> bool {
         self.0.config.has_loss(loss)
     }
@@ -296,6 +311,7 @@ impl ConnectionPool {
         self.0.addresses.forget(&is_reaped);
     }
 
+    /// The data, private and bulk links to one life of a member.
     fn links_of(&self, node: &NodeId, life: Life) -> Vec<Link> {
         if self.has_loss(crate::planted::Loss::KeepsLinkToDeadLife) {
             return Vec::new();
@@ -310,7 +326,7 @@ impl ConnectionPool {
         // A caller that knows of a link's end must not find its permit still taken.
         self.0.remove_dead();
         let places = self.0.limits.taken();
-        let counted = self.0.counters.with(&self.0.data.all());
+        let counted = self.0.counters.snapshot(&self.0.data.all());
         let limits = self.0.limit_counters.read(counted.limits.peer_counts, self.0.transport.drops());
         PoolStats { places, limits, ..counted }
     }

@@ -2,6 +2,11 @@
 //! several, as behind a load balancer.
 //!
 //! Membership uses the first to find dead members again without paying for a handshake with each.
+//!
+//! The manager's watch over its seeds uses the second. Neither takes a permit.
+//! [`ConnectionPool::dial_control_if_there`] must end in one `PoolEvent::Dialled` unless the pool stops, as a plain
+//! dial does, because the owner waits for that event. [`ConnectionPool::who_answers`] only reads the server's hello,
+//! and makes no link.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,6 +27,7 @@ impl ConnectionPool {
         self.0.spawn(async move {
             let is_there = async {
                 let first = shared.transport.is_anybody_at(target.addr).await;
+                // A member may have a second address, which is tried only if nothing answers at the first.
                 let Some(second) = shared.second.of_target(&target).filter(|_| !first) else { return first };
                 shared.transport.is_anybody_at(second).await
             };

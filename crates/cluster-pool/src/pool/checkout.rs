@@ -2,6 +2,10 @@
 //!
 //! For a shared link, the table decides in one step whether the caller gets the present link, joins the dial in flight,
 //! or starts a dial. If no permit is free, the link that has been idle longest is evicted first.
+//!
+//! The caller that starts a dial gets its permit or reservation from the table, and must spawn the dial before it
+//! awaits anything: others may already be waiting for the outcome. `Shared::evicting` repeats a lookup after each
+//! eviction, so a lookup that fails must leave nothing behind. `note_reused` and `note_full` only feed the statistics.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,7 +27,8 @@ use crate::link::AnyGuard;
 use crate::wire::hello::ConnectionLimit;
 
 impl ConnectionPool {
-    /// The limit at which the latest dial of [`get_or_create_at`](Self::get_or_create_at) was refused, if the server named it.
+    /// The limit at which the latest dial of [`get_or_create_at`](Self::get_or_create_at) was refused, if the server
+    /// named it.
     pub(crate) fn limit_reached_at(&self, addr: SocketAddr) -> Option<ConnectionLimit> {
         self.0.addresses.limit(addr)
     }
@@ -56,18 +61,19 @@ impl ConnectionPool {
             SlotLookup::Full(full) => Err(full),
             other => Ok(other),
         });
-        let planted = self.has(crate::planted::Bug::CallerCancelsDial);
+        let is_bug_planted = self.has(crate::planted::Bug::CallerCancelsDial);
         let dial = match lookup.inspect_err(|_| self.note_full())? {
             SlotLookup::Linked(lease) => {
                 lease.note_reused();
                 return Ok(lease);
             }
             SlotLookup::Dial(dial, None) => dial,
-            SlotLookup::Dial(dial, Some(permit)) => {
+            SlotLookup::Dial(dial, Some(reservation)) => {
                 let target = DialTarget { addr, node: Some(node.clone()) };
-                let run = dial::run(Arc::clone(&self.0), LinkClass::Data, target, Some((Arc::clone(&dial), permit)));
+                let run =
+                    dial::run(Arc::clone(&self.0), LinkClass::Data, target, Some((Arc::clone(&dial), reservation)));
                 // A dial runs in a task of the pool, so that it goes on for the others if this caller is cancelled.
-                if planted {
+                if is_bug_planted {
                     run.await;
                 } else {
                     self.0.spawn(run);
@@ -155,6 +161,7 @@ impl ConnectionPool {
         self.open_unshared(LinkClass::Bulk, PermitOwner::Bulk(node.clone()), node, addr).await
     }
 
+    /// Dials a link for one caller. It has no slot, so the link itself holds the permit. `install` starts its task.
     async fn open_unshared(
         &self,
         class: LinkClass,

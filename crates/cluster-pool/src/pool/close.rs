@@ -3,6 +3,11 @@
 //! A QUIC close discards what is unsent, and can overtake what is in flight. So [`ConnectionPool::close`] drains, waits
 //! for open streams and for the acknowledgement of finished ones, and only then stops the tasks and closes the
 //! transport. Last, it gives the close frames time to leave.
+//!
+//! The phases are: *announced* (peers that dial are told), *draining inbound* (present links wind down, but handlers
+//! may still dial), *draining* (nothing is dialled either) and *stopped* (all tasks end). The order of the steps is
+//! what keeps data from being lost, and each wait in `close` must stay under a timeout. `owner.rs` repeats the last
+//! steps for a pool that is dropped.
 
 use std::time::Duration;
 
@@ -14,17 +19,17 @@ use super::shared::Shared;
 use crate::link::Link;
 use crate::planted::Loss;
 
-/// How long peers have to confirm that they have received everything, in addition to four round trips; and the maximum
-/// in all.
+/// How long peers have to confirm that they have received everything, in addition to four round trips.
 const FLUSH_GRACE: Duration = Duration::from_millis(20);
+/// The most that this may be in all.
 const FLUSH_GRACE_MAX: Duration = Duration::from_millis(500);
 
-/// How long connections have to send their close frames: three probe timeouts on a path without latency, and the
-/// maximum for the longest path.
+/// How long connections have to send their close frames on a path without latency: three probe timeouts.
 const CLOSE_WAIT_MIN: Duration = Duration::from_millis(150);
+/// The most that they get on the longest path.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The same when the pool has used up its time.
+/// How far that wait may go beyond the caller's timeout.
 const CLOSE_WAIT_LATE: Duration = Duration::from_millis(200);
 
 impl ConnectionPool {
@@ -78,6 +83,7 @@ impl ConnectionPool {
         // Without the close frames, callers would wait for their idle timeout.
         let left = deadline.saturating_duration_since(tokio::time::Instant::now()) + CLOSE_WAIT_LATE;
         let _ = tokio::time::timeout(close_wait.min(left), shared.transport.wait_idle()).await;
+        // Frees the address, although handles of the pool may remain.
         shared.transport.release();
         drained && ended && self.cut_streams() == cut_before
     }

@@ -1,5 +1,8 @@
 //! Why a dial or a call to the pool failed. A [`DialError`] describes one attempt, and is shared by all callers that
 //! waited for it. A [`PoolError`] is what one caller gets. `Blamed` says whose fault each is.
+//!
+//! The texts and the promises in the comments, such as "nothing was sent", are released behaviour, on which callers
+//! base their retries. A new variant needs an arm in `blame`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -43,6 +46,7 @@ pub enum DialError {
     Closing,
 }
 
+/// The end of a timeout's message: the cause that was found, or else the usual ones.
 fn why(silence: Option<Silence>) -> String {
     silence
         .map_or_else(|| "it is down, unreachable, or drops what this node sends".to_owned(), |found| found.to_string())
@@ -60,7 +64,7 @@ impl Blamed for DialError {
 }
 
 impl DialError {
-    /// Whether the peer has refused this node's certificate.
+    /// Whether the peer has refused this node's certificate. The pool remembers that for `take_certificate_refused`.
     pub(super) const fn refuses_own_certificate(&self) -> bool {
         matches!(
             self,

@@ -1,4 +1,11 @@
 //! Events of the pool for its owner, and the traits that serve the peers' streams.
+//!
+//! The pool's tasks send [`PoolEvent`]s through one bounded channel. `LinkUp`, `LinkDown` and `Dialled` wait for room
+//! in it, because membership must not miss them. The others are dropped or refused when it is full, and counted. A new
+//! event must choose one of the two.
+//!
+//! [`Serving`] is how the layers above plug into the pool, which does not know them. Applications implement
+//! [`StreamServer`], so a new method needs a default.
 
 use std::fmt;
 use std::net::SocketAddr;

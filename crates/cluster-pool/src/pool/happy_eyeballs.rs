@@ -1,5 +1,9 @@
 //! Members with two addresses, such as one of IPv4 and one of IPv6. A dial tries the second address shortly after the
 //! first, and uses the one that answers first (Happy Eyeballs, RFC 8305).
+//!
+//! The owner records second addresses with [`ConnectionPool::set_second_address`], and each dial connects through
+//! [`SecondAddresses::connect`]. The attempt that loses is dropped, which abandons it. The dial's own timeout covers
+//! both.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -30,6 +34,7 @@ impl ConnectionPool {
 }
 
 impl SecondAddresses {
+    /// Sets or removes a second address. An unchanged one takes no write lock.
     pub(super) fn note(&self, node: &NodeId, also_at: Option<SocketAddr>) {
         if self.of(node) == also_at {
             return;
@@ -45,6 +50,7 @@ impl SecondAddresses {
         self.0.read().get(node).copied()
     }
 
+    /// The second address of the node to dial. A target without a name has none.
     pub(super) fn of_target(&self, target: &DialTarget) -> Option<SocketAddr> {
         target.node.as_ref().and_then(|node| self.of(node))
     }

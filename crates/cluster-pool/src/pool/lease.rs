@@ -1,4 +1,8 @@
 //! A leased data connection: it does not count as idle while the lease is held.
+//!
+//! The count of leases is in the link. Each [`Lease`] adds one when it is made, and takes it off when it is dropped.
+//! The table makes a lease while the link's slot is locked, and eviction checks the count under the same lock, so a
+//! link cannot be evicted between its lookup and its lease.
 
 use std::ops::Deref;
 

@@ -1,5 +1,9 @@
 //! Counts how often a pool dropped or refused something because a limit was reached, by limit. Datagrams that the owner
 //! did not read in time, and refused handshakes, are counted separately.
+//!
+//! The code that meets a limit calls [`LimitCounters::note`], and `ConnectionPool::stats` reads the counts. They only
+//! rise, and nothing in the pool depends on them. A new limit needs a variant of [`Limit`], one more element in the
+//! array, a field of [`LimitsReached`] and a line in `read`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -2,6 +2,10 @@
 //!
 //! The pool's tasks hold its [`Shared`] state, so that would never be dropped by itself. The handles therefore share a
 //! second `Arc`, of an [`Owner`], which no task holds. Dropping that stops the pool without draining it.
+//!
+//! [`Owner`] here is that drop guard, and not the code that reads the pool's events. [`Owned`] is the inside of a
+//! `ConnectionPool`, and dereferences to the shared state. A task that held an `Owned` would keep the pool alive for
+//! ever. The steps of the drop are the last ones of `close`, and must be kept in line with them.
 
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
@@ -23,6 +27,7 @@ impl Owned {
         Self(Arc::new(Owner(shared)))
     }
 
+    /// Another handle, from a weak reference that was upgraded.
     pub(super) const fn of(owner: Arc<Owner>) -> Self {
         Self(owner)
     }
@@ -43,9 +48,11 @@ impl Deref for Owned {
 impl Drop for Owner {
     fn drop(&mut self) {
         let shared = &self.0;
+        // `close` has already stopped the pool.
         if shared.shutdown.is_stopped() {
             return;
         }
+        // Computed before the stop, because it needs the round-trip times of the links, which then end.
         let close_wait = shared.close_wait();
         shared.shutdown.stop();
         shared.transport.close(CloseCode::SHUTDOWN);

@@ -3,6 +3,10 @@
 //!
 //! It passes them to a [`CredentialsUser`], such as the pool. If the source is damaged, the previous ones stay in use.
 //! Links whose certificates are no longer valid are replaced by `tasks/certificates.rs`.
+//!
+//! *Credentials* are a node's certificate, its key and the authorities that it trusts. *Revocations* list the
+//! certificates that are no longer accepted. Whoever starts a node or a client keeps the [`Renewal`], and dropping that
+//! ends the task. A fault must never lift a revocation or replace working credentials.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +25,9 @@ const PERIOD: Duration = Duration::from_secs(30);
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 
 /// The source may be read while one of its three files is being replaced. A fault is therefore checked again after this
-/// time, and reported only after this many checks in a row.
+/// time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// A fault is reported only after this many checks in a row have failed.
 const FAILURES_TO_REPORT: u32 = 3;
 
 /// The state of renewal.
@@ -211,11 +216,14 @@ impl Watch {
                 _ => return Err(in_words(&error)),
             },
         };
+        // `succeed` makes the new revocations the successor of those in use, and verifies the authorities' lists among
+        // them.
         let verified = read.succeed(&self.revocations, &self.credentials).map_err(|e| in_words(&e));
         // A file that cannot be read must not lift what it has revoked before.
         if fault.is_some() {
             read.keep(&self.revocations);
         }
+        // The same lists count as new if they have been verified differently, such as after a change of authorities.
         let is_news = read != self.revocations || !read.is_verified_as(&self.revocations);
         if is_news {
             self.user.revoke(read.clone());

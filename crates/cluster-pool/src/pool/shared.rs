@@ -1,5 +1,9 @@
 //! The state that the handles of a pool and its tasks share, and what spans several of its tables: eviction, the pool's
 //! hello, and spawning.
+//!
+//! There is one [`Shared`] for each pool, built in `ConnectionPool::start_on`. Each table in it has its own lock, so a
+//! link may change between two calls here. That is why eviction chooses a link first, and checks again when it removes
+//! it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -41,26 +45,34 @@ pub(super) struct Shared {
     pub(super) config: PoolConfig,
     /// Read at each hello, written when the incarnation changes. Locked briefly, never across an await.
     pub(super) hello: RwLock<Hello>,
+    /// The shared control link of each member.
     pub(super) control: Slots,
+    /// The shared data link of each member.
     pub(super) data: Slots,
-    /// Holds no link: private links have no slot and are only counted.
+    /// Always empty. Private and bulk links have no slot, and this lets `slots` return a table for every class.
     pub(super) private: Slots,
     /// Every link that has not ended, whether or not it is in a slot.
     pub(super) open: Registry,
+    /// The permits of the data connections.
     pub(super) limits: Limits,
     /// Which node answers at which address, for callers that know no name.
     pub(super) addresses: Addresses,
     /// Second addresses of peers.
     pub(super) second: SecondAddresses,
+    /// The statistics by peer.
     pub(super) counters: Counters,
+    /// The queue to the pool's owner.
     pub(super) events: mpsc::Sender<PoolEvent>,
     pub(super) serving: Serving,
     /// Limits the outbound handshakes in flight.
     pub(super) dials: Semaphore,
+    /// Limits the inbound handshakes in flight.
     pub(super) handshakes: Arc<HandshakeLimits>,
+    /// The next `LinkId`.
     pub(super) next_link: AtomicU64,
     pub(super) dropped_datagrams: AtomicU64,
     pub(super) refused_handshakes: AtomicU64,
+    /// Set when a peer refuses this node's certificate, until the owner asks.
     pub(super) was_certificate_refused: AtomicBool,
     /// The finished streams that were not acknowledged when their links ended, and one for each link that broke
     /// while it was draining open streams.
@@ -70,6 +82,7 @@ pub(super) struct Shared {
     /// Whether packets are received where the data links run.
     pub(super) receives_with_links: AtomicBool,
     pub(super) rate_limited_log: RateLimitedLog,
+    /// The revoked certificates. Each link's task watches them.
     pub(super) revoked: Latest<Arc<Revocations>>,
     /// Signals that a peer accepted so far may no longer be.
     pub(super) trust_changed: Notify,
@@ -114,7 +127,8 @@ impl Shared {
         }
     }
 
-    /// Tries to take a permit. If all are taken, the connection that has been idle longest makes room.
+    /// Calls `take`, which tries to take a permit. If the pool is full, evicts the connection that has been idle
+    /// longest, and calls it again. Fails if none is idle, or the limit reached is that of one peer.
     pub(super) fn evicting<T>(&self, take: impl Fn() -> Result<T, Full>) -> Result<T, Full> {
         loop {
             let full = match take() {
@@ -181,7 +195,7 @@ impl Shared {
 
     /// The class whose settings the transport applies to a connection.
     pub(super) fn settings_for(&self, class: LinkClass) -> LinkClass {
-        // The streams of a large transfer do share their credit.
+        // The planted bug gives data links the settings of bulk links, whose streams share one flow-control window.
         if class == LinkClass::Data && self.config.has_loss(Loss::StreamsShareCredit) { LinkClass::Bulk } else { class }
     }
 

@@ -9,6 +9,9 @@
 //!
 //! No phase is ever left, but any may be skipped: a pool that is dropped stops without draining. So each has its own
 //! signal, and only `drain` includes the phase before it.
+//!
+//! Each link has a child token of one of the two draining phases, from [`Shutdown::token_for_link`]. So a phase winds
+//! down its links without a list of them, including those that come up later.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

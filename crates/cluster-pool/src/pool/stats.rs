@@ -1,7 +1,12 @@
 //! Statistics of a pool's data connections, by peer and in total.
 //!
-//! Events such as dials are counted when they happen. What a live link knows itself, such as its bytes, is read from it
-//! when the statistics are asked for, so sending takes no lock here.
+//! The pool counts dials, failures and evictions in [`Counters`] when they happen. What a live link knows itself, such
+//! as its bytes, is read from it when the statistics are asked for, so sending takes no lock here. That covers the
+//! shared links in the slots only: private and bulk links and those of clients show in `places`, but not as
+//! connections.
+//!
+//! A link counts its own reuses, and [`Counters::note_end`] moves them here. So they are missing from a snapshot while
+//! a link has left its slot and has not ended yet.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +17,7 @@ use cluster_types::sync::Mutex;
 use super::limit_counters::LimitsReached;
 use crate::link::Link;
 
-/// Peers whose counters are kept; others are counted in the totals only.
+/// The most peers whose counters are kept, which bounds their memory. Others are counted in the totals only.
 const PEERS_MAX: usize = 4_096;
 
 /// Statistics of the data connections to one peer.
@@ -62,9 +67,10 @@ pub struct PeerStats {
 pub struct PoolStats {
     /// Sums over all peers; its `rtt` is not set.
     pub total: PeerStats,
-    /// Places taken, by connections and by dials: at most [`PoolConfig::max_total`](super::PoolConfig).
+    /// The permits that connections and dials have taken: at most [`PoolConfig::max_total`](super::PoolConfig).
     pub places: usize,
-    /// By peer, up to 4,096 of them.
+    /// By peer: up to 4,096 for which dials or evictions were counted, and in addition all that have a shared
+    /// connection now.
     pub peers: BTreeMap<NodeId, PeerStats>,
     /// How often something was dropped or refused because a limit was reached.
     pub limits: LimitsReached,
@@ -98,6 +104,7 @@ impl Counters {
         }
     }
 
+    /// Drops the counters of the members that membership has forgotten. The totals stay.
     pub(super) fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool) {
         self.0.lock().peers.retain(|peer, _| !is_reaped(peer));
     }
@@ -109,7 +116,9 @@ impl Counters {
         stats.total.failures += 1;
     }
 
-    /// Adds the counts of a connection that ends.
+    /// Adds the reuses of a connection that ends. It may be called twice for one link, because it resets the link's
+    /// count. A peer without an entry, such as one that has only dialled in, gets none: its reuses stay in the total
+    /// only.
     pub(super) fn note_end(&self, link: &Link) {
         let mut stats = self.0.lock();
         // Taken under the lock: a reader in between would miss them.
@@ -120,8 +129,9 @@ impl Counters {
         }
     }
 
-    /// The counters, with the current values of these connections added.
-    pub(super) fn with(&self, links: &[Link]) -> PoolStats {
+    /// The counters, with the current values of these connections added. The caller fills in `places` and the other
+    /// limits.
+    pub(super) fn snapshot(&self, links: &[Link]) -> PoolStats {
         let held = self.0.lock();
         let mut stats = held.clone();
         for link in links {
@@ -161,7 +171,7 @@ mod tests {
         (0..PEERS_MAX + 2).for_each(|n| counters.note(&peer(n), PeerCounter::Dialled));
         counters.note(&peer(0), PeerCounter::Failed);
         counters.note_failed_addr();
-        let stats = counters.with(&[]);
+        let stats = counters.snapshot(&[]);
         assert_eq!((stats.total.dials, stats.total.failures), (PEERS_MAX as u64 + 3, 2));
         assert_eq!((stats.peers.len(), stats.limits.peer_counts), (PEERS_MAX, 2));
     }

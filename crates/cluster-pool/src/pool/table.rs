@@ -15,6 +15,15 @@
 //!
 //! Locks are taken in this order: an address, a slot, the counts of the permits. `crossing!()` marks where the
 //! interleaved tests may switch threads, and `reachable!`, `sometimes!` and `always!` mark what simulations check.
+//!
+//! A *link* is a connection after both sides have said who they are, and to *dial* is to make one. Its *class* is
+//! *control* (for membership), *data* (shared by all callers), *private* (for one caller) or *bulk* (for one large
+//! transfer). Only the first two have slots, and control links need no permit. The other end is a *member* of the
+//! cluster, or a *client*, whose links have no slot either. A link is *usable* until it *winds down*, which means that
+//! it accepts nothing new, or is *dead*. It is *idle* without leases and streams, and may then be *evicted* to free its
+//! permit.
+//!
+//! The callers are `checkout.rs`, which hands out links, and the tasks that dial, accept and run them.
 
 pub(super) mod addresses;
 pub(super) mod handshake_limits;

@@ -18,7 +18,16 @@
 //!   way.
 //! - A *lease* marks a link as in use. Without leases and streams, it is *idle*.
 //! - A link that *winds down* accepts nothing new. To *retire* it is to wind it down and close it afterwards.
-//! - A *life* is one run of a node's process.
+//! - A *life* is one run of a node's process. A *hello* names the node and its life.
+//! - A *peer* is the other end of a link: a *member* of the cluster, or a *client*, which only calls members.
+//!   Membership *probes* members over their control links, to find those that have failed.
+//! - To *drain* a link that winds down is to close it once both sides agree that nothing is in flight. To *evict* an
+//!   idle link is to free its permit and drain it.
+//! - A *spawner* is a runtime. `Shared::links` is a second one for the application's traffic, if there is one.
+//!
+//! `Shared` is the state of the pool. A new task is started with `Shared::spawn` or `Shared::spawn_for`, and must end
+//! when `shutdown.stopped()` completes, because closing the pool waits for it. Log lines name their targets, which are
+//! released and do not follow the files.
 //!
 //! `Bug` and `Loss` name planted bugs, which are off outside tests. `reachable!`, `sometimes!` and `buggify!` are the
 //! simulator's coverage points and fault injection.

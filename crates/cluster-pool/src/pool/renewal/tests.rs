@@ -1,4 +1,8 @@
-//! Files that change under a running renewal, in virtual time.
+//! Tests of renewal with real files that change under it, in virtual time.
+//!
+//! Each test starts a [`Site`], overwrites some of its files, and then advances the clock or asks for a check. The
+//! times follow from the constants of the parent module: a check every 30 s, another after 1 s if it fails, and a
+//! report at the third failure in a row. So a lasting fault is found at 30 s, and reported at 32 s.
 
 use std::path::Path;
 
@@ -8,6 +12,7 @@ use tokio::time::Instant;
 
 use super::*;
 
+/// The time of day that certificates are issued and checked at, in seconds since 1970. It does not advance.
 const NOW: u64 = 1_795_000_000;
 
 /// Records what was taken into use.
@@ -36,6 +41,7 @@ struct Site {
     began: Instant,
 }
 
+/// The certificate and key of node `a`, and the certificate of its authority.
 const FILES: [&str; 3] = ["a.crt", "a.key", "ca.crt"];
 
 /// Issues another key and certificate for `a`, by the same authority, and returns the files.
@@ -69,6 +75,7 @@ impl Site {
         std::fs::write(self.dir.path().join(file), bytes).unwrap();
     }
 
+    /// How often new credentials were taken into use.
     fn taken(&self) -> usize {
         *self.taken.credentials.lock().unwrap()
     }
@@ -138,6 +145,7 @@ async fn revocations_and_certificates_are_taken_each_for_itself() {
     assert_eq!(site.taken.revoked.lock().unwrap().len(), 1);
 }
 
+/// A pipe can be read only once. A second check must not take its emptiness for a list that revokes nothing.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_pipe_keeps_its_revocations() {

@@ -2,6 +2,10 @@
 //! any other.
 //!
 //! Callers for one address share a dial, as those for one name do.
+//!
+//! `get_or_create_at` calls [`Addresses::lease_or_dial`]. If that returns a permit, the caller runs the dial, and must
+//! call [`Addresses::end_dial`] and resolve the [`Dial`] however it ends. Otherwise later callers would join a dial
+//! that is over. An entry without a dial is only a cache, and may be dropped at any time.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,6 +26,7 @@ const ADDRESSES_MAX: usize = 4_096;
 struct Entry {
     /// The node that answered there.
     node: Option<NodeId>,
+    /// The dial in flight, which further callers join.
     dial: Option<Arc<Dial>>,
     /// The limit at which the latest dial was refused.
     limit: Option<ConnectionLimit>,
@@ -42,7 +47,8 @@ pub(crate) enum AddressLookup {
 pub(crate) struct Addresses(DashMap<SocketAddr, Entry>);
 
 impl Addresses {
-    /// Decides in one step, as the lookup by name does.
+    /// Leases the link to the node that last answered at `addr`, or joins the dial in flight, or begins a new one. The
+    /// entry stays locked meanwhile, so concurrent callers get the same dial. Fails if a new dial gets no permit.
     pub(crate) fn lease_or_dial(
         &self,
         addr: SocketAddr,
@@ -74,7 +80,7 @@ impl Addresses {
         before.saturating_sub(self.0.len()) as u64
     }
 
-    /// Forgets the addresses of members that membership has reaped.
+    /// Forgets the addresses of members that membership has reaped, that is, forgotten after they failed or left.
     pub(crate) fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool) {
         self.0.retain(|_, entry| entry.dial.is_some() || !entry.node.as_ref().is_some_and(&is_reaped));
     }

@@ -3,6 +3,11 @@
 //! A first packet costs its sender nothing, and its source address can be forged. While many handshakes are in flight,
 //! a new peer must therefore prove its address (QUIC's Retry, RFC 9000, 8.1.2), which takes no state here. This is not
 //! always required, because it costs a round trip.
+//!
+//! For each new connection, the accept loop asks [`HandshakeLimits::is_busy`] whether to demand that proof, and then
+//! calls [`HandshakeLimits::enter`]. The handshake's task awaits [`HandshakeGuard::wait_to_begin`], and holds the guard
+//! until it ends. *Pacing* spreads a burst of handshakes, whose cryptography would otherwise delay the *probes* by
+//! which membership tells that this node is alive.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -28,6 +33,7 @@ pub(crate) struct HandshakeLimits {
     is_paced: AtomicBool,
     /// Lets paced handshakes begin one at a time.
     beginning: Semaphore,
+    /// `PoolConfig::handshakes_max`.
     max: usize,
     /// Handshakes in flight by address. Locked only to count.
     in_flight: Mutex<BTreeMap<IpAddr, usize>>,
@@ -80,6 +86,8 @@ impl HandshakeGuard {
             return true;
         }
         let permit = tokio::time::timeout(WAIT_MAX, limits.beginning.acquire()).await;
+        // The permit is held across this yield, which is what lets all other tasks run before the next handshake
+        // begins.
         tokio::task::yield_now().await;
         permit.is_ok()
     }

@@ -2,6 +2,10 @@
 //!
 //! A permit is taken before any I/O, so that concurrent dials cannot exceed a limit, and returns itself when it is
 //! dropped. Nothing waits for one: a caller that gets [`Full`] evicts an idle link, or fails.
+//!
+//! The permit of a shared link is kept in its slot, and that of any other link in the link. The counts are locked last
+//! of all locks, so nothing here may call into a slot. A [`Permit`] locks them in its drop, and must not be dropped
+//! while they are held.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,6 +20,7 @@ use crate::pool::error::PoolError;
 /// Why there is no permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Full {
+    /// The permits that are taken under the limit that was reached.
     pub(crate) current: usize,
     pub(crate) max: usize,
     /// The limit reached is the peer's own, not the pool's.
@@ -41,7 +46,7 @@ pub(crate) enum PermitOwner {
     At(SocketAddr),
 }
 
-/// The limits.
+/// The limits, from the `max_` fields of `PoolConfig`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Max {
     pub(crate) total: usize,
@@ -56,6 +61,7 @@ impl Max {
             PermitOwner::Node(_) => self.per_peer,
             PermitOwner::Client(_) => self.per_client,
             PermitOwner::Bulk(_) => self.bulk_per_peer,
+            // The node is not known yet. Its limit is checked when the permit is passed to it.
             PermitOwner::At(_) => usize::MAX,
         }
     }
@@ -76,6 +82,7 @@ impl Counts {
         *self.by_owner.entry(owner.clone()).or_insert(0) += 1;
     }
 
+    /// Subtracts one from the owner's count. An owner without permits has no entry.
     fn take(&mut self, owner: &PermitOwner) {
         if let Some(count) = self.by_owner.get_mut(owner) {
             *count -= 1;

@@ -2,6 +2,10 @@
 //! streams. Revocation and shutdown use it, because they must reach links that no slot has.
 //!
 //! A link's task enters it, and holds the [`Registration`] until it ends.
+//!
+//! A link may therefore be listed for a moment after it is dead, and is not listed before its task has first run. The
+//! methods return copies, so that callers can close links or wait for them without the lock. The order is fixed, so
+//! that simulated runs repeat exactly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

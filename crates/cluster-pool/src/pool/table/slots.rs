@@ -5,6 +5,18 @@
 //! the smaller name; between two dials of the same side, the later one by the dialler's number. A link that has been in
 //! place for long loses to any later one: a node that dials again has usually lost the old link, for example because
 //! its path has died.
+//!
+//! # The life of a slot
+//!
+//! 1. A caller's [`Slots::lease_or_dial`] takes a permit and returns a [`SlotReservation`]. For an inbound link,
+//!    [`Slots::reserve_inbound`] does so, and for a dial by address [`Slots::adopt`].
+//! 2. [`Slots::install`] puts the link into the slot, uses up the reservation, and answers the callers that wait. The
+//!    task of a dial calls [`Slots::end_dial`] afterwards, whether or not it has succeeded.
+//! 3. [`Slots::remove`] takes out a link that has ended, and [`Slots::remove_idle`] one that is evicted.
+//!
+//! Whatever empties a slot must call `release_if_empty` under the slot's lock, and `drop_empty` after releasing it. The
+//! rule in [`beats`] is part of the protocol: if two versions decided differently, each would close the link that the
+//! other keeps.
 
 use std::cmp::Reverse;
 use std::sync::{Arc, OnceLock};
@@ -31,6 +43,7 @@ pub(crate) struct Dial {
 }
 
 impl Dial {
+    /// Waits for the dial to end. Each caller gets a lease of its own.
     pub(crate) async fn outcome(&self) -> Result<Lease, Arc<DialError>> {
         loop {
             let mut done = std::pin::pin!(self.done.notified());
@@ -158,6 +171,7 @@ pub(crate) struct Slots {
 }
 
 impl Slots {
+    /// The link to a peer, unless it is dead. It may be winding down.
     pub(crate) fn current(&self, node: &NodeId) -> Option<Link> {
         crossing!();
         self.slots.get(node)?.current.as_ref().filter(|link| !link.is_dead()).cloned()

@@ -2,6 +2,10 @@
 //!
 //! Each handshake has a task of its own, so a slow peer delays no other. The permit is taken during the hello, so a
 //! full pool can tell the peer why it refuses.
+//!
+//! The exchange of hellos calls [`PoolAdmission`] before it welcomes the peer. An admission can only say yes or no, so
+//! this one leaves the permit, or the limit that was reached, in its own fields, where [`greet`] picks them up. If the
+//! hello fails afterwards, dropping the admission returns the permit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,6 +36,7 @@ pub(crate) async fn accept_loop(shared: Arc<Shared>) {
             incoming = shared.transport.accept() => incoming,
         };
         let Some(mut incoming) = incoming else { return };
+        // Under load, a peer must first prove that its address is not forged. It then connects again, with the proof.
         if shared.handshakes.is_busy()
             && let Some(ask) = incoming.ask_for_proof.take()
         {
@@ -46,6 +51,7 @@ pub(crate) async fn accept_loop(shared: Arc<Shared>) {
     }
 }
 
+/// Refuses a connection before its handshake, because too many are in flight.
 fn refuse(shared: &Shared, incoming: Incoming) {
     let from = incoming.remote_addr;
     shared.refused_handshakes.fetch_add(1, Ordering::Relaxed);
@@ -85,6 +91,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
             })) => return Err(None),
             Err(error) => return Err(Some(crate::pool::error::DialError::from(error).chain())),
         };
+        // Only the hello has told the connection's class, so its limits and settings are applied now.
         if class != LinkClass::Control {
             connection.set_stream_limit(STREAMS_AT_FIRST);
         }

@@ -6,6 +6,10 @@
 //!
 //! A node that has the cluster's shared token can issue itself a certificate at any time, so ending its streams would
 //! keep nobody out. Only its control link is replaced, on which it must show a current certificate to stay a member.
+//!
+//! The transport judges both certificates of a connection, and the result is its [`Standing`]. `Expired` and
+//! `Renewable` carry the time since the expiry, and `Renewable` is the case of the token. Only a control link is
+//! dialled again here. The successor of a data link is dialled by the next caller that needs one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -84,7 +88,8 @@ async fn end(shared: Arc<Shared>, link: Link) {
     }
 }
 
-/// Replaces a control link with a new one first, so that every probe finds a link.
+/// Replaces a control link with a new one first, so that every probe finds a link. The side that has dialled the old
+/// link dials again, and the other side waits for that.
 async fn replace_control_link(shared: &Arc<Shared>, link: &Link) {
     if !link.is_outbound() {
         let _ended_or_late = tokio::time::timeout(SUCCESSOR_TIMEOUT, link.closed()).await;

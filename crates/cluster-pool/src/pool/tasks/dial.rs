@@ -2,6 +2,10 @@
 //!
 //! [`run`] is for a known node, [`run_at`] for an address whose node is not known yet, and [`attempt`] only makes the
 //! link. At most `dials_max` handshakes run at once, to limit their CPU time.
+//!
+//! Callers that want the same link wait on one [`Dial`], which the table has recorded together with a permit. When the
+//! dial ends, it is removed from the table first and resolved afterwards, so a caller that tries again starts a new
+//! one. A control dial has no such callers, and its outcome goes to the owner as an event.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -80,6 +84,7 @@ pub(crate) async fn attempt(shared: &Shared, class: LinkClass, target: &DialTarg
     }
 }
 
+/// Makes the attempt as one of `dials_max`. This permit limits handshakes, and is not that of a data connection.
 async fn attempt_with_permit(shared: &Shared, class: LinkClass, target: &DialTarget) -> Result<Link, DialError> {
     let dial_permit = shared.dials.acquire().await.map_err(|_closed| DialError::Closing)?;
     let timeout = shared.config.dial_timeout;
@@ -89,7 +94,8 @@ async fn attempt_with_permit(shared: &Shared, class: LinkClass, target: &DialTar
         timed = &mut established => return timed.unwrap_or_else(|_elapsed| Err(timed_out(shared, target, None))),
         () = tokio::time::sleep(PERMIT_HOLD_MAX) => drop(dial_permit),
     }
-    // A user who joins a cluster must learn what is wrong. A known member has been reached before.
+    // A control dial without a name joins a cluster through an address, and its user must learn what is wrong. So the
+    // transport looks for the cause of the silence meanwhile. A known member has been reached before.
     let mut silence = None;
     if class == LinkClass::Control && target.node.is_none() {
         tokio::select! {
@@ -123,6 +129,8 @@ async fn establish(shared: &Shared, class: LinkClass, target: &DialTarget) -> Re
     }
 }
 
+/// Awaits the connection, and exchanges hellos on it. If the peer is full and names its limit, that is recorded for the
+/// caller's error.
 async fn greet(
     shared: &Shared,
     class: LinkClass,

@@ -3,6 +3,11 @@
 //! Both sides send reports as datagrams: how many streams each has opened and seen, and whether any is open. The link
 //! is closed when the reports show that nothing is in flight; [`crate::link::drain`] has that rule. This file sends the
 //! reports, repeats them with back-off, and gives up on a peer that stays silent.
+//!
+//! The link's task runs [`run_drain`] for every link but a control link. The peer's reports arrive through the
+//! heartbeat, which reads the link's datagrams. The first of them also winds this side down, so either side can begin.
+//! While this side has an open stream, the drain waits for it for as long as it takes.
+//! A shutdown sets its own timeout, and then closes the link.
 
 use std::time::Duration;
 
@@ -26,6 +31,7 @@ pub(crate) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
     let mut resend_after = RESEND_MIN.max(2 * link.rtt());
     let (mut heard_at, mut last_sent) = (Instant::now(), None);
     loop {
+        // The application may still hold streams that have ended. They would count as open for ever.
         link.release_ended();
         if link.close_if_drained() {
             return ended(link);

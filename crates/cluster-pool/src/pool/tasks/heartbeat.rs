@@ -10,6 +10,11 @@
 //!
 //! A datagram has its kind, the ping's number, and between newer members a *stamp* of the link's age, from which
 //! [`Link::clock`] estimates delays. Reports of a drain arrive here too.
+//!
+//! The link's task makes one [`Heartbeat`], passes it each datagram, and runs [`Heartbeat::watch`] and
+//! [`Heartbeat::check_clock`] beside each other. The kind takes one byte, and the number and the stamp eight each,
+//! little-endian. These bytes are released. `Link::counts_bytes` is true between members from version 0.4 on, and only
+//! those get stamps and long pings.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,8 +29,8 @@ use crate::link::drain::StreamCounts;
 
 /// How often a ping is sent.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// A path without an answer for this long is replaced. With one second before the first ping and one until the
-/// check: 9 s.
+/// A link is closed if a ping has had no answer for this long. With up to a second before the first ping and one until
+/// the check, a dead path is found within 9 s.
 const TIMEOUT: Duration = Duration::from_secs(7);
 /// If this side's own timer was late by this much, the time before does not count against the peer.
 const OWN_GAP: Duration = Duration::from_secs(2);
@@ -68,6 +73,7 @@ impl Losses {
     }
 }
 
+/// A ping or an answer, with a stamp if the peer reads it.
 fn datagram(link: &Link, kind: u8, number: u64) -> Bytes {
     let mut bytes = [kind; 17];
     bytes[1..9].copy_from_slice(&number.to_le_bytes());
@@ -87,7 +93,8 @@ impl Heartbeat {
         link.send_datagram(ping).map(|()| number)
     }
 
-    /// Sends an extra ping when the link's clock is in doubt. Returns if the link has ended.
+    /// Sends an extra ping when a request has seemed late. The peer's clock may only have stood still, and the answer
+    /// corrects the estimate. Returns if the link has ended.
     pub(crate) async fn check_clock(&self, link: &Link) -> ConnectionError {
         loop {
             link.clock().doubted.notified().await;
@@ -110,6 +117,7 @@ impl Heartbeat {
         let number = u64::from_le_bytes(*number);
         if let (PING | PONG, Some(stamp)) = (kind, bytes[9..].first_chunk()) {
             let stamp = u64::from_le_bytes(*stamp);
+            // The result is not needed. The call records the stamp, as a sample of a trip that no stream has delayed.
             link.clock().due(stamp, Instant::now());
             if let Some((_, sent_at)) = self.last_ping.lock().filter(|(last, _)| kind == PONG && *last == number) {
                 link.clock().note_answer(stamp, sent_at);

@@ -2,6 +2,9 @@
 //!
 //! Two links to one peer arise when both sides dial at once, or the peer restarts. The slot decides which wins. The
 //! loser still gets a task, because the peer may have opened streams on it already.
+//!
+//! Every new link must pass through [`install`] exactly once, because that starts its task. Both ends apply the same
+//! rule to two links, so they retire the same one: the newer life wins, and there is a fixed order within one life.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +18,9 @@ use crate::pool::event::PoolEvent;
 use crate::pool::shared::Shared;
 use crate::pool::table::slots::{Installed, SlotReservation};
 
-/// How long each check waits for a sign of life, and how many checks are made while this side sends nothing either.
+/// How long each check of `end_if_silent` waits for any bytes from the peer.
 const SIGN_OF_LIFE: Duration = Duration::from_millis(1_500);
+/// How many checks are made while this side sends nothing either, so that silence proves nothing.
 const CHECKS: usize = 3;
 
 /// Closes a link on which nothing comes back. A process that restarts with its clock set back seems older than its

@@ -3,6 +3,9 @@
 //! [`run_link`] selects over everything that a link needs: its datagrams, its inbound streams, the heartbeat, the drain
 //! and revocations. The first branch that returns ends the link, which is then counted, removed from its slot and
 //! reported to the owner. A new duty of a link becomes one more branch.
+//!
+//! The branches share one task, so none may block, and one that must not end the link returns `Infallible`. They are
+//! polled in the order in which they are written.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,7 +30,9 @@ pub(super) fn spawn(shared: &Arc<Shared>, link: &Link) {
     if let Some(there) = &shared.links
         && link.class() != LinkClass::Control
     {
-        // Not before: with control links alone, every packet would wake two threads, and the stand-in would poll.
+        // With the first data link, the receiving of packets moves to the runtime of the data links, and `stand_in`
+        // takes over whenever that is busy. Doing so earlier would make every packet of a control link wake two
+        // threads.
         if !shared.receives_with_links.swap(true, Ordering::AcqRel) {
             shared.transport.receive_on(Arc::clone(there));
             shared.spawn(stand_in(Arc::clone(shared)));
@@ -57,6 +62,7 @@ impl Drop for Running {
 /// Reads everything that arrives on a link until it ends, then removes it from the pool and reports its end.
 async fn run_link(running: Running) {
     let (shared, link) = (Arc::clone(&running.shared), running.link.clone());
+    // Lists the link for revocation and shutdown, until this task ends.
     let _open = shared.open.enter(&link);
     let heartbeat = Heartbeat::default();
     // Each of these futures lives as long as the link: none is created per message.
@@ -105,7 +111,7 @@ async fn run_link(running: Running) {
     }
 }
 
-/// Those of a control link go to the owner, and the others to the heartbeat.
+/// Reads datagrams until the link ends. Those of a control link go to the owner, and the others to the heartbeat.
 async fn read_datagrams(shared: &Shared, link: &Link, heartbeat: &Heartbeat) -> ConnectionError {
     loop {
         match link.connection().read_datagram().await {

@@ -1,5 +1,8 @@
 //! The background tasks of a pool that belong to no link: evicting idle connections, reporting addresses that cannot be
 //! sent to, and receiving packets while the runtime of the data links is busy.
+//!
+//! [`close_idle`] and [`report_refused`] start with the pool. [`stand_in`] starts with the first data link, and only if
+//! data links have a runtime of their own. The three are independent of each other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +26,8 @@ pub(crate) async fn close_idle(shared: Arc<Shared>) {
         }
         let unused = |link: &Link| {
             let timeout = shared.config.idle_timeout;
-            // Not at once: a close frame overtakes the last data.
+            // Simulations sometimes evict early. They do not evict at once, because a close frame overtakes the last
+            // data.
             let timeout = if buggify!(sites::IDLE_EVICTED_EARLY) { timeout / 8 } else { timeout };
             link.is_idle() && link.last_used().elapsed() >= timeout
         };

@@ -2,6 +2,11 @@
 //!
 //! On a control link, a stream is one request, which the pool's owner answers. On the other links, it goes to the
 //! pool's `StreamServer`, usually the router, unless it is a long answer to a request of this side.
+//!
+//! The link's task runs [`accept_streams`]. Each stream's task holds a [`Served`], which counts against
+//! `streams_served_max` until the task ends or the router passes the stream to a handler. A one-way stream begins with
+//! its purpose, a [`OneWay`]. A stream that is refused is ended with a code, from which the peer learns whether it may
+//! try again.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -61,7 +66,8 @@ async fn serve_stream(shared: Arc<Shared>, served: Served, stream: Inbound) {
         && link.class() != LinkClass::Control
         && let Inbound::Bi(stream) = stream
     {
-        // The stream was not read at all, and the code tells the peer so.
+        // The stream was not read at all, and the code tells the peer so. If it is part of a large transfer, the other
+        // streams of that would wait for it in vain, so they are ended too.
         link.abandon_transfer(CloseCode::DRAINING);
         return stream.end(CloseCode::DRAINING);
     }
