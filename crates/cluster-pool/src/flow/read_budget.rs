@@ -131,7 +131,8 @@ pub(crate) trait Sender: Sync {
     fn is_member(&self) -> bool;
 }
 
-/// What a share is for. Each has its own, so that slow handlers of requests hold up no message, and the other way round.
+/// What a share is for. A sender has one for each purpose, so that slow handlers of requests hold up no message, and
+/// the other way round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Share {
     Messages,

@@ -133,8 +133,8 @@ async fn resume<F: Future>(work: Pin<&mut F>, threads: Option<&Threads>) -> Poll
     with_context(|cx| threads.run(|| work.poll(cx))).await
 }
 
-/// For a single task that is ready, tokio wakes no other worker, so none might read the sockets while it blocks. For one
-/// that wakes itself, it does.
+/// Makes tokio wake another worker, which reads the sockets if this task then blocks. tokio wakes none for a single
+/// task that is ready, but does for a task that has woken itself.
 async fn wake_another_worker() {
     with_context(|cx| cx.waker().wake_by_ref()).await;
     until_woken().await;

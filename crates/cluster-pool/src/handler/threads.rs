@@ -1,8 +1,8 @@
 //! Keeps handlers that block or compute from taking every worker of their runtime.
 //!
-//! A runtime whose workers are all in long polls reads no socket and fires no timer. Yet handlers that compute should use
-//! every core. So a channel starts about as many slow handlers at once as there are workers, and a poll that would take the
-//! last worker first hands that worker's duties to a spare thread.
+//! A runtime whose workers are all in long polls reads no socket and fires no timer. Yet handlers that compute should
+//! use every core. So a channel starts about as many slow handlers at once as there are workers, and a poll that would
+//! take the last worker first hands that worker's duties to a spare thread.
 //!
 //! Only starts are limited. A handler that has begun may hold what the others wait for, so it never waits for a permit.
 //!
@@ -20,12 +20,12 @@ use tokio::task::{block_in_place, unconstrained};
 
 use crate::sync::gauge::Gauge;
 
-/// Handing a worker over costs about a fiftieth of this. A busy worker looks at sockets and timers after 61 polls, which
-/// is soon enough if they are shorter.
+/// A poll of this length is long. Handing a worker over costs about a fiftieth of it. A busy worker looks at sockets
+/// and timers after 61 polls, which is soon enough if they are shorter.
 pub(crate) const LONG_POLL: Duration = Duration::from_millis(2);
 
-/// After so many handlers in a row have returned without a long poll, the next is expected to have none either. A handler
-/// that still waits does not count, because it may block afterwards.
+/// After so many handlers in a row have returned without a long poll, the next is expected to have none either. A
+/// handler that still waits does not count, because it may block afterwards.
 const QUICK_HANDLERS: u32 = 64;
 
 /// Permits in addition to one for each worker. Without a spare handler that is running already, a core would idle from

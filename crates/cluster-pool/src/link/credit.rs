@@ -48,7 +48,8 @@ struct SendWindow {
     is_strict: bool,
 }
 
-/// Enough to fill a path. With more, all requests would arrive at the end together, and no reply would be sent meanwhile.
+/// Enough to fill a path. With more, all requests would arrive at the end together, and no reply would be sent
+/// meanwhile.
 const MEMBER_WINDOW: SendWindow =
     SendWindow { exempt_len: 64 << 10, weight_max: 1 << 20, total: 16 << 20, is_strict: false };
 

@@ -3,9 +3,11 @@
 //! | phase | entered by | what changes |
 //! |---|---|---|
 //! | announced | [`Shutdown::announcement`] | Peers that dial are told that this node drains, but are still served. |
-//! | draining inbound | [`Shutdown::drain_inbound`] | New connections and streams of peers are refused, and all present links wind down. Handlers that still run may dial new shared links. |
+//! | draining inbound | [`Shutdown::drain_inbound`] | Peers' new connections and streams are refused; links wind down. |
 //! | draining | [`Shutdown::drain`] | No new data link is dialled, and those of the last phase wind down too. |
 //! | stopped | [`Shutdown::stop`] | Every task of the pool ends, and closes its link at once. |
+//!
+//! While the pool drains inbound, handlers that still run may dial new shared links.
 //!
 //! No phase is ever left, but any may be skipped: a pool that is dropped stops without draining. So each has its own
 //! signal, and only `drain` includes the phase before it.

@@ -6,8 +6,8 @@
 //!
 //! The link's task runs [`run_drain`] for every link but a control link. The peer's reports arrive through the
 //! heartbeat, which reads the link's datagrams. The first of them also winds this side down, so either side can begin.
-//! While this side has an open stream, the drain waits for it for as long as it takes.
-//! A shutdown sets its own timeout, and then closes the link.
+//! While this side has an open stream, the drain waits for it for as long as it takes. A shutdown sets its own timeout,
+//! and then closes the link.
 
 use std::time::Duration;
 
