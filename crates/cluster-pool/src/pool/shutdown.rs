@@ -3,7 +3,7 @@
 //! | phase | entered by | what changes |
 //! |---|---|---|
 //! | announced | [`Shutdown::announcement`] | Peers that dial are told that this node drains, but are still served. |
-//! | draining inbound | [`Shutdown::drain_inbound`] | Peers' new connections and streams are refused; links wind down. |
+//! | draining inbound | [`Shutdown::drain_inbound`] | Inbound connections and streams are refused; links wind down. |
 //! | draining | [`Shutdown::drain`] | No new data link is dialled, and those of the last phase wind down too. |
 //! | stopped | [`Shutdown::stop`] | Every task of the pool ends, and closes its link at once. |
 //!
