@@ -24,7 +24,7 @@ pub(super) const PARTS: [Part; 11] = [
     Part { name: "core", package: "cluster-gossip", modules: &["swim", "plan"], at_least: 85 },
     Part { name: "pool", package: "cluster-pool", modules: &["pool"], at_least: 80 },
     Part { name: "peer", package: "cluster-pool", modules: &["peer"], at_least: 80 },
-    Part { name: "router", package: "cluster-pool", modules: &["router", "handler"], at_least: 80 },
+    Part { name: "router", package: "cluster-pool", modules: &["router", "handler", "flow/activity"], at_least: 80 },
     Part { name: "client", package: "cluster-pool", modules: &["client"], at_least: 80 },
     Part { name: "quic", package: "cluster-transport", modules: &["quic"], at_least: 80 },
     Part { name: "manager", package: "cluster-manager", modules: &[""], at_least: 80 },

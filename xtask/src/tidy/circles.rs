@@ -91,14 +91,16 @@ pub(super) fn used(module: &Place, text: &str) -> Vec<Place> {
     code::each_level(code::tokens(&text), &mut |mut rest| {
         while let [first, others @ ..] = rest {
             rest = match first {
-                TokenTree::Ident(word) if word == "crate" || word == "super" => {
-                    read_path(rest, module.clone(), &mut found)
-                }
+                TokenTree::Ident(word) if begins_path(word) => read_path(rest, module.clone(), &mut found),
                 _ => others,
             };
         }
     });
     found
+}
+
+fn begins_path(word: &proc_macro2::Ident) -> bool {
+    word == "crate" || word == "super"
 }
 
 /// Reads one path, which may branch in braces. Returns the tokens after it.
@@ -108,6 +110,7 @@ fn read_path<'t>(tokens: &'t [TokenTree], mut place: Place, found: &mut Vec<Plac
         TokenTree::Ident(word) if word == "crate" => place.truncate(1),
         TokenTree::Ident(word) if word == "super" => drop(place.pop()),
         TokenTree::Ident(name) => place.push(name.to_string()),
+        TokenTree::Punct(glob) if glob.as_char() == '*' => place.push("*".into()),
         TokenTree::Group(branches) => {
             let branches = Vec::from_iter(branches.stream());
             let mut left = &branches[..];
@@ -122,7 +125,8 @@ fn read_path<'t>(tokens: &'t [TokenTree], mut place: Place, found: &mut Vec<Plac
         [TokenTree::Punct(a), TokenTree::Punct(b), rest @ ..] if [a.as_char(), b.as_char()] == [':'; 2] => {
             read_path(rest, place, found)
         }
-        [TokenTree::Ident(word), _alias, rest @ ..] if word == "as" => {
+        // In `<A as crate::Trait>`, another path follows the `as`.
+        [TokenTree::Ident(word), TokenTree::Ident(alias), rest @ ..] if word == "as" && !begins_path(alias) => {
             found.push(place);
             rest
         }
