@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cluster_types::sync::Mutex;
@@ -15,10 +14,6 @@ use super::files::Files;
 /// The temporary files in use, locked to add or remove a name. Two nodes may run in one process while one is ending:
 /// they must neither write to the same file nor remove each other's.
 static BEING_WRITTEN: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
-
-fn being_written() -> MutexGuard<'static, BTreeSet<PathBuf>> {
-    BEING_WRITTEN.lock()
-}
 
 /// A name next to a file that nothing else in this process uses.
 pub(super) struct Temporary(pub(super) PathBuf);
@@ -30,14 +25,14 @@ impl Temporary {
         let mut name = prefix(path);
         name.push(format!("{}-{nth}", std::process::id()));
         let temporary = path.with_file_name(name);
-        being_written().insert(temporary.clone());
+        BEING_WRITTEN.lock().insert(temporary.clone());
         Self(temporary)
     }
 }
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        being_written().remove(&self.0);
+        BEING_WRITTEN.lock().remove(&self.0);
     }
 }
 
@@ -92,5 +87,5 @@ fn is_unfinished(path: &Path, found: &Path) -> bool {
     let name = found.file_name().unwrap_or_default();
     let number = name.as_encoded_bytes().strip_prefix(prefix(path).as_encoded_bytes());
     number.is_some_and(|number| !number.is_empty() && number.iter().all(|byte| byte.is_ascii_digit() || *byte == b'-'))
-        && !being_written().contains(&path.with_file_name(name))
+        && !BEING_WRITTEN.lock().contains(&path.with_file_name(name))
 }
