@@ -80,7 +80,7 @@ pub trait StreamingCall: Send + 'static {
 
 /// A sending half, shared by the code that sends items and the code that watches for the reader's end.
 #[derive(Clone)]
-struct SharedSend(
+struct CallSend(
     /// Locked only during a poll.
     Arc<Mutex<SendState>>,
 );
@@ -92,7 +92,7 @@ struct SendState {
     is_torn: bool,
 }
 
-impl SharedSend {
+impl CallSend {
     fn new(half: Box<dyn SendHalf>) -> Self {
         Self(Arc::new(Mutex::new(SendState { half, is_torn: false })))
     }
@@ -119,7 +119,7 @@ impl SharedSend {
 
 /// Sends this side's items. If the caller drops it without calling [`finish`](Self::finish), the call is cancelled.
 pub struct ItemSender<T> {
-    half: SharedSend,
+    half: CallSend,
     /// The call's name.
     name: &'static str,
     encoding: Encoding,
@@ -135,7 +135,7 @@ impl<T> std::fmt::Debug for ItemSender<T> {
 }
 
 impl<T: Serialize> ItemSender<T> {
-    fn new<C: StreamingCall>(half: SharedSend, ends_stream: bool) -> Self {
+    fn new<C: StreamingCall>(half: CallSend, ends_stream: bool) -> Self {
         Self { half, name: C::name(), encoding: C::ENCODING, ends_stream, of: PhantomData }
     }
 
@@ -268,7 +268,7 @@ pub fn begin<C: StreamingCall>(
     LinkStream { send, recv }: LinkStream,
     ends: Option<Instant>,
 ) -> (ItemSender<C::Request>, ItemReceiver<C::Reply>) {
-    (ItemSender::new::<C>(SharedSend::new(send), true), ItemReceiver::new::<C>(recv, ends, true))
+    (ItemSender::new::<C>(CallSend::new(send), true), ItemReceiver::new::<C>(recv, ends, true))
 }
 
 impl Peer {
@@ -376,7 +376,7 @@ where
     D: Future<Output = Result<(), HandlerError>> + Send + 'static,
 {
     stream_fn(move |context: Context, LinkStream { send, recv }| {
-        let half = SharedSend::new(send);
+        let half = CallSend::new(send);
         let requests = ItemReceiver::new::<C>(recv, None, false);
         let handled = handle(context, requests, ItemSender::new::<C>(half.clone(), false));
         async move {

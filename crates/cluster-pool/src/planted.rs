@@ -19,7 +19,7 @@ pub enum Bug {
     /// A dial belongs to the first caller: if that caller goes away, the dial is dropped and the other callers are not
     /// told.
     CallerCancelsDial,
-    /// A failed dial keeps its place in the pool.
+    /// A failed dial keeps its permit in the pool.
     PermitLeak,
     /// A message that could not be written is sent after later ones.
     ReorderAfterReconnect,

@@ -3,8 +3,8 @@
 //! | phase | entered by | what changes |
 //! |---|---|---|
 //! | announced | [`Shutdown::announcement`] | Peers that dial are told that this node drains, but are still served. |
-//! | draining inbound | [`Shutdown::drain_inbound`] | Inbound connections and streams are refused; links wind down. |
-//! | draining | [`Shutdown::drain`] | No new data link is dialled, and those of the last phase wind down too. |
+//! | draining inbound | [`Shutdown::drain_inbound`] | Connections and two-way data streams are refused; links drain. |
+//! | draining | [`Shutdown::drain`] | No new data link is dialled, and those of the last phase drain too. |
 //! | stopped | [`Shutdown::stop`] | Every task of the pool ends, and closes its link at once. |
 //!
 //! While the pool drains inbound, handlers that still run may dial new shared links.

@@ -94,7 +94,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
 }
 
 /// A request in flight: resolves to its number and the answer for the lane, if any.
-type Answering<'a> = Pin<Box<dyn Future<Output = (u64, Option<Answer>)> + Send + 'a>>;
+type AnswerFuture<'a> = Pin<Box<dyn Future<Output = (u64, Option<Answer>)> + Send + 'a>>;
 
 struct Lane<'a> {
     router: &'a Router,
@@ -120,7 +120,7 @@ struct Lane<'a> {
 
 /// A request that was not answered at once. It keeps the link in use.
 struct InFlightRequest<'a> {
-    work: Answering<'a>,
+    work: AnswerFuture<'a>,
     _in_use: InUse<'a>,
 }
 
@@ -144,7 +144,7 @@ impl Lane<'_> {
             return Poll::Ready(Ok(()));
         }
         // More requests may be waiting in the buffer, and nothing else would wake this task.
-        if requests == Backlog::More && !self.is_full() {
+        if requests == RequestBacklog::More && !self.is_full() {
             cx.waker().wake_by_ref();
         }
         Poll::Pending
@@ -182,26 +182,26 @@ impl Lane<'_> {
     }
 
     /// Starts a batch of requests.
-    fn poll_requests(&mut self, cx: &mut Context<'_>) -> Result<Backlog, FrameError> {
+    fn poll_requests(&mut self, cx: &mut Context<'_>) -> Result<RequestBacklog, FrameError> {
         let mut began = None;
         for taken in 1..=BATCH_LEN_MAX {
             if self.ended {
-                return Ok(Backlog::Wait);
+                return Ok(RequestBacklog::Wait);
             }
             // The clock is read only for every fourth request, so a single one costs no reading.
             let is_slow = taken % 4 == 0 && began.get_or_insert_with(Instant::now).elapsed() >= BATCH_TIME_MAX;
             if self.is_full() || is_slow {
-                return Ok(Backlog::More);
+                return Ok(RequestBacklog::More);
             }
             match self.reader.take(crate::flow::read_budget::SHORT_LEN_MAX + wire::HEAD_LEN_MAX)? {
                 Some((kind, body)) => self.handle_frame(kind, body, cx)?,
                 None => match self.reader.poll_fill(cx, &mut *self.stream.recv) {
                     Poll::Ready(more) => self.ended = !more?,
-                    Poll::Pending => return Ok(Backlog::Wait),
+                    Poll::Pending => return Ok(RequestBacklog::Wait),
                 },
             }
         }
-        Ok(Backlog::More)
+        Ok(RequestBacklog::More)
     }
 
     /// Handles a stamp or a cancellation, or starts a request and polls it once.
@@ -230,7 +230,7 @@ impl Lane<'_> {
         let due = self.due.unwrap_or_else(Instant::now);
         let deadline = after_ms(due, request.deadline_ms);
         let channel = request.channel;
-        let mut work: Answering<'_> = Box::pin(async move {
+        let mut work: AnswerFuture<'_> = Box::pin(async move {
             let Some(_memory) = router.0.memory.hold_item(link, request.body.len() + request.headers.size()) else {
                 return (number, Some(router.overloaded(NO_MEMORY)));
             };
@@ -275,7 +275,7 @@ impl Lane<'_> {
 
 /// Whether more requests may be ready to start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Backlog {
+enum RequestBacklog {
     /// The batch was cut short, and no waker is registered for the rest.
     More,
     /// The stream has ended, or will wake the task when it has more.

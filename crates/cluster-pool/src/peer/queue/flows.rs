@@ -109,7 +109,8 @@ impl Flows {
         }
     }
 
-    /// Grants a bypass, or widens one. It lasts until the messages that are outstanding now have their outcomes.
+    /// Grants a bypass, or widens one. It lasts for one more outcome than there are messages outstanding now, or until
+    /// the flow is empty.
     pub(crate) fn set_bypass(&mut self, flow: Flow, bypass: Bypass) {
         if let Some(flow) = self.flows.get_mut(&flow).filter(|flow| flow.bypass.is_none_or(|(known, _)| known < bypass))
         {

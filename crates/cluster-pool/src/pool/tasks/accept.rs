@@ -73,14 +73,14 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
         let connected = incoming.handshake.await.map_err(crate::pool::error::DialError::from);
         let connection = connected.inspect_err(|error| shared.note_failure(error)).map_err(|error| error.chain())?;
         let certificate = connection.remote_fingerprint();
-        let gate = PoolAdmission {
+        let admission = PoolAdmission {
             shared: Arc::clone(&shared),
             certificate,
             permit: Mutex::default(),
             limit: LimitReached::new(),
         };
-        let greeted = greet_naming_limit(&*connection, &shared.hello_to_dialler(), &gate, &gate.limit).await;
-        if let Some(limit) = gate.limit.get() {
+        let greeted = greet_naming_limit(&*connection, &shared.hello_to_dialler(), &admission, &admission.limit).await;
+        if let Some(limit) = admission.limit.get() {
             let peer = connection.remote_identity().uri();
             return Err(Some(format!("{peer} is refused at this node's connection limit `{}`", limit.setting())));
         }
@@ -96,7 +96,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
             connection.set_stream_limit(STREAMS_AT_FIRST);
         }
         connection.set_class(shared.settings_for(class));
-        let permit = gate.permit.into_inner();
+        let permit = admission.permit.into_inner();
         let for_link = shared.link_options(false);
         Ok::<_, Option<String>>((Link::new(shared.new_link_id(), connection, remote, class, false, for_link), permit))
     };

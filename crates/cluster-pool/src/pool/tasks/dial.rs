@@ -34,7 +34,7 @@ pub(crate) async fn run(
     target: DialTarget,
     waiters: Option<(Arc<Dial>, SlotReservation)>,
 ) {
-    let (waiters, reservation) = waiters.map(|(dial, reservation)| (Waiters(dial), reservation)).unzip();
+    let (waiters, reservation) = waiters.map(|(dial, reservation)| (DialWaiters(dial), reservation)).unzip();
     let outcome = attempt(&shared, class, &target).await.map_err(Arc::new);
     if let (LinkClass::Data, Some(node)) = (class, &target.node) {
         shared.counters.note(node, PeerCounter::Dialled);
@@ -61,9 +61,9 @@ pub(crate) async fn run(
 }
 
 /// The callers that wait for a dial. They are informed however the dial ends, even if its runtime shuts down.
-struct Waiters(Arc<Dial>);
+struct DialWaiters(Arc<Dial>);
 
-impl Drop for Waiters {
+impl Drop for DialWaiters {
     fn drop(&mut self) {
         // After an outcome this does nothing: the first one stays.
         self.0.resolve(Err(Arc::new(DialError::Closing)));
@@ -151,7 +151,7 @@ async fn greet(
 
 /// Like [`run`], when it is not yet known which node will answer.
 pub(crate) async fn run_at(shared: Arc<Shared>, addr: SocketAddr, dial: Arc<Dial>, permit: Permit) {
-    let waiters = Waiters(dial);
+    let waiters = DialWaiters(dial);
     let outcome = match attempt(&shared, LinkClass::Data, &DialTarget { addr, node: None }).await {
         Ok(link) => adopt(&shared, link, permit).await,
         Err(error) => {
