@@ -22,9 +22,11 @@
 //!   process.
 //! - A *channel* is the number that selects the receiver's handler.
 //! - A *lane* is the part of the queue, and the stream, for one priority. All messages and requests with an *order key*
-//!   share one more, the *keyed lane*.
+//!   share one more, the *keyed lane*. The indices of the lanes are 0 to 2 for high, normal and low, and then
+//!   `KEYED_LANE`.
 //! - A *flow* is what must stay in order: the messages of one priority, or of one key.
 //! - A message is *settled* when the receiver has reported its *outcome*, which resolves the sender's *ticket*.
+//! - A *packed* body is compressed.
 //! - The *reserve* is room beyond the queue's limits. A sender may *bypass* the wait and use it, if waiting could
 //!   deadlock.
 //! - The *inbox* holds the messages from this node that no handler serves.
@@ -188,6 +190,7 @@ impl Peer {
             numbers: [0; _],
         };
         let shared = Arc::new(Shared {
+            // The receiver recognises duplicates by series and number, so no two peers of a pool may share a series.
             series: pool.number(),
             node,
             pool: pool.clone(),
@@ -296,7 +299,8 @@ impl Peer {
         }
     }
 
-    /// Notes whether the application has this peer. If not, messages wait only a second for a first `receive`.
+    /// Notes whether the application has this peer, and so could call `receive`. If not, and the router has handlers
+    /// for messages, the others wait only a second for a first `receive`. Once set, a claim is never taken back.
     #[doc(hidden)]
     pub fn set_claimed(&self, is_claimed: bool) {
         self.shared().inbox.set_claimed(is_claimed);
@@ -327,6 +331,8 @@ impl Peer {
     pub fn reconnect(&self) {
         let shared = self.shared();
         shared.update_lifecycle(|lifecycle, _| lifecycle.handle_alive());
+        // A link that the driver uses is closed by the driver, which first puts its messages back into the queue. A
+        // link that only the pool holds is closed here.
         let in_use = {
             let mut state = shared.state.lock();
             let in_use = state.lifecycle.state() == PeerState::Connected;

@@ -31,7 +31,7 @@ pub(super) struct Admission {
     /// Whether `requests_max` is below its default, which stands for no limit.
     is_count_set: bool,
     bytes_max: usize,
-    /// By channel, and whether a request handler asks.
+    /// By channel, and whether a request handler asks. `bytes` creates each on first use, and none is ever removed.
     budgets: Mutex<BTreeMap<(Channel, bool), Arc<Limiter>>>,
     /// Only for the planted bug `Loss::RequestsSharePermits`.
     shared_permits: Option<Arc<Semaphore>>,
@@ -40,6 +40,7 @@ pub(super) struct Admission {
 /// A request's part of `requests_max`, which is returned by dropping this. It is empty if no limit is set.
 #[derive(Debug, Default)]
 pub(super) struct CountPermit {
+    /// The caller calls `succeed` on it after a reply.
     pub(super) permit: Option<Permit>,
     /// A permit that was taken straight from the semaphore, as a tower service does.
     _bare: Option<OwnedSemaphorePermit>,
@@ -62,7 +63,8 @@ impl Admission {
         self.count.semaphore()
     }
 
-    /// Admits a request if nothing but its bytes counts, and they fit. This spares most requests the futures below.
+    /// Admits a request if nothing but its bytes counts, and they fit. This spares most requests the futures below, so
+    /// it must never admit one that they would not. It does not overtake a request that waits.
     pub(super) fn at_once(&self, channel: Channel, len: usize) -> Option<(CountPermit, Permit)> {
         if self.is_count_set || self.shared_permits.is_some() {
             return None;
@@ -74,7 +76,8 @@ impl Admission {
     }
 
     /// Waits until fewer than `requests_max` are in flight, unless the caller already has a permit in `held`. `stalled`
-    /// is called at least once a second while no request gets a reply.
+    /// is called at least once a second while no request gets a reply. The error says whether this request's deadline
+    /// has passed (`Late`), or the waiters were shed (`Shed`).
     pub(super) async fn count(
         &self,
         held: Option<OwnedSemaphorePermit>,
@@ -110,7 +113,8 @@ impl Admission {
     ) -> Result<Permit, usize> {
         let is_nested = context::current_work() == Some(Work::Request);
         let budget = self.budget(channel, is_nested);
-        // The overhead stands in for a count, and must not undercut one that was set.
+        // The overhead of 1 KiB stands in for a count, and must not undercut one that was set. A weight above the whole
+        // budget takes all of it, so such a request is sent alone.
         let mut weigh = || len() + if self.is_count_set { 0 } else { ITEM_OVERHEAD };
         let permit = match is_nested {
             true => budget.try_acquire(weigh()),
@@ -119,6 +123,7 @@ impl Admission {
         permit.ok_or_else(|| budget.in_use())
     }
 
+    /// The budget of a channel. The comment of `PeerConfig::request_bytes_max` promises the factor of two.
     fn budget(&self, channel: Channel, is_nested: bool) -> Arc<Limiter> {
         let bytes = self.bytes_max * if is_nested { 2 } else { 1 };
         let mut budgets = self.budgets.lock();

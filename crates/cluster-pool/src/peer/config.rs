@@ -1,7 +1,9 @@
 //! A peer's settings, with their defaults and checks, and the limits that its queue and lanes derive from them.
 //!
 //! The reference of the agent's settings is generated from the comments of the fields, so each ends with its default
-//! and its range. A new field also needs a rule in [`PeerConfig::check`].
+//! and its range. A new field also needs a rule in [`PeerConfig::check`] if some values cannot work, and a row in
+//! `config/file.rs` of `cluster-manager` to be set from a file. The comments and the reasons in `check` spell out
+//! `COUNT_MAX`, `ENTRY` (64) and `MESSAGE_LEN_LIMIT` (1 GiB), so they must change with them.
 
 use std::time::Duration;
 
@@ -93,7 +95,7 @@ impl Default for PeerConfig {
 /// An upper limit for durations: a year.
 const SPAN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// An upper limit for counts, beyond what any process can hold.
+/// An upper limit for counts, beyond what any process can hold. As `requests_max`, it stands for no limit.
 pub(super) const COUNT_MAX: usize = 1 << 20;
 
 /// A setting with which a peer cannot work.
@@ -120,6 +122,7 @@ impl PeerConfig {
     #[must_use]
     pub fn standalone() -> Self {
         let cool_down = Duration::from_secs(30);
+        // As by default, it opens after five failures in a row or at a failure rate of a half, and allows one trial.
         let breaker = BreakerConfig::new(5, 0.5, cool_down, cool_down, 1).expect("these settings are valid");
         Self { breaker, ..Self::default() }
     }
@@ -199,7 +202,8 @@ impl PeerConfig {
 
     /// The limits on what is in flight on the lane with this index. Those of the keyed lane are fixed.
     pub(super) const fn window(&self, lane: usize) -> Window {
-        // Eight times what one key may have outstanding, so that a busy key leaves room for others.
+        // Eight times the 4 MiB that one key may have outstanding, so that a busy key leaves room for others. An item
+        // counts at least `ITEM_OVERHEAD`, 1 KiB, against its key, which gives the number.
         if lane == KEYED_LANE {
             return Window { len: 8 * KEY_BYTES_MAX / ITEM_OVERHEAD, bytes: 8 * KEY_BYTES_MAX };
         }

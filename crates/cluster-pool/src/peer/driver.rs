@@ -24,6 +24,18 @@
 //!
 //! Only the driver notices that a queued message expires. So each of its waits must also end at the queue's next
 //! expiry, and on `wake`.
+//!
+//! After each `Next::Dial`, the driver reports one result to the lifecycle, unless the peer is closed by then. Each
+//! call is made inside `update_lifecycle`, which takes the peer's lock and publishes the new state and its events:
+//!
+//! - `handle_failed` lengthens the back-off, and counts towards opening the circuit breaker.
+//! - `handle_deferred` lengthens only the back-off.
+//! - `handle_abandoned` counts nothing. It is for a dial whose future was dropped.
+//! - `handle_connected` is followed by `handle_rested`, which publishes no event, or by `handle_disconnected`. That
+//!   lengthens the back-off only if the end was not *orderly*, and the link had neither answered nor lasted a second.
+//!
+//! `next` does not dial again until one of these has ended the dial or the link. `handle_alive` may come at any time:
+//! it resets the back-off and the breaker.
 
 mod lane;
 mod session;
@@ -47,6 +59,7 @@ pub struct PeerDriver(Arc<Shared>);
 
 impl Drop for PeerDriver {
     fn drop(&mut self) {
+        // Even if the peer is closed already, this fails the messages that a session has put back since.
         self.0.close();
     }
 }
@@ -104,7 +117,8 @@ impl PeerDriver {
         tokio::select! {
             biased;
             () = shared.wake.notified() => {}
-            // The peer has dialled this node.
+            // A link has come up during the back-off, as when the peer has dialled this node. The next dial finds it in
+            // the pool.
             _link = shared.pool.link_to(LinkClass::Data, &shared.node), if until.is_some() => {
                 shared.update_lifecycle(|lifecycle, _| lifecycle.handle_alive());
             }
@@ -129,7 +143,8 @@ impl PeerDriver {
     }
 
     /// Gets a link from the pool, and starts again if the peer's address changes. Returns `None` if the peer is closed
-    /// in the meantime.
+    /// in the meantime. The pool dials in a task of its own, so a dial that is dropped here goes on, and its link stays
+    /// in the pool.
     async fn dial(&self) -> Option<Result<Lease, PoolError>> {
         let shared = &*self.0;
         let mut addr = {
@@ -156,6 +171,7 @@ impl PeerDriver {
                     let moved = std::mem::replace(&mut addr, state.addr) != addr;
                     drop(state);
                     if moved {
+                        // Otherwise the new call would join the dial of the old address.
                         shared.pool.note_moved(&shared.node);
                         dial.set(dial_at(addr));
                     }
@@ -191,7 +207,9 @@ fn chain(error: &PoolError) -> String {
 }
 
 /// Whether this node could not dial, or the peer had no capacity for a handshake or a link. An open circuit breaker
-/// would turn a busy second into half a minute of failed requests.
+/// would turn a busy second into half a minute of failed requests. `GivenUp` means that the peer has abandoned the
+/// handshake, for lack of capacity or to shut down. `DialAt` cannot occur, because only a dial without a name fails
+/// with it.
 fn is_deferred(error: &PoolError) -> bool {
     match error {
         PoolError::PoolFull { .. } | PoolError::Closing => true,

@@ -14,6 +14,10 @@
 //! The driver calls [`Lifecycle::next`], and answers each [`Next::Dial`] with `handle_connected`, `handle_failed`,
 //! `handle_deferred` or `handle_abandoned`. Events may come late, so each method must tolerate every phase, and none
 //! may leave `Closed`. A change that makes events goes through `Shared::update_lifecycle`, which publishes them.
+//!
+//! The back-off delays the next dial after each failure, until it is reset. The breaker counts only the outcomes of
+//! dials. When it is *open* it allows none, and after its cool-down it is *half open* and allows a trial. `always!`,
+//! `sometimes!` and `reachable!` record a condition for the simulator, and never panic.
 
 use std::fmt;
 use std::time::Duration;
@@ -243,7 +247,8 @@ impl Lifecycle {
                 Next::Dial
             }
             Err(refused) => {
-                // A trial in flight is this peer's own, and its outcome is always reported.
+                // There is no `retry_at` only while a trial is in flight. That is this peer's own, and its outcome is
+                // always reported, so `PROVEN_AFTER` is only a fallback here.
                 let until = refused.retry_at.unwrap_or(now + PROVEN_AFTER);
                 self.phase = Phase::Waiting { until, breaker: true };
                 Next::Wait(until)
@@ -261,7 +266,8 @@ impl Lifecycle {
                 self.phase = Phase::Closed;
                 return;
             }
-            // The peer has dialled this node.
+            // A link without a dial, as when the peer has dialled this node. The driver itself reports a link only
+            // after `Next::Dial`.
             Phase::Idle | Phase::Waiting { .. } => {
                 let transition = self.breaker.close();
                 self.note_breaker(transition);
@@ -285,7 +291,7 @@ impl Lifecycle {
         self.events.push(PeerEvent::Connected { life });
     }
 
-    /// The other side has answered: the link works.
+    /// The other side has answered: the link works. This must make no event, because its callers do not publish any.
     pub(super) fn handle_proof(&mut self) {
         if let Phase::Connected { proven, .. } = &mut self.phase
             && !*proven
@@ -318,7 +324,8 @@ impl Lifecycle {
         }
     }
 
-    /// The attempt was dropped with its runtime, and may be made again at once.
+    /// The attempt was dropped with its runtime, and may be made again at once. A dropped permit counts neither as a
+    /// success nor as a failure for the breaker.
     pub(super) fn handle_abandoned(&mut self) {
         if let Phase::Connecting { .. } = self.phase {
             self.phase = Phase::Idle;

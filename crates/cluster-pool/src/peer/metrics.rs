@@ -3,6 +3,9 @@
 //!
 //! `Peer::flushed` waits until `queued` equals [`PeerMetrics::ended`]. So every queued message must be counted in
 //! exactly one of the counters that `ended` adds up.
+//!
+//! A request with an order key is queued like a message, so it counts both as a request and as a message. A counter is
+//! exported only if it has a row in `report/metrics/table.rs` of `cluster-manager`.
 
 use std::time::Duration;
 

@@ -14,6 +14,8 @@
 //! outcome or put it back. Each change of a lane must keep `bytes`, `earliest` and `is_sorted` true.
 //!
 //! The *reserve* is room beyond the limits, for senders whose wait could deadlock.
+//!
+//! `sometimes!` and `always!` record a condition for the simulator. They never panic, and do nothing in production.
 
 pub(super) mod flows;
 pub(super) mod wait_list;
@@ -70,7 +72,7 @@ impl QueuedMessage {
 
     /// The outcome as far as this side knows it: a message that was written once and is given up now may have been
     /// delivered.
-    pub(super) const fn known(&self, outcome: Outcome) -> Outcome {
+    pub(super) const fn outcome_to_report(&self, outcome: Outcome) -> Outcome {
         match outcome {
             Outcome::NotSent(NotSent::Expired | NotSent::Dropped | NotSent::Closed) if self.sent.is_some() => {
                 Outcome::MaybeDelivered(Unknown::LinkLost)
@@ -126,7 +128,7 @@ pub(super) struct SendQueue {
     bytes: [usize; LANES],
     /// Nothing expires before this. Recomputed only once it has passed.
     earliest: Instant,
-    /// Chooses the priority whose turn it is.
+    /// Chooses the priority whose turn it is. The shares are in `message/priority.rs`, and apply to the inbox too.
     rotation: PriorityRotation,
     /// Whether each lane is in the order of its expiries, as it is unless times to live differ.
     is_sorted: [bool; LANES],
@@ -183,7 +185,8 @@ impl SendQueue {
     }
 
     /// Removes messages to make room for a new one: the oldest of the lowest priorities, none above its own. If that is
-    /// not enough, removes nothing and returns `None`.
+    /// not enough, removes nothing and returns `None`. Messages with keys are removed last, whatever their priority,
+    /// and only for a new one with a key.
     pub(super) fn make_room_for(&mut self, message: &Message) -> Option<Vec<QueuedMessage>> {
         if weight_of(message) > self.bounds.bytes_max && !self.is_empty() {
             // It has to wait alone, and must not push out all the others.
@@ -192,6 +195,7 @@ impl SendQueue {
         let mut dropped = Vec::new();
         while !self.has_room_for(message) {
             let keyed = message.order_key.map(|_| KEYED_LANE);
+            // The lanes of the three priorities, from low (2) up to the message's own.
             let lowest = (message.priority.index()..3).rev().chain(keyed).find(|lane| !self.lanes[*lane].is_empty());
             let Some(oldest) = lowest.and_then(|lane| self.lanes[lane].pop_front()) else {
                 // Put them back, in their order.
@@ -231,7 +235,8 @@ impl SendQueue {
         lane.push_front(queued);
     }
 
-    /// Like `push_front`, but at the wrong end. Only the planted bug `Bug::ReorderAfterReconnect` calls it.
+    /// Like `push_front`, but at the wrong end, and without keeping `earliest` and `is_sorted`. Only the planted bug
+    /// `Bug::ReorderAfterReconnect` calls it.
     pub(super) fn push_back_again(&mut self, queued: QueuedMessage) {
         self.bytes[queued.message.lane()] += queued.weight();
         self.lanes[queued.message.lane()].push_back(queued);
@@ -281,7 +286,8 @@ impl SendQueue {
         expired
     }
 
-    /// Nothing expires before this time. `None` if the queue is empty.
+    /// Nothing expires before this time. It may be too early, if the message that it was for has left: `expire` then
+    /// returns nothing and corrects it. `None` if the queue is empty.
     pub(super) fn next_expiry(&self) -> Option<Instant> {
         (!self.is_empty()).then_some(self.earliest)
     }

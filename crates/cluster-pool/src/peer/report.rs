@@ -61,6 +61,8 @@ impl Peer {
     /// Reports the peer's state and the reasons for it.
     #[must_use]
     pub fn explain(&self) -> PeerReport {
+        // `metrics`, `state` and `life` each take the peer's lock, which is not reentrant, so they must come before
+        // `inner`. The parts of a report may therefore be from slightly different moments.
         let (shared, metrics, state) = (self.shared(), self.metrics(), self.state());
         let link = self.link_now();
         let (now, life) = (shared.now(), self.life());

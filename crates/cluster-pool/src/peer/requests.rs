@@ -96,6 +96,7 @@ impl Peer {
         anywhere(pin!(async {
             let call = Call::begin(self, request.channel, request.timeout)?;
             call.check_len(&request.body)?;
+            // The rarer paths are boxed, so that the future of an ordinary request stays small.
             if let Some(key) = request.order_key {
                 return Box::pin(call.send_keyed(request, key, permit)).await;
             }
@@ -125,6 +126,7 @@ impl Peer {
     ) -> Result<Reply, E> {
         anywhere(pin!(async {
             let call = Call::begin(self, channel, timeout)?;
+            // `admit` may call `len` twice, and the body is made by the first call.
             let mut make = Some(body);
             let mut made = Ok(Bytes::new());
             let len = || {
@@ -227,7 +229,8 @@ impl Peer {
         }
     }
 
-    /// A link to the peer: the current one, or else one from the driver.
+    /// A link to the peer: the current one, or else one from the driver. It never returns a link that is known to be
+    /// dead or winding down, so a caller that asks again gets another. `timeout` only goes into the error.
     pub(super) async fn wait_for_link(&self, deadline: Instant, timeout: Duration) -> Result<Lease, PeerError> {
         let shared = self.shared();
         let there = || shared.pool.lease(&shared.node);
@@ -250,7 +253,8 @@ impl Peer {
             }
             let not_connected =
                 |last: &str| Err(PeerError::NotConnected { node: shared.node.clone(), timeout, last: last.to_owned() });
-            // A node that shuts down no longer follows membership, so one failed dial has to do.
+            // A pool that shuts down first drains only inbound work, and may still dial; later it may not. Such a node
+            // no longer follows membership, so one failed dial has to do.
             if !shared.pool.may_dial() || shared.pool.is_draining() && status.latest() == PeerState::BackingOff {
                 return not_connected("this node is shutting down");
             }

@@ -87,7 +87,9 @@ impl Peer {
             bypass = &mut bypass_needed, if waits => Some(bypass),
         };
         if let (Some(_), Flow::Key(_)) = (bypass, flow) {
-            // Nothing may overtake within a key, so those before this caller must stop waiting too.
+            // Nothing may overtake within a key, so those before this caller must stop waiting too. Their
+            // `bypass_needed` finds this bypass. In the flow of a priority, a sender with a bypass overtakes those that
+            // wait.
             shared.state.lock().flows.set_bypass(flow, Bypass::Everybody);
             position.first().await;
         }
@@ -118,6 +120,7 @@ impl Peer {
             state.lifecycle.state() == PeerState::Closed || state.flows.full(message).is_none()
         };
         if !fits_key() {
+            // `Shared::resolve_all` has this checked again after each outcome of the key, and so does closing the peer.
             in_flow.until(fits_key).await;
         }
         let lane = message.lane();
@@ -129,6 +132,7 @@ impl Peer {
             }
             WaitListEntry { shared, lane, number: state.wait_lists[lane].enter(weight_of(message), wakeup) }
         };
+        // Starts the watchdog, which offers room again once a second. There may also be room already.
         shared.queued.notify_one();
         shared.offer_room();
         // The wait list wakes a sender by dropping its `wakeup`, when it grants room or the peer is closed.
@@ -177,6 +181,7 @@ impl Peer {
     }
 
     /// The message, packed if the current link's receiver can unpack it, and its plain body in case it is handed back.
+    /// Without a link it stays plain. So does one that is too long, so that `enqueue` rejects it by its plain length.
     fn pack(&self, mut message: Message) -> (Message, Bytes) {
         let (shared, plain) = (self.shared(), message.body.clone());
         let link = message.compression.and_then(|_| shared.pool.current(LinkClass::Data, &shared.node));
@@ -208,6 +213,7 @@ impl Peer {
         bypass: Option<Bypass>,
     ) -> Result<Ticket, Rejected> {
         let shared = self.shared();
+        // Adds the current trace to the headers, unless they name one. This changes the weight, so it comes first.
         context::inherit_trace(&mut message.headers);
         let reject = |reason, message| Err(Rejected { node: shared.node.clone(), reason, message });
         let (len, max) = (message.body.len(), shared.config.message_len_max);
@@ -216,6 +222,9 @@ impl Peer {
         }
         let now = shared.now();
         let mut state = shared.state.lock();
+        // `full_key` has the number and bytes that the message's key has outstanding, if the message does not fit into
+        // its limit. `leave` says whether room was set aside for this sender, and `admits` whether nobody waits and it
+        // fits.
         let full_key = state.flows.full(&message);
         let room = state.queue.room(message.lane());
         let wait_list = &mut state.wait_lists[message.lane()];
@@ -231,6 +240,7 @@ impl Peer {
             // The messages that were dropped to make room, or `None` if there is no room.
             let made = match (shared.config.overflow, bypass) {
                 (_, Some(bypass)) => {
+                    // Later senders of this flow, of the same kind, then need not wait out their own timeouts.
                     state.flows.set_bypass(Flow::of(&message), bypass);
                     let reserve = shared.config.queue_reserve_bytes;
                     // One key takes half of it at most, and so leaves room for others in the window of their lane.
@@ -270,7 +280,8 @@ impl Peer {
     }
 }
 
-/// A sender's entry in the wait list of its lane, which is left by dropping this.
+/// A sender's entry in the wait list of its lane, which is left by dropping this. That takes the peer's lock, so it
+/// must not be dropped under that lock. In `enqueue` it is a parameter, and so is dropped after the guard.
 struct WaitListEntry<'a> {
     shared: &'a Shared,
     lane: usize,

@@ -7,6 +7,10 @@
 //! The lock is not reentrant, and most methods of [`Shared`] take it, so callers must not hold it. Every message that
 //! leaves the queue for good must pass through [`Shared::resolve_all`], which keeps the flows, the metrics and the
 //! waiting senders in step. `crossing!` marks a point where a test may interleave threads, and does nothing otherwise.
+//!
+//! Messages are numbered by lane when they are first written, and keep their numbers if they are sent again. The
+//! receiver needs the numbers only to rise, and takes any other for a duplicate. It tolerates gaps, so a message that
+//! waits to be sent again may expire or be dropped.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -43,7 +47,8 @@ pub(super) struct Shared {
     pub(super) origin: tokio::time::Instant,
     /// Locked for a few lines at a time, never across an await.
     pub(super) state: Mutex<State>,
-    /// Notified when the driver has something to do.
+    /// Notified when the driver has something to do. Use `notify_one`, which is remembered if the driver is not
+    /// waiting.
     pub(super) wake: Notify,
     /// Senders that are not queued yet, by flow. The first of each may wait for room in its key.
     pub(super) flow_order: KeyOrder<Flow>,
@@ -106,7 +111,7 @@ impl Shared {
     }
 
     pub(super) fn at(&self, instant: Instant) -> tokio::time::Instant {
-        // More than a day from now counts as never.
+        // The limit keeps the sum from overflowing. A sleeper that is woken too early by it looks again.
         self.origin + instant.since_origin().min(self.origin.elapsed() + Duration::from_secs(86_400))
     }
 
@@ -130,7 +135,9 @@ impl Shared {
         result
     }
 
-    /// Gives messages their outcome: resolves their tickets, counts them, and wakes those who wait for their room.
+    /// Gives messages their outcome: resolves their tickets, counts them, and wakes those who wait for their room. The
+    /// caller has taken them out of the queue or off their lane. For a message that an earlier link may have delivered,
+    /// `outcome_to_report` turns expired, dropped or closed into maybe delivered.
     pub(super) fn resolve_all(&self, ended: impl IntoIterator<Item = QueuedMessage>, outcome: Outcome) {
         let now = self.now();
         let ended: Vec<QueuedMessage> = ended.into_iter().collect();
@@ -138,7 +145,8 @@ impl Shared {
             return;
         }
         {
-            // Only an outcome from the receiver shows that a flow moves.
+            // Only an outcome from the receiver shows that a flow moves. Senders judge from that whether they are in a
+            // deadlock, and the watchdog whether there is a stall.
             let is_answer = matches!(
                 outcome,
                 Outcome::Delivered { .. }
@@ -148,26 +156,30 @@ impl Shared {
             let State { metrics, flows, .. } = &mut *self.state.lock();
             ended.iter().for_each(|queued| flows.remove(&queued.message, is_answer.then_some(now)));
             let took = |queued: &QueuedMessage| now.since(queued.queued_at);
-            ended.iter().for_each(|queued| metrics.note_outcome(queued.known(outcome), took(queued)));
+            ended.iter().for_each(|queued| metrics.note_outcome(queued.outcome_to_report(outcome), took(queued)));
         }
         for queued in ended {
             if let Some(key) = queued.message.order_key {
+                // The key has fewer bytes outstanding now, so its next sender may fit.
                 self.flow_order.wake_first(&Flow::Key(key));
             }
-            let outcome = queued.known(outcome);
+            let outcome = queued.outcome_to_report(outcome);
             queued.outcome.resolve(outcome);
         }
         self.offer_room();
         self.ended.notify_waiters();
     }
 
-    /// Wakes the senders for which there is room now.
+    /// Sets the free room of each lane aside for its waiting senders, in their order, and wakes those that have got
+    /// some. It must be called whenever messages have left the queue.
     pub(super) fn offer_room(&self) {
         let mut wakeups = Vec::new();
         let mut state = self.state.lock();
         let State { wait_lists, queue, .. } = &mut *state;
         for (lane, wait_list) in wait_lists.iter_mut().enumerate().filter(|(_, wait_list)| !wait_list.is_empty()) {
             let now = self.now();
+            // `revoke_unused` takes back the room that a woken sender has not used for a second. Each `grant` sets room
+            // aside for the first that waits, and returns `None` if that one does not fit into the lane.
             wait_list.revoke_unused(now);
             wakeups.extend(std::iter::from_fn(|| wait_list.grant(queue.room(lane), now)));
         }
@@ -192,12 +204,14 @@ impl Shared {
     pub(super) fn close_and_linger(&self, lingers: bool) {
         {
             let mut state = self.state.lock();
+            // A plain close ends the lingering, and a later graceful one does not start it again.
             state.lingers = lingers && (state.lingers || state.lifecycle.state() != PeerState::Closed);
         }
         self.update_lifecycle(|lifecycle, _| lifecycle.handle_close());
         crossing!();
         let queued = self.state.lock().queue.drain();
         self.resolve_all(queued, Outcome::NotSent(NotSent::Closed));
+        // The inbox is closed when the last peer for its node has left it.
         if self.has_inbox.swap(false, Ordering::AcqRel) {
             self.router.leave_inbox(&self.node, &self.inbox);
         }

@@ -57,6 +57,7 @@ use crate::sync::any_executor::anywhere;
 use crate::sync::deadline::after;
 
 /// Bytes that may wait in each lane; after that their senders do. Handlers have a reserve of as much, and do not wait.
+/// It is eight times `KEY_BYTES_MAX`, so that a busy key leaves room for others.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
 /// The most streams that may wait for their handlers; after that their callers do.
@@ -165,6 +166,8 @@ impl Queued {
             Item::Request(_, caller) if !is_in_time => return drop(caller.send(Answer::Late)),
             Item::Message(received, mut outcome) => {
                 let life = received.life;
+                // The detail is `None` if the handler has taken the message, and otherwise the code and the reason of
+                // its refusal or failure.
                 outcome.detail = Box::pin(router.handle_message(&self.context, received, Some(start_limit))).await;
                 let code = outcome.detail.as_ref().map_or(CloseCode::DONE, |detail| detail.0);
                 outcome.resolve(Outcome::of(code, life));
@@ -256,6 +259,8 @@ impl Own {
         let answer = async {
             match request.order_key {
                 Some(key) => Box::pin(self.call_in_order(key, context, request.body, deadline)).await,
+                // The router enforces the context's deadline, and answers `Late` after it. `None` is the start limit,
+                // which only the queued items have.
                 None => Ok(self.router.handle_request(&context, request.body, Instant::now(), None).await),
             }
         };
@@ -285,6 +290,7 @@ impl Own {
         let (caller, answer) = oneshot::channel();
         slot.send(self.queued(flow, context, Item::Request(body, caller), Some(deadline), permits));
         let answer = tokio::time::timeout_at(deadline, answer).await.unwrap_or(Ok(Answer::Late));
+        // The item was dropped with the future that handles it. Its handler may have begun, so this is `FAILED`.
         Ok(answer.unwrap_or_else(|_dropped| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned())))
     }
 
@@ -434,6 +440,7 @@ async fn serve_streams(router: Router, mut opened: mpsc::Receiver<Opened>) {
                 });
                 served.push(async {
                     // With several threads, each handler gets a task, so that a busy one does not hold up the others.
+                    // `in_task` aborts it if this future is dropped, and returns `None` if the runtime ends.
                     if has_threads() { in_task(None, None, handling).await.unwrap_or_default() } else { handling.await }
                 });
             }

@@ -8,6 +8,10 @@
 //! The session asks [`Lane::is_ready_for`] before each [`Lane::write`], which only buffers. [`Lane::poll_step`] does
 //! all I/O. A lane never resolves a ticket itself: it returns each message exactly once, in [`Step::Settled`] or from
 //! [`Lane::into_unsettled`].
+//!
+//! A lane begins with a frame that names its series. `message` frames follow, or `keyed item`s on the keyed lane. The
+//! receiver sends back `settled` (pairs of number and code, in any order), a `detail` before the outcome that it
+//! belongs to, and `go away`. `docs/wire.md` has the layouts. Released versions read them, so they must not change.
 
 use std::collections::VecDeque;
 use std::io;
@@ -25,7 +29,7 @@ use crate::sync::deadline::millis;
 use crate::wire::frame::{FrameBuffer, FrameError};
 use crate::wire::{self, keyed};
 
-/// The longest frame on the way back: acknowledgements for a few hundred messages.
+/// The longest frame on the way back, apart from a reply: a `settled` has at most 64 outcomes.
 const ACK_LEN_MAX: usize = 8 * 1024;
 
 /// Bytes of messages that are handed to a lane at once.
@@ -36,7 +40,7 @@ const BATCH_BYTES_MAX: u64 = 32 * 1024;
 pub(super) enum Step {
     /// A message has been written: there may be room for the next.
     Written,
-    /// The receiver's outcome for some messages.
+    /// The receiver's outcome for some messages, as a code. `DONE` means delivered.
     Settled(Vec<(QueuedMessage, CloseCode)>),
     /// The receiver accepts nothing new.
     GoAway,
@@ -67,7 +71,7 @@ pub(super) struct Lane {
     in_flight_bytes: usize,
     /// The number that the receiver expects next.
     next_number: u64,
-    /// The packed formats that the receiver can read.
+    /// The packed formats that the receiver can read, as a set of bits.
     unpacks: u8,
     /// The longest reply to a request with a key; 0 on the other lanes.
     reply_len_max: usize,
@@ -125,7 +129,8 @@ impl Lane {
         (self.writing.is_empty() || unwritten + (len as u64) < BATCH_BYTES_MAX) && !full && (room || in_flight == 0)
     }
 
-    /// Starts to write a message. Its number must be higher than all before it. `stamp` is `now` on the link's clock.
+    /// Starts to write a message. Its number must be higher than all before it, or the receiver takes it for a
+    /// duplicate. `stamp` is `now` on the link's clock, and is sent only on the keyed lane.
     pub(super) fn write(&mut self, queued: QueuedMessage, number: u64, now: Instant, stamp: u64) {
         let Message { channel, body, headers, is_packed, .. } = &queued.message;
         // The receiver counts messages itself, so only a gap is announced.
@@ -136,12 +141,16 @@ impl Lane {
         }
         self.next_number = number + 1;
         let before = self.batch.len();
-        // It may have been packed for an earlier process of the peer, and this one may support fewer formats.
+        // It may have been packed for an earlier process of the peer, and this one may support fewer formats. Then it
+        // is unpacked here, or sent as it is if that fails.
         let is_readable = !is_packed || compression::is_read_by(body, self.unpacks);
         let plain = if is_readable { None } else { compression::unpack(body).ok() };
         let kind = if *is_packed && plain.is_none() { wire::KIND_PACKED_MESSAGE } else { wire::KIND_MESSAGE };
         let payload = plain.as_ref().unwrap_or(body);
+        // Either branch appends the frame to `batch`, except for a long body, which it returns to be written without a
+        // copy.
         let long = if let Some(key) = queued.message.order_key {
+            // The receiver tells a request from a message by `deadline_ms`: 0 is a message, and `millis` is at least 1.
             let timeout = queued.message.time_to_live.filter(|_| queued.message.is_request);
             let [head, long] = keyed::item(&keyed::Item {
                 channel: *channel,
@@ -165,6 +174,7 @@ impl Lane {
             self.flush_batch();
             self.pieces.push_back(long);
         }
+        // The window counts the body as it was queued, even if it was unpacked above, because `settle` subtracts that.
         self.in_flight_bytes += body.len();
         self.writing.push_back(Writing { queued: Some(queued), end: self.bytes_buffered, number });
     }

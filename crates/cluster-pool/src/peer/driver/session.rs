@@ -8,6 +8,9 @@
 //! have. It is queued with its number and the receiver's life (`Sent`), and is repeated only to that same process,
 //! which recognises the number. `Shared::resolve_all` gives messages their outcomes, and takes the state's lock, so it
 //! must not be called under that lock.
+//!
+//! A message that is queued again without a number gets a new one. That leaves a gap, as does one that expires before
+//! it is repeated. The receiver accepts gaps, but takes a number that does not rise for a duplicate.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -31,7 +34,7 @@ use crate::wire::frame::FrameError;
 /// Why a session ended.
 #[derive(Debug)]
 pub(super) enum End {
-    /// The link ended: the reason, and whether it was orderly.
+    /// The link ended: the reason, and whether it was orderly. An orderly end never lengthens the back-off.
     Lost(String, bool),
     /// The link is winding down, and nothing is in flight on it.
     WoundDown,
@@ -189,7 +192,8 @@ impl<'a> Session<'a> {
 
     fn open(&mut self, index: usize) {
         let link = self.lease.link().clone();
-        // No timeout is needed: the messages expire by themselves, and `run_loop` notices when the link ends.
+        // No timeout is needed: the messages expire by themselves, and `run_loop` notices when the link ends. `None`
+        // means that no permit is tied to the stream.
         self.opening =
             Some((index, Box::pin(async move { link.open_with_guard(None).await.map_err(|e| e.to_string()) })));
     }
@@ -202,6 +206,7 @@ impl<'a> Session<'a> {
             Err(_refused) if self.lease.is_winding_down() => return Ok(()),
             Err(reason) => return Err(End::Lost(reason, false)),
         };
+        // The compression formats that the receiver has announced in its hello.
         let unpacks = self.lease.remote().unpacks;
         self.lanes[index] = Some(Lane::new(index, self.shared.series, stream, &self.shared.config, unpacks));
         Ok(())
@@ -212,7 +217,8 @@ impl<'a> Session<'a> {
             Step::Written => {}
             Step::Settled(settled) => {
                 self.used_at = Instant::now();
-                // An answer proves that the link works, which resets the back-off.
+                // An answer proves that the link works, which resets the back-off. This makes no event, so it needs no
+                // `update_lifecycle`.
                 self.shared.state.lock().lifecycle.handle_proof();
                 let mut settled = settled.into_iter().peekable();
                 while let Some((first, code)) = settled.next() {
@@ -232,6 +238,7 @@ impl<'a> Session<'a> {
     /// Deals with the messages of a lane that has failed. Either the receiver has ended that one stream, or the link is
     /// over, which `run_loop` notices next.
     fn lose_lane(&mut self, index: usize, error: &FrameError, link: &Link) {
+        // There is a code only if the receiver has ended this stream with one.
         let code = if let FrameError::Io(e) = error { stream_code(e) } else { None };
         tracing::debug!(target: "cluster_pool::peer::session", peer = %self.shared.node, lane = LANE_LABELS[index], %error, "a lane ended");
         let Some(lane) = self.lanes[index].take() else { return };
@@ -246,7 +253,9 @@ impl<'a> Session<'a> {
         if link.is_dead() {
             return self.send_again(writing, in_flight);
         }
-        // The receiver serves no messages at all, so it looked at none of them.
+        // The link lives on, and only this lane has ended. With `UNSUPPORTED`, the receiver does not serve such a lane,
+        // and has looked at none of its messages. Otherwise those in flight are not repeated, and end as maybe
+        // delivered. `fill` opens a new lane for the rest.
         let refused = code == Some(CloseCode::UNSUPPORTED);
         let refusal = Outcome::NotSent(NotSent::Refused(CloseCode::UNSUPPORTED));
         let outcome = if refused { refusal } else { Outcome::MaybeDelivered(Unknown::LinkLost) };
@@ -264,7 +273,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Winds the link down for all its users.
+    /// Winds the link down for all its users. The pool closes it with `DONE` once nothing is in flight on it.
     fn wind_down(&mut self, link: &Link) {
         self.is_winding_down = true;
         link.wind_down(CloseCode::DONE);
@@ -315,6 +324,7 @@ impl Drop for Session<'_> {
     /// The driver was dropped in mid-session.
     fn drop(&mut self) {
         // The messages go back into the queue, for the next runtime or for the closing of the peer.
+        // After `run`, no lane is left and this does nothing. It does not close the link.
         self.wrap_up(&End::Reconnect);
     }
 }
@@ -344,7 +354,8 @@ pub(super) async fn sleep_until(at: Option<Instant>) {
     }
 }
 
-/// Whether a link ended in a way that is not a failure.
+/// Whether a link ended in a way that is not a failure: this node has closed it, or the peer has, in favour of another
+/// link between the same processes (`DUPLICATE`) or of a newer life of this node (`SUPERSEDED`).
 pub(super) const fn is_orderly(error: &ConnectionError) -> bool {
     matches!(
         error,

@@ -3,8 +3,12 @@
 //! Both functions run beside the driver, and never return. They poll once a second, but only while there are messages,
 //! so an idle peer has no timer. A stall is listed for as long as its guard is held.
 //!
-//! Each poll takes the new guards before it drops the old ones, so a stall that lasts is logged only once. A *flow* is
-//! the messages of one priority, or of one key.
+//! `Stalls::hold` logs a new stall, lists it in `Router::stalls`, and returns its guard. Each poll takes the new guards
+//! before it drops the old ones, so a stall that lasts is logged only once. A *flow* is the messages of one priority,
+//! or of one key.
+//!
+//! These are more than reports. A sender that waits for room gives up if a stall of incoming messages is listed and its
+//! own flow does not move. And nothing else expires the inbox, or offers room again while the queue stands still.
 
 use std::convert::Infallible;
 
@@ -17,6 +21,7 @@ use crate::planted::Loss;
 pub(super) async fn watch_queue(shared: &Shared) -> Infallible {
     let stalls = &shared.router.activity().stalls;
     loop {
+        // Notified when a message is queued and none was outstanding, or a sender begins to wait for room.
         shared.queued.notified().await;
         let mut _stalled: Vec<StallGuard<'_>> = Vec::new();
         while shared.state.lock().has_messages() {
@@ -24,6 +29,8 @@ pub(super) async fn watch_queue(shared: &Shared) -> Infallible {
             // Room that was set aside for a waiting sender, and has not been used, goes to the next one.
             shared.offer_room();
             let now = shared.now();
+            // `heads` gives the channel of each flow's oldest message, and since when the receiver has settled none of
+            // that flow.
             let still: Vec<_> =
                 shared.state.lock().flows.heads().filter(|(_, at)| now.since(*at) >= REPORT_AFTER).collect();
             let hold = |(channel, at)| stalls.hold(StallKind::OutgoingMessages, &shared.node, channel, shared.at(at));
@@ -38,6 +45,8 @@ pub(super) async fn watch_inbox(shared: &Shared) -> Infallible {
     loop {
         inbox.filled().await;
         let mut _stalled = None;
+        // `filled` returns when a message has been added. `unread` is `None` once the inbox is empty, and `since` is
+        // when a message was last taken, or the first came.
         while let Some((channel, since)) = inbox.unread() {
             let hold = || router.activity().stalls.hold(StallKind::IncomingMessages, node, channel, since);
             _stalled = (since.elapsed() >= REPORT_AFTER).then(hold);
@@ -45,8 +54,9 @@ pub(super) async fn watch_inbox(shared: &Shared) -> Infallible {
             if shared.pool.has_loss(Loss::InboxWaitsForEver) {
                 continue;
             }
-            // The inbox gives up its messages if its first reader has not come in time. Each is settled as refused in
-            // the delivery log of the lane that brought it, which tells its sender.
+            // The inbox gives up its messages if its first reader has not come in time, which may be sooner on a node
+            // that has handlers for messages. Each must be settled in the delivery log of the lane that brought it,
+            // which tells its sender. `unserved` counts and logs the refusal, and returns its code and reason.
             for arrived in inbox.expire(router.handles_messages()) {
                 arrived.deliveries.handle(arrived.number).ended(router.unserved(node, arrived.received.channel));
             }

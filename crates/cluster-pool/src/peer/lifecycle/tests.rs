@@ -1,7 +1,9 @@
 //! Tests of the state machine of a peer's connection: step by step, and under random sequences of events.
 //!
 //! The tests play the driver: they ask `next` for a step, with whether a link is wanted, and report its result. Time is
-//! an argument, so nothing sleeps. The back-off and the breaker have the defaults of `PeerConfig`.
+//! an argument, so nothing sleeps. The back-off and the breaker have the defaults of `PeerConfig`. The back-off doubles
+//! from 100 ms to 30 s, and *equal jitter* picks each delay from the upper half of that, by a fixed seed. The breaker
+//! opens after five failures in a row, or if half of the last 20 dials have failed, at first for 30 s.
 
 use super::*;
 use proptest::prelude::*;
@@ -14,7 +16,7 @@ fn lifecycle() -> Lifecycle {
     Lifecycle::new(&PeerConfig::default())
 }
 
-/// Two lives of the peer: before and after a restart.
+/// Two lives of the peer: before and after a restart. It matters only that they differ.
 const FIRST: Life = Life::from_raw(1 << 20);
 const SECOND: Life = Life::from_raw(2 << 20);
 
@@ -162,7 +164,8 @@ fn a_dial_while_connected_or_connecting_is_none() {
     assert_eq!(lifecycle.take_events(), [over, restarted, PeerEvent::Connected { life: SECOND }]);
 }
 
-/// The calls that the driver and the handles make on a `Lifecycle`.
+/// The calls that the driver and the handles make on a `Lifecycle`, except `handle_abandoned`. They are generated in
+/// any order, including those that the driver never uses.
 #[derive(Debug, Clone, Copy)]
 enum Step {
     Next { wanted: bool },

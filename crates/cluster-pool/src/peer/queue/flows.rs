@@ -30,7 +30,8 @@ impl Flow {
     }
 }
 
-/// The senders that must not wait for room in a flow, because the flow may be waiting for them.
+/// The senders that must not wait for room in a flow, because the flow may be waiting for them. The order of the
+/// variants matters: a later one includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Bypass {
     /// Handlers of messages and requests.
@@ -59,8 +60,8 @@ pub(crate) struct Flows {
     keys_moved_at: Option<Instant>,
 }
 
-/// What a message counts against its key's limit. The overhead is larger than in the queue, because it stands for what
-/// the item takes at the receiver.
+/// What a message counts against its key's limit. The overhead, 1 KiB, is larger than in the queue, because it stands
+/// for what the item takes at the receiver.
 fn weight_of(message: &Message) -> usize {
     message.body.len() + message.headers.size() + ITEM_OVERHEAD
 }
@@ -75,7 +76,8 @@ impl Flows {
     }
 
     /// Returns `None` if the message has no key, or fits into its key's limit. Otherwise returns the number and the
-    /// bytes of the messages that the key has outstanding. A key with nothing outstanding takes any message.
+    /// bytes of the messages that the key has outstanding. A key with nothing outstanding takes any message. The limit
+    /// is `KEY_BYTES_MAX`, 4 MiB.
     pub(crate) fn full(&self, message: &Message) -> Option<(usize, usize)> {
         let flow = self.flows.get(&Flow::Key(message.order_key?))?;
         (flow.bytes + weight_of(message) > KEY_BYTES_MAX).then_some((flow.channels.len(), flow.bytes))
@@ -94,6 +96,8 @@ impl Flows {
     /// Notes an outcome. It is progress only if it comes from the receiver, at `answered_at`.
     pub(crate) fn remove(&mut self, message: &Message, answered_at: Option<Instant>) {
         let Some(flow) = self.flows.get_mut(&Flow::of(message)) else { return };
+        // Outcomes may come in any order. The entries do not identify their messages, so the oldest of the same channel
+        // goes.
         let index = flow.channels.iter().position(|channel| *channel == channel_of(message));
         flow.channels.remove(index.unwrap_or(0));
         flow.bytes -= weight_of(message);
@@ -110,7 +114,7 @@ impl Flows {
     }
 
     /// Grants a bypass, or widens one. It lasts for one more outcome than there are messages outstanding now, or until
-    /// the flow is empty.
+    /// the flow is empty. A flow that is empty already gets none.
     pub(crate) fn set_bypass(&mut self, flow: Flow, bypass: Bypass) {
         if let Some(flow) = self.flows.get_mut(&flow).filter(|flow| flow.bypass.is_none_or(|(known, _)| known < bypass))
         {

@@ -2,6 +2,8 @@
 //!
 //! Each message carries a number as its channel, by which the tests recognise it. It weighs its body plus `ENTRY`
 //! bytes.
+//!
+//! `Priority::High` is the greatest in comparisons, and has the index 0. No message here has an order key.
 
 use super::*;
 
@@ -21,6 +23,7 @@ fn queue(len_max: usize, bytes_max: usize) -> SendQueue {
     SendQueue::new(Bounds { len_max, bytes_max, age_max: Duration::from_secs(60), is_per_lane: false })
 }
 
+/// Queues a message without checking for room. Its ticket is dropped, since these tests read no outcomes.
 fn push(queue: &mut SendQueue, message: Message, now: Instant) {
     queue.push(message, Ticket::new().0, now);
 }

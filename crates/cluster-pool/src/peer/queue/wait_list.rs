@@ -9,6 +9,8 @@
 //!
 //! `send` enters and leaves, and `Shared::offer_room` grants whenever room may have become free. All hold the peer's
 //! lock, and `offer_room` drops the returned [`Wakeup`]s only after releasing it.
+//!
+//! `room` is what the lane holds in the queue, with its limits. It does not include what this list has set aside.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +55,8 @@ impl WaitList {
         self.numbers
     }
 
-    /// Returns whether room was set aside for the sender.
+    /// Removes a sender, and returns whether room was still set aside for it. That room is free again, so the caller
+    /// must use it under the same lock, or offer it to the others. Leaving twice does no harm.
     pub(crate) fn leave(&mut self, number: u64) -> bool {
         self.waiting.remove(&number);
         self.granted.remove(&number).inspect(|(weight, _)| self.granted_bytes -= weight).is_some()
@@ -69,8 +72,10 @@ impl WaitList {
     }
 
     /// Takes back the room that a sender has not used for a second. Its future is not being polled, perhaps because its
-    /// task awaits another send further back in this list, which would then wait for ever.
+    /// task awaits another send further back in this list, which would then wait for ever. When it is polled again, it
+    /// counts as a newcomer. The peer's watchdog has this called once a second, so the list needs no timer.
     pub(crate) fn revoke_unused(&mut self, now: Instant) {
+        // Room is granted in the order of the numbers, so the first grant is the oldest.
         while let Some((&number, &(_, since))) = self.granted.first_key_value()
             && now.since(since) >= STALL_TIMEOUT
         {

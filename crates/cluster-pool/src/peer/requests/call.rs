@@ -41,7 +41,8 @@ pub(crate) struct Call<'a> {
     deadline: Instant,
     /// The time from `began` to `deadline`, which is less than the caller asked for if the deadline is inherited.
     timeout: Duration,
-    /// Tells this node's router that a call is in flight, so that it can suspect a deadlock.
+    /// Tells this node's router that a call is in flight, so that it can suspect a deadlock. It raises the gauge
+    /// `forwarding` if a request handler calls, and otherwise `calling`, until it is dropped.
     _calling: GaugeGuard<'a>,
 }
 
@@ -104,6 +105,7 @@ impl<'a> Call<'a> {
         let shared = self.peer.shared();
         shared.admission.count(held, self.deadline, || self.note_failure()).await.map_err(|denied| {
             self.note_busy();
+            // `Late` means that the deadline has passed. Otherwise the request was shed before it.
             let timeout = if denied == Denied::Late { self.timeout } else { self.began.elapsed() };
             PeerError::Busy { node: self.node(), timeout, max: shared.config.requests_max }
         })
@@ -136,13 +138,16 @@ impl<'a> Call<'a> {
         self.finish(result, counted).inspect(|_| permit.succeed())
     }
 
-    /// Sends a request through the queue of messages, which is what keeps it in order with them.
+    /// Sends a request through the queue of messages, which is what keeps it in order with them. The queue limits its
+    /// bytes, and repeats it on a new link like any message. If the caller gives up, a request that is queued stays
+    /// there until it is sent or expires.
     pub(crate) async fn send_keyed(
         &self,
         request: Request,
         key: OrderKey,
         held: Option<OwnedSemaphorePermit>,
     ) -> Result<Reply, PeerError> {
+        // The queue does not look at the breaker, so this fails at once as a request without a key would.
         if self.peer.state() == PeerState::BreakerOpen {
             return Err(self.peer.breaker_open());
         }
@@ -156,6 +161,7 @@ impl<'a> Call<'a> {
         let queueing = self.peer.queue(Flow::Key(key), Some(self.deadline), message);
         let result = match tokio::time::timeout_at(self.deadline, queueing).await {
             Err(_elapsed) => Err(self.overloaded("its queue had no room in time".to_owned())),
+            // This error comes from `count`, which has recorded it already.
             Ok(queued) => match queued? {
                 Ok(ticket) => match tokio::time::timeout_at(self.deadline, ticket.detailed()).await {
                     Ok((outcome, detail)) => self.reply_of(outcome, detail),
@@ -170,7 +176,9 @@ impl<'a> Call<'a> {
         self.finish(result, counted)
     }
 
-    /// Translates the outcome of a queued request into its reply or its error.
+    /// Translates the outcome of a queued request into its reply or its error. A detail is a code with bytes: `DONE`
+    /// with the reply, or another code with the reason. `UNSUPPORTED` without a reason means that the channel has no
+    /// handler. The detail may be missing, if it was lost with a link.
     fn reply_of(&self, outcome: Outcome, detail: Detail) -> Result<Reply, PeerError> {
         let node = self.node();
         Err(match (outcome, detail.map(|detail| *detail)) {

@@ -6,6 +6,10 @@
 //!
 //! A peer's `call` and a client's connection both call [`exchange`]. It makes one attempt, and leaves admission and
 //! retries to them.
+//!
+//! On a stream of its own, a request is one frame, and the answer is one `reply` or `refusal` frame, or the end of the
+//! stream with a code. `stream_code` returns that code, and `None` for any other error, such as the end of the link.
+//! `docs/wire.md` has the layouts and codes, which released versions rely on.
 
 use std::time::Duration;
 
@@ -68,7 +72,9 @@ async fn send_request(link: &Link, request: &Request, deadline: Instant, len_max
     if now >= deadline {
         return Err(PeerError::Timeout { node: link.node().clone(), timeout });
     }
-    // A packed request gets a stream of its own, since it or its reply is long.
+    // A packed request gets a stream of its own, since it or its reply is long. It counts as packed whenever it asks
+    // for a compression that the receiver knows, even if its own body stays plain. `request_on_lane` returns `None`,
+    // and has sent nothing, if the lane cannot take the request, as with one above 4 KiB.
     let packed = compression::pack_request(&request.body, request.compression, link.remote().unpacks);
     let on_lane = if packed.is_none() { link.request_on_lane(request, now, millis(deadline - now)) } else { None };
     if let Some(pending) = on_lane {
@@ -113,6 +119,7 @@ async fn send_on_own_stream(
         // A member that counts bytes grants a further stream for this request, so the permit is returned at once.
         let _permit = (!link.counts_bytes()).then_some(permit);
         let sent_at = Instant::now();
+        // Other receivers get no stamp, and the piece stays empty.
         let mut stamp = BytesMut::new();
         if link.counts_bytes() {
             wire::stamp(&mut stamp, link.clock().stamp(sent_at));
@@ -152,7 +159,8 @@ async fn send_on_own_stream(
     }
 }
 
-/// The result of a request on a lane.
+/// The result of a request on a lane. A long answer comes on a stream of its own. `Lost` means that the lane has ended
+/// first, and `written` whether the request had been written in full.
 async fn finish_on_lane(link: &Link, answer: Answer, timeout: Duration, len_max: usize) -> Result<Bytes, PeerError> {
     let (kind, body) = match answer {
         Answer::Frame(kind, body) => (kind, body),
@@ -166,13 +174,16 @@ async fn finish_on_lane(link: &Link, answer: Answer, timeout: Duration, len_max:
             return Err(PeerError::Unwritten { node: link.node().clone(), reason });
         }
         Answer::Lost { code, .. } => {
+            // Builds the error that a stream of its own would have given, so that `read_error` decides for both.
+            // Without a code, that is `LinkLost`.
             let gone = || std::io::ErrorKind::NotConnected.into();
             let error = code.map_or_else(gone, |code| StreamEnded(code).into());
             return Err(read_error(link.node(), FrameError::Io(error), timeout));
         }
     };
     match decode_answer(link.node(), Some((kind, body)), len_max) {
-        // The peer knows the deadline, too, and its clock ran a little faster.
+        // The peer knows the deadline, too, and its clock ran a little faster. Only a lane says so with a refusal: a
+        // stream of its own is ended with the code.
         Err(PeerError::Refused { node, code: CloseCode::DEADLINE, .. }) => Err(PeerError::Timeout { node, timeout }),
         answer => answer,
     }
@@ -261,7 +272,8 @@ fn decode_answer(node: &NodeId, answer: Option<(u16, Bytes)>, len_max: usize) ->
     }
 }
 
-/// The error for a refusal, by its code.
+/// The error for a refusal, by its code. `Refused` promises that the request is safe to repeat, so a code that may
+/// follow a handler's work needs an arm of its own.
 pub(crate) fn refused(node: &NodeId, code: CloseCode, words: String) -> PeerError {
     let node = node.clone();
     match code {

@@ -6,6 +6,10 @@
 //! A peer and a client's connection each make a [`StreamRequest`], and call it with a link. Two times apply: `deadline`
 //! limits only the opening, and `ends` the whole life of the stream. Opening does not wait for an answer, so a refusal
 //! shows only when the stream is used.
+//!
+//! `docs/wire.md` has the layouts of the frames `stream` and `stripe`. They and the number of stripes are fixed,
+//! because released versions rely on them. `open_error` gives `Unwritten`, on which a peer takes another link if this
+//! one winds down. `wait_error` gives `NotConnected`.
 
 use std::time::Duration;
 
@@ -55,9 +59,12 @@ impl StreamRequest {
             let why = format!("{open} streams are open to it, the limit of `[pool] open_streams_max`");
             return Err(wait_error(link, self.timeout, &why));
         };
-        // Raises this side's limit too, in step with the streams that are in use.
+        // Raises the transport's limit on the streams that the other side may open, in step with those that are in use.
+        // `head` asks the other side to do the same.
         link.grant(credit.streams_open());
         let stream = self.begin(link, AnyGuard::new(permit), || self.head(credit.streams_open())).await?;
+        // The application may keep the stream for long. The wrapper lets the link release halves that have ended, and
+        // bound the bytes that are left unread.
         Ok(link.wrap_for_application(stream, StreamRole::Opener))
     }
 
@@ -65,7 +72,8 @@ impl StreamRequest {
     pub(crate) async fn open_bulk(&self, own: Lease) -> Result<LinkStream, PeerError> {
         let mut stripes = Vec::with_capacity(STRIPES);
         for index in 0..STRIPES {
-            // Only the first stripe names the handler. The others carry their index.
+            // Only the first stripe names the handler. The others carry their index. The link has no other streams, so
+            // the receiver need not raise its limit. If a stripe is never opened, the receiver ends the others.
             let head = || if index == 0 { self.head(0) } else { wire::stripe(index) };
             stripes.push(self.begin(own.link(), AnyGuard::new(own.clone()), head).await?);
         }
@@ -83,6 +91,7 @@ impl StreamRequest {
     }
 
     /// Opens one stream and writes its first frame. The guard, a permit or a lease, is dropped when the stream closes.
+    /// `head` is called only once the stream is open, so the time left that it states does not include that wait.
     async fn begin(&self, link: &Link, guard: AnyGuard, head: impl FnOnce() -> Bytes) -> Result<LinkStream, PeerError> {
         let opened = timeout_at(self.deadline, link.open_with_guard(Some(guard))).await;
         let opened = opened.map_err(|_elapsed| wait_error(link, self.timeout, NO_STREAM))?;
