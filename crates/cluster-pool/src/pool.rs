@@ -4,7 +4,8 @@
 //! There are two shared classes. *Control* links belong to membership, which decides which ones to dial, and is told of
 //! every such link that comes up or ends, of every datagram and of every request. *Data* links belong to the users, and
 //! are dialled when a caller asks for one. A link that the peer has dialled carries this side's traffic as well.
-//! *Private* and *bulk* links serve one caller, and are not shared.
+//! *Private* and *bulk* links serve one caller, and are not shared. A *data connection* is a link of any class but
+//! control.
 //!
 //! # Terms
 //!
@@ -31,6 +32,11 @@
 //! - Its tasks are spawned by `Shared`, so that `close` can wait for them. They hold an `Arc<Shared>` and never a
 //!   [`ConnectionPool`], which would keep the pool from stopping when its last handle is dropped.
 //! - No lock is held across an await.
+//! - `Link::close` ends a link at once, and discards what is in flight. `Link::wind_down` returns at once too, and the
+//!   link's task then drains a data connection. Both take a `CloseCode`, which tells the peer why.
+//! - Times come from `tokio::time`, never from `std::time::Instant`, because simulations and tests run in virtual time.
+//! - Public items, error texts, log targets and the bytes that peers exchange are released, and must stay. A log target
+//!   therefore need not match its file.
 //!
 //! # Files
 //!
@@ -169,6 +175,7 @@ impl ConnectionPool {
             panic!("invalid pool settings: {error}");
         }
         let (events, receiver) = mpsc::channel(config.event_queue_len);
+        // The spawner for data connections. If its runtime ends, new tasks go to `spawner` instead.
         let links = serving.links.clone().or_else(|| transport.links());
         let links = links.map(|there| Arc::new(FallbackSpawner::new(there, Arc::clone(&spawner))) as Arc<dyn Spawner>);
         let shared = Arc::new(Shared {
@@ -232,7 +239,8 @@ impl ConnectionPool {
         self.0.hello.read().life
     }
 
-    /// Changes this side's hello from now on.
+    /// Changes this side's hello from now on. Links that are up are not told. The pool sets `draining`, `unpacks` and
+    /// the `dial` of its own dials itself.
     pub fn set_hello(&self, change: impl FnOnce(&mut Hello)) {
         change(&mut self.0.hello.write());
     }
@@ -288,6 +296,7 @@ impl ConnectionPool {
         hit.iter().for_each(|link| link.close(CloseCode::REVOKED));
         // Connections that are about to become links check this themselves.
         self.0.revoked.replace(revoked);
+        // `certificates::watch` finds the links that `covers` cannot judge from a name or fingerprint.
         self.0.trust_changed.notify_one();
         hit.len()
     }

@@ -1,9 +1,9 @@
 //! Probes addresses: whether anything answers where a peer is probably gone, and which node answers where there may be
 //! several, as behind a load balancer.
 //!
-//! Membership uses the first to find dead members again without paying for a handshake with each.
+//! Membership uses the first to find dead members again without paying for a handshake with each. A node uses the
+//! second to learn who is at its *seeds*, the addresses through which it joins. Neither takes a permit.
 //!
-//! The manager's watch over its seeds uses the second. Neither takes a permit.
 //! [`ConnectionPool::dial_control_if_there`] must end in one `PoolEvent::Dialled` unless the pool stops, as a plain
 //! dial does, because the owner waits for that event. [`ConnectionPool::who_answers`] only reads the server's hello,
 //! and makes no link.
@@ -25,6 +25,8 @@ impl ConnectionPool {
     pub fn dial_control_if_there(&self, target: DialTarget) {
         let shared = Arc::clone(&self.0);
         self.0.spawn(async move {
+            // This has no timeout here. The QUIC transport limits each `is_anybody_at` itself, and a transport that
+            // cannot probe answers `true` at once.
             let is_there = async {
                 let first = shared.transport.is_anybody_at(target.addr).await;
                 // A member may have a second address, which is tried only if nothing answers at the first.
@@ -32,10 +34,11 @@ impl ConnectionPool {
                 shared.transport.is_anybody_at(second).await
             };
             match shared.shutdown.unless_stopped(is_there).await {
+                // `run` sends the event. Its `None` says that no caller waits for the dial.
                 Some(true) => dial::run(shared, LinkClass::Control, target, None).await,
                 Some(false) => {
                     let outcome = Err(Arc::new(ConnectError::NoAnswer { addr: target.addr }.into()));
-                    // The receiver is gone only during shutdown.
+                    // This fails only if the owner has dropped the receiver, and so wants no events.
                     let _ = shared.events.send(PoolEvent::Dialled { target, outcome }).await;
                 }
                 None => {}
@@ -54,10 +57,12 @@ impl ConnectionPool {
     pub async fn who_answers(&self, addr: SocketAddr) -> Result<Hello, DialError> {
         let ask = async {
             let connection = self.0.transport.connect_anew(addr).await?;
+            // This side sends no hello. Closing with `DONE` tells the peer that this is no failure to warn of.
             let heard = read_hello(&*connection).await;
             connection.close(CloseCode::DONE);
             Ok(heard?)
         };
+        // `silence` is the cause of a timeout, which only a dial that joins a cluster looks for.
         let timeout = self.0.config.dial_timeout;
         tokio::time::timeout(timeout, ask).await.unwrap_or(Err(DialError::Timeout { addr, timeout, silence: None }))
     }

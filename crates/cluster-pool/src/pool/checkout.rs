@@ -6,6 +6,11 @@
 //! The caller that starts a dial gets its permit or reservation from the table, and must spawn the dial before it
 //! awaits anything: others may already be waiting for the outcome. `Shared::evicting` repeats a lookup after each
 //! eviction, so a lookup that fails must leave nothing behind. `note_reused` and `note_full` only feed the statistics.
+//!
+//! A *reservation* keeps a slot's permit for the link that a dial will bring. Dropping it or a permit gives it back.
+//!
+//! A shutdown first drains inbound work only, while the handlers that still run may call other members. `is_draining`
+//! is true from then on, but `may_dial` stays true until the next phase. Only `get_or_create` uses that allowance.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -67,6 +72,7 @@ impl ConnectionPool {
                 lease.note_reused();
                 return Ok(lease);
             }
+            // Another caller has started this dial.
             SlotLookup::Dial(dial, None) => dial,
             SlotLookup::Dial(dial, Some(reservation)) => {
                 let target = DialTarget { addr, node: Some(node.clone()) };
@@ -80,6 +86,7 @@ impl ConnectionPool {
                 }
                 dial
             }
+            // Not reached: the closure above has turned this into an error.
             SlotLookup::Full(full) => return Err(full.into()),
         };
         let failed = |source| PoolError::Dial { node: node.clone(), addr, source };
@@ -113,6 +120,7 @@ impl ConnectionPool {
             }
         };
         dial.outcome().await.map_err(|source| match &*source {
+            // Only the hello has shown which node answers, and this side is at its `max_per_peer` for that node.
             DialError::Full { current, max } => {
                 self.note_full();
                 PoolError::PoolFull { current: *current, max: *max }
@@ -181,7 +189,8 @@ impl ConnectionPool {
             PoolError::Dial { node: node.clone(), addr, source: Arc::new(error) }
         })?;
         link.hold_permit(AnyGuard::new(permit));
-        // Leased first: a link without a lease could be closed at once.
+        // Leased first: a link without a lease could be closed at once. `install` returns this same link, because it
+        // has no slot in which it could lose to another.
         let lease = Lease::new(link.clone());
         install(&self.0, link, None).await;
         Ok(lease)

@@ -8,6 +8,9 @@
 //! may still dial), *draining* (nothing is dialled either) and *stopped* (all tasks end). The order of the steps is
 //! what keeps data from being lost, and each wait in `close` must stay under a timeout. `owner.rs` repeats the last
 //! steps for a pool that is dropped.
+//!
+//! `open.of_users()` lists the data, private and bulk links. Control links are not waited for. The private functions
+//! that wait have no timeout of their own, apart from the last step of `flush`: their callers set it.
 
 use std::time::Duration;
 
@@ -76,11 +79,12 @@ impl ConnectionPool {
         let deadline = tokio::time::sleep(timeout).deadline();
         let drained = tokio::time::timeout_at(deadline, shared.users_are_done()).await.is_ok();
         let close_wait = shared.close_wait();
+        // Each task now ends, and closes its link. `tasks.close` lets `tasks.wait` return once all have ended.
         shared.shutdown.stop();
         shared.transport.close(CloseCode::SHUTDOWN);
         shared.tasks.close();
         let ended = tokio::time::timeout_at(deadline, shared.tasks.wait()).await.is_ok();
-        // Without the close frames, callers would wait for their idle timeout.
+        // `wait_idle` returns once the close frames are sent. Without them, peers would wait for their idle timeout.
         let left = deadline.saturating_duration_since(tokio::time::Instant::now()) + CLOSE_WAIT_LATE;
         let _ = tokio::time::timeout(close_wait.min(left), shared.transport.wait_idle()).await;
         // Frees the address, although handles of the pool may remain.
@@ -106,7 +110,9 @@ impl Shared {
     /// Waits until no data link has an open stream, then until the last data has arrived: a close frame would overtake
     /// it.
     async fn users_are_done(&self) {
-        // A lane of requests counts as open only once its task has seen the drain, and may hold unsent replies.
+        // A *lane* is a long-lived stream that carries many small requests, and `is_answering` says that this side
+        // still serves the peer's lane. It counts as open only once its task has seen the drain, and may hold unsent
+        // replies.
         let is_answering = |link: &Link| !link.is_dead() && link.is_answering();
         self.flush().await;
         while self.open.of_users().iter().any(is_answering) {
@@ -119,6 +125,7 @@ impl Shared {
         self.streams_ended().await;
         let links = self.open.of_users();
         for link in links.iter().filter(|_| !self.config.has_loss(Loss::CutsFinishedStreams)) {
+            // Returns once each finished stream of the link has been acknowledged or cut.
             link.acknowledged().await;
         }
         let Some(rtt) = links.iter().map(Link::rtt).max() else { return };

@@ -1,7 +1,9 @@
 //! The pool's settings, with their defaults and checks.
 //!
 //! The reference of the agent's settings is generated from the comments of the fields, so each ends with its default
-//! and its range. A new field also needs a rule in [`PoolConfig::check`].
+//! and its range. A new field also needs a rule in [`PoolConfig::check`], and a key in the `config/file.rs` of
+//! `cluster-manager`, which reads the settings file. A test of `cluster-agent` tries the stated default and range on
+//! that parser, and compares `docs/settings.md` with the comments. The stated defaults are thus those of a node.
 
 use std::time::Duration;
 
@@ -77,7 +79,7 @@ pub struct PoolConfig {
     pub loss: Option<crate::planted::Loss>,
 }
 
-/// More than any process can have of anything.
+/// More than any process can have of anything. The comments of the fields and the texts in `check` repeat this number.
 const COUNT_MAX: usize = 1 << 20;
 
 /// Longer than any process waits for anything.

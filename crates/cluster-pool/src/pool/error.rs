@@ -3,6 +3,11 @@
 //!
 //! The texts and the promises in the comments, such as "nothing was sent", are released behaviour, on which callers
 //! base their retries. A new variant needs an arm in `blame`.
+//!
+//! `EnvironmentFailed` blames the network or the machine, and invites a retry with back-off. `CallerMisused` blames
+//! this side's application, which here includes a call beyond the pool's limits or after its shutdown.
+//!
+//! The pool never returns [`PoolError::NotAMember`] itself: `cluster-manager` does, before it asks the pool.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,7 +38,8 @@ pub enum DialError {
         /// What a further check found out. Made only when joining through an address.
         silence: Option<Silence>,
     },
-    /// The node that answered has all the connections it may have.
+    /// This side already has all the connections that it may have to the node that answered at an address. A refusal by
+    /// a peer that is full is a [`Hello`](Self::Hello) error instead.
     #[error("{current} of {max} connections to the peer at that address are in use")]
     Full {
         /// Connections in use.
@@ -66,6 +72,7 @@ impl Blamed for DialError {
 impl DialError {
     /// Whether the peer has refused this node's certificate. The pool remembers that for `take_certificate_refused`.
     pub(super) const fn refuses_own_certificate(&self) -> bool {
+        // `Side::Peer` is the side that refused. The refusal may arrive in the handshake, or only during the hello.
         matches!(
             self,
             Self::Connect(ConnectError::Handshake { source, .. }) | Self::Hello(HelloError::Connection(source))

@@ -2,7 +2,8 @@
 //!
 //! The pool's tasks send [`PoolEvent`]s through one bounded channel. `LinkUp`, `LinkDown` and `Dialled` wait for room
 //! in it, because membership must not miss them. The others are dropped or refused when it is full, and counted. A new
-//! event must choose one of the two.
+//! event must choose one of the two. [`PoolEvent`] is `non_exhaustive`, so it may get variants. The fields of its
+//! variants, of [`DialTarget`] and of [`Serving`] are fixed, because applications build or match them in full.
 //!
 //! [`Serving`] is how the layers above plug into the pool, which does not know them. Applications implement
 //! [`StreamServer`], so a new method needs a default.
@@ -95,7 +96,7 @@ pub enum PoolEvent {
     Request(InboundRequest),
 }
 
-/// A request that waits for its answer. Dropping it resets the stream.
+/// A request that waits for its answer, for five seconds at most. Dropping it resets the stream.
 #[derive(Debug)]
 #[must_use = "dropping it rejects the request"]
 pub struct InboundRequest {
@@ -145,8 +146,9 @@ impl InboundRequest {
 #[cfg_attr(feature = "mock", mockall::automock)]
 #[async_trait]
 pub trait StreamServer: Send + Sync + fmt::Debug {
-    /// Serves one stream to its end. A pool that closes waits only while the stream is open, so after finishing it, wait
-    /// for `poll_stopped`. A [`Router`](crate::Router) spares its handlers that.
+    /// Serves one stream to its end. A pool that closes waits only while the stream is open, so after finishing it,
+    /// wait for the sending half's `poll_stopped`, which is ready once the peer has received everything or reads no
+    /// more. A [`Router`](crate::Router) spares its handlers that.
     async fn serve(&self, link: &Link, stream: LinkStream);
 
     /// Serves one stream on which only the peer sends. The default refuses it.

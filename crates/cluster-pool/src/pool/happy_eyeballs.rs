@@ -4,6 +4,10 @@
 //! The owner records second addresses with [`ConnectionPool::set_second_address`], and each dial connects through
 //! [`SecondAddresses::connect`]. The attempt that loses is dropped, which abandons it. The dial's own timeout covers
 //! both.
+//!
+//! The first address is the one in the [`DialTarget`]. A second one stays until the owner removes it:
+//! `ConnectionPool::forget` does not. The race ends with the transport's handshake, before the hello. If the hello then
+//! shows the wrong node, `tasks/dial.rs` tries the second address by itself.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -3,6 +3,8 @@
 //! The count of leases is in the link. Each [`Lease`] adds one when it is made, and takes it off when it is dropped.
 //! The table makes a lease while the link's slot is locked, and eviction checks the count under the same lock, so a
 //! link cannot be evicted between its lookup and its lease.
+//!
+//! The link also keeps the time of its last use, from which the idle timeout runs. A lease has no clock of its own.
 
 use std::ops::Deref;
 
@@ -65,9 +67,10 @@ impl Deref for Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let last = self.0.note_returned();
-        // A private connection is of no use to any other caller.
-        if last && !self.0.class().is_shared() {
+        // If this leaves the link idle, it also records now as the time of its last use.
+        let was_last = self.0.note_returned();
+        // A private or bulk link is of no use to any other caller. Its open streams may finish before it is closed.
+        if was_last && !self.0.class().is_shared() {
             self.0.wind_down(CloseCode::DONE);
         }
     }

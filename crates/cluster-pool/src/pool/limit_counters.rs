@@ -66,6 +66,7 @@ impl LimitCounters {
             callers: of(Limit::Callers),
             peers: of(Limit::Peers),
             control_requests: of(Limit::ControlRequests),
+            // The transport has a queue of such addresses before that of the owner, and either may overflow.
             unreachable_hints: of(Limit::UnreachableHints) + drops.refusals,
             addresses: of(Limit::Addresses),
             peer_counts,

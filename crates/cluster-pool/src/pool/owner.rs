@@ -52,12 +52,15 @@ impl Drop for Owner {
         if shared.shutdown.is_stopped() {
             return;
         }
-        // Computed before the stop, because it needs the round-trip times of the links, which then end.
+        // How long the close frames may take to leave. It is computed before the stop, because it needs the round-trip
+        // times of the links, which then end.
         let close_wait = shared.close_wait();
+        // Tells every task to end. Nothing here waits for them: `tasks.close` only lets a wait on the tracker return.
         shared.shutdown.stop();
         shared.transport.close(CloseCode::SHUTDOWN);
         shared.tasks.close();
-        // The close frames need a moment, and a runtime. Without a runtime they cannot be sent at all.
+        // The close frames need a moment, and a runtime. Without a runtime they cannot be sent at all. `wait_idle`
+        // returns once they are sent, and `release` frees the local address.
         let left = Arc::clone(shared);
         shared.spawner.spawn(Box::pin(async move {
             let _ = tokio::time::timeout(close_wait, left.transport.wait_idle()).await;

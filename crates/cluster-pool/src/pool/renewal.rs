@@ -7,6 +7,10 @@
 //! *Credentials* are a node's certificate, its key and the authorities that it trusts. *Revocations* list the
 //! certificates that are no longer accepted. Whoever starts a node or a client keeps the [`Renewal`], and dropping that
 //! ends the task. A fault must never lift a revocation or replace working credentials.
+//!
+//! Revocations are names, fingerprints, and *lists* that an authority has signed. A list is *verified* once its
+//! signature has been checked against the trusted authorities, and revokes more from then on. `in_words` gives an error
+//! with all its causes in one line.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +105,7 @@ impl Renewal {
         unix_s: impl Fn() -> u64 + Send + Sync + 'static,
         user: Arc<dyn CredentialsUser>,
     ) -> Self {
-        // The first check reports a list that cannot be verified.
+        // Marks the lists that these credentials verify. The first check reports a list that cannot be verified.
         let _ = revocations.succeed(&Revocations::none(), &credentials);
         let (status, (requests, requests_rx)) = (Arc::<Mutex<RenewalStatus>>::default(), mpsc::channel(REQUESTS_MAX));
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
@@ -212,14 +216,15 @@ impl Watch {
         let (mut read, fault) = match self.source.revocations().await {
             Ok(read) => (read, None),
             Err(error) => match &error {
+                // Some files could be read, and `read` has what those revoke.
                 PkiError::PartlyRead { read, .. } => (Revocations::clone(read), Some(in_words(&error))),
                 _ => return Err(in_words(&error)),
             },
         };
-        // `succeed` makes the new revocations the successor of those in use, and verifies the authorities' lists among
-        // them.
+        // `succeed` verifies the lists in `read`. If one fails, it returns why, and adds to `read` the verified lists
+        // in use that have no valid replacement. So `read` is safe to use even after an error.
         let verified = read.succeed(&self.revocations, &self.credentials).map_err(|e| in_words(&e));
-        // A file that cannot be read must not lift what it has revoked before.
+        // A file that cannot be read must not lift what it has revoked before, so `keep` adds all that is revoked now.
         if fault.is_some() {
             read.keep(&self.revocations);
         }
@@ -260,7 +265,9 @@ impl Watch {
     }
 }
 
-/// Short enough that a certificate renewed in the last tenth of its life is in use in time.
+/// Short enough that a certificate renewed in the last tenth of its life is in use in time. A short-lived certificate
+/// is also valid for one lifetime before its issue, because clocks differ. Its span is then two lifetimes, so this is a
+/// twelfth of one.
 fn period(validity: Validity) -> Duration {
     (validity.span() / 24).clamp(PERIOD_MIN, PERIOD)
 }

@@ -94,7 +94,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Notes a failed handshake, whichever side dialled.
+    /// Remembers if a handshake failed because the peer refused this node's certificate, whichever side dialled.
     pub(super) fn note_failure(&self, error: &DialError) {
         self.was_certificate_refused.fetch_or(error.refuses_own_certificate(), Ordering::Relaxed);
     }
@@ -102,6 +102,8 @@ impl Shared {
     /// This side's hello, with the fields that the pool sets itself.
     pub(super) fn hello(&self) -> Hello {
         let hello = self.hello.read().clone();
+        // `unpacks` has one bit for each compression method that this build reads. `COUNTS_BYTES` is a further bit,
+        // which says that this node limits requests by bytes and reads time stamps.
         Hello { draining: self.shutdown.is_draining(), unpacks: compression::BUILT_IN | wire::COUNTS_BYTES, ..hello }
     }
 
@@ -111,7 +113,8 @@ impl Shared {
         Hello { draining: hello.draining || self.shutdown.announcement().is_cancelled(), ..hello }
     }
 
-    /// Counts a link that has ended.
+    /// Adds the cut streams and the reuses of a link that has ended to those of the pool. A second call for the same
+    /// link would count its cut streams again.
     pub(super) fn note_end(&self, link: &Link) {
         if !self.config.has_loss(Loss::CutsFinishedStreams) {
             self.cut_streams.fetch_add(link.cut_streams() as u64, Ordering::Relaxed);
@@ -142,12 +145,14 @@ impl Shared {
                 return Err(full);
             };
             reachable!(sites::ROOM_MADE);
-            // If another task was faster, a permit is free or the next idle link is tried.
+            // The loop goes on only while there are idle links. If another task was faster, a permit is free or the
+            // next idle link is tried.
             self.evict(&idle, CloseCode::OVERLOADED);
         }
     }
 
-    /// Data links that may be closed when idle: those of peers and those opened by clients.
+    /// The links that may be closed when idle: the shared data links of members, and those opened by clients. A
+    /// member's private or bulk link ends with the last lease of the side that has dialled it.
     pub(super) fn evictable(&self) -> Vec<Link> {
         let mut links = self.data.all();
         links.extend(self.open.of_clients());
@@ -164,6 +169,8 @@ impl Shared {
 
     /// A dead link if there is one, or else the link that has been idle longest.
     pub(super) fn longest_idle(&self) -> Option<Link> {
+        // A client's link stays in `open` after its eviction, until it is drained. `holds_permit` is false only for a
+        // client's link without a permit, so that it is not chosen again.
         let idle =
             self.evictable().into_iter().filter(|link| link.holds_permit() && (link.is_dead() || link.is_idle()));
         idle.min_by_key(|link| (!link.is_dead(), link.last_used()))
@@ -172,6 +179,8 @@ impl Shared {
     /// Ends an idle link and removes it from its slot, if it has one. Its permit is free at once; the link itself
     /// closes when the peer has confirmed that nothing is in flight.
     pub(super) fn evict(&self, link: &Link, code: CloseCode) {
+        // `remove_idle` checks again under the slot's lock, and frees the slot's permit unless a dial or another link
+        // on its way needs it. A client's link has no slot, and holds the permit that `release_permit` frees.
         let gone = if link.remote().client { link.is_idle() } else { self.data.remove_idle(link) };
         sometimes!(sites::EVICTION_LOST_THE_RACE, !gone);
         if gone {
@@ -184,6 +193,7 @@ impl Shared {
     /// What the pool passes to a new link.
     pub(super) fn link_options(&self, outbound: bool) -> LinkOptions {
         let is_client = self.hello.read().client;
+        // The link's flow control: its limits on open streams and on bytes in flight, which are lower for a client.
         let credit = Credit::new(self.config.open_streams_max, is_client);
         LinkOptions {
             winding_down: self.shutdown.token_for_link(outbound),

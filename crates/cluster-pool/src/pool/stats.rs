@@ -7,6 +7,10 @@
 //!
 //! A link counts its own reuses, and [`Counters::note_end`] moves them here. So they are missing from a snapshot while
 //! a link has left its slot and has not ended yet.
+//!
+//! The public structs are `non_exhaustive`, so they may get fields. A new event needs a [`PeerCounter`] and a call of
+//! [`Counters::note`]. A value that a link knows is added in [`Counters::snapshot`]. Metrics are listed separately, in
+//! the `report/metrics/table.rs` of `cluster-manager`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -135,6 +139,7 @@ impl Counters {
         let held = self.0.lock();
         let mut stats = held.clone();
         for link in links {
+            // A transport without statistics of the path counts as no packets.
             let ((sent, received), path) = (link.bytes(), link.path().unwrap_or_default());
             let idle = usize::from(link.is_idle());
             let peer = stats.peers.entry(link.node().clone()).or_default();

@@ -13,7 +13,9 @@
 //! # Terms
 //!
 //! - A *control* link carries membership. What happens on it goes as events to the pool's *owner*, the code that has
-//!   started the pool. The other classes (*data*, *private* and *bulk*) carry the application's traffic.
+//!  started the pool. The other classes (*data*, *private* and *bulk*) carry the application's traffic, and "data
+//!  link" stands for all three where they are not told apart. A member has at most one *shared* control link and one
+//!  of the class data. Private and bulk links serve one caller.
 //! - A *permit* is the right to one such connection. A *reservation* keeps a slot's permit for a link that is on its
 //!   way.
 //! - A *lease* marks a link as in use. Without leases and streams, it is *idle*.
@@ -28,6 +30,16 @@
 //! `Shared` is the state of the pool. A new task is started with `Shared::spawn` or `Shared::spawn_for`, and must end
 //! when `shutdown.stopped()` completes, because closing the pool waits for it. Log lines name their targets, which are
 //! released and do not follow the files.
+//!
+//! # Calls that several files make
+//!
+//! - `Link::close` ends a link at once: it marks it as *dead*, frees a permit that the link holds itself, and discards
+//!   what is in flight. A second call does no harm. The `CloseCode` tells the peer why, and its meaning is released.
+//! - `Link::wind_down` only sets a flag, and the code to close with. The link's task then drains a data link.
+//! - `Link::bytes` returns the bytes sent and received, in that order, with the transport's headers included.
+//! - `Shared::open` lists the links whose tasks run, and `Shared::slots` has the shared ones by peer.
+//! - `Shared::events` is the bounded queue to the owner. A `send` fails only if the owner has dropped the receiver.
+//! - `Shared::counters` and `Shared::limit_counters` only feed the statistics.
 //!
 //! `Bug` and `Loss` name planted bugs, which are off outside tests. `reachable!`, `sometimes!` and `buggify!` are the
 //! simulator's coverage points and fault injection.

@@ -3,6 +3,10 @@
 //! Each test starts a [`Site`], overwrites some of its files, and then advances the clock or asks for a check. The
 //! times follow from the constants of the parent module: a check every 30 s, another after 1 s if it fails, and a
 //! report at the third failure in a row. So a lasting fault is found at 30 s, and reported at 32 s.
+//!
+//! A `Pki` is a directory with an authority, which issues files into it. The renewal reads only the copies one level
+//! above, so a test decides when each new file appears. The file `revoked` has one node name on each line. The texts
+//! that the tests match come from `cluster-identity`, apart from that of `RenewalError`.
 
 use std::path::Path;
 
@@ -115,6 +119,7 @@ async fn a_persistent_renewal_error_is_reported_once_and_cleared_when_fixed() {
     let status = site.renewal.status();
     assert!(status.last_error.is_some_and(|why| why.contains("a.key cannot be used") && why.contains("it is empty")));
     site.at(95).await;
+    // The failures at 32, 62 and 92 s are counted: after the report, the checks are 30 s apart again.
     assert_eq!((site.renewal.status().failures, site.taken()), (3, 0));
     let told = site.renewal.look_now().await.unwrap_err().to_string();
     assert!(told.contains("the previous ones stay in use") && told.contains("it is empty"), "{told}");
@@ -155,6 +160,7 @@ fn a_pipe_keeps_its_revocations() {
     let (pipe, mut writer) = std::io::pipe().unwrap();
     writer.write_all(b"b\n").unwrap();
     drop(writer);
+    // Only the revocations are read, so the directory need not exist. Clones of a `Pki` share what a pipe has said.
     let pki = Pki::new("nowhere").with_revoked(format!("/dev/fd/{}", pipe.as_raw_fd()));
     for reader in [pki.clone(), pki] {
         assert_eq!(reader.revocations().unwrap(), "b".parse().unwrap());
@@ -179,5 +185,6 @@ fn short_lives_are_looked_at_more_often() {
         let credentials: Credentials = authority.issue(&"a".parse().unwrap(), validity).unwrap();
         period(credentials.validity()).as_millis()
     });
+    // `lasting` also makes each valid for as long before `NOW`, so a 24th of the span is a twelfth of these seconds.
     assert_eq!(looks, [1_000, 5_000, 30_000, 30_000]);
 }

@@ -28,7 +28,8 @@ struct Entry {
     node: Option<NodeId>,
     /// The dial in flight, which further callers join.
     dial: Option<Arc<Dial>>,
-    /// The limit at which the latest dial was refused.
+    /// The limit of the other side at which the latest dial was refused, if it has named one. It only improves an error
+    /// message, and is cleared when the next dial begins.
     limit: Option<ConnectionLimit>,
 }
 
@@ -56,6 +57,7 @@ impl Addresses {
         limits: &Limits,
         limit_counters: &LimitCounters,
     ) -> Result<AddressLookup, Full> {
+        // This must come before the entry is locked, because `make_room` locks every shard. The count is a statistic.
         limit_counters.note_many(Limit::Addresses, self.make_room());
         let mut entry = self.0.entry(addr).or_default();
         if let Some(lease) = entry.node.as_ref().and_then(|node| slots.lease(node)) {
@@ -95,7 +97,8 @@ impl Addresses {
         }
     }
 
-    /// Keeps the limit that a full server has named, for the client's error message.
+    /// Keeps the limit that a full server has named, for the client's error message. Dials by name call this too, and
+    /// get no entry by it.
     pub(crate) fn note_limit(&self, addr: SocketAddr, limit: ConnectionLimit) {
         if let Some(mut entry) = self.0.get_mut(&addr) {
             entry.limit = Some(limit);

@@ -24,7 +24,8 @@ const UNPROVEN_MAX: usize = 32;
 /// With more handshakes in flight, they begin one at a time.
 const UNPACED_MAX: usize = 8;
 
-/// A peer that has waited this long would give up before its handshake ends.
+/// A peer that has waited this long would give up before its handshake ends: by default, a dial may take five seconds
+/// in all. The caller refuses such a connection.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
@@ -56,6 +57,8 @@ impl HandshakeLimits {
         })
     }
 
+    /// Switches pacing on for good. It is off by default, because on an application's busy runtime, letting all other
+    /// tasks run between two handshakes would take too long.
     pub(crate) fn pace(&self) {
         self.is_paced.store(true, Ordering::Relaxed);
     }
@@ -65,7 +68,8 @@ impl HandshakeLimits {
         self.in_flight.lock().values().sum::<usize>() >= UNPROVEN_MAX.min(self.max)
     }
 
-    /// Admits one more handshake; `None` at the limit.
+    /// Admits one more handshake; `None` at the limit. It counts as in flight from now on, even while it waits to
+    /// begin.
     pub(crate) fn enter(self: &Arc<Self>, from: IpAddr) -> Option<HandshakeGuard> {
         let mut in_flight = self.in_flight.lock();
         let here = in_flight.get(&from).copied().unwrap_or(0);

@@ -6,6 +6,9 @@
 //! The permit of a shared link is kept in its slot, and that of any other link in the link. The counts are locked last
 //! of all locks, so nothing here may call into a slot. A [`Permit`] locks them in its drop, and must not be dropped
 //! while they are held.
+//!
+//! Each permit counts against the total, and against the limit of exactly one [`PermitOwner`]. A new kind of owner also
+//! needs a field in [`Max`], and a name in `tasks/accept.rs`, which tells a refused peer which limit it has reached.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -139,7 +142,8 @@ impl Limits {
 }
 
 impl Permit {
-    /// Transfers the permit to another owner, if that owner may have one more.
+    /// Transfers the permit to another owner, if that owner may have one more. Otherwise the permit is given back,
+    /// after the lock is released: a parameter is dropped later than the local variables.
     pub(crate) fn pass_to(mut self, owner: PermitOwner) -> Result<Self, Full> {
         let mut counts = self.limits.0.counts.lock();
         let (of_owner, max) = (counts.of(&owner), self.limits.0.max.of(&owner));

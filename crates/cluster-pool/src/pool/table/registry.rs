@@ -4,8 +4,8 @@
 //! A link's task enters it, and holds the [`Registration`] until it ends.
 //!
 //! A link may therefore be listed for a moment after it is dead, and is not listed before its task has first run. The
-//! methods return copies, so that callers can close links or wait for them without the lock. The order is fixed, so
-//! that simulated runs repeat exactly.
+//! methods return copies, so that callers can close links or wait for them without the lock. The order is that of the
+//! ids unless a method says otherwise. It must not vary, so that simulated runs repeat exactly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -152,7 +152,8 @@ fn drop_empty(slots: &DashMap<NodeId, Slot>, node: &NodeId) {
 pub(crate) enum Installed {
     /// The new link is now the current one; the previous one must close.
     Current {
-        /// The link that was current.
+        /// The link that was current, unless it is dead. It finishes its streams without a permit, because the slot's
+        /// one permit now covers the new link.
         replaced: Option<Link>,
     },
     /// The existing link stays; the new one must close.
@@ -177,7 +178,7 @@ impl Slots {
         self.slots.get(node)?.current.as_ref().filter(|link| !link.is_dead()).cloned()
     }
 
-    /// The link to a peer, leased, if there is a live one.
+    /// The link to a peer, leased, if there is a usable one.
     pub(crate) fn lease(&self, node: &NodeId) -> Option<Lease> {
         let slot = self.slots.get(node)?;
         slot.current.as_ref().filter(|link| link.is_usable()).map(|link| Lease::new(link.clone()))
@@ -243,7 +244,8 @@ impl Slots {
         removed
     }
 
-    /// Every current link, sorted by peer.
+    /// Every current link, dead ones included. They are sorted by peer, because the order of the map differs between
+    /// runs.
     pub(crate) fn all(&self) -> Vec<Link> {
         crossing!();
         let mut links: Vec<Link> = self.slots.iter().filter_map(|slot| slot.current.clone()).collect();
@@ -272,8 +274,8 @@ impl Slots {
         let dial = Arc::new(Dial::default());
         slot.dial = Some(Arc::clone(&dial));
         // From the start: an inbound link may answer the dial and end again before the dial has begun.
-        let permit = SlotReservation::in_slot(&self.slots, node, &mut slot);
-        SlotLookup::Dial(dial, Some(permit))
+        let reservation = SlotReservation::in_slot(&self.slots, node, &mut slot);
+        SlotLookup::Dial(dial, Some(reservation))
     }
 
     /// Keeps a permit for an inbound link of a peer.
@@ -306,7 +308,7 @@ impl Slots {
     }
 
     /// Offers a new link, for which a permit may have been kept. Callers that wait for a dial to that peer get the
-    /// winner at once.
+    /// winner at once. `own` is the name of this node. The caller must retire the link that loses.
     pub(crate) fn install(&self, own: &NodeId, link: &Link, reservation: Option<SlotReservation>) -> Installed {
         crossing!();
         let mut slot = self.slots.entry(link.node().clone()).or_default();
@@ -362,13 +364,16 @@ fn beats(own: &NodeId, new: &Link, old: &Link) -> bool {
     if new.life() != old.life() {
         return new.life() > old.life();
     }
+    // This compares when the two links came up on this side. They may be installed in another order, so either may be
+    // the earlier one.
     if old.is_long_before(new, LONG_IN_PLACE) || new.is_long_before(old, LONG_IN_PLACE) {
         return old.is_long_before(new, LONG_IN_PLACE);
     }
     let dialler = |link: &Link| {
         if link.is_outbound() { own.clone() } else { link.node().clone() }
     };
-    // If one side made both dials, both sides know which came later.
+    // The smaller name wins. If one side made both dials, the higher `dial` wins: the dialler numbers its links in
+    // rising order, and sends the number in its hello.
     (dialler(new), Reverse(new.dial())) < (dialler(old), Reverse(old.dial()))
 }
 

@@ -6,6 +6,9 @@
 //! The exchange of hellos calls [`PoolAdmission`] before it welcomes the peer. An admission can only say yes or no, so
 //! this one leaves the permit, or the limit that was reached, in its own fields, where [`greet`] picks them up. If the
 //! hello fails afterwards, dropping the admission returns the permit.
+//!
+//! `Shared::evicting` calls its closure, and at the pool's total limit evicts idle links and calls it again.
+//! `rate_limited_log` logs one warning a second at most, and `held_back` is the number that it has skipped.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -44,6 +47,7 @@ pub(crate) async fn accept_loop(shared: Arc<Shared>) {
             ask();
             continue;
         }
+        // The guard counts the handshake, in all and for its address, until `greet` returns.
         match shared.handshakes.enter(incoming.remote_addr.ip()) {
             Some(guard) => shared.spawn(greet(Arc::clone(&shared), incoming, guard)),
             None => refuse(&shared, incoming),
@@ -63,6 +67,7 @@ fn refuse(shared: &Shared, incoming: Incoming) {
 
 /// Takes one inbound connection from its handshake to its installation.
 async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuard) {
+    // In a burst, handshakes may have to begin one at a time. This is false if the turn has not come in time.
     if !handshake.wait_to_begin().await {
         return refuse(&shared, incoming);
     }
@@ -79,6 +84,8 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
             permit: Mutex::default(),
             limit: LimitReached::new(),
         };
+        // Exchanges the hellos. On a refusal, it tells the peer why, names `limit` if that is set, and closes the
+        // connection.
         let greeted = greet_naming_limit(&*connection, &shared.hello_to_dialler(), &admission, &admission.limit).await;
         if let Some(limit) = admission.limit.get() {
             let peer = connection.remote_identity().uri();
@@ -86,6 +93,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
         }
         let (remote, class) = match greeted {
             Ok(greeted) => greeted,
+            // `DONE` comes from a peer that only wanted to read this hello, and `REFUSED` from one that rejects it.
             Err(HelloError::Connection(ConnectionError::ClosedByPeer {
                 code: CloseCode::DONE | CloseCode::REFUSED,
             })) => return Err(None),
@@ -93,12 +101,15 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
         };
         // Only the hello has told the connection's class, so its limits and settings are applied now.
         if class != LinkClass::Control {
+            // The link raises this limit on the peer's streams later, as they are used.
             connection.set_stream_limit(STREAMS_AT_FIRST);
         }
         connection.set_class(shared.settings_for(class));
         let permit = admission.permit.into_inner();
-        let for_link = shared.link_options(false);
-        Ok::<_, Option<String>>((Link::new(shared.new_link_id(), connection, remote, class, false, for_link), permit))
+        let is_outbound = false;
+        let options = shared.link_options(is_outbound);
+        let link = Link::new(shared.new_link_id(), connection, remote, class, is_outbound, options);
+        Ok::<_, Option<String>>((link, permit))
     };
     let outcome = tokio::select! {
         biased;
@@ -113,6 +124,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
                     link.hold_permit(AnyGuard::new(permit));
                     None
                 }
+                // A control link needs no permit.
                 None => None,
             };
             install(&shared, link, reservation).await;
@@ -145,7 +157,7 @@ struct PoolAdmission {
 enum Admitted {
     /// In its peer's slot, which keeps the permit.
     InSlot(SlotReservation),
-    /// In no slot: it is private.
+    /// In no slot: it is private, bulk or a client's. The link keeps the permit.
     WithOwnPermit(Permit),
 }
 
@@ -176,6 +188,7 @@ impl Admission for PoolAdmission {
         };
         sometimes!(sites::REFUSED_FULL, permit.is_err());
         let permit = permit.map_err(|full| {
+            // `of_peer` says that the limit reached is that of this peer, and not the pool's total.
             self.limit.get_or_init(|| match class {
                 _ if !full.of_peer => ConnectionLimit::Total,
                 _ if hello.client => ConnectionLimit::PerClient,

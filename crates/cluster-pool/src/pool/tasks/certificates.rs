@@ -63,6 +63,7 @@ fn check(shared: &Arc<Shared>, link: Link, ending: &mut BTreeSet<LinkId>) {
         Standing::Expired(_) | Standing::Renewable(_) => "expired",
         Standing::Untrusted => "issued by an authority that is no longer trusted",
         Standing::Revoked => return link.close(CloseCode::REVOKED),
+        // `Standing` is `non_exhaustive`. A state that is not known here ends the link too.
         _ => "no longer accepted",
     };
     if ending.insert(link.id()) {
@@ -78,6 +79,8 @@ async fn end(shared: Arc<Shared>, link: Link) {
         if link.class() == LinkClass::Control {
             replace_control_link(&shared, &link).await;
         }
+        // For a data link, this returns at once, and the link's task drains it. A control link is closed before this
+        // returns, even if no successor was made. It does no harm if `install` has retired it already.
         retire(Arc::clone(&shared), link.clone(), CloseCode::EXPIRED).await;
         link.closed().await;
     };
@@ -95,8 +98,11 @@ async fn replace_control_link(shared: &Arc<Shared>, link: &Link) {
         let _ended_or_late = tokio::time::timeout(SUCCESSOR_TIMEOUT, link.closed()).await;
         return;
     }
+    // This is the address that the peer has advertised in its hello.
     let target = DialTarget { addr: link.remote().addr, node: Some(link.node().clone()) };
     match dial::attempt(shared, LinkClass::Control, &target).await {
+        // Of two links that one side has dialled, the later wins the slot. The link that `install` returns is not
+        // needed.
         Ok(successor) => drop(install(shared, successor, None).await),
         Err(error) => {
             tracing::debug!(target: "cluster_pool::pool::standing", peer = %link.node(), error = %error.chain(), "a link could not be replaced")

@@ -6,6 +6,12 @@
 //! Callers that want the same link wait on one [`Dial`], which the table has recorded together with a permit. When the
 //! dial ends, it is removed from the table first and resolved afterwards, so a caller that tries again starts a new
 //! one. A control dial has no such callers, and its outcome goes to the owner as an event.
+//!
+//! `install` returns the link to use, which is another one if the new link has lost its slot. It also resolves a
+//! [`Dial`] that is recorded in that slot, as an inbound link may have done before. The first outcome stays.
+//!
+//! `Shared::second` has the second addresses of members, and its `connect` races the two. `Shared::addresses` has the
+//! dials by address, and remembers which node has answered at each.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -51,6 +57,7 @@ pub(crate) async fn run(
         }
     };
     if let (Some(waiters), Some(node)) = (waiters, &target.node) {
+        // `leaks` is a planted bug. `end_dial` does nothing if the slot no longer has this dial.
         let leaks = outcome.is_err() && shared.config.has(Bug::PermitLeak);
         shared.slots(class).end_dial(node, &waiters.0, leaks);
         waiters.0.resolve(outcome.map(Lease::new));
@@ -75,7 +82,8 @@ impl Drop for DialWaiters {
 const PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// Connects and exchanges hellos, unless that takes too long or the pool closes. The timeout does not run while the
-/// dial waits for others.
+/// dial waits for others. The caller must pass the link to `install` or close it. `note_failure` only remembers a
+/// refusal of this node's certificate, for the owner.
 pub(crate) async fn attempt(shared: &Shared, class: LinkClass, target: &DialTarget) -> Result<Link, DialError> {
     tokio::select! {
         biased;
@@ -138,7 +146,8 @@ async fn greet(
     connecting: impl Future<Output = Result<Arc<dyn Connection>, ConnectError>>,
 ) -> Result<Link, DialError> {
     let connection = connecting.await?;
-    // The number is assigned just before the hello: both sides use it to choose between two links.
+    // The number is assigned just before the hello, which carries it: of two links that this side has dialled, both
+    // sides keep the one with the higher number.
     let id = shared.new_link_id();
     let own = Hello { dial: id.0, ..shared.hello() };
     let mut limit = None;
@@ -167,6 +176,8 @@ pub(crate) async fn run_at(shared: Arc<Shared>, addr: SocketAddr, dial: Arc<Dial
 async fn adopt(shared: &Arc<Shared>, link: Link, permit: Permit) -> Result<Lease, DialError> {
     let node = link.node().clone();
     shared.counters.note(&node, PeerCounter::Dialled);
+    // If the node's slot has a permit already, this one is given back. It fails if the slot has none, and private links
+    // have used up `max_per_peer`.
     match shared.data.adopt(&node, permit) {
         Ok(reservation) => Ok(Lease::new(install(shared, link, Some(reservation)).await)),
         Err(full) => {

@@ -31,8 +31,11 @@ pub(crate) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
     let mut resend_after = RESEND_MIN.max(2 * link.rtt());
     let (mut heard_at, mut last_sent) = (Instant::now(), None);
     loop {
-        // The application may still hold streams that have ended. They would count as open for ever.
+        // The application may still hold streams that have ended. They would count as open for ever, so this stops
+        // counting them.
         link.release_ended();
+        // True if neither side has an open stream, and each has seen as many as the other has opened. This uses the
+        // peer's latest report, and also closes the link.
         if link.close_if_drained() {
             return ended(link);
         }
@@ -51,8 +54,10 @@ pub(crate) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
         last_sent = Some(own);
         tokio::select! {
             biased;
+            // A report that has arrived since the last wait is not missed: this then returns at once.
             () = link.drain_report_received() => heard_at = Instant::now(),
-            // What this side says changes when its last stream ends.
+            // What this side says changes when its last stream ends. `wait_idle` waits for that, whatever leases
+            // remain.
             () = link.wait_idle(), if link.active_streams() > 0 => {}
             () = tokio::time::sleep(resend_after) => {
                 resend_after = (resend_after * 2).min(RESEND_MAX);
@@ -62,6 +67,8 @@ pub(crate) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
     }
 }
 
+/// The result for a link that this side has closed. `drain_code` is the first code other than `DONE` that was passed to
+/// `wind_down`, or else `DONE`.
 fn ended(link: &Link) -> ConnectionError {
     ConnectionError::ClosedHere { code: link.drain_code() }
 }

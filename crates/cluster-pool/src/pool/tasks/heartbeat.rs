@@ -15,6 +15,9 @@
 //! [`Heartbeat::check_clock`] beside each other. The kind takes one byte, and the number and the stamp eight each,
 //! little-endian. These bytes are released. `Link::counts_bytes` is true between members from version 0.4 on, and only
 //! those get stamps and long pings.
+//!
+//! A receiver ignores unknown kinds and any bytes after the stamp. The link's clock tells the receiver of a request how
+//! long that was delayed on its way. This file only feeds it with samples, and no timeout here depends on it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -93,14 +96,16 @@ impl Heartbeat {
         link.send_datagram(ping).map(|()| number)
     }
 
-    /// Sends an extra ping when a request has seemed late. The peer's clock may only have stood still, and the answer
-    /// corrects the estimate. Returns if the link has ended.
+    /// Sends an extra ping when a request has seemed late, which the router signals with `doubted`. The peer's clock
+    /// may only have stood still, and the answer corrects the estimate. Returns if a ping finds that the link has
+    /// ended.
     pub(crate) async fn check_clock(&self, link: &Link) -> ConnectionError {
         loop {
             link.clock().doubted.notified().await;
             if let Err(error) = self.ping(link) {
                 return error;
             }
+            // At most one such ping in four round trips or 100 ms, whichever is longer.
             tokio::time::sleep(link.stall_timeout()).await;
         }
     }
@@ -108,7 +113,7 @@ impl Heartbeat {
     /// Handles a datagram from the peer: answers a ping, notes an answer and ignores anything else.
     pub(crate) fn handle(&self, link: &Link, bytes: &[u8]) {
         if let Some((&DRAIN, report)) = bytes.split_first() {
-            // One that is too short is ignored.
+            // `note_drain` stores the report for the drain, and winds the link down. One that is too short is ignored.
             return StreamCounts::decode(report).into_iter().for_each(|report| link.note_drain(report));
         }
         let Some((kind, Some(number))) = bytes.split_first().map(|(kind, rest)| (*kind, rest.first_chunk())) else {
@@ -120,6 +125,7 @@ impl Heartbeat {
             // The result is not needed. The call records the stamp, as a sample of a trip that no stream has delayed.
             link.clock().due(stamp, Instant::now());
             if let Some((_, sent_at)) = self.last_ping.lock().filter(|(last, _)| kind == PONG && *last == number) {
+                // An answer cannot be older than its ping, which corrects a clock estimate that is out of date.
                 link.clock().note_answer(stamp, sent_at);
             }
         }

@@ -24,7 +24,8 @@ const SIGN_OF_LIFE: Duration = Duration::from_millis(1_500);
 const CHECKS: usize = 3;
 
 /// Closes a link on which nothing comes back. A process that restarts with its clock set back seems older than its
-/// former life, whose links stay until they time out.
+/// former life, whose links stay until they time out. This sends nothing itself: it watches whether what the link sends
+/// anyway is acknowledged. If nothing is sent during any check, the link stays.
 async fn end_if_silent(shared: Arc<Shared>, link: Link) {
     for _ in 0..CHECKS {
         let (sent, received) = link.bytes();
@@ -44,16 +45,20 @@ async fn end_if_silent(shared: Arc<Shared>, link: Link) {
     }
 }
 
-/// Puts a link into its slot, where a permit may have been kept for it, and starts its task. Returns the link to use.
+/// Puts a link into its slot, where a permit may have been kept for it, and starts its task. Returns the link to use,
+/// which is the present one if the new link loses. For a control link, this waits for room in the owner's queue.
 pub(crate) async fn install(shared: &Arc<Shared>, link: Link, reservation: Option<SlotReservation>) -> Link {
     let own = shared.hello().node;
-    // A node that shuts down dials for the calls of its last handlers, and accepts nothing in return.
+    // A node that shuts down dials for the calls of its last handlers, and accepts nothing in return. Its link must
+    // stay out of the slot, where this side's callers would get it. Its reservation is dropped, so it holds no permit.
     let is_one_way = link.class() == LinkClass::Data && link.remote().draining && !link.is_outbound();
     if !link.class().is_shared() || link.remote().client || is_one_way {
         // Unshared links take no slot, nor do those of clients, which are never dialled.
         link_task::spawn(shared, &link);
         return link;
     }
+    // The slot uses up the reservation, and hands the winner to the callers that wait for a dial. `own` is for the rule
+    // between two links, which compares the names of the two nodes.
     match shared.slots(link.class()).install(&own, &link, reservation) {
         Installed::Current { replaced } => {
             if let Some(loser) = replaced {
@@ -92,7 +97,8 @@ const LOSER_GRACE: Duration = Duration::from_millis(500);
 /// A replaced control link is closed after this time at the latest, even if it has streams.
 const LOSER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Lets a replaced link finish its streams. Then it is closed: a data link by its own task.
+/// Lets a replaced link finish its streams. For a data link, this returns at once, and the link's own task drains and
+/// closes it. A control link is closed before this returns.
 pub(crate) async fn retire(shared: Arc<Shared>, loser: Link, code: CloseCode) {
     if shared.config.has(Bug::KeepLoser) {
         return;

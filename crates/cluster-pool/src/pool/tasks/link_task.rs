@@ -6,6 +6,11 @@
 //!
 //! The branches share one task, so none may block, and one that must not end the link returns `Infallible`. They are
 //! polled in the order in which they are written.
+//!
+//! `Shared::note_end` adds a link's counts to the statistics. `Slots::remove` takes a link out of its slot only if it
+//! is still the current one there, and returns whether it was. Its second argument is a planted bug. A finished stream
+//! is *cut* if its link ends before the peer has acknowledged it, and a cut makes `ConnectionPool::close` return
+//! `false`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -51,6 +56,7 @@ struct Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
+        // `run_link` leaves the link dead however it returns, so this acts only if the task was dropped before.
         if !self.link.is_dead() {
             self.link.close(CloseCode::SHUTDOWN);
             self.shared.note_end(&self.link);
@@ -80,10 +86,12 @@ async fn run_link(running: Running) {
         never = watch_unread(&shared, &link) => match never {},
         error = read_datagrams(&shared, &link, &heartbeat) => error,
         error = heartbeat.watch(&link), if link.class() != LinkClass::Control => error,
+        // This needs no condition: only the requests of the application wake it, and a control link has none.
         error = heartbeat.check_clock(&link) => error,
         error = drain::run_drain(&link, heartbeat::DRAIN), if link.class() != LinkClass::Control => error,
         error = accept_streams(&shared, &link) => error,
     };
+    // Marks the link as dead, frees its own permit, and returns the same error.
     let ended = link.note_dead(ended);
     // A peer that shuts down has had its own time to read, and reports what it cuts.
     let has_peer_left = ended == ConnectionError::ClosedByPeer { code: CloseCode::SHUTDOWN };
@@ -92,6 +100,7 @@ async fn run_link(running: Running) {
         ended,
         ConnectionError::ClosedByPeer { code: CloseCode::DONE | CloseCode::DUPLICATE | CloseCode::OVERLOADED }
     );
+    // `was_busy_draining` says that the link was draining, and that its last report had an open stream.
     if link.was_busy_draining() && !has_peer_left && !has_peer_settled {
         // Its open streams may have held replies and outcomes.
         shared.cut_streams.fetch_add(1, Ordering::Relaxed);
@@ -136,7 +145,8 @@ async fn watch_revocations(shared: &Shared, link: &Link) -> std::convert::Infall
     }
 }
 
-/// Stops unread streams that hold too much, and reports it.
+/// Stops unread streams that hold too much, and reports it. `sweep_unread` does the work: it waits until the link has
+/// many streams and a sweep is due, and returns how many it has stopped.
 async fn watch_unread(shared: &Shared, link: &Link) -> std::convert::Infallible {
     let mut has_warned = false;
     loop {
@@ -148,7 +158,8 @@ async fn watch_unread(shared: &Shared, link: &Link) -> std::convert::Infallible 
     }
 }
 
-/// Runs the lane for small requests, once there are any.
+/// Runs the *lane*, one stream that carries many small requests of this side, once there are enough of them. A link has
+/// one lane at most, which is not opened again after it has ended.
 async fn run_request_lane(shared: &Arc<Shared>, link: &Link) -> std::convert::Infallible {
     link.request_lane_wanted().await;
     let link = link.clone();

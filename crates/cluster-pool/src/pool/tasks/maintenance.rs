@@ -29,8 +29,11 @@ pub(crate) async fn close_idle(shared: Arc<Shared>) {
             // Simulations sometimes evict early. They do not evict at once, because a close frame overtakes the last
             // data.
             let timeout = if buggify!(sites::IDLE_EVICTED_EARLY) { timeout / 8 } else { timeout };
+            // `last_used` is when the link last became idle, or else when it came up.
             link.is_idle() && link.last_used().elapsed() >= timeout
         };
+        // These are the shared data links of members, and the links of clients. `evict` leaves a link alone if it is in
+        // use again by then, and does not wait for the drain.
         for link in shared.evictable().into_iter().filter(unused) {
             reachable!(sites::IDLE_EVICTED);
             shared.evict(&link, CloseCode::DONE);
@@ -47,6 +50,7 @@ pub(crate) async fn report_refused(shared: Arc<Shared>) {
         let addr = tokio::select! {
             biased;
             () = shared.shutdown.stopped() => return,
+            // The transport keeps a limited queue of refusals meanwhile. If it cannot detect any, this never returns.
             addr = shared.transport.send_refused() => addr,
         };
         // This is a hint: if the owner's queue is full, it is dropped.
@@ -61,7 +65,8 @@ pub(crate) async fn report_refused(shared: Arc<Shared>) {
     }
 }
 
-/// Receives packets while the spawner of the data links does not, so blocking or overloading it stops no probe.
+/// Receives packets while the spawner of the data links does not, so blocking or overloading it stops no probe. The
+/// transport does the work, and its `stand_in` never returns. This must run on the pool's own spawner.
 pub(crate) async fn stand_in(shared: Arc<Shared>) {
     tokio::select! {
         biased;

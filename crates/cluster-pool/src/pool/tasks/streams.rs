@@ -7,6 +7,10 @@
 //! `streams_served_max` until the task ends or the router passes the stream to a handler. A one-way stream begins with
 //! its purpose, a [`OneWay`]. A stream that is refused is ended with a code, from which the peer learns whether it may
 //! try again.
+//!
+//! The *router* is the layer that passes streams to the application's *handlers*. A *long answer* is a reply that is
+//! too long for the stream that small requests share, and so comes on a one-way stream with its request's number. A
+//! *large transfer* is spread over several streams of a bulk link. `LinkStream::end` aborts both directions.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -67,7 +71,7 @@ async fn serve_stream(shared: Arc<Shared>, served: Served, stream: Inbound) {
         && let Inbound::Bi(stream) = stream
     {
         // The stream was not read at all, and the code tells the peer so. If it is part of a large transfer, the other
-        // streams of that would wait for it in vain, so they are ended too.
+        // streams of that would wait for it in vain, so they are ended too. On other links, that call does nothing.
         link.abandon_transfer(CloseCode::DRAINING);
         return stream.end(CloseCode::DRAINING);
     }
@@ -92,13 +96,16 @@ async fn serve_stream(shared: Arc<Shared>, served: Served, stream: Inbound) {
 async fn serve_one_way(shared: &Shared, link: &Link, mut stream: LinkRecv) {
     match OneWay::read(&mut stream).await {
         Some(OneWay::Users) => shared.serving.streams.serve_uni(link, stream).await,
+        // Hands the stream to the request that waits for it, which reads the answer itself.
         Some(OneWay::Answer(number)) => link.note_long_answer(number, stream),
+        // The purpose is unknown, or could not be read.
         None => stream.half.stop(CloseCode::UNSUPPORTED),
     }
 }
 
 /// Reads one frame, passes it to the owner and writes the answer. An error ends only this stream.
 async fn serve_request(shared: &Shared, link: &Link, mut stream: LinkStream) {
+    // The read may take any time, but fails if no byte arrives for this long.
     let silence = shared.config.first_frame_timeout;
     let frame = match read_frame_steadily(&mut *stream.recv, CONTROL_FRAME_LEN_MAX, silence).await {
         Ok(frame) => frame,
@@ -121,6 +128,7 @@ async fn serve_request(shared: &Shared, link: &Link, mut stream: LinkStream) {
             }
         }
         Ok(Err(_dropped)) => stream.end(CloseCode::UNSUPPORTED),
+        // The code is the same as for a full queue, but here the owner has the request, and may still act on it.
         Err(_elapsed) => stream.end(CloseCode::OVERLOADED),
     }
 }
