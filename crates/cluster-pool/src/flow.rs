@@ -36,6 +36,8 @@
 //! - Whatever is counted is given back when its guard is dropped, so a cancelled future leaks nothing. Whoever holds
 //!   the guard decides how long it counts.
 //! - No mutex is held across an await.
+//! - Time comes from tokio's clock, which tests and simulations control.
+//! - A `Gauge` is an atomic count, which `raise` increases until its guard is dropped. It limits and wakes nothing.
 //! - `reachable!` marks a branch that the simulations must reach. It does not change what the code does.
 
 pub(crate) mod activity;

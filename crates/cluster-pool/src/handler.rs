@@ -5,7 +5,8 @@
 //! |---|---|
 //! | `traits` | defines the handlers of messages, requests and streams |
 //! | `context` | tells a handler its sender and deadline, and passes these on to its own calls |
-//! | `placement`, `threads` | chooses between running a handler inline, in a task, or off tokio's workers |
+//! | `placement` | decides whether a handler runs in its caller's task or in one of its own, and drives that task |
+//! | `threads` | keeps the long polls of such tasks from taking all workers |
 //! | `spawned` | runs handlers on another runtime, if the application asks for it |
 //! | `panics` | contains a panic, and times each poll |
 //! | `inbox` | queues the messages that have no handler, for `Peer::receive` |
@@ -25,6 +26,15 @@
 //! - A *poll* is one call of a handler's future, which holds its thread until it returns. A *worker* is one of the
 //!   threads on which tokio polls tasks, reads sockets and fires timers.
 //! - A node also sends to *itself*, through a queue in `peer/to_self.rs` and without a link.
+//!
+//! # Where a handler runs
+//!
+//! 1. `placement` decides for each request, and each message that has a key or comes from the node itself. The other
+//!    messages always run in their lane's task, and streams have no placement.
+//! 2. `threads` is used only by `placement`, within the tasks that it has made. It decides for each poll whether that
+//!    may stay on its worker. Both keep their state for each channel, and use the current runtime.
+//! 3. `spawned` is independent of both, and applies to all three kinds of handlers. The router wraps a handler in it
+//!    when the handler is added. The first two steps then place and time only the wrapper, which waits for the result.
 //!
 //! # The way of a message
 //!

@@ -37,7 +37,22 @@
 //! - A link's `credit()` has its flow-control state, such as its unsent replies and its *start limit*. That limits the
 //!   handlers which have been given a task and have not yielded yet.
 //! - A channel's *placement* decides from the time that its handlers take whether the next one gets a task.
-//! - `Loss` and `buggify!` inject faults for the simulator. Their branches are never taken in production.
+//! - `Own` is how a node sends to itself. It calls handlers without a link.
+//! - `Loss` and `buggify!` inject faults for the simulator. Their branches are never taken in production. `sometimes!`
+//!   only records that a simulation has met a case.
+//!
+//! # Streams and codes
+//!
+//! A `FrameBuffer` reads the frames of a stream. Its `next` waits for a frame, reserves the memory of a long one, and
+//! is cancel safe. Its `take` returns only a frame that is buffered already, and reserves nothing. After `TooLong`,
+//! `skip` discards that frame as it arrives. `FrameError::Io` means that the stream or the link has ended; any other
+//! error is the sender's fault. Released versions use these frames, so what `docs/wire.md` specifies must stay.
+//!
+//! A stream's `end` aborts both directions with a code. On the sending half, `finish` ends it after the data written so
+//! far, and `poll_stopped` is ready once the other side has everything, has stopped reading, or is gone.
+//!
+//! The code of an outcome tells a message's sender whether it may retry. `DONE` means taken. `REFUSED`, `UNSUPPORTED`,
+//! `OVERLOADED`, `DRAINING`, `TOO_LARGE` and `MISMATCH` promise that nothing was done. Any other code leaves that open.
 //!
 //! # Handling each message once
 //!
@@ -159,7 +174,8 @@ struct Table {
     /// The messages that no handler serves, for each node that has a `Peer` here.
     inboxes: DashMap<NodeId, Arc<Inbox>>,
     lane_order: lane_order::LaneOrder,
-    /// These three limit the rate of warnings that a sender or a handler could cause without end.
+    /// These three limit warnings that a sender or a handler could cause without end to one a second each. Their `log`
+    /// passes `held_back`, the number of those that were left out.
     violation_log: RateLimitedLog,
     blocked_log: RateLimitedLog,
     unserved_log: RateLimitedLog,
@@ -174,7 +190,13 @@ struct Table {
 
 /// Serves what peers send. Cheap to clone; clones are the same router.
 #[derive(Debug, Clone, Default)]
-pub struct Router(Arc<Table>, Owner, Arc<Activity>);
+pub struct Router(
+    Arc<Table>,
+    Owner,
+    /// Not in the table, because `owned_by` begins a new one: nodes that share handlers keep their stalls, their counts
+    /// of running work and the order of their keys apart.
+    Arc<Activity>,
+);
 
 impl Router {
     /// A router without handlers: every message goes to the inbox of its sender's peer.
@@ -309,7 +331,7 @@ impl Router {
         &self.0.read_budget
     }
 
-    /// The longest frame that is read. Requests have the longest ones.
+    /// The longest frame that is read: the longest body, with room for the fields and headers of any version.
     fn frame_len_max(&self) -> usize {
         self.0.read_budget.limits.message_len_max + wire::HEAD_LEN_MAX
     }
@@ -317,6 +339,7 @@ impl Router {
     /// The inbox for a node's messages, shared by all its peers here.
     pub(crate) fn join_inbox(&self, node: &NodeId) -> Arc<Inbox> {
         let mut inbox = self.0.inboxes.entry(node.clone()).or_default();
+        // `join` counts one more peer, and fails if the inbox is closed. A closed inbox is never opened again.
         if !inbox.join() {
             *inbox = Arc::default();
             inbox.join();
@@ -377,7 +400,8 @@ impl Router {
         stream.end(CloseCode::UNSUPPORTED);
     }
 
-    /// Runs a handler in isolation: if it panics, the result is `Err` with the panic's message.
+    /// Runs a handler in isolation: if it panics, the result is `Err` with the panic's message. It makes `context` the
+    /// task's current one, and reports the time of each poll to `placement`. Streams have no placement.
     async fn run_handler<T>(
         &self,
         context: &Context,
@@ -400,6 +424,7 @@ impl Router {
                 tracing::warn!(target: "cluster_pool::router", %peer, %channel, ?held, held_back, "a handler blocked its thread, delaying other tasks");
             });
         };
+        // Dropping this guard cancels the context's token, also if the handler is dropped before it has returned.
         let _ending = context.begin(work);
         let Activity { answering, handling, .. } = self.activity();
         let _running = if work == Work::Request { answering } else { handling }.raise(1);
@@ -427,7 +452,7 @@ impl Router {
     }
 }
 
-/// The detail for a message that was not taken.
+/// The detail for a message that was not taken. The reason is cut to 1 KiB.
 fn refusal(code: CloseCode, reason: &str) -> Detail {
     Some(Box::new((code, wire::keyed::reason(reason))))
 }

@@ -17,7 +17,8 @@ use super::stalls::Stalls;
 use crate::message::OrderKey;
 use crate::sync::gauge::Gauge;
 
-/// Shared by a node's router and its peers. A wait can only be circular through a node that both handles and calls.
+/// Shared by a node's router and its peers. `Router::owned_by` begins a new one, so nodes that share handlers do not
+/// share this. A wait can only be circular through a node that both handles and calls.
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
     /// Running handlers of requests.

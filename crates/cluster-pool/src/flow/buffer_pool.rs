@@ -5,7 +5,8 @@
 //!
 //! The reader of a long frame (`FrameBuffer` in `wire/frame.rs`) calls [`BufferPool::take`] before it reads, and
 //! [`BufferPool::lend`] when the frame is complete. The buffer returns by itself when the application drops the body.
-//! Each request in flight holds an `Arc` of the pool and nothing else does, so the free buffers go with the last one.
+//! Only the requests in flight hold an `Arc` of the pool, and any inbound stream until its first frame is read. So the
+//! free buffers go with the last request.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -13,7 +14,8 @@ use std::sync::{Arc, Weak};
 use bytes::{Bytes, BytesMut};
 use cluster_types::sync::Mutex;
 
-/// The most that the free buffers may hold: a sender's default share of the receiver's memory.
+/// The most that the free buffers of one pool may hold. They count against no other limit. It equals the default of
+/// `ReadLimits::sender_bytes_max`, but does not follow that setting.
 const FREE_BYTES_MAX: usize = 32 << 20;
 
 /// A link's reference to its [`BufferPool`]. It is weak, so that an idle link holds no buffers.

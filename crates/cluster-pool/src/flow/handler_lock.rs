@@ -14,7 +14,8 @@
 //!    yet, because the handler may never await the ticket.
 //! 3. Each poll of the ticket by a handler that has a guard calls [`Loan::grant`]. Dropping the ticket ends the loan.
 //!
-//! A borrower gets a guard of its own, and may lend that in turn.
+//! A borrower gets a guard of its own, and may lend that in turn. A loan does not change the order within a lane, so it
+//! cannot help a message in the lender's own lane.
 
 use std::sync::{Arc, Weak};
 
@@ -28,7 +29,8 @@ use crate::message::LANES;
 pub(crate) struct HandlerLock {
     /// Has one permit, which is the lock itself.
     free: Arc<Semaphore>,
-    /// By lane: the lender, and the number of the last message that may borrow from it. Locked for one look or change.
+    /// By lane: the lender, and the number of the last message that may borrow from it. Numbers begin at 1, so the
+    /// default lends nothing. Items with keys take no lock, so nobody borrows from the entry of their lane.
     loans: Mutex<[(Weak<HandlerGuard>, u64); LANES]>,
     /// Notified when a loan begins or ends.
     lent: Notify,
@@ -96,7 +98,9 @@ pub(crate) struct Loan {
 }
 
 impl Loan {
-    /// Lends the guard, unless a live loan already covers this message.
+    /// Lends the guard, unless a live loan already covers this message. A lane has one loan, so this replaces one for
+    /// an earlier message. That one is not restored when this one ends, but is granted again at the next poll of its
+    /// ticket.
     pub(crate) fn grant(&self, guard: Weak<HandlerGuard>) {
         let loan = &mut self.handler_lock.loans.lock()[self.lane];
         if loan.1 < self.number || loan.0.strong_count() == 0 {

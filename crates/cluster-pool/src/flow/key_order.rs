@@ -15,9 +15,13 @@ use std::task::{Poll, Waker};
 
 use cluster_types::sync::Mutex;
 
-/// The bytes of one key that may be without an outcome at their sender. The senders in `peer` enforce this, not this
-/// file. It is an eighth of what all keys together may have in flight, and of a node's queue to itself, so that a busy
-/// key leaves room for others.
+/// The bytes of one key that may be without an outcome at their sender. `peer/queue/flows.rs` and `peer/to_self.rs`
+/// enforce this, not this file. All keys together may have eight times as much, so that a busy key leaves room for
+/// others. Two other constants must follow a change:
+///
+/// - `QUEUE_BYTES_MAX` in `peer/to_self.rs` is that total for a node's items to itself, written as 32 MiB.
+/// - `UNREPORTED_MAX` in `router/keyed_lane.rs` is twice the items that may be in flight to another node.
+///   `PeerConfig::window` computes those from this constant, as the total divided by 1 KiB.
 pub(crate) const KEY_BYTES_MAX: usize = 4 << 20;
 
 /// The queues. A key without work takes no memory.
@@ -101,6 +105,7 @@ impl<K: Ord + Clone> Position<K> {
     }
 
     /// Waits until it is the first, and then for a condition. Whoever changes that calls [`KeyOrder::wake_first`].
+    /// `is_met` is called without this lock, so it may take others.
     pub(crate) async fn until(&self, is_met: impl Fn() -> bool) {
         self.first().await;
         std::future::poll_fn(|cx| {
@@ -117,6 +122,7 @@ impl<K: Ord + Clone> Drop for Position<K> {
     fn drop(&mut self) {
         let mut queues = self.order.0.lock();
         queues.positions.remove(&self.id);
+        // Wakes the next also if this one was not the first. That one then finds that it must go on waiting.
         let next = queues.positions.range_mut(&self.id..).next().filter(|((key, _), _)| *key == self.id.0);
         let waker = next.and_then(|(_, waker)| waker.take());
         drop(queues);

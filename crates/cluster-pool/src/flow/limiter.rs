@@ -8,7 +8,8 @@
 //!
 //! A caller takes a `Permit` before its work, and calls `Permit::succeed` if the work was done. Otherwise it only drops
 //! the permit. Peers limit their requests in flight like this, and the router the handlers of a channel.
-//! `cluster-shards` uses the limiter too, which is why it is public.
+//! `cluster-shards` uses the limiter too, which is why it is public. It cannot call `succeed`, and so passes an
+//! `is_stuck` that always says no.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,7 +76,8 @@ impl Limiter {
         })
     }
 
-    /// The bare permits, for callers that have no deadline.
+    /// The bare permits, for callers that have no deadline. These compete only with the first in the queue, are never
+    /// shed, and do not count for `has_queue`.
     pub fn semaphore(&self) -> Arc<Semaphore> {
         Arc::clone(&self.permits)
     }
@@ -89,16 +91,16 @@ impl Limiter {
         self.queued.get() > 0
     }
 
-    /// A permit, if there is room now. A weight above the capacity takes all of it.
+    /// A permit, if there is room now. A weight above the capacity takes all of it. It does not check for a queue.
     pub fn try_acquire(self: &Arc<Self>, weight: usize) -> Option<Permit> {
         let weight = weight.min(self.capacity);
         self.permits.try_acquire_many(weight as u32).ok()?.forget();
         Some(Permit { limiter: Arc::clone(self), weight, waiter: None })
     }
 
-    /// Waits for a permit. `weigh` is called once the caller is the next. `is_stuck` is asked whenever no permit has
-    /// [succeeded](Permit::succeed) for a while, with that time; if it says so, the queue is shed, except for the callers
-    /// with over twice as much time as this one.
+    /// Waits for a permit. `weigh` is called whenever the caller is the next, which may be twice. `is_stuck` is asked
+    /// whenever no permit has [succeeded](Permit::succeed) for a while, with that time; if it says so, the queue is
+    /// shed, except for the callers with over twice as much time as this one. Dropping the future leaves the queue.
     pub async fn acquire(
         self: &Arc<Self>,
         deadline: Instant,
@@ -150,7 +152,8 @@ impl Limiter {
         (Waiter { since: Instant::now(), deadline, number }, shed)
     }
 
-    /// Returns once `is_stuck` has agreed, and the waiters with similar deadlines are shed.
+    /// Returns once `is_stuck` has agreed, and the waiters with similar deadlines are shed. It looks for progress after
+    /// half of the waiter's timeout, but at least once a second (`STALL_TIMEOUT`).
     async fn shed_when_stuck(&self, waiter: Waiter, is_stuck: impl Fn(Duration) -> bool) {
         let timeout = waiter.deadline.saturating_duration_since(waiter.since);
         let interval = (timeout / 2).clamp(Duration::from_millis(1), STALL_TIMEOUT);
@@ -171,7 +174,8 @@ impl Limiter {
         let spent = now - waiter.since;
         let mut waiters = self.waiters.lock();
         let _own = waiters.by_deadline.remove(&(waiter.deadline, waiter.number));
-        // A requester's cancellation may arrive a little before the deadline here.
+        // A requester's cancellation may arrive a little before the deadline here, so having less than a sixteenth of
+        // the spent time left counts as a miss too.
         let has_missed = waiter.deadline.saturating_duration_since(now) < spent / 16;
         let _shed = has_missed.then(|| waiters.take_due_before(now + 2 * spent));
         drop(waiters);

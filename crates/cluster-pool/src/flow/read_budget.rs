@@ -24,16 +24,20 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::sync::gauge::Gauge;
 
-/// A wait that could be circular is given up when nothing has moved for this long.
+/// A wait that could be circular is given up when nothing has moved for this long. It is also the interval at which
+/// limiters and the peers' watchdogs look for progress.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a request or a keyed message counts on top of its body and headers: about what its idle handler takes.
+/// What a request or a keyed message counts on top of its body and headers: about what its idle handler takes. Senders
+/// count the same against their own limits.
 pub(crate) const ITEM_OVERHEAD: usize = 1024;
 
 /// The default size of a share.
 const SENDER_BYTES: usize = 32 * 1024 * 1024;
 
-/// The longest body that counts as short. It is read without waiting for this budget.
+/// The longest body that counts as short. It is read without waiting for this budget. It is also the longest request
+/// that is sent on a lane of requests, where a receiver ends the lane at a frame that is much longer. So released
+/// versions depend on the value.
 pub(crate) const SHORT_LEN_MAX: usize = 4 * 1024;
 
 /// The unit in which memory is counted, in bytes. tokio's semaphore acquires at most `u32::MAX` permits.
@@ -123,7 +127,8 @@ fn units(bytes: usize) -> u32 {
     u32::try_from(bytes.div_ceil(UNIT).max(1)).unwrap_or(u32::MAX).min(Semaphore::MAX_PERMITS as u32)
 }
 
-/// The sender whose share is used.
+/// The sender whose share is used. `Link` implements this, and all links with one name in their certificates use the
+/// same shares.
 pub(crate) trait Sender: Sync {
     /// The name in its certificate.
     fn sender(&self) -> String;
@@ -258,9 +263,10 @@ pub(crate) struct SenderBudget<'a> {
 
 impl SenderBudget<'_> {
     /// The size of this share. Unless the application has set a limit, the requests of a member get four times the
-    /// default.
+    /// default: by default a member sends 32 MiB on each channel, so one slow channel does not fill the share.
     fn bytes_max(self) -> usize {
         let limits = &self.budget.limits;
+        // The field is public, so it may also have been set without `with_bytes_max`.
         let is_default = !limits.is_sender_limit_set && limits.sender_bytes_max == SENDER_BYTES;
         if is_default && self.share == Share::Requests && self.sender.is_member() {
             return 4 * SENDER_BYTES;
@@ -297,7 +303,8 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// Waits until so many bytes of the frame count against the memory of all senders.
+    /// Waits until so many bytes of the frame count against the memory of all senders. `bytes` is the total so far, not
+    /// what is added. A frame never counts as more than that whole memory.
     ///
     /// # Cancel safety
     /// Safe.

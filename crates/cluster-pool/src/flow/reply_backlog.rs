@@ -16,7 +16,8 @@ use tokio::sync::Notify;
 
 use crate::message::Channel;
 
-/// The weight at which a channel's handlers wait.
+/// The weight at which a channel's handlers wait. The router also uses it through [`ReplyBacklog::is_large`]: when its
+/// memory for replies is used up, only a link with this many unsent bytes loses replies.
 const WEIGHT_MAX: usize = 64 << 20;
 
 /// A reply above a mebibyte counts less than its length, so that a few unread ones do not stop their channel. A weight
@@ -70,7 +71,8 @@ impl ReplyBacklog {
         }
     }
 
-    /// Counts a reply until the result is dropped.
+    /// Counts a reply until the result is dropped. It never waits or refuses, so handlers that have begun can take the
+    /// backlog beyond the limit.
     pub(crate) fn add(&self, channel: Channel, len: usize) -> UnsentReply<'_> {
         self.bytes.fetch_add(len, Ordering::AcqRel);
         self.channels.lock().entry(channel).or_default().weight += weight_of(len);

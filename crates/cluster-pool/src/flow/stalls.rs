@@ -2,7 +2,9 @@
 //! until it moves again. Nothing here ends a wait.
 //!
 //! A stall of messages is listed for as long as its observer holds a [`StallGuard`]. A stall of requests is a run of
-//! failures without a success in between.
+//! failures without a success in between. The two must not share a [`StallKind`], because a success or a new run
+//! removes the entry even if it has guards. A new kind is also added to [`StallKind::ALL`], from which the metrics take
+//! their labels.
 //!
 //! The router and the peers do the observing. They call [`Stalls::hold`] once messages have not moved for
 //! [`REPORT_AFTER`], and [`Stalls::note_failure`] or [`Stalls::note_progress`] when a request ends. The node's health
@@ -19,7 +21,9 @@ use tokio::time::Instant;
 
 use crate::message::Channel;
 
-/// How long nothing must have moved: twice the pause that membership forgives.
+/// How long nothing must have moved: twice the pause of 5 s that membership forgives by default. The public
+/// documentation names the value. Some waits that may be circular are also given up after this time, as in
+/// `router/dispatch.rs` and `peer/to_self.rs`.
 pub(crate) const REPORT_AFTER: Duration = Duration::from_secs(10);
 
 /// With this many entries, no further run of failures is tracked. That bounds the memory which remote callers can use.
@@ -162,6 +166,7 @@ impl Stalls {
     }
 
     /// Notes a request that timed out or found no room. One that merely takes long, such as a long poll, is no stall.
+    /// `began` is when that request began, so the time that it took is no pause in the run.
     pub(crate) fn note_failure(&self, kind: StallKind, node: &NodeId, channel: Channel, began: Instant) {
         let subject = (kind, node.clone(), channel);
         log(self.change(|entries| {

@@ -2,7 +2,7 @@
 //! packets and other channels would wait behind it.
 //!
 //! A handler holds its permit from before it is spawned until it first yields, so slow handlers that await something
-//! are not limited.
+//! are not limited. One that returns without yielding keeps it until its caller has the result.
 //!
 //! Each link has one limit, and so has a node's queue to itself. The router acquires a permit and passes it to
 //! `in_task` in `handler/placement.rs`, which releases it. Permits must be granted in the order of asking.
@@ -25,7 +25,7 @@ pub(crate) struct StartLimit(Mutex<BTreeMap<Channel, Arc<Semaphore>>>);
 
 impl StartLimit {
     /// Waits until another handler of the channel may be spawned. Entries are never removed, so the channel must be one
-    /// that has a handler.
+    /// that has a handler. The number of permits is fixed at the channel's first call, from the runtime that makes it.
     pub(crate) async fn acquire(&self, channel: Channel) -> OwnedSemaphorePermit {
         let new = || Arc::new(Semaphore::new(PER_THREAD * Handle::current().metrics().num_workers()));
         let permit = Arc::clone(self.0.lock().entry(channel).or_insert_with(new)).acquire_owned();

@@ -63,14 +63,15 @@ struct Inner {
     channel: Channel,
     headers: Headers,
     deadline: Option<Instant>,
-    /// Whether the calls that the handler makes may go on after the deadline.
+    /// Whether the calls that the handler makes may go on after the deadline. The handler itself is still dropped then,
+    /// so this matters to tasks that it has spawned with its context.
     is_detached: AtomicBool,
     /// Whether its message counts against the node's queue to itself. If so, it must not wait for room in that queue.
     is_self_queued: AtomicBool,
     /// Set if it holds the lock that makes the node's own messages run one at a time.
     guard: OnceLock<Weak<HandlerGuard>>,
     owner: Owner,
-    /// Locked for one read or write.
+    /// Set to `Over` when the `HandlerScope` is dropped. The token is made only if the handler asks for it.
     end: Mutex<End>,
 }
 
@@ -287,10 +288,12 @@ pub(crate) fn inherit_optional_deadline(deadline: Option<Instant>) -> Option<Ins
 /// Adds the current trace to the headers, unless they name one already: from the entered span, or else from the request
 /// being handled. If the headers have no room for it, the trace ends here.
 pub(crate) fn inherit_trace(headers: &mut Headers) {
+    // `TRACE[0]` is the header `traceparent`, and `TRACE[1]` is `tracestate`.
     if headers.get(TRACE[0]).is_some() {
         return;
     }
     let of_handler = |context: &Context| Some((context.trace()?, spans::trace_state(context.headers())));
+    // `spans::current` gives the same pair for the entered span. It is `None` without the feature `opentelemetry`.
     let (parent, state) = match (spans::current(), CURRENT.try_with(of_handler).ok().flatten()) {
         // OpenTelemetry drops a state that it cannot parse; other vendors may still want it.
         (Some((span, own)), Some((request, state))) if own.is_empty() && span.trace_id == request.trace_id => {

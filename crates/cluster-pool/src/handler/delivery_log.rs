@@ -33,11 +33,12 @@ use tokio::sync::Notify;
 use crate::message::Detail;
 use crate::wire;
 
-/// How many outcomes other than a normal delivery are remembered. A sender repeats only what was in flight on one link,
-/// which is less.
+/// How many outcomes other than a normal delivery are remembered. A sender repeats only what it has in flight, by
+/// default 256 messages of a priority, but up to 32,768 items with keys. A repetition that is older than what is
+/// remembered gets `FAILED`, which says that it may have been delivered.
 const UNDELIVERED_MAX: usize = 1_024;
 
-/// Bytes of unreported reasons and replies, beyond which only the outcomes are kept.
+/// Bytes of unreported reasons and replies, beyond which `explain` drops further ones. Their outcomes are kept.
 const DETAILS_MAX: usize = 32 << 20;
 
 /// The bytes of short replies that fill a report. A report may have one long reply in addition.
@@ -213,6 +214,7 @@ impl DeliveryLog {
     /// Waits until `has_room` holds, and makes the change under the same lock.
     async fn when(&self, has_room: impl Fn(&State) -> bool, change: impl FnOnce(&mut State)) {
         loop {
+            // `notify_waiters` reaches this from its creation on, so a report after the check is not missed.
             let reported = self.reported.notified();
             {
                 let mut state = self.state.lock();
@@ -225,7 +227,8 @@ impl DeliveryLog {
     }
 
     /// Takes up to `max` outcomes to report. Returns their number, and the frames to write. `max` must not exceed 64,
-    /// which is what one frame can describe.
+    /// which is what one frame can describe. The frames have all details recorded so far, and then the outcomes. A
+    /// detail is not kept: if the report is lost, a repeated message gets only its code.
     pub(crate) fn report(&self, max: usize) -> (usize, Bytes) {
         // The outcomes first, so that none is taken without its detail.
         let settled = self.take(max);
@@ -263,7 +266,8 @@ impl Drop for PendingDelivery<'_> {
         if !self.is_there {
             let mut state = self.deliveries.state.lock();
             state.waiting.remove(&self.number);
-            // The number becomes new again, so that the sender's repetition is accepted.
+            // The number becomes new again, so that the sender's repetition is accepted. Lower numbers count as seen,
+            // so a lane must not enter a further message while it holds this guard.
             if state.highest == self.number {
                 state.highest -= 1;
             }

@@ -61,8 +61,9 @@ pub(crate) struct InboxEntry {
 
 #[derive(Debug, Default)]
 struct State {
-    /// By index of the priority.
+    /// By index of the priority, the highest first. Messages with a key also wait under their priority.
     lanes: [VecDeque<InboxEntry>; 3],
+    /// Chooses among the priorities that have messages: six of ten are high, three normal and one low.
     rotation: PriorityRotation,
     /// Peers that share this inbox.
     peers: usize,
@@ -101,7 +102,8 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// Adds a message when there is room. Returns the message if nobody is going to read it.
+    /// Adds a message when there is room. Returns the message if nobody is going to read it. If the future is dropped,
+    /// the message is dropped without being settled.
     pub(crate) async fn put(&self, entry: InboxEntry) -> Result<(), InboxEntry> {
         loop {
             let mut room = std::pin::pin!(self.room.notified());
@@ -159,7 +161,8 @@ impl Inbox {
     }
 
     /// Notes whether the application has the peer, through which it could read. The manager also makes peers only to
-    /// send, which are unclaimed until the application asks for them. A claim is never taken back.
+    /// send, which are unclaimed until the application asks for them. A claim is never taken back. Until the claim,
+    /// each call also ends the state `Missing`, so that messages wait again.
     pub(crate) fn set_claimed(&self, is_claimed: bool) {
         let mut state = self.state.lock();
         if state.reader != Reader::Present && !state.is_claimed {
@@ -179,8 +182,9 @@ impl Inbox {
         Some((state.lanes.iter().find_map(VecDeque::front)?.received.channel, state.moved_at?))
     }
 
-    /// Returns the messages to refuse, if the first reader has not come in time. A node without any handler for
-    /// messages is likely to read here, and has no others that these could hold up.
+    /// Returns the messages to refuse, if the first reader has not come in time. `has_handlers` says whether the node
+    /// has a handler for messages on any channel. One without is likely to read here, and has no other messages that
+    /// these could hold up, so it gets the longer grace.
     pub(crate) fn expire(&self, has_handlers: bool) -> Vec<InboxEntry> {
         let mut state = self.state.lock();
         let grace = match state.reader {
@@ -218,6 +222,7 @@ impl Inbox {
         let left: Vec<InboxEntry> = state.lanes.iter_mut().flat_map(std::mem::take).collect();
         drop(state);
         for entry in left {
+            // The sender learns that nothing was done, as for a channel without a handler.
             entry.deliveries.settle(entry.number, CloseCode::UNSUPPORTED);
         }
         self.added.notify_one();

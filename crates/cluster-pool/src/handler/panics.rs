@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A handler that runs this long without yielding delays others by more than they expect of a network.
+/// A handler that runs this long without yielding delays others by more than they expect of a network. The router
+/// counts such a poll and warns of it, and the documentation of `RouterStats::blocked` names the value. The handler is
+/// not ended.
 pub(crate) const POLL_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// Runs a handler. If it panics, returns `Err` with the panic's message. State that it shares with others is the

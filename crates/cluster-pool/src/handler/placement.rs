@@ -5,7 +5,8 @@
 //!
 //! Each channel has a count of handlers that still get tasks. A handler uses up one, and a slow poll raises the count
 //! again. A runtime with one thread, such as the simulator's, never uses tasks. `threads` deals with polls that block
-//! for milliseconds.
+//! for milliseconds. It keeps its own record: a channel *expects a long poll* (2 ms, `LONG_POLL`) at first and after
+//! each one, until 64 handlers in a row have returned without one. Meanwhile every handler gets a task.
 //!
 //! The router keeps a [`Placement`] for a channel's handler. It asks [`Placement::takes_task`] once for each call, and
 //! uses [`in_task`] if so. Wherever the handler runs, the router reports each poll to [`Placement::note_poll`], and the
@@ -80,7 +81,8 @@ impl Placement {
     }
 }
 
-/// Whether another task could run at the same time as this one. With one worker, it does during `block_in_place`.
+/// Whether another task could run at the same time as this one. That includes a multi-threaded runtime with one worker,
+/// where it can while a handler is in `block_in_place`.
 pub(crate) fn has_threads() -> bool {
     Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread
 }
@@ -99,6 +101,8 @@ pub(crate) async fn in_task<T: Send + 'static>(
     let task = async move {
         let mut work = pin!(work);
         if let Poll::Ready(result) = begin(work.as_mut(), threads.as_deref()).await {
+            // The permit goes with the result. So a lane gets to count this reply as unsent before it starts the next
+            // handler.
             return (result, start);
         }
         drop(start);
@@ -114,7 +118,9 @@ pub(crate) async fn in_task<T: Send + 'static>(
     unconstrained(task).await.ok().map(|(result, _start)| result)
 }
 
-/// Makes a handler's first poll, the only one that may wait for a permit of [`Threads`].
+/// Makes a handler's first poll, the only one that may wait for a permit of [`Threads`]. `must_leave_worker` is true if
+/// a long poll is expected and there are several workers. `run` then polls in place, or in `block_in_place` if the poll
+/// would take the last worker.
 async fn begin<F: Future>(work: Pin<&mut F>, threads: Option<&Threads>) -> Poll<F::Output> {
     wake_another_worker().await;
     let Some(threads) = threads.filter(|threads| threads.must_leave_worker()) else {

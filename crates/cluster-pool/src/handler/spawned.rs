@@ -60,11 +60,13 @@ impl<H: ?Sized> Spawned<H> {
 }
 
 impl<H: fmt::Debug + ?Sized> fmt::Debug for Spawned<H> {
+    /// Prints `Elsewhere`, the former name of this type. It shows in the `Debug` output of a router.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Elsewhere").field(&&*self.handler).finish()
     }
 }
 
+/// The error if the other runtime has ended. It is `Failed`, because the handler may have begun.
 fn gone() -> HandlerError {
     HandlerError::failed("the application has ended")
 }

@@ -35,13 +35,16 @@ const SPARE_STARTS: usize = 1;
 /// How far the permits may grow for each worker, if handlers call `block_in_place` themselves.
 const STARTS_PER_WORKER_MAX: usize = 8;
 
-/// The polls that may be long, and run on workers. Channels and nodes share a runtime, so they share this count.
+/// The polls that may be long, and run on workers. Channels and nodes share a runtime, so they share this count. A
+/// process with several runtimes counts them together, so each may hand a worker over, or add a permit, sooner than it
+/// needs to.
 static ON_WORKERS: Gauge = Gauge::new();
 
 /// The threads that one channel's handlers have.
 #[derive(Debug, Default)]
 pub(crate) struct Threads {
-    /// How many handlers in a row have returned without a long poll.
+    /// How many handlers in a row have returned without a long poll. It begins at zero, so a new channel expects long
+    /// polls.
     quick_handlers: AtomicU32,
     /// For first polls. At first, one for each worker and a spare.
     permits: OnceLock<Semaphore>,
@@ -69,7 +72,8 @@ impl Threads {
         self.expects_long_poll() && Handle::current().metrics().num_workers() > 1
     }
 
-    /// Waits until a handler may begin. The permit is for its first poll.
+    /// Waits until a handler may begin. The permit is for its first poll. The wait is exempt from tokio's cooperative
+    /// budget, which could make a task yield without joining the semaphore's queue.
     pub(crate) async fn permit(&self) -> SemaphorePermit<'_> {
         unconstrained(self.permits().acquire()).await.expect("nobody closes it")
     }

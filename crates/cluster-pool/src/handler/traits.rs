@@ -50,7 +50,9 @@ impl HandlerError {
         Self::Mismatch(words.into())
     }
 
-    /// The code that the sender gets, from which it learns whether a retry is safe.
+    /// The code that the sender gets, from which it learns whether a retry is safe. `FAILED` says that something may
+    /// have been done, and the other three that nothing was. The sender of a message takes a code that it does not know
+    /// as `FAILED`, so released versions would not retry after a new one.
     pub(crate) const fn code(&self) -> CloseCode {
         match self {
             Self::Rejected(_) => CloseCode::REFUSED,
@@ -60,7 +62,7 @@ impl HandlerError {
         }
     }
 
-    /// The reason that is sent with the code.
+    /// The reason that is sent with the code. At most 1 KiB of it crosses a link.
     pub(crate) fn words(&self) -> &str {
         match self {
             Self::Rejected(words) | Self::Failed(words) | Self::Mismatch(words) | Self::Overloaded(words) => words,

@@ -75,6 +75,8 @@ impl RouterBuilder {
     /// # Errors
     /// A channel was given two handlers of one kind.
     pub fn build(self) -> Result<Router, ChannelTaken> {
+        // Bodies as they were read and bodies after unpacking each get the whole limits. With one budget, packed bodies
+        // could fill it and then all wait for room to unpack.
         let (read_budget, unpacked_budget) = (ReadBudget::new(self.limits), ReadBudget::new(self.limits));
         let table = Table {
             read_budget,
@@ -83,6 +85,7 @@ impl RouterBuilder {
             handler_spawner: self.handler_spawner,
             ..Table::default()
         };
+        // It has no owner until `Router::owned_by` gives it one.
         let router = Router(Arc::new(table), None, Arc::default());
         self.messages.into_iter().try_for_each(|(channel, handler)| router.on_message(channel, handler))?;
         let mut requests = self.requests.into_iter();

@@ -43,6 +43,7 @@ pub(super) async fn unpack(
     if let Some(room) = &mut room {
         room.cover(len).await;
     }
+    // This computes on the current thread, and fails unless the result has exactly the stated length.
     let body = compression::unpack(&packed).map_err(unreadable)?;
     drop((packed, reservation));
     Ok((body, room))
@@ -65,6 +66,7 @@ impl Router {
         reservation: Option<Reservation>,
     ) -> Result<Unpacked, String> {
         let mut request = wire::read_request(body).map_err(|e| e.to_string())?;
+        // The first byte names the compression for the reply. `wanted` is `None` if this version does not know it.
         let (wanted, packed) = compression::split_request(&request.body);
         let len = compression::len_of(&packed)?;
         if len > self.read_budget().limits.message_len_max {

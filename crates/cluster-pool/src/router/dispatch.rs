@@ -1,7 +1,8 @@
 //! Reads the first frame of each stream, which says what the stream is for, and passes the stream on.
 //!
 //! The router is the pool's `StreamServer` through this file. A new kind of stream gets an arm in `serve`. A kind that
-//! this version does not know is refused as unsupported, and a malformed frame is a violation of the protocol.
+//! this version does not know is refused as unsupported, and a malformed frame is a violation of the protocol. The kind
+//! must also be added to `wire::is_known`. The pool gives each stream a task, which lasts until `serve` returns.
 //!
 //! A long request is itself the first frame, and waits for memory before it is read. That wait can be part of a
 //! deadlock, if the handlers that hold the memory are waiting for its sender. [`Preamble::stuck`] watches for this, and
@@ -90,6 +91,7 @@ impl Preamble<'_> {
     /// `waits` says whether the request is waiting for memory. A second counts as still if it is, request handlers are
     /// running (`answering`), and no long request of this link got a reply. One such second is enough if a request
     /// handler has a call in flight (`forwarding`). With only other calls in flight (`calling`), it takes ten in a row.
+    /// `STALL_TIMEOUT` is that second, and `REPORT_AFTER` the ten.
     async fn stuck(&self, waits: impl Fn() -> bool) {
         let replied = || self.link.credit().replied.load(Ordering::Relaxed);
         let mut unsuspected_at = Instant::now();
@@ -117,7 +119,9 @@ impl Preamble<'_> {
 #[async_trait]
 impl StreamServer for Router {
     async fn serve(&self, link: &Link, mut stream: LinkStream) {
-        // On the link of a large transfer, any stream may turn out to be one of its parts, which are called stripes.
+        // On the link of a large transfer, any stream may turn out to be one of its parts, which are called stripes. If
+        // this guard is dropped without `add` while stripes are missing, it ends the whole transfer. On other links it
+        // does nothing.
         let stripe = PendingStripe::of(link.stripe_assembler());
         let mut reader = FrameBuffer::reusing(link.buffers());
         let mut preamble = Preamble { router: self, link, stamped: None };
@@ -138,7 +142,8 @@ impl StreamServer for Router {
         };
         // Holds the memory until the request is handled.
         let reservation = reader.take_reservation();
-        // Any other stream may last, and must not keep the buffer pool alive.
+        // The link's pool of free buffers lives as long as someone holds it. A plain request holds it until it is
+        // answered, so that others can reuse its buffer. Any other stream lets go here, because it may last.
         let _buffers = reader.take_buffers().filter(|_| kind == wire::KIND_REQUEST);
         // Each arm returns, unless the frame is malformed.
         let problem = match kind {
@@ -156,6 +161,7 @@ impl StreamServer for Router {
                 let unpacked = tokio::select! {
                     biased;
                     unpacked = self.read_packed(link, body, reservation) => unpacked,
+                    // Unpacking waits for nothing but memory.
                     () = preamble.stuck(|| true) => return self.refuse_stuck(&mut *stream.send, &mut *stream.recv).await,
                 };
                 match unpacked {
@@ -170,9 +176,11 @@ impl StreamServer for Router {
             }
             wire::KIND_LANE => match wire::read_lane(body) {
                 Ok(Some(lane)) => return Box::pin(message_lane::serve(self, link, stream, reader, lane)).await,
+                // Its priority is one that this version does not know.
                 Ok(None) => return self.refuse_unknown(stream),
                 Err(error) => error.to_string(),
             },
+            // Only members may send items with order keys.
             wire::KIND_KEYED_LANE if link.remote().client => return self.refuse_unknown(stream),
             wire::KIND_KEYED_LANE => match wire::read_number(body) {
                 Ok(series) => return Box::pin(keyed_lane::serve(self, link, stream, reader, series)).await,
@@ -183,8 +191,10 @@ impl StreamServer for Router {
                 Ok(wire::StreamHeader { channel, headers, deadline_ms, open }) => {
                     drop(reservation);
                     // A handler may keep its stream for long, so this one stops counting against the limit of served
-                    // streams.
+                    // streams. `open` is how many such streams the sender says it has, and the link grants streams for
+                    // them.
                     let _handled = link.begin_handling(open as usize);
+                    // Zero stands for no deadline.
                     let deadline = (deadline_ms > 0).then(|| after_ms(Instant::now(), deadline_ms));
                     let context = self.context(link, channel, headers, deadline);
                     return self.serve_stream(link, stream, &context, &reader).await;
@@ -194,6 +204,8 @@ impl StreamServer for Router {
             wire::KIND_STRIPE => match wire::read_stripe(body) {
                 Ok(index) => {
                     stream.recv = Box::new(ReadAhead::new(reader.rest(), stream.recv));
+                    // Hands the stream to the task of the first stripe, which waits in `serve_stream`. It comes back if
+                    // the link carries no transfer, or the index is invalid or taken.
                     match stripe.add(index, stream) {
                         Ok(()) => return,
                         Err(back) => {

@@ -45,7 +45,7 @@ use crate::wire::keyed::{Item, read_item};
 use reporter::Reporter;
 
 /// With this many unreported outcomes, nothing more is read. That bounds the log if a sender does not read its reports.
-/// One that does read them has at most half as many items in flight.
+/// One that does read them has at most half as many items in flight, by `PeerConfig::window`.
 const UNREPORTED_MAX: usize = 1 << 16;
 
 /// Serves the lane until it has ended and all its items are handled. `reader` has read the stream's first frame, which
@@ -69,7 +69,8 @@ pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, 
             stream.send.reset(CloseCode::PROTOCOL);
         }
     }
-    // The next lane may begin at once: its items queue behind these, and it reports their outcomes.
+    // The next lane may begin at once: its items queue behind these, and it reports their outcomes. Nothing more is
+    // reported on this stream, even if the sender has finished it in good order.
     drop((guard, lane.reader));
     while lane.running.next().await.is_some() {}
 }
@@ -113,6 +114,7 @@ impl Lane<'_> {
             };
             tokio::select! {
                 biased;
+                // Yields now and then, so that items which are ready at once do not keep the thread.
                 Some(()) = self.running.next() => tokio::task::coop::consume_budget().await,
                 frame = frame => match frame {
                     Ok(Some((kind, body))) => self.handle_frame(kind, body)?,
@@ -149,7 +151,8 @@ impl Lane<'_> {
         self.receiver.deliveries.is_new(self.last_number).then_some(self.last_number)
     }
 
-    /// Counts the item that has arrived, and settles it as refused, unless it is a duplicate.
+    /// Counts the item that has arrived, and settles it as refused, unless it is a duplicate. A refused item does not
+    /// wait for its key, and later items of that key are still handled.
     fn refuse(&mut self, code: CloseCode, reason: &str) {
         if let Some(number) = self.next_number() {
             add(&self.receiver.router.0.counters.refused);
@@ -220,6 +223,7 @@ impl Receiver<'_> {
             (body, reservation) =
                 match decompression::unpack(router.0.unpacked_budget.of(link, Share::Keyed), body, reservation).await {
                     Ok(unpacked) => unpacked,
+                    // Only this item is refused, with a code that says that repeating it does not help.
                     Err(error) => return handling.ended(refusal(CloseCode::MISMATCH, &error.to_string())),
                 };
         }
@@ -240,6 +244,8 @@ impl Receiver<'_> {
         let Some(inbox) = router.inbox(link).filter(|_| !router.0.messages.takes(channel, &received.headers)) else {
             return handling.ended(router.handle_message(&context, received, Some(&link.credit().start_limit)).await);
         };
+        // `put` waits for room, and hands the entry back if nobody is going to read it. The key's next item begins once
+        // this one is in the inbox, not once it is taken.
         match inbox
             .put(InboxEntry {
                 received,

@@ -24,7 +24,8 @@ use crate::handler::delivery_log::DeliveryLog;
 use crate::link::{Link, LinkId};
 use crate::message::KEYED_LANE;
 
-/// A sender's identity in its certificate, its life and the index of a lane.
+/// A sender's identity in its certificate, its life and the index of a lane: that of a priority, or `KEYED_LANE`. Of
+/// two lives, the greater is the newer.
 type Sender = (String, Life, usize);
 
 type Guard = Arc<OwnedMutexGuard<()>>;
@@ -102,7 +103,8 @@ impl Entry {
     }
 }
 
-/// The entries of all senders of one router.
+/// The entries of all senders of one router. A reference into the map locks a part of it, so none may be held across an
+/// await or another access to the map.
 #[derive(Debug, Default)]
 pub(super) struct LaneOrder(DashMap<Sender, Entry>);
 
@@ -147,11 +149,13 @@ impl LaneOrder {
         };
         let mut entry = self.0.entry(sender.clone()).or_default();
         entry.member = (!link.remote().client).then(|| link.node().clone());
+        // A reaped member that opens a lane is no longer due for removal.
         entry.kept_for = None;
         LaneGuard { deliveries: entry.deliveries(series), _guard: guard, lane_order: self, sender }
     }
 
-    /// Frees the replies that are kept for processes which have ended, and will open no further lane.
+    /// Frees the replies that are kept for processes which have ended, and will open no further lane. Only the keyed
+    /// lane carries replies.
     pub(super) fn drop_replies(&self, has_ended: impl Fn(&NodeId, Life) -> bool) {
         for entry in &self.0 {
             let (_, life, lane) = *entry.key();

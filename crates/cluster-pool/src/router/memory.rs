@@ -37,10 +37,12 @@ impl Memory {
     }
 
     /// Charges an item of `len` bytes. Returns `None` if its link already holds more than is still free. So one link
-    /// gets about half of what the others leave, and a link that holds nothing always finds room.
+    /// gets about half of what the others leave, and a link that holds nothing always finds room. `len` counts the body
+    /// and the headers. The check and the charge are not atomic, so the limit can be exceeded a little.
     pub(super) fn hold_item<'a>(&'a self, link: &'a Link, len: usize) -> Option<[GaugeGuard<'a>; 2]> {
         let of_link = &link.credit().short_bytes;
-        // A long body has a reservation of its own.
+        // `ITEM_OVERHEAD`, 1 KiB, stands for the handler's state. A long frame has a reservation of its own, except on
+        // a lane of requests, where senders put only short ones.
         let weight = ITEM_OVERHEAD + if len <= SHORT_LEN_MAX { len } else { 0 };
         let free = self.limits.short_bytes_max.saturating_sub(self.short.get());
         (of_link.get() <= free).then(|| [of_link.raise(weight), self.short.raise(weight)])
@@ -59,7 +61,8 @@ impl Memory {
         }
         let backlog = &link.credit().replies;
         let unsent = self.replies.get();
-        // Only a link with a large backlog loses replies, so one slow reader does not fail the others.
+        // Only a link that has 64 MiB or more unsent loses replies, so one slow reader does not fail the others. The
+        // replies of the others are charged beyond the limit.
         if unsent + len > self.limits.reply_bytes_max && backlog.is_large() {
             return Err(format!("{unsent} bytes of replies wait to be sent (`ReadLimits::reply_bytes_max`)"));
         }

@@ -30,7 +30,8 @@ use crate::wire;
 use crate::wire::frame::{FrameBuffer, FrameError};
 
 /// Messages handled in a row before their outcomes are reported, if they have already arrived: one packet reports them
-/// all.
+/// all. It is also the most outcomes in one report, here and on the keyed lane, and must not exceed the 64 that one
+/// frame can describe.
 pub(super) const ACK_BATCH_MAX: usize = 64;
 /// The longest delay of a report for that reason.
 const ACK_DELAY_MAX: Duration = Duration::from_millis(1);
@@ -82,7 +83,8 @@ struct Lane<'a> {
     generation: u64,
     /// The number of the last message.
     last_number: u64,
-    /// Messages whose outcome has not been reported yet.
+    /// Messages read on this stream, duplicates too, whose outcome has not been reported yet. After the sender has
+    /// finished the stream, the lane goes on until this is zero.
     unreported: u64,
     /// The rest of a report whose writing was interrupted.
     unwritten: Bytes,
@@ -111,6 +113,7 @@ impl Lane<'_> {
                 }
                 () = self.link.winding_down(), if !sent_go_away => {
                     sent_go_away = true;
+                    // Tells the sender to begin nothing new here. What it has sent already is still handled.
                     if self.stream.send.write_all(&wire::go_away()).await.is_err() {
                         return;
                     }
@@ -182,7 +185,8 @@ impl Lane<'_> {
         // Holds the memory until the message is handled or taken from the inbox.
         let mut reservation = self.reader.take_reservation();
         if kind == wire::KIND_NUMBER {
-            // The next message adds one.
+            // The sender announces the next number after a gap, and that message adds the one again. The cap keeps the
+            // count from overflowing.
             self.last_number = wire::read_number(body)?.saturating_sub(1).min(u64::MAX / 2);
             return Ok(());
         }
@@ -214,6 +218,7 @@ impl Lane<'_> {
             (body, reservation) = self.while_reporting(unpacked).await??;
         }
         let received = Received { channel, headers, body, priority: self.priority, life: self.link.life() };
+        // `takes` is also true for an operator's message without a handler, which must not reach the inbox.
         if self.router.0.messages.takes(channel, &received.headers) {
             let (router, deliveries) = (self.router, Arc::clone(&self.deliveries));
             let context = router.context(self.link, channel, received.headers.clone(), None);
@@ -222,6 +227,7 @@ impl Lane<'_> {
             let handling = deliveries.handle(number);
             let detail = tokio::select! {
                 biased;
+                // Without a start limit, the handler runs in this task.
                 detail = router.handle_message(&context, received, None) => detail,
                 // The handler may be waiting for a caller that waits for the outcome of an earlier message.
                 never = self.keep_reporting() => match never {},
@@ -238,6 +244,7 @@ impl Lane<'_> {
         // takes the number back, so that the repeated message counts as new.
         let deliveries = Arc::clone(&self.deliveries);
         let entering = deliveries.enter(number);
+        // `put` waits for room, and hands the entry back if nobody is going to read it.
         let put = self.while_reporting(inbox.put(arrived)).await?;
         entering.arrived();
         match put {
@@ -284,7 +291,7 @@ impl Lane<'_> {
     async fn write_report(&mut self) -> std::io::Result<()> {
         self.stream.send.write_all_buf(&mut self.unwritten).await?;
         let (reported, frames) = self.deliveries.report(ACK_BATCH_MAX);
-        // Some may belong to an earlier link.
+        // The log also reports outcomes of messages that an earlier lane has read, which were never counted here.
         self.unreported = self.unreported.saturating_sub(reported as u64);
         self.unwritten = frames;
         self.stream.send.write_all_buf(&mut self.unwritten).await

@@ -34,6 +34,8 @@ impl Router {
         let Some(start_limit) = start_limit.filter(|_| messages.placement.takes_task()) else {
             return self.handle_message_inline(&messages, context, received).await;
         };
+        // `in_task` releases this permit when the handler first waits. With `threads`, it keeps a handler that blocks
+        // from taking the runtime's last worker.
         let start = start_limit.acquire(context.channel()).await;
         let router = self.clone();
         let context = context.clone();
@@ -69,6 +71,7 @@ impl Router {
     async fn report_stall(&self, context: &Context) -> std::convert::Infallible {
         let since = Instant::now();
         tokio::time::sleep(REPORT_AFTER).await;
+        // Logs the stall, and lists it until this future is dropped, which is when the handler returns.
         let _stalled =
             self.activity().stalls.hold(StallKind::IncomingMessages, context.node(), context.channel(), since);
         std::future::pending().await

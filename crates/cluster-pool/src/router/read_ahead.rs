@@ -36,6 +36,7 @@ impl AsyncRead for ReadAhead {
 }
 
 impl RecvHalf for ReadAhead {
+    /// Tells the sender that the rest will not be read. The bytes that were read ahead can still be read afterwards.
     fn stop(&mut self, code: CloseCode) {
         self.rest.stop(code);
     }

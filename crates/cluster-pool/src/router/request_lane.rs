@@ -6,7 +6,8 @@
 //! together.
 //!
 //! Each request has a number that its answer repeats, and by which its caller can cancel it. A long answer gets a
-//! stream of its own. A lane is *wide* if its sender limits requests by bytes; otherwise their number is limited here.
+//! stream of its own: a reply above `ANSWER_LEN_MAX`, 16 KiB. A lane is *wide* if its sender limits requests by bytes.
+//! Otherwise both sides keep to `IN_FLIGHT_MAX`, 256 requests. The sending end is `link/request_lane.rs`.
 //!
 //! `dispatch` calls [`serve`] for the one such lane that a link may have. The lane is a hand-written future: each
 //! [`Lane::poll`] collects finished answers, starts a batch of requests, and writes. It must not return `Pending` with
@@ -42,6 +43,7 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(2);
 /// Unread answers, in bytes, above which no more requests are started.
 const UNREAD_MAX: usize = 64 * 1024;
 
+/// Serves the lane until it ends. `reader` has read the stream's first frame, which said whether the lane `is_wide`.
 pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, reader: FrameBuffer, is_wide: bool) {
     let Some(_only) = link.claim_request_lane() else {
         router.note_violation(link, &"a second lane of requests");
@@ -52,6 +54,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         link,
         stream,
         reader,
+        // `counts_bytes` is true only between members whose hello has announced it, so a client cannot lift the limit.
         in_flight_max: if is_wide && link.counts_bytes() { usize::MAX } else { IN_FLIGHT_MAX },
         due: None,
         ended: false,
@@ -81,6 +84,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
     match ended {
         Ok(()) => {
             lane.stream.send.finish();
+            // Keeps the link in use until the requester has received the last answers.
             std::future::poll_fn(|cx| lane.stream.send.poll_stopped(cx)).await;
         }
         Err(FrameError::Io(error)) => {
@@ -104,7 +108,8 @@ struct Lane<'a> {
     /// How many requests may be in flight before reading pauses. A wide lane has no limit, so that no channel holds up
     /// another; a request that finds no memory is refused instead.
     in_flight_max: usize,
-    /// When the requests after the last stamp were due here.
+    /// When the requests after the last stamp were due here. If the sender sends no stamps, each is due when it is
+    /// read.
     due: Option<Instant>,
     /// The requester will send nothing more.
     ended: bool,
@@ -193,6 +198,8 @@ impl Lane<'_> {
             if self.is_full() || is_slow {
                 return Ok(RequestBacklog::More);
             }
+            // Senders put only short requests on a lane, so no memory is reserved for reading. A longer frame is a
+            // violation and ends the lane.
             match self.reader.take(crate::flow::read_budget::SHORT_LEN_MAX + wire::HEAD_LEN_MAX)? {
                 Some((kind, body)) => self.handle_frame(kind, body, cx)?,
                 None => match self.reader.poll_fill(cx, &mut *self.stream.recv) {
@@ -282,7 +289,9 @@ enum RequestBacklog {
     Wait,
 }
 
-/// Sends a long answer on a stream of its own. Returns what to send on the lane if that fails.
+/// Sends a long answer on a stream of its own. Returns what to send on the lane if that fails. The stream is one-way,
+/// begins with the request's number, and can be opened while the link winds down. If the write fails, the stream is
+/// reset and the lane carries nothing.
 async fn send_on_own_stream(link: &Link, number: u64, reply: Bytes, deadline: Instant) -> Option<Answer> {
     let opened = tokio::time::timeout_at(deadline, link.open_answer(number)).await;
     let Ok(Ok(mut stream)) = opened else { return Some(Answer::Late) };

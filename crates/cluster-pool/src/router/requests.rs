@@ -44,7 +44,8 @@ pub(crate) enum Answer {
     Late,
 }
 
-/// A request that has no answer from its handler yet. Dropped at its deadline, it counts towards a stall.
+/// A request that has no answer from its handler yet. If it is dropped after four fifths of the time from `since` to
+/// the deadline, it counts as a failure. Ten seconds of failures without an answer in between are listed as a stall.
 struct Unanswered<'a> {
     router: &'a Router,
     context: &'a Context,
@@ -104,6 +105,7 @@ impl Router {
         start_limit: Option<&StartLimit>,
     ) -> Answer {
         if replies_are_full(context) {
+            // If the deadline comes first, the checks further on answer `Late` without running the handler.
             Box::pin(room_for_reply(context)).await;
         }
         let Some(requests) = self.0.requests.get(context.channel(), context.headers()) else {
@@ -116,7 +118,8 @@ impl Router {
         self.handle_request_inline(&requests, context, body, queued).await
     }
 
-    /// Runs the handler in a task of its own, once the start limit allows one more.
+    /// Runs the handler in a task of its own, once the start limit allows one more. `in_task` releases the permit when
+    /// the handler first waits, and aborts the task if this future is dropped.
     async fn handle_request_in_task(
         &self,
         requests: Arc<Requests>,
@@ -171,7 +174,9 @@ impl Router {
         }
         add(&self.0.counters.requests);
         let Requests { handler, limit, placement } = requests;
-        // The limit is the application's, so a slow queue is reported but not shed.
+        // The limiter calls this about once a second while no handler of the channel returns, and `true` would shed its
+        // queue. The limit is the application's, so that is only reported. The limiter still sheds after a missed
+        // deadline. Each request weighs 1.
         let is_stuck = |_| {
             unanswered.note_failure();
             false
@@ -275,6 +280,7 @@ impl Router {
         }
         drop(reservation);
         let _unsent = self.hold_reply(link, channel, &mut answer);
+        // `pack` returns `None` if no compression was asked for, a side lacks the method, or it would save too little.
         let pieces = match answer {
             Answer::Reply(reply) => match compression::pack(&reply, reply_compression, link.remote().unpacks) {
                 Some(packed) => wire::reply_in_pieces(wire::KIND_PACKED_REPLY, &packed),
@@ -320,7 +326,8 @@ async fn room_for_reply(context: &Context) -> bool {
     tokio::time::timeout_at(deadline, link.credit().replies.room(context.channel())).await.is_ok()
 }
 
-/// Writes an answer and finishes its stream, or resets it once the requester no longer waits.
+/// Writes an answer and finishes its stream, or resets it once the requester no longer waits. The two pieces are the
+/// start of the frame and a long body that was not copied into it. The second is empty for a body of up to 16 KiB.
 ///
 /// A long answer first waits for a permit of the link's *send window*, which lets only some long bodies be in flight at
 /// once, so that the first ones arrive early.
@@ -336,7 +343,8 @@ pub(super) async fn send_answer(link: &Link, send: &mut dyn SendHalf, [head, bod
         if window_permit.is_some() {
             match tokio::time::timeout(link.stall_timeout(), &mut write).await {
                 Ok(written) => return written,
-                // Its requester may not be reading, and must not hold up the replies to others.
+                // The write has taken four round trips, and at least 100 ms. Its requester may not be reading, and must
+                // not hold up the replies to others, so the write goes on without the permit.
                 Err(_elapsed) => window_permit = None,
             }
         }

@@ -1,11 +1,13 @@
 //! The router's counters, and the snapshot of them that applications read. A new counter needs a field in both, and a
-//! line in [`Router::stats`].
+//! line in [`Router::stats`]. It becomes a metric only through a row in `report/metrics/table.rs` of `cluster-manager`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{Router, Stall};
 
-/// The live counters. Each means what the field of [`RouterStats`] with its name does.
+/// The live counters. Each means what the field of [`RouterStats`] with its name does. Two cases are counted otherwise:
+/// the keyed lane counts an item that finds no memory as `refused`, and does not count a reply above its sender's
+/// limit.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) messages: AtomicU64,
@@ -66,6 +68,7 @@ impl Router {
     /// The number of handlers that have begun and not returned.
     #[must_use]
     pub fn handlers_running(&self) -> usize {
+        // `answering` counts the handlers of requests, and `handling` those of messages and streams.
         self.activity().answering.get() + self.activity().handling.get()
     }
 

@@ -38,6 +38,8 @@ impl Router {
         // Only the link of a large transfer has an assembler. This stream is the first part, or stripe, and `dispatch`
         // adds the others as they arrive.
         if let Some(stripe_assembler) = link.stripe_assembler() {
+            // `all` returns the other 31 stripes in order, or the code with which the transfer was abandoned. `abandon`
+            // ends those that have arrived, and any that come later.
             match tokio::time::timeout(GATHER_TIMEOUT, stripe_assembler.all()).await {
                 Ok(Ok(others)) => stream = join([stream].into_iter().chain(others).collect()),
                 Ok(Err(code)) => return stream.end(code),
@@ -48,10 +50,13 @@ impl Router {
                 }
             }
         }
+        // With the wrapper, a shutdown waits for data that the handler has finished, and the link bounds the bytes that
+        // the handler leaves unread.
         self.handle_stream(context, link.wrap_for_application(stream, StreamRole::Handler)).await;
     }
 
-    /// Passes a stream to its handler, until it returns or the deadline passes.
+    /// Passes a stream to its handler, until it returns or the deadline passes. At the deadline or in a panic, the
+    /// handler is dropped. If it still has the stream and has not finished it, the sender sees it as cancelled.
     pub(crate) async fn handle_stream(&self, context: &Context, stream: LinkStream) {
         let Some(handler) = self.0.streams.get(context.channel(), context.headers()) else {
             add(&self.0.counters.refused);

@@ -34,7 +34,7 @@ pub(super) struct Reporter<'a> {
     generation: u64,
     /// By channel, and whether the replies are long.
     queues: KeyOrder<(Channel, bool)>,
-    /// Raised during a write. Only a planted bug reads it.
+    /// Raised during a write. Only a bug that the simulator plants on purpose reads it.
     writing: Gauge,
     /// Cancelled when [`run`](Self::run) ends, so that no reply waits for it any longer.
     ended: CancellationToken,
@@ -53,7 +53,8 @@ impl<'a> Reporter<'a> {
     }
 
     /// Writes reports until another lane takes over, or a write fails. If the link winds down, it tells the sender once
-    /// to begin nothing new.
+    /// to begin nothing new. It is not cancel safe, so the stream must end with it. If a report is lost, the log
+    /// reports its outcomes again when the sender repeats the items, but without their replies.
     pub(super) async fn run(&self, link: &Link, send: &mut dyn SendHalf) -> io::Result<()> {
         let _ending = self.ended.drop_guard_ref();
         let mut winding_down = std::pin::pin!(link.winding_down());
@@ -66,6 +67,7 @@ impl<'a> Reporter<'a> {
                     wire::go_away()
                 }
                 is_latest = self.deliveries.has_outcomes(self.generation) => match is_latest {
+                    // Takes up to 64 outcomes out of the log, with all replies and reasons that it has.
                     true => self.deliveries.report(ACK_BATCH_MAX).1,
                     false => return Ok(()),
                 },
@@ -81,11 +83,14 @@ impl<'a> Reporter<'a> {
 
     /// Settles a request once its reply is among the next to be written, or the lane has ended.
     ///
-    /// A reply that waits for four fifths of its time is dropped: behind a queue that long, all would come too late.
+    /// A reply that waits for four fifths of the time that is left now is dropped, and the requester gets `DEADLINE`:
+    /// behind a queue that long, all would come too late.
     ///
     /// `handling` is the guard that settles the request in the log, and `detail` has the reply or the refusal.
     pub(super) async fn reply(&self, handling: Handling<'_>, channel: Channel, deadline: Instant, detail: Detail) {
         let Some((code, reply)) = detail.as_deref() else { return handling.ended(None) };
+        // Joins the queue at once, and leaves it when `position` is dropped. Here a reply is long above 64 KiB. A
+        // report takes short replies until it has that many bytes, and one long one.
         let position = self.queues.enter((channel, is_long_detail(reply)));
         let explain = async {
             position.first().await;
