@@ -16,6 +16,7 @@
 //!   *stopped* when its writer or reader aborts it.
 //! - The *request lane* is one stream that carries many small requests.
 //! - A *stripe* is one of the streams over which a large transfer is spread.
+//! - A request, answer or body is *long* if it is too large for the request lane, and gets a stream of its own.
 //! - The *peer* is the other end. It is a *member* of the cluster, or a *client*, which only calls members. Its *hello*
 //!   says who it is, and which *life*, that is which run of its process.
 //! - A *slot* is the pool's entry for the shared link to one member. The *router* serves inbound streams, and passes
@@ -29,9 +30,11 @@
 //! - Every stream is opened or accepted through `open`, which counts it. A stream that is not counted can be lost when
 //!   the link is evicted or drained.
 //! - An error of the whole connection marks the link as dead before a caller sees it, so that a retry gets a new link.
+//!   `note_dead` and `end` do that, and may be called more than once.
 //! - The application gets its halves inside wrappers, each of which adds one duty. From the inside, they count the
 //!   stream (`stream`), follow its acknowledgement (`unacknowledged`), and share it with the link (`ended_streams`,
-//!   `unread`). A wrapper must pass on the methods that the layers outside it use.
+//!   `unread`). A wrapper must pass on the methods that the layers outside it use. Only `unacknowledged` calls
+//!   `acknowledgement`, so the wrappers outside it leave that out.
 //!
 //! # Files
 //!
@@ -264,7 +267,8 @@ impl Link {
         self.0.winding_down.is_cancelled()
     }
 
-    /// Whether both ends are members that limit requests by bytes, as they do from version 0.4 on.
+    /// Whether both ends are members that limit requests by bytes, as they do from version 0.4 on. The peer says so
+    /// with a bit in `unpacks`, its hello's byte of capabilities; this side always sets that bit.
     pub(crate) fn counts_bytes(&self) -> bool {
         self.0.remote.unpacks & COUNTS_BYTES != 0 && !self.0.remote.client && !self.0.credit.is_client
     }
@@ -387,7 +391,8 @@ impl Link {
         *self.0.last_used.lock() = Instant::now();
     }
 
-    /// Marks the link as dead, and releases what would otherwise wait for it.
+    /// Marks the link as dead, and releases what would otherwise wait for it: its permit, the requests queued for a
+    /// lane that is not open yet, and the stripes of an incomplete transfer. It does not close the connection.
     fn end(&self) {
         self.0.dead.store(true, Ordering::Release);
         self.release_permit();
@@ -460,6 +465,7 @@ impl Link {
     }
 }
 
+// The receiver's memory budget gives each sender a share, by this name. Links with the same identity share one.
 impl Sender for Link {
     fn sender(&self) -> String {
         self.remote_identity().uri()

@@ -14,7 +14,9 @@
 //!
 //! Later versions append fields to a head: a reader takes the fields it knows from the front and skips the rest. A
 //! frame of an unknown kind is skipped if another may follow it; if it begins a stream, the stream is refused. So a new
-//! field goes at the end of its head, and released bytes never change.
+//! field goes at the end of its head, and released bytes never change. A reader must accept a head without the new
+//! field: it takes that from the rest that `split_head` returns, with a default, as `read_stream` does. A head has at
+//! most 255 bytes.
 //!
 //! Numbers in a head are little-endian. A function that is named after a frame encodes it with its envelope. Its
 //! `read_` counterpart takes what follows the envelope, and must return an error and never panic, whatever a peer
@@ -25,11 +27,14 @@
 //! - The *head* has a frame's fixed fields. The *payload* is a body, or the text of a refusal.
 //! - A *lane* is a stream that many items share: the messages of one priority, the messages and requests with an order
 //!   key (the *keyed lane*), or small requests. The first frame of a stream says what it is.
-//! - A *series* identifies one sender's numbering of its messages, which goes on across links.
+//! - A *series* identifies one sender's numbering of its messages, which goes on across links. A request on a lane has
+//!   a *number* too, which its caller chooses and its answer repeats.
 //! - A message is *settled* when the receiver has reported its outcome. A *detail* adds a reason or a reply to that.
 //! - A *stamp* is the age of the link at the sender, in milliseconds.
 //! - A *stripe* is one of the streams of a large transfer.
 //! - A *packed* body begins with a byte that names its compression.
+//! - *Headers* are the application's key-value pairs. A *deadline* on the wire is the milliseconds that are left.
+//! - A *mismatch* is a message that the receiver has refused because it has another type than its handler expects.
 //! - A *link* is a connection after the hello. A *control* link carries membership, and a *data* link carries the
 //!   application's messages, requests and streams.
 //! - A *channel* is the number that selects the receiver's handler. A *code* is a `CloseCode`, which says how something
@@ -58,8 +63,8 @@ pub(crate) const HEAD_LEN_MAX: usize = 256 + HEADERS_LEN_MAX;
 /// write.
 const COPIED_MAX: usize = 16 * 1024;
 
-/// A bit beside the compression formats of a hello: the node limits requests by bytes instead of by number, and reads
-/// stamps.
+/// A bit of `Hello::unpacks`, beside those of the compression formats: the node limits requests by bytes instead of by
+/// number, and reads stamps.
 pub(crate) const COUNTS_BYTES: u8 = 1 << 7;
 
 /// The longest text of a refusal, in bytes.
@@ -97,6 +102,7 @@ pub(crate) struct StreamHeader {
 
 /// Begins a stream for a handler.
 pub(crate) fn stream(StreamHeader { channel, headers, deadline_ms, open }: &StreamHeader) -> Bytes {
+    // A 0 is left out, and a missing field is read as 0. A field after this one would need it written always.
     let open = if *open > 0 { &open.to_le_bytes()[..] } else { &[] };
     let head = [&channel.0.to_le_bytes()[..], &len_of(headers), &deadline_ms.to_le_bytes(), open];
     framed(KIND_STREAM, &head, headers.as_bytes())
@@ -192,7 +198,8 @@ pub(crate) fn wide_requests() -> Bytes {
     framed(KIND_REQUESTS, &[&[1]], &[])
 }
 
-/// Whether the first frame of a lane of requests is that of [`wide_requests`].
+/// Whether the first frame of a lane of requests is that of [`wide_requests`]: its head is not empty, and begins with
+/// 1.
 pub(crate) const fn is_wide(body: &[u8]) -> bool {
     matches!(body, [1..=u8::MAX, 1, ..])
 }
@@ -241,7 +248,8 @@ pub(crate) fn lane_refusal(out: &mut BytesMut, number: u64, code: CloseCode, rea
     numbered(out, KIND_REFUSAL, &code.0.to_le_bytes(), number, truncate_reason(reason));
 }
 
-/// Reports the outcomes of up to 64 messages, as pairs of number and code.
+/// Reports the outcomes of up to 64 messages, as pairs of number and code. The caller keeps to that limit: a mismatch
+/// in a later pair would be read as `REFUSED`.
 ///
 /// Version 0.2.0 would take the code `MISMATCH` for "maybe delivered". So it is sent as `REFUSED`, and the head has a
 /// bit for each pair that marks the mismatches.
@@ -375,7 +383,8 @@ pub(crate) fn read_cancellation(body: Bytes) -> Result<u64, FrameError> {
     split("a request cancellation", body).map(|(number, _)| u64::from_le_bytes(number))
 }
 
-/// The number of a reply or a refusal on a lane.
+/// The number of a reply or a refusal on a lane. `read_reply` and `read_refusal` read the rest, and skip the number
+/// like any later field.
 pub(crate) fn number_of_answer(kind: u16, body: &[u8]) -> Result<u64, FrameError> {
     let before = if kind == KIND_REFUSAL { size_of::<u32>() } else { 0 };
     let head = body.split_first().and_then(|(len, rest)| rest.get(..usize::from(*len)));

@@ -8,7 +8,8 @@
 //! The router calls [`LinkClock::due`] with the stamp of a request, and the pool's heartbeat does so with that of each
 //! ping and answer. An *offset* is the age of the link here at the arrival, minus the stamp. It includes the unknown
 //! difference between the two clocks, so only the comparison of two offsets means anything. An estimate that is too
-//! high makes the receiver refuse requests whose callers still wait.
+//! high makes the receiver refuse requests whose callers still wait. The heartbeat pings once a second while the link
+//! is in use.
 
 use std::time::Duration;
 
@@ -26,8 +27,8 @@ pub(crate) struct LinkClock {
     /// When the link came up on this side.
     origin: Instant,
     offsets: Mutex<Offsets>,
-    /// Notified when a request seems late. The peer's clock may merely have stood still, so the heartbeat then pings at
-    /// once.
+    /// The router notifies this when a request seems late. The peer's clock may merely have stood still, so the
+    /// heartbeat then pings at once, and the answer reaches `note_answer`.
     pub(crate) doubted: Notify,
 }
 
@@ -54,8 +55,9 @@ impl LinkClock {
         now.saturating_duration_since(self.origin).as_millis() as u64
     }
 
-    /// Notes the stamp of a heartbeat's answer. It cannot have been sent before its ping, which gives a lower bound for
-    /// the offset and corrects a minimum that is out of date.
+    /// Notes the stamp of a heartbeat's answer, after `due` has seen it. `asked_at` is when its ping was sent. The
+    /// answer cannot have been sent before that, which gives a lower bound for the offset and raises a minimum that is
+    /// out of date.
     pub(crate) fn note_answer(&self, stamp: u64, asked_at: Instant) {
         let least = self.stamp(asked_at).cast_signed().saturating_sub_unsigned(stamp);
         let mut offsets = self.offsets.lock();
@@ -72,7 +74,7 @@ impl LinkClock {
             *offsets = Offsets { window_began: age, current: offset, previous: offsets.current };
         }
         offsets.current = offsets.current.min(offset);
-        // Both clocks are rounded, which must not pass for a delay.
+        // Both clocks are rounded down to milliseconds, so two offsets can differ by up to 2 without any delay.
         let delay = offset.abs_diff(offsets.current.min(offsets.previous)).saturating_sub(2);
         now - Duration::from_millis(delay.min(age.cast_unsigned()))
     }
@@ -82,6 +84,8 @@ impl LinkClock {
 mod tests {
     use super::*;
 
+    /// The estimated delay for each pair of the peer's stamp and the link's age here at the arrival, all in
+    /// milliseconds.
     fn delays(stamps_and_arrivals: &[(u64, u64)]) -> Vec<u128> {
         let origin = Instant::now();
         let clock = LinkClock::new(origin);

@@ -13,7 +13,8 @@
 //! because [`Credit::wait_to_serve`] subtracts their counts from that of the served streams.
 //!
 //! QUIC's limit starts at [`STREAMS_AT_FIRST`] and only rises. [`STREAMS_RESERVED`] is the *reserve*: the part of it
-//! that is kept for everything but the streams of handlers and of counted requests.
+//! that is kept for everything but the streams of handlers and of counted requests. The transport defines them as 64
+//! and 100.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -32,6 +33,9 @@ pub(crate) use cluster_transport::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESE
 
 /// How many requests may be opening a stream of their own at once. If the peer grants no further streams for requests,
 /// those that have their stream count as well.
+///
+/// These and the lanes must fit into the peer's reserve. Only 87 of its 100 streams are certain to be available,
+/// because quinn announces freed streams late.
 const REQUEST_STREAMS: usize = 80;
 
 /// The most streams that a member is granted for its requests. Its limits on bytes are reached long before.
@@ -44,7 +48,7 @@ struct SendWindow {
     exempt_len: usize,
     weight_max: usize,
     total: usize,
-    /// Whether a request waits also while the link carries nothing.
+    /// Whether a request waits also while the link carries nothing. Otherwise it is then sent without a permit.
     is_strict: bool,
 }
 
@@ -53,8 +57,9 @@ struct SendWindow {
 const MEMBER_WINDOW: SendWindow =
     SendWindow { exempt_len: 64 << 10, weight_max: 1 << 20, total: 16 << 20, is_strict: false };
 
-/// All streams of a client share the credit of one. Requests that wait for the server's memory must not use it up
-/// before those that have the memory are complete.
+/// QUIC gives a client's whole connection only as much credit as one stream. Requests that wait for the server's memory
+/// must not use it up before those that have the memory are complete. Those of up to `SHORT_LEN_MAX` (4 KiB) never wait
+/// for memory.
 const CLIENT_WINDOW: SendWindow =
     SendWindow { exempt_len: SHORT_LEN_MAX, weight_max: 512 << 10, total: 512 << 10, is_strict: true };
 
@@ -145,7 +150,8 @@ impl Credit {
         self.streams_max - self.streams.available_permits()
     }
 
-    /// Waits until fewer than `max` of the peer's streams are served, not counting those that handlers have.
+    /// Waits until fewer than `max` of the peer's streams are served, not counting those of handlers and of counted
+    /// requests. Only the link's task waits here, so `notify_one` suffices.
     pub(crate) async fn wait_to_serve(&self, max: usize) {
         let handled = || self.handled.load(Ordering::Acquire) + self.request_streams.get();
         while self.served.load(Ordering::Acquire).saturating_sub(handled()) >= max {
@@ -188,7 +194,8 @@ impl Link {
         self.credit().buffers.get()
     }
 
-    /// Waits until a request fits into the send window. Returns `None` if it may be sent without a permit.
+    /// Waits until a request of `len` bytes fits into the send window. Returns `None` if it may be sent without a
+    /// permit. The caller keeps the permit until the peer has received the request.
     pub(crate) async fn request_permit(&self, len: usize) -> Option<SemaphorePermit<'_>> {
         self.acquire_window(&self.credit().unreceived, self.credit().window, len).await
     }
@@ -260,6 +267,8 @@ impl Link {
         let credit = self.credit();
         let peak = credit.streams_peak.fetch_max(streams, Ordering::AcqRel).max(streams);
         let in_use = streams + self.active_streams();
+        // Each permitted stream costs memory even while it is unused, so the first limit stays until it is nearly
+        // reached.
         if in_use < STREAMS_AT_FIRST as usize * 3 / 4 || self.class() == LinkClass::Control {
             return;
         }

@@ -6,7 +6,9 @@
 //! many of the other side's it has seen, and whether any is open. When none is open and the numbers match on both
 //! sides, nothing is in flight in either direction, and the link is closed.
 //!
-//! This file has the counts and the rule. The pool's `tasks/drain.rs` exchanges the reports, as datagrams.
+//! This file has the counts and the rule. The pool's `tasks/drain.rs` sends the reports as datagrams, which may be lost
+//! or reordered. It repeats them, and calls `close_if_drained` after each change. If the peer stays silent, it closes
+//! an idle link without agreement. Control links are not drained, so they may open streams while they wind down.
 //!
 //! The rule is safe only if a stream is counted as opened before it can exist, and as seen only after it counts as
 //! open. `open.rs` keeps that order. The bytes of a report are released: later versions may only append to them.
@@ -24,7 +26,7 @@ use super::stripes::STRIPES;
 /// One side's report on a link that is about to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct StreamCounts {
-    /// Streams that it has opened. It opens no more.
+    /// Streams that it has opened. It opens no more, except for long answers to requests that are in flight.
     opened: u64,
     /// Streams of the other side that it has seen.
     seen: u64,
@@ -70,7 +72,8 @@ pub(super) struct Drain {
     peer_report: Mutex<Option<StreamCounts>>,
     /// Notified when a report arrives.
     report_received: Notify,
-    /// Whether this side's last report had an open stream.
+    /// Whether this side's last report had an open stream. If the link then ends unsettled, the pool counts a cut
+    /// stream.
     was_busy: AtomicBool,
     /// The code that the link is closed with.
     code: AtomicU32,
@@ -90,7 +93,7 @@ impl Drain {
         self.seen.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// The first code is kept.
+    /// The first code other than `DONE` is kept. `DONE` is 0, the initial value.
     fn set_code(&self, code: CloseCode) {
         let _ = self.code.compare_exchange(CloseCode::DONE.0, code.0, Ordering::AcqRel, Ordering::Acquire);
     }
@@ -127,7 +130,7 @@ impl Drain {
 }
 
 impl Link {
-    /// How long ago the link came up.
+    /// How long ago the link came up. It is public for the diagnostics of `cluster-admin`.
     #[doc(hidden)]
     #[must_use]
     pub fn age(&self) -> std::time::Duration {
@@ -151,9 +154,10 @@ impl Link {
         self.0.drain.was_busy.load(Ordering::Acquire)
     }
 
-    /// Notes the other side's report.
+    /// Notes the other side's report, and winds this side down too.
     pub(crate) fn note_drain(&self, report: StreamCounts) {
-        // The other side opens no more streams, so a large transfer that lacks some will never be complete.
+        // A large transfer needs `STRIPES` streams, and the other side opens no more, so it will never be complete. On
+        // a link without a transfer, this does nothing.
         if report.opened < STRIPES as u64 {
             self.abandon_transfer(CloseCode::CANCELLED);
         }

@@ -33,10 +33,10 @@ use crate::wire::frame::FrameError;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
-    /// The link has ended.
+    /// The link has ended, or is winding down, so no stream could be opened. The request was not sent.
     #[error("the link ended")]
     Link(#[from] ConnectionError),
-    /// The answer is malformed or missing.
+    /// The answer is malformed or missing. This includes a link that ends after the stream was opened.
     #[error("no usable answer")]
     Frame(#[from] FrameError),
     /// No answer came in time.

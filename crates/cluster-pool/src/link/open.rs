@@ -4,13 +4,15 @@
 //! streams opened and seen tell [`super::drain`] whether any is still on its way. A new way to open or accept a stream
 //! must keep both right.
 //!
-//! To open a stream, take a [`PendingOpen`] first, which counts it as opened. Then count it as open with an
-//! [`OpenStream`], ask the transport, and call `done`. If the future fails or is dropped, both guards take their counts
-//! back. To accept a stream, count it as open before `note_seen`: otherwise a drain could find it seen and the link
-//! idle, and close the link under it.
+//! To open a stream, take a [`PendingOpen`] first, which counts it as opened. `begin_stream` returns one, or fails if
+//! the link is winding down and is not a control link. Then count the stream as open with an [`OpenStream`], ask the
+//! transport, and call `done`. If the future fails or is dropped, both guards take their counts back. To accept a
+//! stream, count it as open before `note_seen`: otherwise a drain could find it seen and the link idle, and close the
+//! link under it.
 //!
-//! Halves that go to the application pass through `follow_finish`, so that a shutdown waits until their data is
-//! acknowledged. Every error of the connection passes through `note_dead`.
+//! `watch_send`, `watch_recv` and `LinkStream::new` wrap the transport's halves, so that the stream stays counted until
+//! they are dropped. Sending halves that go to the application also pass through `follow_finish`, so that a shutdown
+//! waits until their data is acknowledged. Every error of the connection passes through `note_dead`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -63,7 +65,10 @@ impl Link {
         Ok(LinkSend { half: self.follow_finish(half) })
     }
 
-    /// Opens a stream for a long answer to a request from a lane, even if the link is winding down.
+    /// Opens a stream for the long answer to the request that has this number on the peer's request lane.
+    ///
+    /// It skips `begin_stream`, because a link that winds down must still answer. The drain cannot end meanwhile: the
+    /// requester counts its request as an open stream until it has the answer or gives up.
     pub(crate) async fn open_answer(&self, number: u64) -> Result<LinkSend, ConnectionError> {
         // One at a time: the transport wakes all that wait for a stream, for each that is freed.
         let _next = self.credit().answer_opening.acquire().await;
@@ -81,7 +86,7 @@ impl Link {
         Ok(stream)
     }
 
-    /// The next stream from the peer on which only the peer sends.
+    /// The next stream from the peer on which only the peer sends. The caller reads its purpose with `OneWay::read`.
     pub(crate) async fn accept_uni(&self) -> Result<LinkRecv, ConnectionError> {
         let half = self.0.connection.accept_uni().await.map_err(|e| self.note_dead(e))?;
         let counted = self.count_stream();

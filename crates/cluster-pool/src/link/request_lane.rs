@@ -10,8 +10,9 @@
 //! answers. The lane is opened when a link makes its second request, and never reopened. It is *wide* between members
 //! that limit requests by bytes, and then has no limit on their number.
 //!
-//! A peer calls [`Link::request_on_lane`], and awaits the [`PendingRequest`]. The answering end is in
-//! `router/request_lane.rs`; it uses this file only to claim its role.
+//! The pool's handle for a peer calls [`Link::request_on_lane`], and awaits the [`PendingRequest`]. The answering end
+//! is in `router/request_lane.rs`; it uses this file to claim its role, and shares its limits. The functions of `wire`
+//! only encode frames; those that take a buffer append to it.
 //!
 //! Every request in flight must end with exactly one [`Answer`], however the lane ends. Whoever appends to `State::out`
 //! must add the same to `queued_bytes`, because those positions decide whether a lost request is safe to repeat. Wakers
@@ -39,13 +40,16 @@ use super::{InUse, Link};
 use crate::message::{Channel, Request};
 use crate::wire;
 
-/// Requests that may be in flight on a lane that is not wide. The answering side reads no more.
+/// Requests that may be in flight on a lane that is not wide. The answering side reads no more, so this is part of the
+/// wire format.
 pub(crate) const IN_FLIGHT_MAX: usize = 256;
 
-/// Longer requests get a stream of their own, where they are read once there is room for them.
+/// Longer requests get a stream of their own, where they are read once there is room for them. It is 4 KiB, with
+/// headers, and part of the wire format.
 const REQUEST_LEN_MAX: usize = crate::flow::read_budget::SHORT_LEN_MAX;
 
-/// Longer answers get a stream of their own.
+/// Longer answers get a stream of their own. This is part of the wire format: a caller ends its lane at a frame that
+/// exceeds this by more than the longest head.
 pub(crate) const ANSWER_LEN_MAX: usize = 16 * 1024;
 
 /// Bytes that may wait on the lane for flow-control credit. Beyond that, requests get streams of their own.
@@ -58,7 +62,7 @@ const OWN_STREAMS_AFTER_LONG: u32 = 64;
 /// The result of a request on a lane.
 #[derive(Debug)]
 pub(crate) enum Answer {
-    /// A frame that answers it.
+    /// The kind and the body of the frame that answers it: a reply or a refusal.
     Frame(u16, Bytes),
     /// The answer is long, and comes on this stream.
     OwnStream(LinkRecv),
@@ -144,7 +148,7 @@ impl State {
     }
 
     /// Whether a request on this channel is likely to have a long answer. Each call uses up one of the channel's count.
-    fn is_long(&mut self, channel: Channel) -> bool {
+    fn use_long_mark(&mut self, channel: Channel) -> bool {
         let Some(left) = self.long.get_mut(&channel) else { return false };
         *left -= 1;
         if *left == 0 {
@@ -214,8 +218,8 @@ impl Requests {
 }
 
 impl Link {
-    /// Sends a request on the lane. Returns `None` if there is no lane or the request does not suit it: it needs a
-    /// stream of its own then.
+    /// Sends a request on the lane. Returns `None` if there is no lane or the request does not suit it: nothing was
+    /// sent, and it needs a stream of its own. `deadline_ms` is the time that the caller will still wait.
     pub(crate) fn request_on_lane(
         &self,
         request: &Request,
@@ -226,7 +230,8 @@ impl Link {
         if body.len() + headers.size() > REQUEST_LEN_MAX || self.class() == LinkClass::Control {
             return None;
         }
-        // Counted first, so that any look at the link after its end was announced includes this request.
+        // The request counts as an open stream. It is counted before `is_usable` is checked, so that a drain cannot
+        // miss it.
         let in_use = self.in_use();
         let requests = &self.0.requests;
         let mut state = requests.state.lock();
@@ -238,6 +243,8 @@ impl Link {
                 state.stage = Stage::Opening;
                 state.out.extend_from_slice(&if is_wide { wire::wide_requests() } else { wire::requests() });
                 state.queued_bytes = state.out.len() as u64;
+                // The link's task now opens the lane. This request does not wait for that; later ones queue behind the
+                // lane's first frame.
                 requests.wanted.notify_one();
                 return None;
             }
@@ -247,7 +254,7 @@ impl Link {
             || !self.is_usable()
             || state.in_flight.len() >= if is_wide { SLOTS as usize } else { IN_FLIGHT_MAX }
             || state.out.len() >= UNWRITTEN_MAX
-            || state.is_long(*channel)
+            || state.use_long_mark(*channel)
         {
             return None;
         }
@@ -312,6 +319,7 @@ impl Future for PendingRequest<'_> {
                 Poll::Pending
             }
             Progress::Ended(answer) => {
+                // The placeholder keeps the entry `Ended`, so that the drop sends no cancellation.
                 let taken = Answer::Lost { written: true, code: None };
                 Poll::Ready(std::mem::replace(answer, taken))
             }

@@ -2,6 +2,7 @@
 //! connection marks the link as dead before the reader or writer sees it, so that the pool does not hand it out again.
 //!
 //! The transport's halves are wrapped for that in `WatchedSend` and `WatchedRecv`, which share one [`OpenStream`].
+//! `note_stream_opened` and `note_stream_closed` raise and lower the link's count of open streams.
 //!
 //! `open.rs` creates these wrappers. Two guards adjust the same count without a stream: [`InUse`] adds one for a
 //! request on the request lane, and [`IdleGuard`] takes one off for the lane itself. Each increment must be matched by
@@ -173,12 +174,15 @@ impl fmt::Debug for LinkRecv {
     }
 }
 
-/// The purpose of a one-way stream, which the stream begins with.
+/// The purpose of a one-way stream, which the stream begins with. These bytes are released, and listed in
+/// `docs/wire.md`. A new purpose takes the next first byte, and an arm in the pool's `serve_one_way`. Versions that do
+/// not know it stop the stream with the code `UNSUPPORTED`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OneWay {
     /// A stream of the application, which owns all that follows.
     Users,
-    /// The long answer to the request with this number.
+    /// The long answer to a request on the request lane. The requester gave each request there a number, and finds the
+    /// waiting caller by it. A reply frame follows.
     Answer(u64),
 }
 
@@ -213,7 +217,10 @@ struct WatchedRecv {
 }
 
 /// Passes a result on, and marks the link as dead if it is an error of the whole connection.
-fn note<T>(link: &Link, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+///
+/// The contract of `SendHalf` and `RecvHalf` reserves the kind `NotConnected` for that, and the conformance tests of
+/// transports check it. `stream_code` finds a code only in the error of a single stream that the peer has aborted.
+fn note_if_dead<T>(link: &Link, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
     if let Poll::Ready(Err(error)) = &outcome
         && error.kind() == io::ErrorKind::NotConnected
         && stream_code(error).is_none()
@@ -235,15 +242,16 @@ impl Drop for WatchedSend {
 impl AsyncWrite for WatchedSend {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut *self.half).poll_write(cx, bytes);
-        note(&self.stream.link, written)
+        note_if_dead(&self.stream.link, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut *self.half).poll_flush(cx);
-        note(&self.stream.link, flushed)
+        note_if_dead(&self.stream.link, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // There is no error to note: in the QUIC and in-memory transports, this only calls `finish` and cannot fail.
         Pin::new(&mut *self.half).poll_shutdown(cx)
     }
 }
@@ -258,6 +266,8 @@ impl SendHalf for WatchedSend {
     }
 
     fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>> {
+        // `None` stands both for complete delivery and for the end of the connection, so it cannot mark the link as
+        // dead.
         self.half.poll_stopped(cx)
     }
 
@@ -270,14 +280,14 @@ impl SendHalf for WatchedSend {
     }
 
     fn poll_write_shared(&mut self, cx: &mut Context<'_>, bytes: &mut Bytes) -> Poll<io::Result<()>> {
-        note(&self.stream.link, self.half.poll_write_shared(cx, bytes))
+        note_if_dead(&self.stream.link, self.half.poll_write_shared(cx, bytes))
     }
 }
 
 impl AsyncRead for WatchedRecv {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut *self.half).poll_read(cx, buf);
-        note(&self.stream.link, read)
+        note_if_dead(&self.stream.link, read)
     }
 }
 

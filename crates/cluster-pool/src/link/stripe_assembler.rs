@@ -7,6 +7,9 @@
 //! A bulk link carries one transfer, and has one assembler. The router makes a [`PendingStripe`] for each inbound
 //! stream before it reads the first frame, and adds the stream if that frame names an index from 1 up. The guard of
 //! stripe 0 is dropped only when its handler has ended, and then finds nothing left to abandon.
+//!
+//! The link abandons the transfer when it ends, and when a drain shows that the peer has opened too few streams. To
+//! *end* a stream, with `LinkStream::end`, is to stop and reset its halves with a code that the peer sees.
 
 use cluster_transport::transport::CloseCode;
 use cluster_types::sync::Mutex;
@@ -23,6 +26,7 @@ type Arrived = Result<Vec<(usize, LinkStream)>, CloseCode>;
 pub(crate) struct StripeAssembler {
     /// Locked for one look or change.
     arrived: Mutex<Arrived>,
+    /// Wakes the only task that waits in `all`. `notify_one` keeps a wake-up that comes before the wait.
     changed: Notify,
 }
 
@@ -60,7 +64,7 @@ impl StripeAssembler {
     }
 
     /// Waits for all streams after the first, and takes them out in order. Fails with the code of
-    /// [`abandon`](Self::abandon).
+    /// [`abandon`](Self::abandon). It has no timeout: the router adds one, and abandons the transfer when that passes.
     pub(crate) async fn all(&self) -> Result<Vec<LinkStream>, CloseCode> {
         loop {
             match &mut *self.arrived.lock() {
@@ -86,7 +90,8 @@ impl<'a> PendingStripe<'a> {
         Self(stripe_assembler)
     }
 
-    /// Adds the stream to its transfer. Returns it if it belongs to none.
+    /// Adds the stream to its transfer. If the link has no transfer, or the index is invalid or taken, it returns the
+    /// stream for the caller to end. A bad index also abandons the transfer.
     pub(crate) fn add(mut self, index: usize, stripe: LinkStream) -> Result<(), LinkStream> {
         let Some(stripe_assembler) = self.0 else { return Err(stripe) };
         stripe_assembler.add(index, stripe)?;

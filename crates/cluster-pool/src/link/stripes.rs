@@ -5,7 +5,7 @@
 //! 32 streams a transfer has 32 times the window, and each stream has a 32nd of the gaps. Both sides count bytes and
 //! know which stream is next, so the streams carry nothing but the data.
 //!
-//! The peer that opens a transfer and the router that accepts it each call [`join`], and the application sees one
+//! The side that opens a transfer and the router that accepts it each call [`join`], and the application sees one
 //! ordinary stream. Each direction has its own cursor. [`STRIPES`] and [`CHUNK_LEN`] are not negotiated, so they are
 //! part of the wire format: with other values, a released version would put the chunks in the wrong order.
 
@@ -43,7 +43,8 @@ impl Cursor {
     }
 }
 
-/// Joins many streams into one. Both sides must pass the same streams in the same order.
+/// Joins many streams into one. Both sides must pass the same streams in the same order, at least one, and positioned
+/// after the frame that begins each.
 pub(crate) fn join(stripes: Vec<LinkStream>) -> LinkStream {
     let (sends, recvs) = stripes.into_iter().map(|stripe| (stripe.send, stripe.recv)).unzip();
     LinkStream { send: Box::new(StripedSend::new(sends)), recv: Box::new(StripedRecv::new(recvs)) }
@@ -86,6 +87,7 @@ impl AsyncWrite for StripedSend {
     }
 }
 
+// `poll_write_shared` keeps its default, which copies through `poll_write` and so moves the cursor.
 impl SendHalf for StripedSend {
     fn finish(&mut self) {
         self.stripes.iter_mut().for_each(|stripe| stripe.finish());
@@ -95,6 +97,8 @@ impl SendHalf for StripedSend {
         self.stripes.iter_mut().for_each(|stripe| stripe.reset(code));
     }
 
+    /// Ready with the peer's code as soon as it stops any stripe, or with `None` once each has been received in full or
+    /// has ended with the connection.
     fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>> {
         for (stripe, done) in self.stripes.iter_mut().zip(&mut self.done).filter(|(_, done)| !**done) {
             match stripe.poll_stopped(cx) {
@@ -106,6 +110,8 @@ impl SendHalf for StripedSend {
         if self.done.iter().all(|done| *done) { Poll::Ready(None) } else { Poll::Pending }
     }
 
+    /// Resolves to `true` once the peer has acknowledged or stopped every stripe, and to `false` if the connection ends
+    /// first. It is `None` if the transport cannot tell.
     fn acknowledgement(&self) -> Option<Acknowledgement> {
         let each: Vec<_> = self.stripes.iter().map(|stripe| stripe.acknowledgement()).collect::<Option<_>>()?;
         Some(Box::pin(async {
@@ -126,7 +132,7 @@ impl SendHalf for StripedSend {
 struct StripedRecv {
     stripes: Vec<Box<dyn RecvHalf>>,
     cursor: Cursor,
-    /// Set once a stripe has ended: how many have ended so far.
+    /// Set once a stripe has ended: how many have ended so far, counted from the cursor's stripe.
     ended: Option<usize>,
 }
 

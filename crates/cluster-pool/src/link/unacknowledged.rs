@@ -84,7 +84,8 @@ impl Unacknowledged {
         streams.wake();
     }
 
-    /// The peer has said that it is done with every stream. That can overtake its acknowledgements.
+    /// Forgets all streams without counting them as cut. A drain calls this once the peer has said that it is done with
+    /// every stream, which can overtake its acknowledgements.
     pub(super) fn clear(&self) {
         let mut streams = self.0.lock();
         streams.unacknowledged.clear();
@@ -109,7 +110,8 @@ impl Link {
         .await;
     }
 
-    /// How many finished streams of a link that has ended were not acknowledged.
+    /// How many finished streams were not acknowledged. Call it only after the link has ended, because it counts those
+    /// that are still pending as cut.
     pub(crate) fn cut_streams(&self) -> usize {
         let mut streams = self.0.unacknowledged.0.lock();
         streams.prune();
@@ -120,7 +122,8 @@ impl Link {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Open,
-    /// With its number in the list, if the transport can follow it.
+    /// With its number in the list. It is `None` if the transport gives no acknowledgements: then no shutdown waits for
+    /// the stream, and it never counts as cut.
     Finished(Option<u64>),
     Reset,
 }
@@ -149,6 +152,7 @@ impl AsyncWrite for FollowedSend {
         Pin::new(&mut *self.half).poll_flush(cx)
     }
 
+    /// A shutdown of the half finishes it, like `finish`.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut *self.half).poll_shutdown(cx).map_ok(|()| self.note_finish())
     }

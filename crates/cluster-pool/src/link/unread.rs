@@ -54,7 +54,7 @@ pub(super) struct Unread {
 }
 
 impl Link {
-    /// Puts a stream of the application under the bound.
+    /// Puts a stream of the application under the bound. `role` matters only to `release_ended_readers`.
     pub(super) fn limit_unread(&self, recv: Box<dyn RecvHalf>, role: StreamRole) -> Box<dyn RecvHalf> {
         let half = Arc::new(Mutex::new(Buffered::new(recv, role)));
         let mut streams = self.0.unread.streams.lock();
@@ -69,7 +69,7 @@ impl Link {
     }
 
     /// Drops the transport's halves that have nothing left to read, so that the handles of the application do not keep
-    /// a draining link open.
+    /// a draining link open. A handler's half is dropped only after a reset, because the handler may still be working.
     pub(super) fn release_ended_readers(&self) {
         let all: Vec<_> = self.0.unread.streams.lock().values().filter_map(Weak::upgrade).collect();
         for stream in all {
@@ -94,6 +94,8 @@ async fn unread_among(all: &[Weak<Mutex<Buffered>>]) -> Vec<Weak<Mutex<Buffered>
     let mut unread = Vec::new();
     for batch in all.chunks(BATCH) {
         for stream in batch.iter().filter_map(Weak::upgrade) {
+            // This counts the sweep. For an unread stream, it returns how many sweeps have found data since the last
+            // read.
             let age = stream.lock().note_sweep();
             unread.extend(age.map(|age| (age, Arc::downgrade(&stream))));
         }
@@ -103,7 +105,8 @@ async fn unread_among(all: &[Weak<Mutex<Buffered>>]) -> Vec<Weak<Mutex<Buffered>
     unread.into_iter().map(|(_, stream)| stream).collect()
 }
 
-/// Keeps the newest streams that fit, and returns how many others it has stopped.
+/// Keeps the newest streams that fit, and returns how many others it has stopped. A stopped stream loses its data: the
+/// peer sees the code `OVERLOADED`, and the application's next read fails with `QuotaExceeded`.
 async fn stop_excess(unread: &[Weak<Mutex<Buffered>>], window: usize) -> u64 {
     let mut room = window.saturating_mul(WINDOWS_MAX).max(BOUND_MIN);
     if unread.len().saturating_mul(window) <= room {
@@ -128,7 +131,8 @@ async fn stop_excess(unread: &[Weak<Mutex<Buffered>>], window: usize) -> u64 {
     stopped
 }
 
-/// The bytes that a stream holds, or at least `len_max` of them. 0 if it has been read during the sweep.
+/// Reads ahead until `len_max` bytes are buffered, and returns how many are, or 0 if the stream has been read during
+/// the sweep. Callers pass one more than a limit, to learn whether the stream exceeds it.
 async fn measure(stream: &Mutex<Buffered>, len_max: usize) -> usize {
     // Measuring copies, and must not keep the link's other work waiting.
     yield_now().await;

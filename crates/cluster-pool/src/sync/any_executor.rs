@@ -4,7 +4,8 @@
 //! outside a runtime.
 //!
 //! The future is still polled by the caller's executor and on its thread. Each poll only enters the spare runtime, so
-//! that the timers and tasks which the future creates belong to that. The crate exports this module as `anywhere`.
+//! that the timers and tasks which the future creates belong to that. The crate exports this module as `anywhere`. That
+//! path is released, and other crates of the workspace use it.
 
 use std::pin::Pin;
 use std::sync::LazyLock;
@@ -23,6 +24,7 @@ static SPARE: LazyLock<Option<Runtime>> = LazyLock::new(|| {
 /// # Cancel safety
 /// That of the future.
 pub async fn anywhere<F: Future>(mut future: Pin<&mut F>) -> F::Output {
+    // This is decided once, at the first poll, so the future must not move out of a tokio runtime afterwards.
     let spare = if Handle::try_current().is_ok() { None } else { SPARE.as_ref() };
     std::future::poll_fn(|cx| {
         let _entered = spare.map(Runtime::enter);

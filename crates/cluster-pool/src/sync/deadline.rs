@@ -14,13 +14,18 @@ pub(crate) fn after(now: Instant, timeout: Duration) -> Instant {
     now + timeout.min(Duration::from_millis(u64::from(u32::MAX)))
 }
 
-/// Whether a request that began to wait at `since` has used four fifths of its time. Behind a queue that long, every
-/// reply would come too late.
+/// Whether a request that began to wait at `since` has used more than four fifths of the time that it had then. It is
+/// refused as overloaded in that case: behind a queue that long, every reply would come too late.
+///
+/// The two sides need not agree on the fraction. `docs/links.md` promises it, and `router/keyed_lane/reporter.rs`
+/// computes the same one for replies by itself.
 pub(crate) fn is_stale(since: Instant, now: Instant, deadline: Instant) -> bool {
     4 * deadline.saturating_duration_since(now) < now.saturating_duration_since(since)
 }
 
-/// The time that is left, for the wire. It is at least 1, because 0 stands for no deadline there.
+/// The time that is left, for the wire. It is rounded down, so the receiver gets up to a millisecond less than the
+/// caller has. It is at least 1 even if no time is left, because 0 means no deadline there, and makes an item with an
+/// order key a message instead of a request.
 pub(crate) fn millis(left: Duration) -> u32 {
     u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1)
 }

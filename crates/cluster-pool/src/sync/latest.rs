@@ -45,8 +45,9 @@ impl<T> Latest<T> {
         });
     }
 
-    /// Changes the value. Wakes the waiters if `change` returns true. `change` runs under the lock, so it must not use
-    /// this value or its readers.
+    /// Changes the value. Wakes the waiters if `change` returns true. An edit for which it returns false is kept, and
+    /// `latest` returns it, but it does not count as unseen. `change` runs under the lock, so it must not use this
+    /// value or its readers.
     pub(crate) fn change(&self, change: impl FnOnce(&mut T) -> bool) {
         let mut state = self.0.state.lock();
         if change(&mut state.value) {
@@ -85,7 +86,8 @@ impl<T: Clone> Reader<T> {
         state.value.clone()
     }
 
-    /// Waits until there is an unseen value. Returns `false` if there will be none.
+    /// Waits until there is an unseen value. Returns `false` if there will be none. Only `latest` marks a value as
+    /// seen, so call it before waiting again.
     ///
     /// # Cancel safety
     /// Safe: an unseen value stays unseen.

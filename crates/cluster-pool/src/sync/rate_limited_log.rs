@@ -3,6 +3,7 @@
 //!
 //! The caller logs in a closure, so that the line keeps its own target and fields. All warnings that go through one
 //! [`RateLimitedLog`] share its limit. Those that are held back are only counted, and the next line gives their number.
+//! No timer runs, so the count is never logged if no further warning comes.
 
 use std::time::Duration;
 

@@ -8,6 +8,9 @@
 //! The *envelope* is the seven bytes before each body: a version, the kind and the length. `cluster-types` defines it.
 //! A frame is *long* above 4 KiB. Its memory is reserved in the receiver's budget while it is read, and whoever takes
 //! the frame must also take that reservation, with `FrameBuffer::take_reservation`, before reading the next.
+//!
+//! `envelope::parse_header` fails for an unknown version, and for a body that is longer than `max`. The *budget* has a
+//! share for each sender and a total for all senders. Dropping a `Reservation` returns its memory to both.
 
 use std::io;
 use std::pin::pin;
@@ -178,7 +181,7 @@ impl FrameBuffer {
         Self { buffers: Some(buffers), ..Self::default() }
     }
 
-    /// The next frame, if it has arrived in full.
+    /// The next frame, if it has arrived in full. It reads nothing and reserves no memory.
     ///
     /// # Errors
     /// The bytes are not an envelope, or announce too long a body. The rest of the stream is unusable then, unless that
@@ -194,13 +197,15 @@ impl FrameBuffer {
         let rest = BytesMut::from(&self.read[HEADER_LEN + len..]);
         let frame = std::mem::replace(&mut self.read, rest);
         let frame = match &self.buffers {
+            // The buffer returns to the pool when the frame is dropped.
             Some(buffers) => buffers.lend(frame),
             None => frame.freeze(),
         };
         Ok(Some((kind, frame.slice(HEADER_LEN..HEADER_LEN + len))))
     }
 
-    /// The kind and length of the next frame, once they are known.
+    /// The kind and length of the next frame, once they are known. It first discards what has arrived of a skipped
+    /// frame.
     fn announced(&mut self, max: usize) -> Result<Option<(u16, usize)>, EnvelopeError> {
         let skipped = self.to_skip.min(self.read.len());
         self.read.advance(skipped);
@@ -293,9 +298,12 @@ impl FrameBuffer {
         // The gauge tells the caller that this frame waits for memory and not for the network, which may be a deadlock.
         let _waits = budget.and_then(|budget| budget.waits).map(|waits| waits.raise(1));
         if let (None, Some(budget)) = (&self.reservation, budget) {
+            // Waits until the whole length fits into the sender's share, so that its frames cannot wait for each other.
             self.reservation = Some(budget.admit(len).await);
         }
         if let Some(reservation) = &mut self.reservation {
+            // Waits until the bytes that have arrived fit into the total. A mere announcement costs other senders
+            // nothing.
             reservation.cover(self.read.len().min(len)).await;
         }
         if let missing @ 1.. = (HEADER_LEN + len).saturating_sub(self.read.len()) {
@@ -313,7 +321,7 @@ impl FrameBuffer {
 /// Memory allocated for a long message beyond what has arrived.
 const READ_AHEAD: usize = 1024 * 1024;
 
-/// The envelope of a frame whose body is written to the stream separately.
+/// The envelope and the `head` of a frame, whose remaining `payload_len` bytes are written to the stream separately.
 pub(crate) fn head_of(kind: u16, head: &[u8], payload_len: usize) -> Bytes {
     let mut bytes = BytesMut::with_capacity(HEADER_LEN + head.len());
     bytes.extend_from_slice(&envelope::header(kind, head.len() + payload_len));

@@ -24,7 +24,8 @@
 //! supports.
 //!
 //! The bytes are released, and `docs/wire.md` specifies them. Nothing in a hello is believed before its names have been
-//! checked against the peer's certificate, and every wait for the peer has a timeout.
+//! checked against the peer's certificate, and every wait for the peer has a timeout. A new [`Refusal`] needs a code in
+//! `codec`; older versions read an unknown code as [`Refusal::Other`] with its text.
 
 mod codec;
 mod fields;
@@ -42,6 +43,7 @@ use super::frame::{Frame, FrameError, note_end, read_frame, write_frame};
 pub use fields::Hello;
 pub(crate) use limit::{ConnectionLimit, LimitReached};
 
+// An alias that released versions export.
 #[doc(hidden)]
 pub use read_hello as hear_hello;
 
@@ -218,6 +220,7 @@ impl Blamed for HelloError {
 impl Hello {
     /// Decodes a hello and checks it against the certificate.
     fn decode(body: &[u8], connection: &dyn Connection) -> Result<(Self, LinkClass), HelloError> {
+        // This also checks the range of versions. `unpacks` is the byte of capabilities after the fixed fields, or 0.
         let (claimed, unpacks) = codec::read(body)?;
         let certified = connection.remote_identity();
         let (node, client) = match &certified.role {
@@ -321,6 +324,7 @@ async fn client_part(
     in_time(async { write_frame(&mut send, KIND_HELLO, &own.encode(class)).await.map_err(FrameError::from) }).await?;
     send.finish();
     let answer = in_time(read_known(&mut *recv)).await?;
+    // Reads the end of the stream if it has arrived, so that dropping the half does not tell the peer to stop.
     note_end(&mut *recv).await;
     match answer.kind {
         KIND_WELCOME => Ok(remote),
@@ -335,7 +339,8 @@ async fn client_part(
 /// The accepting side's part: sends its hello, reads the answer, and lets `admit` decide before the welcome.
 ///
 /// # Errors
-/// See [`HelloError`]. The peer has been told the reason, and the connection is closed.
+/// See [`HelloError`]. The peer has been told the reason, and the connection is closed. Neither is done if the stream
+/// cannot be opened or the welcome cannot be written.
 pub async fn greet_as_server(
     connection: &dyn Connection,
     own: &Hello,
@@ -344,7 +349,8 @@ pub async fn greet_as_server(
     greet_naming_limit(connection, own, admission, &LimitReached::new()).await
 }
 
-/// As [`greet_as_server`]. A refusal names `limit` if `admission` has set it.
+/// As [`greet_as_server`]. The caller shares `limit` with `admission`, which sets it when it refuses as full. The
+/// refusal then names that limit.
 pub(crate) async fn greet_naming_limit(
     connection: &dyn Connection,
     own: &Hello,
@@ -377,11 +383,12 @@ async fn server_part(
     // The dialling side chooses the class, so the one in the server's hello means nothing.
     let hello = own.encode(LinkClass::Control);
     in_time(async { write_frame(send, KIND_HELLO, &hello).await.map_err(FrameError::from) }).await?;
+    // If the client has hung up instead of answering, its close code may give a better error.
     let frame = in_time(read_known(recv)).await.map_err(|error| codec::why_unanswered(error, connection))?;
     decode_hello(frame.kind, &frame.body, connection)
 }
 
-/// The next frame of a known kind.
+/// The next frame of a known kind. After `SKIPPED_MAX` others it returns whatever comes, for the caller to reject.
 async fn read_known(recv: &mut dyn RecvHalf) -> Result<Frame, FrameError> {
     let mut skipped = 0;
     loop {

@@ -3,7 +3,9 @@
 //!
 //! The lane begins with [`lane`], and then carries one [`item`] after the other. Items are numbered implicitly, like
 //! messages. The receiver writes back each outcome on the same stream, after its [`detail`] if it has one. [`item`] and
-//! [`read_item`] must list the fields in the same order, and a new one goes after the length of the headers.
+//! [`read_item`] must list the fields in the same order, and a new one goes after the length of the headers. Released
+//! versions skip it and do not send it, so read it from `later`, after `take_headers`, with a default. `HEAD_LEN` must
+//! stay, because a shorter head is an error.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster_transport::transport::CloseCode;
@@ -24,11 +26,13 @@ pub(crate) struct Item {
     pub(crate) channel: Channel,
     pub(crate) priority: Priority,
     pub(crate) is_packed: bool,
+    /// A hash of the application's key. It is never 0: `from_raw` reads that as `u64::MAX`.
     pub(crate) key: OrderKey,
     /// The age of the link at the sender, in milliseconds. The receiver estimates from it how long the item was
     /// delayed.
     pub(crate) stamp: u64,
-    /// The milliseconds until the caller stops waiting. It is 0 for a message, and only that tells it from a request.
+    /// The milliseconds until the caller stops waiting. It is 0 for a message and at least 1 for a request, and only
+    /// that tells them apart.
     pub(crate) deadline_ms: u32,
     /// The longest reply that the sender reads. A longer one is refused by the receiver, because it would end the lane.
     pub(crate) reply_len_max: u32,
@@ -60,7 +64,9 @@ pub(crate) fn read_item(body: Bytes) -> Result<Item, FrameError> {
     let mut head = &head[..];
     Ok(Item {
         channel: Channel(head.get_u16_le()),
+        // A priority of a later version is read as the default one.
         priority: Priority::ALL.get(usize::from(head.get_u8())).copied().unwrap_or_default(),
+        // The other bits are written as 0 and ignored.
         is_packed: head.get_u8() & 1 == 1,
         key: OrderKey::from_raw(head.get_u64_le()),
         stamp: head.get_u64_le(),
@@ -71,7 +77,7 @@ pub(crate) fn read_item(body: Bytes) -> Result<Item, FrameError> {
     })
 }
 
-/// As much of a reason as a detail may carry.
+/// As much of a reason as a detail may carry: the whole characters within `REASON_MAX` bytes.
 pub(crate) fn reason(text: &str) -> Bytes {
     Bytes::copy_from_slice(truncate_reason(text))
 }
@@ -107,6 +113,8 @@ mod tests {
         };
         let key_and_stamp = [7, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0];
         let body = [&[30, 5, 0, 1, 0][..], &key_and_stamp, &[9, 0, 0, 0, 10, 0, 0, 0, 0, 0], b"hi"].concat();
+        // The envelope is the version, the kind (2 bytes) and the length (4 bytes). `body` begins with the length of
+        // its head.
         assert_eq!(item(&request).concat(), [&[1, 84, 0, 33, 0, 0, 0][..], &body].concat());
         assert!((0..31).all(|len| read_item(Bytes::copy_from_slice(&body[..len])).is_err()));
         assert_eq!(read_item(body.into()).unwrap(), request);

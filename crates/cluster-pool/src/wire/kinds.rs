@@ -1,5 +1,6 @@
-//! The kinds of frames on data links. Their numbers are released and never change. A new kind takes the next free
-//! number, and is added to [`is_known`] and to `docs/wire.md`.
+//! The kinds of frames on data links. Their numbers are released and never change. A new kind takes the number after
+//! the highest, and is added to [`is_known`] and to `docs/wire.md`. Older versions skip it on a lane, and refuse a
+//! stream that begins with it. So a kind that must be understood goes only to peers whose hello says that they know it.
 //!
 //! The kind is a field of each frame's envelope. The comments below list the fields in their order on the wire. The
 //! number 69 is not in use, so `is_known` leaves it out.
@@ -9,9 +10,10 @@ pub(crate) const KIND_LANE: u16 = 64;
 /// A message on a lane: channel, length of the headers, headers, body. Its number is that of the previous message plus
 /// one.
 pub(crate) const KIND_MESSAGE: u16 = 65;
-/// The outcomes of messages on a lane: pairs of number and code, 0 for taken. The head marks mismatches.
+/// Sent back on a lane of messages: their outcomes, as pairs of number and code, 0 for taken. The head may have a bit
+/// for each pair, which turns its code `REFUSED` into `MISMATCH`.
 pub(crate) const KIND_SETTLED: u16 = 66;
-/// This lane accepts nothing new.
+/// Sent back on a lane of messages: it accepts nothing new.
 pub(crate) const KIND_GOAWAY: u16 = 67;
 /// A request: channel, milliseconds until its caller stops waiting, length of the headers, headers, body.
 pub(crate) const KIND_REQUEST: u16 = 70;
@@ -22,8 +24,8 @@ pub(crate) const KIND_REFUSAL: u16 = 72;
 /// Begins a stream for a handler: channel, length of the headers, milliseconds until its caller stops waiting for its
 /// end or 0, how many such streams the caller has open, headers. What follows belongs to the handler.
 pub(crate) const KIND_STREAM: u16 = 73;
-/// Begins one of the many streams of a large transfer: its index among them. The stream with index 0 begins like any
-/// other, after the others.
+/// Begins one of the many streams of a large transfer: its index among them, from 1 up. The stream with index 0 begins
+/// with `KIND_STREAM` instead.
 pub(crate) const KIND_STRIPE: u16 = 74;
 
 /// Begins a lane of requests. Replies and refusals on it have a number at the end of their heads, which the requester
@@ -32,7 +34,8 @@ pub(crate) const KIND_REQUESTS: u16 = 75;
 /// The caller has given up a request: the request's number.
 pub(crate) const KIND_GIVEN_UP: u16 = 76;
 
-/// One item of a streaming call, without a head. A refusal ends the call; its code is 0 after a success.
+/// One item of a streaming call, which is a stream for a handler that carries typed values. It has no head, nor the
+/// length of one. A refusal ends the call; its code is 0 after a success.
 pub(crate) const KIND_ITEM: u16 = 77;
 
 /// The number of the next message on a lane.
@@ -45,13 +48,14 @@ pub(crate) const KIND_PACKED_REQUEST: u16 = 79;
 /// A reply whose body is packed.
 pub(crate) const KIND_PACKED_REPLY: u16 = 80;
 
-/// Comes before an outcome: code, number, and the reason for a refusal or the reply to a request with a key.
+/// Sent back before the `KIND_SETTLED` of a message: code, number, and the reason for a refusal or the reply to a
+/// request with a key.
 pub(crate) const KIND_DETAIL: u16 = 81;
 /// The stamp of the requests that follow.
 pub(crate) const KIND_STAMP: u16 = 82;
 /// Begins the lane for messages and requests with keys: its series.
 pub(crate) const KIND_KEYED_LANE: u16 = 83;
-/// An item of that lane.
+/// A message or a request on that lane. `keyed::item` has its fields.
 pub(crate) const KIND_KEYED: u16 = 84;
 
 /// Whether this version knows a kind. An unknown kind belongs to a later version; a known one is a protocol error where

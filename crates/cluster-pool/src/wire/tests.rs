@@ -2,7 +2,8 @@
 //!
 //! `golden_bytes` compares what this version writes with the snapshot in `snapshots/`. Those bytes and the literal ones
 //! here are released, so a failure is mended in the code, and not by changing them. A new frame gets a line in
-//! `golden_bytes`, and its reader one in each of the two property tests.
+//! `golden_bytes`, and its reader one in each of the two property tests. Only then does the snapshot change, by that
+//! line. The frames of the keyed lane are tested in `keyed.rs`.
 //!
 //! The encoders return whole frames, and the readers take what follows the envelope. So the tests cut off `HEADER_LEN`
 //! bytes, which are 7. The literal frames have no envelope, and begin with the length of their head.
@@ -49,6 +50,7 @@ fn what_was_added_since_the_first_release_stands_at_the_end_of_a_head() {
     assert_eq!(stream(&opened(Channel(9), none(), 1, 300))[HEADER_LEN..], [12, 9, 0, 0, 0, 1, 0, 0, 0, 44, 1, 0, 0]);
     let outcomes = [(1, CloseCode::REFUSED), (2, CloseCode::MISMATCH)];
     let body = settled(&outcomes).slice(HEADER_LEN..);
+    // Both pairs have the code 3, `REFUSED`. Bit 1 of the head marks the second as a mismatch.
     let pair = |number| [number, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0];
     assert_eq!(body, [&[8, 0b10, 0, 0, 0, 0, 0, 0, 0][..], &pair(1), &pair(2)].concat());
     assert_eq!(read_settled(body).unwrap(), outcomes);
@@ -176,6 +178,8 @@ proptest! {
     /// Whatever a later version adds to a head, the known fields and the frame's contents stay the same.
     #[test]
     fn later_fields_of_a_head_are_skipped(added in prop::collection::vec(any::<u8>(), 0..200), carried: Vec<u8>) {
+        // Appends `added` to the frame's head. It has fewer than 200 bytes, so that the head's length still fits a
+        // byte.
         let later = |frame: Bytes| {
             let (head_len, rest) = frame[7..].split_first().unwrap();
             let (head, carried) = rest.split_at(usize::from(*head_len));

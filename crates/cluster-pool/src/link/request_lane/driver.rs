@@ -6,6 +6,8 @@
 //! The link's task in the pool waits in [`Link::request_lane_wanted`], and then spawns [`Link::run_request_lane`], once
 //! for each link. Callers append their frames to `State::out`, and wake this task through `State::writer`. Reading must
 //! go on while a write waits for credit, because the other side may not read more until its answers are taken.
+//!
+//! The log target is the one that released versions use, and so differs from this module's path.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -20,7 +22,7 @@ use crate::wire;
 use crate::wire::frame::{FrameBuffer, FrameError};
 
 impl Link {
-    /// Waits until enough requests are made to be worth a lane.
+    /// Waits until the link has made its second request, which asks for a lane.
     pub(crate) async fn request_lane_wanted(&self) {
         self.0.requests.wanted.notified().await;
     }
@@ -31,9 +33,11 @@ impl Link {
         let Ok(stream) = self.open_with_guard(None).await else { return requests.end_all(0, None) };
         let reader = FrameBuffer::default();
         let mut lane = Lane { link: self, stream, reader, writing: Bytes::new(), written: 0, code: None };
-        // The lane stays open for later requests, so it does not count as use of the link.
+        // The lane stays open for later requests, so it does not count as an open stream while this guard exists. The
+        // guard must be dropped before `lane`, and so is declared after it.
         let _aside = self.set_aside();
         match &mut requests.state.lock().stage {
+            // The link has ended while the stream was being opened.
             Stage::Closed => return,
             stage => *stage = Stage::Open,
         }
@@ -43,6 +47,8 @@ impl Link {
             is_winding_down = is_winding_down || winding_down.as_mut().poll(cx).is_ready();
             lane.poll(cx, is_winding_down)
         });
+        // In every case, dropping `lane` then ends the requests that still wait. `stream_code` is the code with which
+        // the peer has aborted the stream, if it has.
         match ended.await {
             Ok(()) => {}
             Err(FrameError::Io(error)) => lane.code = stream_code(&error),
@@ -75,6 +81,7 @@ impl Drop for Lane<'_> {
 
 impl Lane<'_> {
     fn poll(&mut self, cx: &mut Context<'_>, is_winding_down: bool) -> Poll<Result<(), FrameError>> {
+        // A finished sending half does not end the lane: reading goes on until the other side finishes too.
         if let Poll::Ready(Err(error)) = self.poll_write(cx, is_winding_down) {
             return Poll::Ready(Err(error.into()));
         }
@@ -106,8 +113,10 @@ impl Lane<'_> {
         }
     }
 
+    /// Hands out the answers that have arrived. Ready when the other side has ended the lane, or on an error.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
         loop {
+            // `take` returns the next complete frame in the buffer, and fails for one whose body is longer than this.
             while let Some((kind, body)) = self.reader.take(ANSWER_LEN_MAX + wire::HEAD_LEN_MAX)? {
                 match kind {
                     wire::KIND_REPLY | wire::KIND_REFUSAL => {
@@ -121,6 +130,7 @@ impl Lane<'_> {
                     _ => {}
                 }
             }
+            // `poll_fill` reads more into the buffer, and returns `false` at the end of the stream.
             if !ready!(self.reader.poll_fill(cx, &mut *self.stream.recv))? {
                 return Poll::Ready(Ok(()));
             }

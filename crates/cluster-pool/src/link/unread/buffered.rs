@@ -53,7 +53,8 @@ pub(super) struct Buffered {
 /// What follows the bytes that were read ahead.
 enum Rest {
     Open,
-    /// The stream has ended. The error is kept until the application has seen it.
+    /// The stream has ended, or the application has stopped it. An error that a read ahead has met is kept until the
+    /// application has seen it. Later reads go to `poll_half` again.
     Ended(Option<io::Error>),
     Evicted,
 }
@@ -95,7 +96,8 @@ impl Buffered {
         self.poll_half(cx, buf)
     }
 
-    /// Reads from the transport's half. After its release, repeats how it has ended.
+    /// Reads from the transport's half. After its release, repeats how it has ended. The transport reports a reset as
+    /// an error made from `StreamEnded`, whose code `stream_code` extracts; other errors have none.
     fn poll_half(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Some(half) = &mut self.half else {
             return Poll::Ready(self.reset.map_or(Ok(()), |code| Err(StreamEnded(code).into())));
@@ -117,6 +119,7 @@ impl Buffered {
         }
     }
 
+    /// Tells the peer to send no more, and discards what was read ahead. An earlier end or eviction stays in `rest`.
     pub(super) fn stop(&mut self, code: CloseCode) {
         if let Some(half) = &mut self.half {
             half.stop(code);

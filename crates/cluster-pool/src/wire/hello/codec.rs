@@ -2,7 +2,8 @@
 //! wire format. Later versions add their fields at the end, and must accept a hello without them.
 //!
 //! Postcard cannot skip a missing field. So a new one does not go into [`WireHello`], but is appended by hand after it,
-//! as `unpacks` is in `Hello::encode` and [`read`].
+//! as `unpacks` is in `Hello::encode` and [`read`]. It goes after `unpacks`, which is left out while it is 0 and must
+//! be written whenever anything follows it. `read` must give the new field a default, and ignore any bytes after it.
 
 use std::net::SocketAddr;
 
@@ -51,13 +52,15 @@ impl WireHello {
 }
 
 /// Reads a hello, starting with the range of versions: if it has none in common with this side, the rest may have any
-/// format. The last byte says which compressed bodies the sender can read; the first hellos did not have it.
+/// format. The second result is `Hello::unpacks`, or 0 if the hello ends before it. `decode_body` ignores the bytes
+/// after the fields that it decodes, and `decode_front` returns them.
 pub(super) fn read(body: &[u8]) -> Result<(WireHello, u8), HelloError> {
     let Range { protocol_min, protocol_max } = decode_body("hello", body)?;
     if protocol_min > PROTOCOL_MAX || protocol_max < PROTOCOL_MIN {
         return Err(HelloError::Incompatible { theirs_min: protocol_min, theirs_max: protocol_max });
     }
-    // Version 0.1 has the same range but another format, with a zero where the length of the cluster's name is now.
+    // Version 0.1 has the same range but another format, with a zero where the length of the cluster's name is now. It
+    // is reported as protocol 0, which `incompatibility` recognises.
     if body.starts_with(&[1, 1, 0]) {
         return Err(HelloError::Incompatible { theirs_min: 0, theirs_max: 0 });
     }
@@ -123,11 +126,13 @@ struct WireRefusal {
 }
 
 impl ConnectionLimit {
-    /// A refusal as full that names this limit.
+    /// A refusal as full, whose text is the name of this limit's setting. `Refusal::decode` ignores the text with this
+    /// code, so it reads a plain `Full`.
     pub(super) fn encode(self) -> Vec<u8> {
         encode_body(&WireRefusal { code: 3, reason: self.setting().to_owned(), holder: None })
     }
 
+    /// The limit that a refusal names, if it is one as full and its text is exactly the name of a known setting.
     pub(super) fn decode(body: &[u8]) -> Option<Self> {
         let wire: WireRefusal = decode_body("refusal", body).ok()?;
         Self::of_setting(&wire.reason).filter(|_| wire.code == 3)

@@ -1,8 +1,20 @@
-//! The contents of a hello: what each side says about itself. A new field also goes at the end of the encoding in
-//! `codec`, where older versions skip it.
+//! The contents of a hello: what each side says about itself.
 //!
 //! The pool's owner provides the hello, and the pool sets `dial`, `draining` and `unpacks` for each connection.
 //! Membership interprets `incarnation`, `meta_version` and `proof`.
+//!
+//! # Announcing something new
+//!
+//! [`Hello`] is released, and programs may build it with a struct literal, so a new field would break them. Use one of
+//! these instead:
+//!
+//! - A capability that other members must learn, even without a link to the node, goes into `facts`. Members forward
+//!   those unchanged, and `proof` signs them.
+//! - A capability that matters only to the other end of the link can be a bit of `unpacks`. Bits 1 and 2 are those of
+//!   the compression methods with these numbers, and bit 7 is in use too. `proof` does not sign that byte.
+//! - Any other value is appended to the encoding in `codec`, and passed beside the struct. Older versions skip it and
+//!   do not send it, so its absence must have a meaning. `proof` does not sign it, but TLS protects the whole hello on
+//!   its link.
 
 use std::net::SocketAddr;
 
@@ -32,8 +44,8 @@ pub struct Hello {
     pub facts: Facts,
     /// Version of its metadata, its key-value pairs.
     pub meta_version: u32,
-    /// Its signature over its life, incarnation, address, facts and metadata version, as made by membership; empty for
-    /// none.
+    /// Its signature over its name, life, incarnation, address, facts and metadata version, as made by membership;
+    /// empty for none.
     pub proof: Vec<u8>,
     /// The [compressed](crate::Compression) bodies that it can read, one bit each. The highest bit says instead that it
     /// limits requests by bytes. The pool sets this itself.

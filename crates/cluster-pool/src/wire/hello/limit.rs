@@ -3,7 +3,8 @@
 //!
 //! The server's admission sets a [`LimitReached`], and the refusal then has the setting's name as its text. The
 //! dialling side parses that, so that its error can name the setting to raise. The texts are compared exactly, and must
-//! not change. A new limit must also be listed in `of_setting`.
+//! not change. A new limit must also be listed in `of_setting`. A dialler that does not know a text still sees the
+//! refusal as full, without a limit. `docs/wire.md` lists the texts.
 
 use std::sync::OnceLock;
 

@@ -3,6 +3,10 @@
 //! `golden_bytes` compares what this version writes with the snapshot in `snapshots/`. The other tests read what older
 //! and later versions send. These bytes are released, so a failure is mended in the code, and not by changing them. A
 //! new field gets a new line in the snapshot.
+//!
+//! The bodies are postcard, which encodes a tuple like a struct with the same fields. So tuples stand in for the
+//! structs of other versions. `codec::read` returns the fixed fields and the optional byte `unpacks` after them,
+//! without the checks against a certificate.
 
 use super::*;
 use cluster_types::Features;
@@ -45,8 +49,8 @@ fn refusals_are_what_they_were() {
     for refusal in [Refusal::Draining, Refusal::NameTaken { holder }, Refusal::Full, Refusal::Other("because".into())] {
         assert_eq!(Refusal::decode(&refusal.encode()).unwrap(), refusal);
     }
-    // An unknown code of a later version counts as a refusal with text only, and so does a taken name without its
-    // holder.
+    // An unknown code of a later version counts as a refusal with text only. The fields are the code, the reason, the
+    // holder's address, and one that this version does not know.
     let later = crate::wire::frame::encode_body(&(200u8, "the moon", None::<SocketAddr>, "more of it"));
     assert_eq!(Refusal::decode(&later).unwrap(), Refusal::Other("the moon".into()));
     assert!(Refusal::decode(&[0xff; 3]).is_err());
@@ -58,7 +62,7 @@ fn a_hello_of_the_first_release_is_understood() {
     let frozen = "01010470726f640464622d3100888e98a8c0e08081014d000a0000018a3e0103000200120203070707";
     let bytes: Vec<u8> =
         (0..frozen.len()).step_by(2).map(|at| u8::from_str_radix(&frozen[at..at + 2], 16).unwrap()).collect();
-    // A later version adds to the facts, and after them.
+    // A later version appends bytes. The first of them is read as `unpacks`, which this test does not look at.
     for later in [bytes.clone(), [&bytes[..], b"+later"].concat()] {
         let (said, _) = codec::read(&later).unwrap();
         assert_eq!((said.cluster.as_str(), said.node.as_str(), said.client), ("prod", "db-1", false));
