@@ -15,8 +15,8 @@
 //!
 //! Locks are taken in this order: an address, a slot, the counts of the permits. `crossing!()` marks where the
 //! interleaved tests may switch threads, and `reachable!`, `sometimes!` and `always!` mark what simulations check.
-//! None of these changes what a normal build does. A `DashMap` locks a whole shard while an entry is held, so a second
-//! call on the same map may deadlock until that entry is dropped.
+//! A `DashMap` locks a whole shard while an entry is held, so a second call on the same map may deadlock until that
+//! entry is dropped.
 //!
 //! A *link* is a connection after both sides have said who they are, and to *dial* is to make one. Its *class* is
 //! *control* (for membership), *data* (shared by all callers), *private* (for one caller) or *bulk* (for one large

@@ -13,9 +13,9 @@
 //! # Terms
 //!
 //! - A *control* link carries membership. What happens on it goes as events to the pool's *owner*, the code that has
-//!  started the pool. The other classes (*data*, *private* and *bulk*) carry the application's traffic, and "data
-//!  link" stands for all three where they are not told apart. A member has at most one *shared* control link and one
-//!  of the class data. Private and bulk links serve one caller.
+//!   started the pool. The other classes (*data*, *private* and *bulk*) carry the application's traffic, and "data
+//!   link" stands for all three where they are not told apart. A member has at most one *shared* control link and one
+//!   of the class data. Private and bulk links serve one caller.
 //! - A *permit* is the right to one such connection. A *reservation* keeps a slot's permit for a link that is on its
 //!   way.
 //! - A *lease* marks a link as in use. Without leases and streams, it is *idle*.
