@@ -19,6 +19,9 @@
 //!
 //! - A *channel* is the number that selects the handler. A *peer* is the handle for another member, and a
 //!   [`ManagedConnection`] is a client's connection to one.
+//! - A *frame* is a header with a kind and a length, and then a body. *Words* are the text of a handler's reason.
+//! - A stream has two *halves*. `finish` on the sending half marks its data as complete. Dropping that half without it,
+//!   or `reset`, makes the other side's read fail. Dropping the receiving half tells the other side to stop.
 //! - An error's *fate* says whether the other side may have acted, and so whether a retry is safe. Its *blame* says
 //!   whose fault it is: the caller's, the peer's or the environment's.
 
@@ -55,7 +58,8 @@ use crate::wire::frame::{FrameBuffer, FrameError};
 pub use error::CallError;
 use error::cut_short;
 
-/// The longest item, in bytes (4 MiB). Send anything longer as several items.
+/// The longest item, in bytes (4 MiB). Send anything longer as several items. The receiver applies its own value, so
+/// older versions would cut a call with a longer item short.
 #[doc(hidden)]
 pub const ITEM_LEN_MAX: usize = 4 * 1024 * 1024;
 
@@ -87,8 +91,8 @@ struct CallSend(
 
 struct SendState {
     half: Box<dyn SendHalf>,
-    /// Set while a frame is being written. It stays set if that write is cancelled or fails, and then no further frame
-    /// could be read.
+    /// Set while a frame is being written. If that write is cancelled or fails, no further frame could be read, and
+    /// this stays set until another write completes. Only the handler's outcome checks it; `send` does not.
     is_torn: bool,
 }
 
@@ -111,7 +115,7 @@ impl CallSend {
         Ok(())
     }
 
-    /// Waits until the other side stops reading.
+    /// Waits until the other side stops reading, has received all of a finished stream, or the link ends.
     async fn stopped(&self) {
         poll_fn(|cx| self.0.lock().half.poll_stopped(cx)).await;
     }
@@ -147,6 +151,7 @@ impl<T: Serialize> ItemSender<T> {
     /// # Cancel safety
     /// Not cancel safe: the item may have been sent in part, and the call cannot be used after that.
     pub async fn send(&mut self, item: &T) -> Result<(), CallError> {
+        // The body begins with two bytes derived from the call's name, which `decode_named` checks.
         let body = encode_named(self.name, self.encoding, item)?;
         if body.len() > ITEM_LEN_MAX {
             return Err(CallError::TooLong { len: body.len() });
@@ -233,6 +238,8 @@ impl<T: DeserializeOwned> ItemReceiver<T> {
 
     async fn read(&mut self) -> Result<Option<T>, CallError> {
         loop {
+            // The buffer keeps a partly read frame, which makes this cancel safe. `None` is for the read budget: items
+            // count against no shared limit on memory.
             let frame = self.reader.next(&mut *self.half, ITEM_LEN_MAX, None).await.map_err(|error| match error {
                 FrameError::Io(error) => cut_short(self.name, error),
                 other => CallError::CutShort(other.to_string()),
@@ -244,6 +251,8 @@ impl<T: DeserializeOwned> ItemReceiver<T> {
                     return match outcome {
                         (CloseCode::DONE, _) => Ok(None),
                         (CloseCode::FAILED, words) => Err(CallError::Failed(words)),
+                        // Any other code counts as a refusal, which tells the caller that nothing was done: `REFUSED`,
+                        // `MISMATCH`, `OVERLOADED`, and also a code that a later version adds.
                         (_, words) => Err(CallError::Refused(words)),
                     };
                 }

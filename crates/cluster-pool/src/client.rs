@@ -14,6 +14,8 @@
 //!   process.
 //! - A process has *departed* when it has left the list of members that the client follows.
 //! - The *subset* is the hosts that the client keeps to, if its pool cannot hold connections to all.
+//! - An error's *fate* says whether a handler may have acted: `NotSent` or `MaybeDelivered`. Its *blame* says whose
+//!   fault it is. `CallerMisused` means that the application must change its call.
 //! - `Loss` names bugs that tests plant. A branch behind `rules.has(Loss::..)` is never taken in production.
 //!
 //! # Files
@@ -36,6 +38,10 @@
 //!    `handle_outcome`. A [`TrackedCall`] makes both calls. The outcome decides the host's health.
 //!
 //! A user may have no open call, or many. The larger of the two counts is the host's load.
+//!
+//! The table is reached only through `Driver::update`, which locks it for one closure, and then starts the dials and
+//! look-ups that it has asked for. The table's time is a `cluster_types::Instant` from `Driver::now`, which counts from
+//! the client's start. Deadlines and sleeps use tokio's `Instant`.
 
 mod attempts;
 mod config;
@@ -106,7 +112,7 @@ struct Inner {
     account: Mutex<RetryAccount>,
     /// Set by the first call of `follow_hosts`.
     is_following: AtomicBool,
-    /// Set if the credentials come from a source.
+    /// The task that reads the credentials again, if they come from a source. It ends when this is dropped.
     renewal: OnceLock<Renewal>,
 }
 
@@ -174,6 +180,7 @@ impl ConnectionManager {
             (source.credentials(unix_s()).await.map_err(none)?, source.revocations().await.map_err(none)?);
         revoked.check(&credentials).map_err(none)?;
         let manager = Self::start(&credentials, config).await?;
+        // The renewal takes the first credentials and revocations to be in use already, and passes on only changes.
         manager.0.inner.pool.revoke(revoked.clone());
         let user = Arc::new(manager.0.inner.pool.downgrade());
         let renewal = Renewal::start(source, (credentials, revoked), &RuntimeSpawner::current(), unix_s, user);
@@ -196,6 +203,8 @@ impl ConnectionManager {
         };
         config.check()?;
         let seed = Seed::new(host.seed);
+        // A hello is what each side of a new link says about itself. A client is in no list of members, so it draws its
+        // life from the seed, and its incarnation is always 0.
         let hello = Hello::of(
             credentials.identity(),
             Life::from_raw(seed.derive("client", 0).get()),
@@ -344,6 +353,8 @@ impl ConnectionManager {
     /// # Cancel safety
     /// Safe, but connections that are still open stay open until the next call.
     pub async fn close(&self, timeout: Duration) -> bool {
+        // Draining makes new calls fail with `Closed`. Cancelling ends the driver's tasks, and wakes the calls that
+        // wait for a host or for a retry.
         self.0.inner.pool.drain();
         self.0.inner.driver.closed.cancel();
         self.0.inner.pool.close(timeout).await
@@ -351,7 +362,7 @@ impl ConnectionManager {
 }
 
 impl Inner {
-    /// The deadline of a call that begins now.
+    /// The deadline of a call that begins now. `after` cuts the span to 49 days, so that the sum cannot overflow.
     fn deadline(&self) -> Option<Instant> {
         self.config.deadline.map(|deadline| after(Instant::now(), deadline))
     }

@@ -2,6 +2,8 @@
 //!
 //! Each item is deprecated and only forwards to its successor. None may be removed, or behave differently:
 //! `cargo xtask compat` runs the released versions' tests against this code. Nothing inside the crate should use them.
+//!
+//! This file has methods and constants. The old names of types are re-exports, at the end of `lib.rs`.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -27,11 +27,14 @@ pub fn hello(bytes: &[u8]) {
 /// Reads the bytes as a stream of a data link: cuts them into frames, each of which is decoded or rejected.
 pub fn frames(bytes: &[u8]) {
     let mut buffer = FrameBuffer::of(bytes);
+    // The limit is the longest body, plus the fields and headers in front of it.
     while let Ok(Some((kind, body))) = buffer.take(MESSAGE_LEN_MAX + wire::HEAD_LEN_MAX) {
         frame(kind, body);
     }
 }
 
+/// Decodes the body of one frame. The writers in `wire` return a whole frame, so a round trip cuts off `HEADER_LEN`
+/// bytes before it reads again. Other kinds are not checked.
 fn frame(kind: u16, body: Bytes) {
     match kind {
         wire::KIND_LANE => drop(wire::read_lane(body)),
@@ -43,6 +46,7 @@ fn frame(kind: u16, body: Bytes) {
         wire::KIND_MESSAGE => {
             if let Ok((channel, headers, carried)) = wire::read_message(body) {
                 let mut again = BytesMut::new();
+                // A long body is returned instead of being appended.
                 let long = wire::add_message(&mut again, wire::KIND_MESSAGE, channel, &headers, &carried);
                 again.extend_from_slice(&long.unwrap_or_default());
                 let again = again.freeze().slice(HEADER_LEN..);
@@ -67,7 +71,8 @@ fn frame(kind: u16, body: Bytes) {
                 assert_eq!(wire::read_request(again).ok(), Some(asked));
             }
         }
-        // Like the real readers, checks the unpacked length first.
+        // This checks only decompression, so the whole body is taken as packed, although a real frame has other fields
+        // in front. Like the real readers, it checks the unpacked length first.
         wire::KIND_PACKED_MESSAGE | wire::KIND_PACKED_REQUEST | wire::KIND_PACKED_REPLY
             if compression::len_of(&body).is_ok_and(|len| len <= MESSAGE_LEN_MAX) =>
         {

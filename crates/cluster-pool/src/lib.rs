@@ -27,6 +27,8 @@
 //! | `message` | defines what is sent, and its outcomes | plain data |
 //! | `sync` | has small tools for tasks | |
 //!
+//! Beside the layers, `compat` keeps the names of version 0.1, and `fuzzing`, `planted` and `sites` serve the tests.
+//!
 //! To follow one request, start at `peer/requests/call.rs`. It goes through `peer/requests/exchange.rs` and
 //! `link/request_lane.rs`, and arrives in `router/request_lane.rs` and `router/requests.rs`. For a message, start at
 //! `peer/send.rs`, then read `peer/driver/session.rs` and `router/message_lane.rs`. For a connection, start at
@@ -57,6 +59,9 @@ pub mod typed;
 mod wire;
 
 // These paths are for users. Inside the crate, an import names the folder that an item lies in.
+//
+// A released path is never removed or renamed, even if it is hidden from the docs. `cargo xtask compat` runs the
+// released versions' tests against this code.
 pub use handler::context;
 pub use message::encoding;
 pub use wire::{frame, hello};

@@ -18,6 +18,9 @@
 //!
 //! The public types here are released, so a change may only add to them. What goes on the wire must also stay readable
 //! for older versions, which meet newer ones in every rolling upgrade.
+//!
+//! A new field of [`Message`] is not sent by itself. `peer/driver/lane.rs` puts the fields into frames, and
+//! `peer/to_self.rs` handles a node's messages to itself.
 
 pub(crate) mod compression;
 pub mod encoding;
@@ -77,9 +80,11 @@ pub struct Message {
     pub compression: Option<Compression>,
     /// The key by which it is ordered. Without one, it follows the earlier messages of its priority that have none.
     pub order_key: Option<OrderKey>,
-    /// Whether it carries a request with a key, whose timeout is the time to live.
+    /// Whether it carries a request with a key, which travels through the queue of messages. Its timeout is the time to
+    /// live.
     pub(crate) is_request: bool,
-    /// Whether the body is compressed.
+    /// Whether `body` has been replaced by its packed form. The peer sets this as it queues the message, and undoes it
+    /// if it hands the message back.
     pub(crate) is_packed: bool,
 }
 

@@ -6,6 +6,11 @@
 //!
 //! A variant of either enum thus describes a wrong behaviour, and never what the pool does. `Loss` is asked for with
 //! `has_loss`. A test plants one bug through the pool's settings, and expects its checks to fail.
+//!
+//! The settings are `PoolConfig::bug` and `PoolConfig::loss`, which exist only with the feature. The tests are in
+//! `cluster-testkit`, under `tests/campaigns/`. They try each variant in [`Bug::ALL`], [`Loss::ALL`] and
+//! [`Loss::OF_CLIENTS`]; any other needs a test of its own in `applications.rs`. The code of clients sees only the
+//! variants in `OF_CLIENTS`.
 
 /// A bug in the pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +82,8 @@ pub enum Loss {
 }
 
 impl Loss {
-    /// Those that a scenario of the testkit's catalogue finds. The others need its drawn applications.
+    /// Those that one of the testkit's fixed scenarios finds. The others need its randomly drawn applications, or
+    /// clients.
     pub const ALL: &[Self] = &[Self::KeepsLinkToDeadLife, Self::StreamsShareCredit];
 
     /// Those that the campaign of clients finds.

@@ -4,7 +4,8 @@
 //!
 //! Tower asks a service whether it is ready before it gives it a request. On the calling side, readiness is a permit of
 //! the peer's `requests_max`. On the serving side, the error decides whether the caller may retry: `Rejected` promises
-//! that nothing was done, so this module makes it only before the service is called.
+//! that nothing was done, so this module makes it only before the service is called. `Failed` says that the
+//! request may have had an effect.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -76,6 +77,7 @@ impl Service<Request> for PeerService {
 
     fn call(&mut self, request: Request) -> Self::Future {
         let (peer, permit) = (self.peer.clone(), self.permit.take());
+        // Without an earlier `poll_ready` there is no permit, and this is the same as `Peer::call`.
         Box::pin(async move { peer.call_with_permit(request, permit).await })
     }
 }
@@ -150,12 +152,12 @@ where
             Poll::Pending if self.sheds_load => Poll::Ready(Err(HandlerError::rejected("the service is overloaded"))),
             polled => polled.map_err(|error| HandlerError::rejected(in_words(&*error.into()))),
         });
-        // A task that has used up its share of the scheduler would find every service busy.
+        // A task that has used up its budget in tokio's cooperative scheduling would find every service busy.
         tokio::task::unconstrained(ready).await?;
         let answered = service.call(Inbound { context: context.clone(), body }).await;
         answered.map_err(|error| {
             let error = error.into();
-            // An error from a handler is passed on unchanged.
+            // An error from a handler is passed on unchanged. `in_words` is any other with all its causes, in one line.
             match error.downcast::<HandlerError>() {
                 Ok(error) => *error,
                 Err(other) => HandlerError::failed(in_words(&*other)),

@@ -11,7 +11,8 @@
 //!
 //! Those two bytes are the type's *mark*. A reply has none, and nor has a *plain* value, which [`Message::encode`] and
 //! [`Request::encode`] make. Marks and encodings are part of the wire format, so they must not change. A body that
-//! cannot be decoded is refused as a mismatch, before the application's function is called.
+//! cannot be decoded is refused as a mismatch, before the application's function is called. Its sender then learns that
+//! nothing was done. A reply that cannot be encoded is a failure instead, because the function has run.
 
 mod error;
 
@@ -109,7 +110,8 @@ fn mark(name: &str) -> [u8; 2] {
     ((hash >> 16 ^ hash) as u16).to_le_bytes()
 }
 
-/// The two bytes that a body begins with: inverted for MessagePack, so that neither encoding is read as the other.
+/// The two bytes that a body begins with: inverted for MessagePack, so that neither encoding is read as the other. A
+/// third encoding would need a mark of its own here, and a place in `decode_named` and `decode_plain`.
 fn mark_in(name: &str, encoding: Encoding) -> [u8; 2] {
     mark(name).map(|byte| if encoding == Encoding::Postcard { byte } else { !byte })
 }

@@ -2,6 +2,8 @@
 //!
 //! A client retries by [`CallError::fate`], through [`MaybeUnsent`]. So a new variant may count as not sent only if no
 //! handler can have acted on the call.
+//!
+//! A client never retries an error whose blame is `CallerMisused`, whatever its fate.
 
 use std::io;
 
@@ -56,6 +58,7 @@ impl CallError {
         match self {
             Self::Peer(error) => error.fate(),
             Self::Refused(_) | Self::NotQueued(_) => Fate::NotSent,
+            // This includes `TooLong` and `Typed`: they may follow items that were sent, or be about the reply.
             _ => Fate::MaybeDelivered,
         }
     }
@@ -93,7 +96,7 @@ impl From<CallError> for HandlerError {
 
 /// Translates the error of a call's stream, by the code with which the other side has ended it. `name` is that of the
 /// call. The router sends `UNSUPPORTED`, and a node that shuts down `DRAINING`, before any handler runs, so these two
-/// are refusals.
+/// are refusals. There is no code if the whole link has ended, or the error has another cause.
 pub(super) fn cut_short(name: &str, error: io::Error) -> CallError {
     match stream_code(&error) {
         Some(CloseCode::DEADLINE) => CallError::Late,

@@ -25,6 +25,7 @@ impl Peer {
     /// # Cancel safety
     /// As for [`request`](Self::request).
     pub async fn ask<R: TypedRequest + Sync>(&self, request: &R, timeout: Duration) -> Result<R::Reply, CallError> {
+        // `request_body` is the body that `Request::of` makes. Neither way sets headers or compression.
         let reply = match request.order_key() {
             None => self.request_lazily(R::CHANNEL, || request_body(request).map_err(CallError::from), timeout).await?,
             Some(_) => self.call(Request::of(request, timeout)?).await?,
@@ -43,6 +44,8 @@ impl Peer {
     /// As for [`send`](Self::send).
     pub async fn tell<M: TypedMessage + Sync>(&self, message: &M) -> Result<Ticket, CallError> {
         let queued = match message.order_key() {
+            // The priority selects where the caller waits before the message exists, so it must be that of
+            // `Message::of`. The `?` passes on a failure to encode, and `queued` has the queue's answer.
             None => self.send_lazily(Priority::Normal, || Message::of(message)).await?,
             Some(_) => self.send(Message::of(message)?).await,
         };

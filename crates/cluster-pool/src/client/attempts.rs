@@ -57,8 +57,10 @@ impl<'a> Attempts<'a> {
                     ControlFlow::Continue(retry_at) => retry_at,
                 },
                 Err(source @ ClientError::Closed) => return Err(RetryError::NoConnection { attempts, source }),
+                // If the deadline was the cause, `next_retry` finds no time left.
                 Err(source) => self.next_retry().ok_or(RetryError::NoConnection { attempts, source })?,
             };
+            // Closing the client cuts the delay short, and the next `connect` then fails with `Closed`.
             self.client.driver.closed.run_until_cancelled(tokio::time::sleep_until(retry_at)).await;
             self.client.account.lock().metrics.retries += 1;
         }
@@ -79,6 +81,8 @@ impl<'a> Attempts<'a> {
             biased;
             result = operation(Arc::clone(&connection)) => result,
             () = sleep_until_some(self.deadline) => return Err(RetryError::Deadline { attempts }),
+            // The retry is paid for already, and has no delay. The host need not be added to `tried`, because the table
+            // ranks it as departed.
             () = self.until_host_departs(&connection) => return Ok(ControlFlow::Continue(tokio::time::Instant::now())),
         };
         let source = match result {
@@ -89,6 +93,7 @@ impl<'a> Attempts<'a> {
             Err(source) => source,
         };
         let is_callers_fault = source.is_callers_fault();
+        // If the operation's last request has failed, `finish` reports that request's outcome instead.
         tracked.finish(if is_callers_fault { CallOutcome::Inconclusive } else { CallOutcome::Failed });
         if self.tried.len() == TRIED_MAX {
             self.tried.clear();
@@ -105,6 +110,8 @@ impl<'a> Attempts<'a> {
     async fn until_host_departs(&self, connection: &ManagedConnection) {
         let is_following = self.client.is_following.load(Ordering::Relaxed);
         if is_following && self.retry == Retry::Always && self.has_retry() && !connection.had_departed {
+            // This returns only if another host can take the call. A host that had departed before it was chosen was
+            // the last resort, so its attempt runs to the end.
             self.client.driver.departure(connection.host).await;
             if self.try_spend() {
                 return;
@@ -119,7 +126,8 @@ impl<'a> Attempts<'a> {
 
     /// When the next attempt may begin, or `None` if there is no retry or no time left.
     fn next_retry(&mut self) -> Option<tokio::time::Instant> {
-        // Only the returned delay is used, so the time given to the back-off does not matter.
+        // `note_failure` returns the next delay, and doubles the one after it. Only that result is used, so the time
+        // given to it does not matter.
         let at = tokio::time::Instant::now() + self.delays.note_failure(Instant::ORIGIN);
         (self.has_retry() && self.deadline.is_none_or(|deadline| at < deadline)).then_some(at)
     }

@@ -55,14 +55,17 @@ pub struct ConnectionConfig {
     pub retry_budget: Option<RetryBudget>,
 }
 
-/// The settings that the table of hosts needs.
+/// The settings that the table of hosts needs. They are copied once, when the client starts.
 #[derive(Debug)]
 pub(super) struct Rules {
     pub(super) policy: Policy,
     pub(super) avoid: Duration,
     pub(super) resolve_interval: Duration,
+    /// The pool's. A link that ends after it was unused for this long is not dialled again until a call chooses it.
     pub(super) idle_timeout: Duration,
+    /// The pool's `max_total`: the size of the subset.
     pub(super) connections_max: usize,
+    /// The table makes no retries. It reads this to give a call's last attempt a host that the call has not tried.
     pub(super) max_retries: u32,
     /// The bug that a test has planted in the client, if any.
     planted: Option<Loss>,
@@ -75,7 +78,7 @@ impl Rules {
     }
 }
 
-/// The longest delay between two attempts.
+/// The longest delay between two attempts, before the random factor.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// The longest time that a host is avoided.
@@ -151,6 +154,7 @@ impl ConnectionConfig {
         self.retry_config().map(drop)
     }
 
+    /// Fails if `retry_delay` is zero or above [`RETRY_DELAY_MAX`]. `Additive` is the random factor of 1 to 1.5.
     fn retry_config(&self) -> Result<BackoffConfig, ClientError> {
         BackoffConfig::new(self.retry_delay, RETRY_DELAY_MAX, Jitter::Additive)
             .map_err(|e| ClientError::Config { reason: format!("retry_delay: {e}") })

@@ -48,6 +48,7 @@ pub struct ManagedConnection {
 impl ManagedConnection {
     pub(super) fn new(lease: Lease, chosen: &Chosen, driver: Arc<Driver>) -> Self {
         if chosen.is_reused {
+            // This only counts for the pool's statistics.
             lease.note_reused();
         }
         Self {
@@ -101,8 +102,11 @@ impl ManagedConnection {
             return Err(PeerConfigError { field: "order_key", value: "set".to_owned(), reason }.into());
         }
         let deadline = after(Instant::now(), request.timeout);
+        // Inside an operation, the request is no call of its own, and only leaves its outcome for the operation.
         let is_alone = self.operation.lock().is_none();
         let tracked = is_alone.then(|| self.track());
+        // This sends the request once, on this link, and does not reconnect. The limit applies to the body and to the
+        // reply.
         let reply = exchange::exchange(&self.lease, &request, deadline, MESSAGE_LEN_MAX).await;
         let outcome = reply.as_ref().map_or_else(CallOutcome::of_error, |_| CallOutcome::Succeeded);
         match tracked {
@@ -118,7 +122,8 @@ impl ManagedConnection {
         TrackedCall::begin(Arc::clone(&self.driver), self.host)
     }
 
-    /// Until the result is dropped, all that happens on this connection counts as one call.
+    /// Until the result is dropped, all that happens on this connection counts as one call. Operations do not nest:
+    /// each attempt has a connection of its own.
     pub(super) fn begin_operation(&self) -> Operation<'_> {
         *self.operation.lock() = Some(CallOutcome::Succeeded);
         Operation { connection: self, tracked: self.track() }
@@ -134,6 +139,8 @@ impl ManagedConnection {
     }
 
     /// Opens a stream to the handler of a channel; see [`Peer::open_stream_with`](crate::Peer::open_stream_with).
+    /// `timeout` limits the opening, and `ends` is the deadline of the whole stream. The stream counts as a call on its
+    /// host only if it is [tracked](Self::track).
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -237,6 +244,7 @@ impl CallOutcome {
             // A host that shuts down is not at fault, and the end of its link will steer the calls away.
             PeerError::Refused { code: CloseCode::DRAINING, .. } => Self::Inconclusive,
             PeerError::Refused { .. } | PeerError::HandlerFailed { .. } | PeerError::Malformed { .. } => Self::Failed,
+            // The rest arise on this side or from a limit on length, such as `TooLong`, `ReplyTooLong` and `Busy`.
             _ => Self::Inconclusive,
         }
     }

@@ -5,6 +5,10 @@
 //!
 //! A caller must create its `notified()` future before it asks the table, or it could miss a change in between. The
 //! table's lock is never held across an await, or while a task is spawned.
+//!
+//! Each `handle_*` method of the table reports one event, and ignores a host that has left the table meanwhile. Each
+//! `Output::Dial` must be answered with one `handle_dialled`, and each `Output::LookUp` with one `handle_looked_up`:
+//! the table has no timer, and begins no other until then.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -132,6 +136,7 @@ impl Driver {
         while !pool.is_draining() {
             let changed = self.changed.notified();
             let choice = self.update(|table, now| {
+                // The search remembers, across the waits, when this caller began and which dials have failed since.
                 let search = search.get_or_insert_with(|| table.begin_search(now, preferred, tried));
                 table.choose(now, search)
             });
@@ -140,7 +145,8 @@ impl Driver {
                     if let Some(lease) = pool.lease(&chosen.node) {
                         return Ok((lease, chosen));
                     }
-                    // The link has ended, and the table does not know it yet.
+                    // The link has ended or is draining, and the table does not know it yet. `host` returns the use
+                    // that `choose` has counted.
                     let host = used(chosen.host);
                     self.update(|table, now| table.handle_link_end(now, host.id));
                 }
@@ -180,6 +186,7 @@ impl Driver {
     /// Dials a host, and then waits for the end of its link, or until it leaves the table.
     async fn dial(self: Arc<Self>, id: HostId, addr: SocketAddr) {
         let Some(pool) = self.pool.upgrade() else { return };
+        // The pool limits the time of the dial. The lease is dropped at once, so that the link can become idle.
         let result = pool.get_or_create_at(addr).await.map(|lease| (lease.node().clone(), lease.life()));
         // If a full server has refused the dial, this is the limit that it named, for the error message.
         let limit = pool.limit_reached_at(addr);
@@ -190,7 +197,9 @@ impl Driver {
         });
         self.changed.notify_waiters();
         let Ok((node, life)) = result else { return };
-        // A dial of the node's other address may replace the link.
+        // A dial of the node's other address may replace the link, so only the lack of any usable link to this process
+        // counts as its end. A link that is winding down accepts no new calls. `connect` may have reported the end
+        // already; the table ignores the report unless it takes the host to be connected.
         while let Some(link) = self.link_to(&node).filter(|link| link.life() == life) {
             let changed = self.changed.notified();
             if !self.update(|table, _| table.contains(id)) {
@@ -213,6 +222,7 @@ impl Driver {
     async fn look_up(self: Arc<Self>) {
         let found = look_up(&*self.resolver, &self.names).await.unwrap_or_else(|error| {
             tracing::debug!(target: "cluster_pool::client", %error, "the addresses of the last look-up stay in use");
+            // The table takes a result without addresses as a failure, and removes no host.
             Found::default()
         });
         self.update(|table, now| table.handle_looked_up(now, found));
@@ -228,7 +238,8 @@ pub(super) async fn sleep_until_some(time: Option<tokio::time::Instant>) {
     }
 }
 
-/// Resolves all names at once. Fails only if none has an address.
+/// Resolves all names at once. Fails only if none has an address. A name whose look-up has failed keeps its old hosts
+/// (`unanswered`), while one that is answered with no address loses them.
 async fn look_up(resolver: &dyn Resolver, names: &[String]) -> Result<Found, ClientError> {
     let answers = join_all(names.iter().map(|name| resolve(resolver, name))).await;
     let mut found = Found::default();

@@ -31,7 +31,8 @@ pub struct HostFailure {
 }
 
 impl HostFailure {
-    /// The cause as text. If the server was full, it names the setting to raise there.
+    /// The cause as text. If the server was full, it names the setting to raise there. `chain` is an error with all its
+    /// causes in one line, and `setting` a name such as `[pool] max_total`.
     pub(super) fn words(&self) -> String {
         let (PoolError::Dial { source, .. } | PoolError::DialAt { source, .. }) = &self.source else {
             return self.source.to_string();
@@ -49,7 +50,7 @@ impl HostFailure {
         }
     }
 
-    /// Includes the host if the reason does not name it.
+    /// The cause with the host and its address in front, as far as it does not name them itself.
     fn in_full(&self) -> String {
         let (at, words) = (self.addr.to_string(), self.words());
         match self.host == at {

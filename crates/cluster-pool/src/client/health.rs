@@ -10,6 +10,10 @@
 //! ignored if it is *stale*, which means that an avoidance has begun or been lifted since its call began.
 //!
 //! Apart from this, a host is *stalled* while several open calls get no answer. That only lowers its rank.
+//!
+//! The first avoidance lasts for `rules.avoid` (1 s by default), and none for longer than [`AVOID_MAX`] (a minute). An
+//! avoided host still gets calls if no other can. Their failures do not prolong the avoidance, and their successes lift
+//! it.
 
 use std::time::Duration;
 
@@ -82,7 +86,8 @@ struct Backlog {
 pub(super) struct Health {
     /// Stays after its time is over, until a call succeeds.
     avoidance: Option<Avoidance>,
-    /// Avoidances since the last success.
+    /// Avoidances since the last success. The next one lasts `rules.avoid` times 2 to this power, so setting it to 1
+    /// forgets all but one.
     failures: u32,
     /// Calls that have failed since the last success, up to [`ERRORS_MAX`].
     errors_in_a_row: u32,
@@ -188,7 +193,8 @@ impl Health {
 
     /// Notes a successful dial. A stuck server completes handshakes too, so this does not restore the host. It only
     /// shortens an avoidance for being unreachable, and gives a new process a clean record, unless the application has
-    /// marked the node.
+    /// marked the node with `mark_node_unhealthy`. `is_new_process` says that another node or life has answered than
+    /// the table knew at this address.
     pub(super) fn handle_connected(&mut self, is_new_process: bool, rules: &Rules) {
         match &mut self.avoidance {
             _ if rules.has(Loss::ClientAvoidsRestartedHost) => {}
@@ -202,7 +208,8 @@ impl Health {
         }
     }
 
-    /// Cuts an avoidance short, unless the application has asked for it.
+    /// Cuts an avoidance short, unless the application has asked for it. The table calls this for all hosts when the
+    /// first one recovers after all had failed.
     pub(super) fn allow_trial(&mut self, now: Instant) {
         if let Some(avoidance) = self.avoidance.as_mut().filter(|avoidance| avoidance.reason != AvoidReason::Marked) {
             avoidance.until = avoidance.until.min(now);

@@ -2,6 +2,10 @@
 //!
 //! These are plain data. The table fills in [`HostHealth`], and the retry loop counts into [`ClientMetrics`]. The names
 //! in [`AvoidReason::as_str`] appear in logs and metrics, so they must not change.
+//!
+//! `cluster-manager` exports these as metrics, in `report/metrics/client.rs`. It lists the counts and the reasons by
+//! hand, so a new one must be added there too. The table's `Host::avoid_reason` decides which reason is shown if
+//! several apply; the order of the variants plays no part in that.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,5 +1,7 @@
 //! Which failures a client may retry. The caller says whether its operation is idempotent ([`Retry`]), and the error
-//! says whether it may have had an effect ([`MaybeUnsent`]). `attempts` combines the two.
+//! says whether it may have had an effect ([`MaybeUnsent`]). `attempts` combines the two: it never retries the caller's
+//! fault, and otherwise retries if the setting is `Always` or the error is unsent. It compares with `==`, so a new
+//! variant of [`Retry`] acts like `WhenUnsent` until it is handled there.
 
 use cluster_types::{Blame, Blamed};
 

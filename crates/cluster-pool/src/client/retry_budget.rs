@@ -1,7 +1,9 @@
 //! Limits a client's retries to a share of its calls, with a token bucket. Pure: time is an argument.
 //!
 //! The client has one [`RetryAccount`], under a lock. The retry loop in `attempts` calls `begin_call` once for each
-//! call, which earns a part of a token, and `try_spend` before a retry, which costs a whole one.
+//! call, which earns a part of a token, and `try_spend` before a retry, which costs a whole one. Time earns tokens
+//! only in `try_spend`, for the span since its last call. `attempts` and `client.rs` count `retries` and `failed` in
+//! the metrics themselves.
 
 use cluster_types::Instant;
 
@@ -60,6 +62,7 @@ impl RetryAccount {
     pub(super) fn try_spend(&mut self, now: Instant) -> bool {
         let Some(budget) = self.budget else { return true };
         self.earn(now.since(self.refilled_at).as_secs_f64() * f64::from(budget.per_second));
+        // Should `now` be earlier than `refilled_at`, `since` is zero, and `max` keeps that span from earning twice.
         self.refilled_at = self.refilled_at.max(now);
         let is_allowed = self.spent + 1.0 <= f64::from(budget.burst);
         if is_allowed {

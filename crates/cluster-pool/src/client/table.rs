@@ -112,7 +112,8 @@ impl HostTable {
         self.hosts.iter().filter(|host| host.dial_error.is_some() || host.is_in_subset).map(Host::failure).collect()
     }
 
-    /// Keeps the connection limit that a full server has named in refusing a dial. It serves only the error message.
+    /// Keeps the connection limit that a full server has named in refusing a dial. It serves only the error message, so
+    /// it comes before [`handle_dialled`](Self::handle_dialled), whose log line has that message.
     pub(super) fn note_limit(&mut self, id: HostId, limit: Option<ConnectionLimit>) {
         if let Some(host) = self.hosts.iter_mut().find(|host| host.id == id) {
             host.limit = limit;
@@ -127,7 +128,8 @@ impl HostTable {
         self.choose_subset();
     }
 
-    /// The host's link has closed, or accepts nothing new.
+    /// The host's link has closed, or accepts nothing new. This does nothing unless the host is connected, so an end
+    /// may be reported twice.
     pub(super) fn handle_link_end(&mut self, now: Instant, id: HostId) {
         self.change(now, id, |host, rules| host.handle_link_end(now, rules));
     }
@@ -164,7 +166,7 @@ impl HostTable {
             had_failed && host.health.failures() == 0
         });
         // After a fault of all hosts, the first to recover would get all the load, and fail again. So the others are
-        // put on trial at once.
+        // put on trial at once. That leaves their `avoid_reason()` as it is, so there is nothing for `change` to log.
         if has_recovered == Some(true) && !had_healthy_host && !self.rules.has(Loss::ClientLoadsOneHost) {
             self.hosts.iter_mut().for_each(|host| host.health.allow_trial(now));
         }
@@ -197,7 +199,8 @@ impl HostTable {
 
     /// Puts as many hosts into the subset as the pool may have connections: reachable ones first, and among those the
     /// listed ones. `subset_rank` breaks ties. It is a hash of the address and the client's seed, so each client keeps
-    /// to the same hosts, and different clients to different ones.
+    /// to the same hosts, and different clients to different ones. This closes no link: a host outside the subset only
+    /// ranks lower, and is not reconnected in the background.
     fn choose_subset(&mut self) {
         let mut ranked = Vec::from_iter(&mut self.hosts);
         ranked.sort_by_key(|host| (host.is_unreachable(), host.listing != Listing::Listed, host.subset_rank));

@@ -4,9 +4,9 @@
 //! begins with a byte for the method: 0 none, 1 LZ4, 2 Zstandard. It also states its unpacked length, which is checked
 //! before unpacking, so that a short body cannot expand beyond what is accepted.
 //!
-//! In this file, `peer` is the byte `unpacks` of the receiver's hello, in which bit `n` says that it reads method `n`.
+//! `unpacks` is the byte of the receiver's hello in which bit `n` says that it reads method `n`.
 //! A new method needs a new code, a bit in [`BUILT_IN`], and arms in `code`, `of`, `compress`, `len_of` and `expand`.
-//! Code 7 is not free, because that bit of the hello has another meaning.
+//! The codes 3 to 6 are free. Bit 7 of that byte is `wire::COUNTS_BYTES`, which has nothing to do with compression.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -59,8 +59,8 @@ impl Compression {
     }
 
     /// Whether both this side and a peer that announced these bits can read it.
-    const fn is_known_to(self, peer: u8) -> bool {
-        BUILT_IN & peer & 1 << self.code() != 0
+    const fn is_known_to(self, unpacks: u8) -> bool {
+        BUILT_IN & unpacks & 1 << self.code() != 0
     }
 
     /// Returns `None` if the method is not built in, or fails.
@@ -80,8 +80,8 @@ impl Compression {
 }
 
 /// Packs a body for a peer that announced these bits; `None` if it is best sent as it is.
-pub(crate) fn pack(body: &Bytes, how: Option<Compression>, peer: u8) -> Option<Bytes> {
-    let how = how.filter(|how| how.is_known_to(peer) && body.len() > SHORT_LEN_MAX)?;
+pub(crate) fn pack(body: &Bytes, how: Option<Compression>, unpacks: u8) -> Option<Bytes> {
+    let how = how.filter(|how| how.is_known_to(unpacks) && body.len() > SHORT_LEN_MAX)?;
     // A saving of less than an eighth is not worth the receiver's work.
     let shorter = how.compress(body).filter(|packed| packed.len() <= body.len() / 8 * 7)?;
     Some(with_code(how.code(), &shorter))
@@ -95,13 +95,15 @@ fn with_code(code: u8, body: &[u8]) -> Bytes {
 }
 
 /// Packs a request whose reply may be compressed, too: first the wanted method, then the body, compressed or not.
-pub(crate) fn pack_request(body: &Bytes, how: Option<Compression>, peer: u8) -> Option<Bytes> {
-    let wanted = how.filter(|how| how.is_known_to(peer))?.code();
-    let body = pack(body, how, peer).unwrap_or_else(|| with_code(PLAIN, body));
+/// Returns `None` if the two sides do not share the method; the request then goes in an ordinary frame.
+pub(crate) fn pack_request(body: &Bytes, how: Option<Compression>, unpacks: u8) -> Option<Bytes> {
+    let wanted = how.filter(|how| how.is_known_to(unpacks))?.code();
+    let body = pack(body, how, unpacks).unwrap_or_else(|| with_code(PLAIN, body));
     Some(with_code(wanted, &body))
 }
 
-/// Splits such a request into the wanted method and the body.
+/// Splits such a request into the wanted method and the packed body. With an unknown method, the reply is not
+/// compressed.
 pub(crate) fn split_request(body: &Bytes) -> (Option<Compression>, Bytes) {
     let wanted = body.first().and_then(|code| Compression::of(*code));
     (wanted, body.slice(body.len().min(1)..))
@@ -112,9 +114,11 @@ pub(crate) fn is_plain(packed: &[u8]) -> bool {
     packed.first() == Some(&PLAIN)
 }
 
-/// Whether a peer that announced these bits can read the body.
-pub(crate) fn is_read_by(packed: &[u8], peer: u8) -> bool {
-    is_plain(packed) || packed.first().and_then(|code| Compression::of(*code)).is_some_and(|how| how.is_known_to(peer))
+/// Whether a peer that announced these bits can read the body. A queued message may have been packed for an earlier
+/// link, and the peer restarted with other features since.
+pub(crate) fn is_read_by(packed: &[u8], unpacks: u8) -> bool {
+    is_plain(packed)
+        || packed.first().and_then(|code| Compression::of(*code)).is_some_and(|how| how.is_known_to(unpacks))
 }
 
 /// The unpacked length that a packed body states.

@@ -4,7 +4,11 @@
 //! and `decode` with it. The bytes do not say which encoding they have, and nodes of different versions read them. So
 //! the bytes of an existing encoding never change, and another format becomes a new variant.
 //!
-//! The input comes from other nodes, so decoding must fail with an error on any bytes, and never overflow the stack.
+//! A new variant also needs a mark of its own in `typed.rs`. The mark is the two bytes in front of a typed body, and
+//! `mark_in` there tells only postcard from all other encodings.
+//!
+//! The input comes from other nodes, so bytes that do not fit must give an error. Only MessagePack limits the depth.
+//! postcard nests as deeply as the type allows, so with a recursive type, deep input can overflow the stack.
 
 #[cfg(feature = "protobuf")]
 mod protobuf;
@@ -88,7 +92,7 @@ impl Encoding {
     }
 }
 
-/// Appends a value in MessagePack. `cluster-raft` writes its entries with this.
+/// Appends a value in MessagePack. `cluster-raft` and `cluster-durable` store data with this.
 #[doc(hidden)]
 pub fn write_message_pack(value: &impl Serialize, mut bytes: Vec<u8>) -> Result<Vec<u8>, String> {
     // Inside `tag`, `untagged` and `flatten`, serde always reads the human-readable form of types that have two, such
@@ -98,7 +102,8 @@ pub fn write_message_pack(value: &impl Serialize, mut bytes: Vec<u8>) -> Result<
     Ok(bytes)
 }
 
-/// Takes a value in MessagePack from the front, unless it nests too deeply. `cluster-raft` reads its entries with this.
+/// Takes a value in MessagePack from the front, unless it nests too deeply. `cluster-raft` and `cluster-durable` read
+/// stored data with this.
 #[doc(hidden)]
 pub fn take_message_pack<T: DeserializeOwned>(bytes: &mut &[u8], depth_max: usize) -> Result<T, String> {
     // The reader does not count the depth of enums, so a first pass sees them as the maps that they are.

@@ -1,7 +1,12 @@
 //! Headers of messages and requests: names with values, as in HTTP and gRPC.
 //!
 //! [`Headers`] keeps them in their wire format, so sending copies them as they are, and a lookup scans them. Names and
-//! the total length are checked when a header is added. Received headers are only checked to be well formed.
+//! the total length are checked when a header is added. Received headers are only checked to be well formed,
+//! so they may have any UTF-8 name and exceed [`HEADERS_LEN_MAX`]. Collecting from an iterator checks nothing.
+//!
+//! A frame states the length of its headers in 16 bits. Receivers, also those of older versions, limit a frame to their
+//! longest body plus `HEADERS_LEN_MAX` and 256 bytes. So with a higher limit here, they could refuse a message whose
+//! body is allowed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -159,7 +164,7 @@ impl Headers {
         Self((!bytes.is_empty()).then(|| Arc::new(bytes)))
     }
 
-    /// Reads the bytes that [`as_bytes`](Self::as_bytes) returned; `None` for any others.
+    /// Reads the bytes that [`as_bytes`](Self::as_bytes) returned; `None` if they are not well formed.
     #[must_use]
     pub fn from_bytes(bytes: Bytes) -> Option<Self> {
         let mut rest = &bytes[..];

@@ -5,6 +5,8 @@
 //!
 //! Applications decide by the outcome whether they may send again. So `NotSent` is only for a message that certainly
 //! was not handled, and every doubt is `MaybeDelivered`: an unknown code, or an `OutcomeSender` that is dropped.
+//!
+//! [`Outcome`] is released as an exhaustive enum, so a new case becomes a variant of [`NotSent`] or [`Unknown`].
 
 use std::fmt;
 use std::future::Future;
@@ -80,7 +82,8 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The outcome for a code that a receiver of that life reported.
+    /// The outcome for a code that a receiver of that life reported. The codes of `NotSent` are those by which a
+    /// receiver promises that nothing was done. Older senders read a new one as `HandlerFailed`.
     pub(crate) const fn of(code: CloseCode, life: Life) -> Self {
         match code {
             CloseCode::DONE => Self::Delivered { life },
@@ -90,7 +93,7 @@ impl Outcome {
             | CloseCode::DRAINING
             | CloseCode::TOO_LARGE
             | CloseCode::MISMATCH) => Self::NotSent(NotSent::Refused(refused)),
-            // `FAILED`, and any code that a later version adds.
+            // `FAILED`, and every other code, also one that a later version adds.
             _ => Self::MaybeDelivered(Unknown::HandlerFailed),
         }
     }

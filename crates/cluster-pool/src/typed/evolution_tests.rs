@@ -105,6 +105,8 @@ fn the_bytes_of_both_encodings_are_fixed_and_neither_is_read_as_the_other() {
 
 #[test]
 fn malformed_message_pack_is_an_error() {
+    // 0x91 begins a list of one element. 0xdb and 0xdd begin a text and a list with a length of 32 bits. Below, 0xc1 is
+    // never used in MessagePack, and `[1, 2]` is a value with a byte left over.
     let (deep, long_text, long_list) =
         (vec![0x91; 100_000], vec![0xdb, 255, 255, 255, 255], vec![0xdd, 255, 255, 255, 255]);
     for bytes in [deep, long_text, long_list, vec![], vec![0xc1], vec![1, 2]] {

@@ -28,6 +28,8 @@ fn a_typed_message_is_read_as_it_was_written_and_nothing_else_is() {
     let message = Message::of(&order).unwrap();
     assert_eq!(message.channel, Channel(7));
     assert_eq!(received(message.body.clone()).read::<Order>().unwrap(), order);
+    // The body has 8 bytes: 2 of the mark, 5 of the text and 1 of the number. These errors leave the mark out of their
+    // count, and `OtherType` includes it.
     let short = received(message.body.slice(..5)).read::<Order>().unwrap_err().to_string();
     assert!(short.starts_with("3 bytes are not a valid Order: "), "{short}");
     let long = received([&message.body[..], b"!!"].concat()).read::<Order>().unwrap_err().to_string();

@@ -7,6 +7,9 @@
 //!
 //! The driver calls [`HostTable::begin_search`] once for each attempt, and then [`HostTable::choose`] until that no
 //! longer says to wait. All random choices come from the table's seed, so that a simulation can be repeated.
+//!
+//! A host's link is `Connected`, `Dialling`, `Idle` (none was needed) or `Down` (one is missing). `Host::begin_dial`
+//! makes it `Dialling`, so its result must always go into the outputs.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -99,11 +102,14 @@ impl Search<'_> {
     /// `None` if the call cannot use the host now.
     fn rank(&self, now: Instant, host: &Host) -> Option<Rank> {
         let may_wait = now < self.began + self.wait_max && !host.has_failed_after(self.dials_before);
+        // `is_usable` holds for an idle host, and for a reachable one whose dial is due or has taken less than
+        // `wait_max` so far. `has_failed_after` says that this call has had its try at dialling the host.
         let is_usable = host.link == LinkState::Connected || may_wait && host.is_usable(now, self.wait_max);
         let tries = self.tried.iter().filter(|id| **id == host.id).count();
         // Such a host gets the worst value in the first two fields, so that even an avoided one goes before it.
         let is_spent = tries > 0 && self.needs_untried_host;
         is_usable.then(|| Rank {
+            // A host on trial admits a call only when its next trial is due.
             is_avoided: is_spent || !host.health.admits_call(now),
             listing: if is_spent { Listing::Departed } else { host.listing() },
             tries,
@@ -197,7 +203,9 @@ impl HostTable {
         if count == 1 || self.rules.policy == Policy::RoundRobin {
             return Some(nth(turn));
         }
-        // The power of two choices: two different hosts at random, and of these the one with less load.
+        // The power of two choices: two different hosts at random, and of these the one with less load, which is its
+        // calls multiplied by one more than its errors in a row. `below(n, bound)` is the seed's `n`-th draw, and the
+        // same each time, so each turn uses two indices of its own.
         let first = self.seed.below(2 * turn, count);
         let another = first + 1 + self.seed.below(2 * turn + 1, count - 1);
         [nth(first), nth(another)].into_iter().min_by_key(|index| hosts[*index].load())
@@ -223,12 +231,14 @@ impl HostTable {
             Vec::from_iter(self.hosts.iter_mut().filter(|host| !host.has_failed_after(search.dials_before)));
         let expects_addresses = search.has_begun_look_up && self.look_up == LookUp::Running;
         if untried.is_empty() && !expects_addresses {
+            // The addresses may have changed, so the next search looks them up again.
             if let LookUp::Succeeded { .. } = self.look_up {
                 self.look_up = LookUp::Outdated;
             }
             return Choice::AllFailed;
         }
         untried.retain(|host| !host.is_dialling());
+        // `urgent_dial_at` is the end of a host's back-off, but at most 250 ms after its last dial.
         untried.sort_by_key(|host| (host.urgent_dial_at(), !host.is_in_subset));
         for host in untried.into_iter().take(free) {
             if now < host.urgent_dial_at() {

@@ -58,6 +58,7 @@ pub(super) enum Listing {
 #[derive(Debug)]
 pub(super) struct Host {
     pub(super) id: HostId,
+    /// The configured name that resolved to it, or else the member's name.
     pub(super) name: String,
     pub(super) addr: SocketAddr,
     /// Whether the last look-up has found it.
@@ -71,14 +72,17 @@ pub(super) struct Host {
     /// Whether that process has left the followed members.
     pub(super) is_process_gone: bool,
     pub(super) link: LinkState,
+    /// Why its last dial failed. `choice` and `sources` may clear it, to give the host another chance.
     pub(super) dial_error: Option<PoolError>,
     /// The limit at which the last dial was refused.
     pub(super) limit: Option<ConnectionLimit>,
-    /// Spaces its dials.
+    /// Spaces its dials, by a delay that doubles from 100 ms to 3 s, with jitter. `note_failure` moves `ready_at()`,
+    /// the time of the next dial, and the table calls `reset` after a served call or when a new member is listed here.
     pub(super) backoff: Backoff,
     dial_ended_at: Instant,
     /// The numbers of the last two dials that have ended, the later one first.
     ended_dials: [u64; 2],
+    /// When a call last chose it, or its link was made.
     pub(super) last_used: Instant,
     /// Callers that hold its connection, or wait for it.
     pub(super) users: usize,
@@ -159,7 +163,7 @@ impl Host {
     }
 
     /// Whether a dial has failed after the one with this number, or two have given links that ended before they could
-    /// be used.
+    /// be used. A call passes the number at which it began, and does not wait for such a host again.
     pub(super) const fn has_failed_after(&self, dial: u64) -> bool {
         let [last, previous] = self.ended_dials;
         self.dial_error.is_some() && last > dial || previous > dial
@@ -187,7 +191,8 @@ impl Host {
     ) {
         self.ended_dials = [dial, self.ended_dials[0]];
         self.dial_ended_at = now;
-        // Only a call that succeeds resets the back-off, or a host that closes each link would be dialled in a loop.
+        // A successful dial counts as a failure here too. Only a call that succeeds resets the back-off, or a host that
+        // closes each link would be dialled in a loop.
         self.backoff.note_failure(now);
         match result {
             Ok(process) => {
@@ -218,7 +223,8 @@ impl Host {
         }
     }
 
-    /// Whether its last dial has failed at the host. A full pool is this side's limit, and does not count.
+    /// Whether its last dial has failed at the host, which the pool always reports as `DialAt`, because a client dials
+    /// by address. A full or closing pool is this side's matter, and does not count.
     pub(super) const fn is_unreachable(&self) -> bool {
         matches!(self.dial_error, Some(PoolError::DialAt { .. }))
     }

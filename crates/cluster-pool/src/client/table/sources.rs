@@ -5,6 +5,10 @@
 //! The driver reports to [`HostTable::handle_looked_up`] and [`HostTable::handle_members`]. One address has one row,
 //! even if both sources name it. After rows have changed, the subset must be chosen again and the changes logged, which
 //! [`HostTable::refresh_subset_and_log`] does.
+//!
+//! A row for a configured address begins as `Idle`, and is dialled only when a call chooses it. A row for a member
+//! begins as `Down`, so the next call dials it in the background, if it is in the subset. Removing a row closes no link
+//! and ends no call.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -66,7 +70,8 @@ pub(super) enum LookUp {
 }
 
 impl HostTable {
-    /// Begins a look-up if the last result is too old, and returns whether it has.
+    /// Begins a look-up if the last result is too old, and returns whether it has. The search of every attempt begins
+    /// with this.
     pub(super) fn look_up_if_due(&mut self, now: Instant, has_usable_host: bool) -> bool {
         let is_due = match self.look_up {
             LookUp::Running => false,
@@ -90,6 +95,8 @@ impl HostTable {
         self.look_up = LookUp::Succeeded { at: now };
         let is_following = self.members.is_some();
         for host in &mut self.hosts {
+            // Only the hosts of unanswered names stay configured here. The next loop marks those that were found, and
+            // the first name for an address becomes its name.
             host.is_configured &= found.unanswered.contains(&host.name);
         }
         for (name, addr) in found.addrs {
@@ -99,6 +106,7 @@ impl HostTable {
                 host.name = name;
             }
         }
+        // Listed and departed members stay, although no name resolves to them.
         self.hosts.retain(|host| host.is_configured || is_following && host.listing != Listing::Unlisted);
         self.readmit_to_subset();
         self.refresh_subset_and_log(now);
@@ -113,6 +121,8 @@ impl HostTable {
             if host.listing == Listing::Listed {
                 host.listing = if before.is_some() { Listing::Departed } else { Listing::Unlisted };
             }
+            // A process is gone only if it was listed once and is not now. One that was never listed may be about to
+            // join.
             if let Some((process, before)) = host.process.as_ref().zip(before.as_ref()) {
                 host.is_process_gone = (host.is_process_gone || before.contains(process)) && !present.contains(process);
             }
@@ -154,8 +164,8 @@ impl HostTable {
         &mut self.hosts[index]
     }
 
-    /// Lets one host that has dropped out of the subset try again. Otherwise the last ones of a rolling restart would
-    /// stay unused.
+    /// Lets one host that has dropped out of the subset try again: without its `dial_error`, `choose_subset` ranks it
+    /// as reachable. Otherwise the last ones of a rolling restart would stay unused.
     fn readmit_to_subset(&mut self) {
         // Its dial would take the only connection for some seconds.
         if self.rules.connections_max == 1 {

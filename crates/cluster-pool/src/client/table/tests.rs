@@ -14,7 +14,8 @@ use crate::pool::DialError;
 const MS: Duration = Duration::from_millis(1);
 const S: Duration = Duration::from_secs(1);
 
-/// A table whose host number N has port N and the node `nN`.
+/// A table whose host number N has port N, the node `nN` and, as rows are numbered from 1, `HostId(N)`. No dial runs by
+/// itself: a test ends one with `connect` or `fail_dial`, whether or not the table has asked for it.
 struct Rig {
     table: HostTable,
     now: Instant,
@@ -36,6 +37,7 @@ impl Rig {
         let table = HostTable::new(Instant::ORIGIN, config.rules(), Seed::new(7), found(1..=hosts));
         let mut rig = Self { table, now: Instant::ORIGIN };
         (1..=hosts).for_each(|number| rig.connect(number, 1));
+        // Even a successful dial begins a back-off, which is over after this.
         rig.pass(S);
         rig
     }
@@ -179,6 +181,7 @@ fn a_host_without_its_link_is_dialled_while_calls_go_elsewhere_and_is_back_after
         rig.fail_dial(1);
         assert_eq!(rig.in_use(), [2]);
         assert_eq!(rig.table.take_outputs().iter().filter(|output| matches!(output, Output::Dial(_))).count(), 1);
+        // This is the longest back-off between two dials.
         rig.pass(3 * S);
     }
     rig.connect(1, 1);
@@ -206,6 +209,7 @@ fn an_unreachable_host_gives_its_place_in_the_subset_to_another_and_gets_it_back
     assert_eq!((before.len(), after.len()), (50, 50));
     assert_eq!(Vec::from_iter(before.iter().filter(|host| !after.contains(host))), [&before[0]]);
     rig.pass(30 * S);
+    // Each look-up lets one displaced host back into the subset. It is then dialled while calls go elsewhere.
     rig.table.handle_looked_up(rig.now, found(1..=80));
     assert_eq!(rig.in_use(), before[1..]);
     assert!(rig.table.host(HostId(before[0].into())).unwrap().is_dialling());
@@ -230,6 +234,7 @@ fn only_the_last_departed_hosts_are_kept() {
     let mut rig = Rig::connected(1);
     (2..100).for_each(|number| rig.table.handle_members(rig.now, &[member(number)]));
     let kept = Vec::from_iter(rig.table.report(rig.now).iter().map(|host| host.addr.port()));
+    // Host 1 is configured, 99 is the member, and 83 to 98 are the 16 departed hosts of `DEPARTED_MAX`.
     assert_eq!(kept, Vec::from_iter([1].into_iter().chain(83..100)));
 }
 
