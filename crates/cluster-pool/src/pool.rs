@@ -266,7 +266,7 @@ impl ConnectionPool {
         self.0.config.has_loss(loss)
     }
 
-    /// Waits until there is a link of a class to a peer, whichever side dials it.
+    /// Waits until there is a link of a shared class (control or data) to a peer, whichever side dials it.
     ///
     /// # Cancel safety
     /// Safe.
@@ -350,19 +350,19 @@ impl ConnectionPool {
         self.0.spawn(dial::run(Arc::clone(&self.0), LinkClass::Control, target, None));
     }
 
-    /// The current link of a class to a peer, if there is a live one.
+    /// The current link of a shared class to a peer, if there is a live one.
     #[must_use]
     pub fn current(&self, class: LinkClass, node: &NodeId) -> Option<Link> {
         self.0.slots(class).current(node)
     }
 
-    /// How many peers have a live link of a class.
+    /// How many peers have a live link of a shared class. For private and bulk links, this is always 0.
     #[must_use]
     pub fn len(&self, class: LinkClass) -> usize {
         self.0.slots(class).len()
     }
 
-    /// Whether no peer has a live link of a class.
+    /// Whether no peer has a live link of a shared class.
     #[must_use]
     pub fn is_empty(&self, class: LinkClass) -> bool {
         self.len(class) == 0
@@ -379,8 +379,8 @@ impl ConnectionPool {
         links
     }
 
-    /// Links of a class that have not ended. Besides the current ones, these are links that lost against another one
-    /// and finish their streams, for ten seconds at most.
+    /// Links of a class that have not ended. Besides the current ones, these are links that were replaced or evicted
+    /// and finish their streams. A control link has ten seconds for that.
     #[must_use]
     pub fn open_links(&self, class: LinkClass) -> usize {
         self.0.open.count(class)

@@ -66,8 +66,11 @@ impl ConnectionPool {
     }
 
     /// Drains, waits up to `timeout` for open streams and for the data of finished ones, then closes every link and the
-    /// transport. Returns whether everything ended by itself in time, and no finished stream was cut. A second call does
-    /// nothing. Telling the peers may take 0.2 s beyond `timeout`.
+    /// transport. Returns whether everything ended by itself in time, and no finished stream was cut. Telling the peers
+    /// may take 0.2 s beyond `timeout`.
+    ///
+    /// A later call finds nothing left to close, and does not repeat the result of the first. If calls overlap, the
+    /// timeout that ends first closes the links.
     ///
     /// # Cancel safety
     /// Safe, but what is still open stays open until the next call.
@@ -110,9 +113,9 @@ impl Shared {
     /// Waits until no data link has an open stream, then until the last data has arrived: a close frame would overtake
     /// it.
     async fn users_are_done(&self) {
-        // A *lane* is a long-lived stream that carries many small requests, and `is_answering` says that this side
-        // still serves the peer's lane. It counts as open only once its task has seen the drain, and may hold unsent
-        // replies.
+        // A *lane* is a long-lived stream that carries many small requests. Between requests it does not count as open,
+        // until its task has seen the drain, so `flush` can miss one that holds unsent replies. `is_answering` is true
+        // until the peer has ended its lane and received the last replies, or the lane has failed.
         let is_answering = |link: &Link| !link.is_dead() && link.is_answering();
         self.flush().await;
         while self.open.of_users().iter().any(is_answering) {

@@ -66,7 +66,7 @@ impl Shutdown {
         self.stopped.is_cancelled()
     }
 
-    /// Waits for the last phase. Every task of the pool selects on this.
+    /// Waits for the last phase. Every task of the pool must end then.
     pub(super) fn stopped(&self) -> WaitForCancellationFuture<'_> {
         self.stopped.cancelled()
     }

@@ -32,7 +32,7 @@ pub struct PeerStats {
     pub connected: usize,
     /// Of these, those without a lease and without an open stream.
     pub idle: usize,
-    /// Dials started.
+    /// Dials, failed ones included. The dial of a shared connection is counted when it ends.
     pub dials: u64,
     /// Dials that failed.
     pub failures: u64,

@@ -14,6 +14,9 @@
 //!    task of a dial calls [`Slots::end_dial`] afterwards, whether or not it has succeeded.
 //! 3. [`Slots::remove`] takes out a link that has ended, and [`Slots::remove_idle`] one that is evicted.
 //!
+//! After a [`Full`] of the pool's total, the callers of `lease_or_dial` and `reserve_inbound` evict an idle link and
+//! call again, so a call that fails must leave nothing behind.
+//!
 //! Whatever empties a slot must call `release_if_empty` under the slot's lock, and `drop_empty` after releasing it. The
 //! rule in [`beats`] is part of the protocol: if two versions decided differently, each would close the link that the
 //! other keeps.
@@ -301,7 +304,8 @@ impl Slots {
         drop_empty(&self.slots, node);
     }
 
-    /// Lets the next caller begin a new dial. The one in flight goes on for those who wait for it.
+    /// Lets the next caller begin a new dial, because the node has a new address. The dial in flight goes on for those
+    /// who wait for it, and keeps its reservation. If it succeeds, its link competes for the slot like any other.
     pub(crate) fn disown_dial(&self, node: &NodeId) {
         let dial = self.slots.get(node).and_then(|slot| slot.dial.clone());
         dial.iter().for_each(|dial| self.end_dial(node, dial, false));
@@ -340,7 +344,8 @@ impl Slots {
         installed
     }
 
-    /// Removes a link if it is still the current one. With `whichever`, a planted bug, removes any current link.
+    /// Removes a link if it is still the current one. Returns whether it did: only then is the end of a control link
+    /// reported to membership. With `whichever`, a planted bug, removes any current link.
     pub(crate) fn remove(&self, link: &Link, whichever: bool) -> bool {
         crossing!();
         let mut removed = false;

@@ -62,7 +62,6 @@ pub(crate) async fn run(
         shared.slots(class).end_dial(node, &waiters.0, leaks);
         waiters.0.resolve(outcome.map(Lease::new));
     } else {
-        // The receiver is gone only during shutdown, when the event no longer matters.
         let _ = shared.events.send(PoolEvent::Dialled { target, outcome }).await;
     }
 }
@@ -158,7 +157,8 @@ async fn greet(
     Ok(Link::new(id, connection, greeted?, class, true, shared.link_options(true)))
 }
 
-/// Like [`run`], when it is not yet known which node will answer.
+/// Like [`run`], when it is not yet known which node will answer. Unlike there, a failed attempt frees its permit only
+/// after the callers have been told. They get `DialError::Full` as `PoolError::PoolFull`, and any other error wrapped.
 pub(crate) async fn run_at(shared: Arc<Shared>, addr: SocketAddr, dial: Arc<Dial>, permit: Permit) {
     let waiters = DialWaiters(dial);
     let outcome = match attempt(&shared, LinkClass::Data, &DialTarget { addr, node: None }).await {

@@ -110,7 +110,7 @@ impl Heartbeat {
         }
     }
 
-    /// Handles a datagram from the peer: answers a ping, notes an answer and ignores anything else.
+    /// Handles a datagram from the peer: answers a ping, and notes an answer or the report of a drain.
     pub(crate) fn handle(&self, link: &Link, bytes: &[u8]) {
         if let Some((&DRAIN, report)) = bytes.split_first() {
             // `note_drain` stores the report for the drain, and winds the link down. One that is too short is ignored.

@@ -66,7 +66,6 @@ pub(crate) async fn install(shared: &Arc<Shared>, link: Link, reservation: Optio
             }
             // Before the link's task starts, so that the owner gets no datagram from a link that it does not know.
             if link.class() == LinkClass::Control {
-                // The receiver is gone only during shutdown.
                 let _ = shared.events.send(PoolEvent::LinkUp(link.clone())).await;
             }
             link_task::spawn(shared, &link);

@@ -114,7 +114,6 @@ async fn run_link(running: Running) {
             // As if this thread were preempted here.
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        // The receiver is gone only during shutdown.
         let _ =
             shared.events.send(PoolEvent::LinkDown { link, reason: ended.to_string(), leaving: has_peer_left }).await;
     }
