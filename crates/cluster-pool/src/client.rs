@@ -28,6 +28,8 @@
 //! | `attempts`, `retry`, `retry_budget` | retries a call |
 //! | `config`, `error`, `report` | has the types of the interface |
 //!
+//! The typed methods, `ask` and `open_call`, are in `calls.rs`. The manager's `ask` wraps `execute_with_retry`.
+//!
 //! # The way of an attempt
 //!
 //! The table counts two things for each host, and each count must be undone exactly once:

@@ -77,7 +77,9 @@ impl Service<Request> for PeerService {
 
     fn call(&mut self, request: Request) -> Self::Future {
         let (peer, permit) = (self.peer.clone(), self.permit.take());
-        // Without an earlier `poll_ready` there is no permit, and this is the same as `Peer::call`.
+        // This is `Peer::call`, except that a permit spares it the wait for `requests_max`. It may still wait for its
+        // bytes, or behind its order key, and keeps the permit meanwhile. The timeout begins at the future's first
+        // poll, so the wait in `poll_ready` has no limit.
         Box::pin(async move { peer.call_with_permit(request, permit).await })
     }
 }

@@ -33,7 +33,8 @@ pub(super) struct Attempts<'a> {
     delays: Backoff,
     /// The attempts begun so far.
     count: u32,
-    /// The hosts on which attempts have failed.
+    /// The host of each operation that has failed, with repeats. The table prefers the hosts that occur least often.
+    /// From a length of 2, or of `max_retries` if that is less, it prefers even an avoided host to any of these.
     tried: Vec<HostId>,
 }
 

@@ -38,7 +38,8 @@ pub struct ManagedConnection {
     addr: SocketAddr,
     driver: Arc<Driver>,
     pub(super) host: HostId,
-    /// Whether the host's process had already left the followed members when it was chosen.
+    /// Whether the host's process had already left the followed members when it was chosen. The retry loop
+    /// abandons an attempt for a departure only if this is `false`, because such a host was already the last resort.
     pub(super) had_departed: bool,
     /// Set while an operation is judged as one call, and then has the outcome of its last request. Locked to read or
     /// set it.
@@ -220,8 +221,9 @@ pub(super) struct Operation<'a> {
 }
 
 impl Operation<'_> {
-    /// Reports how the operation has ended. If both it and its last request have failed, the request's outcome is
-    /// reported instead, because it tells a timeout or a lost link from an error.
+    /// Reports how the operation has ended. The retry loop passes `Succeeded`, `Failed`, or `Inconclusive` for the
+    /// caller's own fault. If both the operation and its last request have failed, the request's outcome is reported
+    /// instead, because it tells a timeout or a lost link from an error.
     pub(super) fn finish(mut self, outcome: CallOutcome) {
         let has_failed = |last: &CallOutcome| outcome != CallOutcome::Succeeded && *last != CallOutcome::Succeeded;
         self.tracked.outcome = self.connection.operation.lock().filter(has_failed).unwrap_or(outcome);

@@ -9,7 +9,11 @@
 //! returned [`CallStart`] back with the outcome. One fault often ends many calls, and must count once. So a failure is
 //! ignored if it is *stale*, which means that an avoidance has begun or been lifted since its call began.
 //!
-//! Apart from this, a host is *stalled* while several open calls get no answer. That only lowers its rank.
+//! Apart from this, a host is *stalled* while several open calls get no answer.
+//!
+//! The table ranks a host lower if it is stalled, and lowest if it does not [admit a call](Health::admits_call). It
+//! multiplies the host's load by one more than `errors_in_a_row`, and a retry prefers hosts without any. An outcome
+//! that takes `failures` back to 0 counts as the host's recovery; see [`Health::allow_trial`].
 //!
 //! The first avoidance lasts for `rules.avoid` (1 s by default), and none for longer than [`AVOID_MAX`] (a minute). An
 //! avoided host still gets calls if no other can. Their failures do not prolong the avoidance, and their successes lift
@@ -70,7 +74,7 @@ struct Avoidance {
     reason: AvoidReason,
     since: Instant,
     until: Instant,
-    /// While a trial is in flight, no other begins before this.
+    /// The next trial is not due before this, which is `rules.avoid` after the last one began.
     next_trial: Instant,
 }
 

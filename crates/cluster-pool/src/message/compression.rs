@@ -38,7 +38,8 @@ pub(crate) const BUILT_IN: u8 = (cfg!(feature = "lz4") as u8) << 1 | (cfg!(featu
 /// The code of a packed body that is not compressed. A short request has it if it wants a compressed reply.
 const PLAIN: u8 = 0;
 
-/// Why a body cannot be unpacked, as text.
+/// Why a body cannot be unpacked. Readers report it as a malformed frame, or refuse only the item if it has an order
+/// key and its length could be read. None of them falls back to another method.
 pub(crate) type Unreadable = String;
 
 impl Compression {
@@ -115,7 +116,7 @@ pub(crate) fn is_plain(packed: &[u8]) -> bool {
 }
 
 /// Whether a peer that announced these bits can read the body. A queued message may have been packed for an earlier
-/// link, and the peer restarted with other features since.
+/// link, and the peer restarted with other features since. If it cannot, the sender unpacks the body and sends that.
 pub(crate) fn is_read_by(packed: &[u8], unpacks: u8) -> bool {
     is_plain(packed)
         || packed.first().and_then(|code| Compression::of(*code)).is_some_and(|how| how.is_known_to(unpacks))

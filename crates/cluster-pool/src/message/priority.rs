@@ -13,7 +13,7 @@ use cluster_transport::transport::StreamPriority;
 /// Which messages go first. Messages of the same priority are sent in order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Priority {
-    /// Sent when nothing else waits. While all priorities have messages waiting, one in ten is low.
+    /// The smallest share: while all priorities have messages waiting, one in ten is low.
     Low,
     /// The default; three in ten.
     #[default]

@@ -34,7 +34,8 @@ pub(crate) struct HostId(pub(super) u64);
 pub(super) enum LinkState {
     /// There is no link because none was needed, or the pool was full. The call that chooses the host dials it.
     Idle,
-    /// There is no link although there should be one. Any call begins a dial, and goes elsewhere.
+    /// There is no link although there should be one. That lowers the host's rank, and calls that go elsewhere may
+    /// begin its dial.
     Down,
     Dialling {
         since: Instant,
