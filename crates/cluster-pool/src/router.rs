@@ -54,6 +54,10 @@
 //! The code of an outcome tells a message's sender whether it may retry. `DONE` means taken. `REFUSED`, `UNSUPPORTED`,
 //! `OVERLOADED`, `DRAINING`, `TOO_LARGE` and `MISMATCH` promise that nothing was done. Any other code leaves that open.
 //!
+//! If a lane of messages, keyed or not, ends while its link lives, the sender does not repeat the unreported ones. They
+//! end as maybe delivered, and it opens a new lane for the rest. The codes `DRAINING` and `UNSUPPORTED` tell it instead
+//! that none was looked at, so they may end a lane only before its first message.
+//!
 //! # Handling each message once
 //!
 //! A sender repeats its unreported messages after a reconnect. So each lane of a series has a `DeliveryLog`, which

@@ -1,7 +1,8 @@
 //! Counts what one node is doing, so that a waiter can tell whether its wait may be a deadlock.
 //!
 //! The router owns the one [`Activity`] of a node, and raises the gauges of handlers. Peers raise those of calls. Each
-//! raises its gauge with a guard, for exactly as long as the work lasts. The gauges are read in two places:
+//! raises its gauge with a guard, for exactly as long as the work lasts. Besides the statistics, two waits read the
+//! gauges:
 //!
 //! - A caller that waits for room among its requests (`peer/requests/call.rs`) gives up early only if `answering` is
 //!   above zero. A node that answers nothing cannot be what the other side is waiting for.

@@ -14,6 +14,10 @@
 //! The reader of frames (`FrameBuffer` in `wire/frame.rs`) makes both calls. The router then takes the reservation from
 //! the reader, and keeps it until the handler has returned or the application has taken the message. A *share* is what
 //! one sender may hold for one purpose; see [`Share`].
+//!
+//! A router has a second [`ReadBudget`] with the same limits for bodies after unpacking, and `router/decompression.rs`
+//! makes both calls on that one. Replies are charged to neither, because their caller may be a handler that holds a
+//! part of the budget.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
@@ -145,7 +149,7 @@ pub(crate) enum Share {
     Requests,
 }
 
-/// The memory of one router.
+/// One of a router's two budgets.
 #[derive(Debug)]
 pub(crate) struct ReadBudget {
     pub(crate) limits: ReadLimits,
@@ -257,7 +261,8 @@ pub(crate) struct SenderBudget<'a> {
     budget: &'a ReadBudget,
     sender: &'a dyn Sender,
     share: Share,
-    /// Raised while a frame waits for memory, rather than for its bytes.
+    /// The `FrameBuffer` raises this while a frame waits for memory, rather than for its bytes. `router/dispatch.rs`
+    /// reads it to refuse a request whose wait may be circular.
     pub(crate) waits: Option<&'a Gauge>,
 }
 

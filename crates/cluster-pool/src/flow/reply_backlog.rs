@@ -80,7 +80,7 @@ impl ReplyBacklog {
     }
 }
 
-/// A reply that its requester does not have yet.
+/// Counts a reply until it is dropped.
 #[derive(Debug)]
 pub(crate) struct UnsentReply<'a> {
     all: &'a ReplyBacklog,

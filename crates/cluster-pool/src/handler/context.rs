@@ -152,9 +152,11 @@ impl Context {
         self.0.headers.trace().ok().flatten()
     }
 
-    /// Cancelled as soon as the handler is no longer wanted: the caller has given up, the deadline has passed, the link
-    /// has ended, or the handler has returned. The handler itself is dropped then; the token is for tasks that it has
-    /// spawned.
+    /// Cancelled as soon as the handler has returned or is dropped. The token is for tasks that it has spawned.
+    ///
+    /// A handler is dropped at its deadline. That of a request without an order key is also dropped when the caller
+    /// gives up or the link ends. The end of a link does not drop the handlers of messages, streams and requests with a
+    /// key.
     ///
     /// To name its type, depend on `tokio-util`.
     #[must_use]
@@ -258,6 +260,10 @@ impl Drop for HandlerScope {
 }
 
 /// What the handler that runs here was given. A task that a handler has spawned cannot be told from any other.
+///
+/// Peers use this to avoid deadlocks. A call from the handler of a request has a separate budget, for which it never
+/// waits. The handler of a message or request stops waiting for a full send queue that has not moved for a second. The
+/// handler of a stream counts as no handler for both.
 pub(crate) fn current_work() -> Option<Work> {
     CURRENT.try_with(|context| context.0.work.get().copied()).ok().flatten()
 }

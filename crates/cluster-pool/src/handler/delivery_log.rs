@@ -228,7 +228,8 @@ impl DeliveryLog {
 
     /// Takes up to `max` outcomes to report. Returns their number, and the frames to write. `max` must not exceed 64,
     /// which is what one frame can describe. The frames have all details recorded so far, and then the outcomes. A
-    /// detail is not kept: if the report is lost, a repeated message gets only its code.
+    /// detail is not kept: if the report is lost, a repeated message gets only its code. A request that gets `DONE`
+    /// without its reply fails with `PeerError::LinkLost`, which says that it may have run.
     pub(crate) fn report(&self, max: usize) -> (usize, Bytes) {
         // The outcomes first, so that none is taken without its detail.
         let settled = self.take(max);

@@ -38,7 +38,8 @@ impl Memory {
 
     /// Charges an item of `len` bytes. Returns `None` if its link already holds more than is still free. So one link
     /// gets about half of what the others leave, and a link that holds nothing always finds room. `len` counts the body
-    /// and the headers. The check and the charge are not atomic, so the limit can be exceeded a little.
+    /// and the headers. The limit is soft: the check leaves out the item itself, so each link can exceed it by one
+    /// item, or by more if its streams check at the same time.
     pub(super) fn hold_item<'a>(&'a self, link: &'a Link, len: usize) -> Option<[GaugeGuard<'a>; 2]> {
         let of_link = &link.credit().short_bytes;
         // `ITEM_OVERHEAD`, 1 KiB, stands for the handler's state. A long frame has a reservation of its own, except on

@@ -13,6 +13,10 @@
 //! [`Lane::poll`] collects finished answers, starts a batch of requests, and writes. It must not return `Pending` with
 //! requests left in its buffer unless something will wake it. Requests are not repeated after a reconnect, so there is
 //! no delivery log here.
+//!
+//! If the lane ends, every request that was sent and not answered fails as one that may have run, and the link's later
+//! requests get streams of their own. The codes `DRAINING` and `UNSUPPORTED` make them safe to retry instead, so they
+//! must not end a lane that has started a handler.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -291,7 +295,7 @@ enum RequestBacklog {
 
 /// Sends a long answer on a stream of its own. Returns what to send on the lane if that fails. The stream is one-way,
 /// begins with the request's number, and can be opened while the link winds down. If the write fails, the stream is
-/// reset and the lane carries nothing.
+/// reset, the lane carries nothing, and the requester gets a timeout.
 async fn send_on_own_stream(link: &Link, number: u64, reply: Bytes, deadline: Instant) -> Option<Answer> {
     let opened = tokio::time::timeout_at(deadline, link.open_answer(number)).await;
     let Ok(Ok(mut stream)) = opened else { return Some(Answer::Late) };

@@ -1,8 +1,8 @@
 //! The routing table: the handlers of one kind, by channel. They can be added and removed while the router serves.
 //!
 //! Operators' tools have a second table, which a header selects, so they take no channel from the application. It is
-//! only ever replaced as a whole, and an empty one switches the tools off. The header only selects the table: nothing
-//! here checks who has sent it.
+//! only ever replaced as a whole, and an empty one switches the tools off. Any member or client can set the header, so
+//! a handler in that table must check its sender itself, as `admin/links.rs` of `cluster-admin` does.
 //!
 //! The router has one [`Handlers`] each for messages, requests and streams. A look-up clones the handler's `Arc`, so no
 //! lock is held while a handler runs. Only `get`, `takes` and the methods with `admin` in their names concern the

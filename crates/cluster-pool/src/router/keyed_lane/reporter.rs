@@ -54,7 +54,8 @@ impl<'a> Reporter<'a> {
 
     /// Writes reports until another lane takes over, or a write fails. If the link winds down, it tells the sender once
     /// to begin nothing new. It is not cancel safe, so the stream must end with it. If a report is lost, the log
-    /// reports its outcomes again when the sender repeats the items, but without their replies.
+    /// reports its outcomes again when the sender repeats the items, but without their replies. A requester that gets
+    /// `DONE` without its reply fails with `PeerError::LinkLost`.
     pub(super) async fn run(&self, link: &Link, send: &mut dyn SendHalf) -> io::Result<()> {
         let _ending = self.ended.drop_guard_ref();
         let mut winding_down = std::pin::pin!(link.winding_down());
