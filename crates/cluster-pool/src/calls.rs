@@ -8,7 +8,8 @@
 //! handler:                                       item | item | ... | outcome: code, words
 //! ```
 //!
-//! `unary` has a peer's typed calls with one request or message, and `error` the error of both kinds.
+//! `unary` has a peer's `ask` and `tell`, which send one typed request or message. A client's `ask` is in this file.
+//! `error` has the error of all these calls.
 //!
 //! [`begin`] makes the caller's two halves from an open stream, and [`streaming_fn`] the handler's. Both use the same
 //! two types, which differ in how the items end: the caller finishes its stream, and the handler writes an outcome. The

@@ -95,7 +95,7 @@ impl Default for PeerConfig {
 /// An upper limit for durations: a year.
 const SPAN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// An upper limit for counts, beyond what any process can hold. As `requests_max`, it stands for no limit.
+/// An upper limit for counts. As `requests_max`, it stands for no limit.
 pub(super) const COUNT_MAX: usize = 1 << 20;
 
 /// A setting with which a peer cannot work.

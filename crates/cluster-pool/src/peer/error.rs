@@ -109,7 +109,7 @@ pub enum PeerError {
         /// The maximum number of requests in flight.
         max: usize,
     },
-    /// The request was sent, but no reply came before the deadline. The other side was told to stop.
+    /// No reply came before the deadline. If the request was sent, the other side stops it too.
     #[error("no reply from {node} within {timeout:?}")]
     Timeout {
         /// The peer.
@@ -292,7 +292,7 @@ pub enum RejectReason {
     /// as full while an earlier sender waits for room, however little it holds.
     #[error("the queue is full: {len} messages ({bytes} bytes) are waiting")]
     Full {
-        /// Messages in the queue.
+        /// Messages in the queue, or those of the message's order key if that is at its own limit.
         len: usize,
         /// Their bytes.
         bytes: usize,

@@ -199,7 +199,7 @@ impl Lifecycle {
         self.last_error.as_deref()
     }
 
-    /// Failed attempts since a link last proved itself.
+    /// Failed attempts since the back-off was last reset.
     pub(super) const fn failures(&self) -> u32 {
         self.backoff.failures()
     }

@@ -97,7 +97,7 @@ pub struct PeerMetrics {
     pub expired: u64,
     /// Messages dropped to make room for newer ones.
     pub dropped: u64,
-    /// Messages handed back at once, because the queue was full or they were too long.
+    /// Messages handed back, because the queue was full, they were too long, or the peer was closed.
     pub rejected: u64,
     /// Messages that the receiver refused.
     pub refused: u64,
@@ -107,7 +107,7 @@ pub struct PeerMetrics {
     pub requests: u64,
     /// Requests that got a reply.
     pub replies: u64,
-    /// Requests that timed out waiting for admission, because too many others were in flight.
+    /// Requests that were not admitted, because too many others were in flight.
     pub requests_busy: u64,
     /// Requests that were too long and were not sent.
     pub requests_too_long: u64,

@@ -77,17 +77,17 @@ impl Peer {
     /// As for [`request`](Self::request).
     ///
     /// # Cancel safety
-    /// As for [`request`](Self::request).
+    /// As for [`request`](Self::request), except that a request with an order key is not cancelled once it is queued.
     pub async fn call(&self, request: Request) -> Result<Reply, PeerError> {
         self.call_with_permit(request, None).await
     }
 
-    /// The semaphore for requests in flight.
+    /// The semaphore of `requests_max`. A tower service takes a permit in `poll_ready`, for `call_with_permit`.
     pub(crate) fn request_permits(&self) -> Arc<Semaphore> {
         self.shared().admission.semaphore()
     }
 
-    /// Like [`call`](Self::call). The caller may already hold a permit among the requests in flight.
+    /// Like [`call`](Self::call). A `permit` replaces the wait for `requests_max`, and is held until the request ends.
     pub(crate) async fn call_with_permit(
         &self,
         mut request: Request,

@@ -67,8 +67,9 @@ impl Peer {
     }
 
     /// Queues a message once those that came before it in its flow are queued. `make` is awaited only then, so a sender
-    /// that waits for its turn holds no message. `deadline` is that of a request with a key, and becomes its time to
-    /// live.
+    /// that waits for its turn holds no message. It must make a message of `flow`, and the outer error is its own.
+    /// `deadline` is that of a request with a key, and becomes its time to live. It does not end the wait: the caller
+    /// drops this future for that, which leaves nothing queued.
     pub(super) async fn queue<E>(
         &self,
         flow: Flow,

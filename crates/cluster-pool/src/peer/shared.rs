@@ -81,7 +81,9 @@ pub(super) struct State {
     pub(super) callers: usize,
     /// The owner has asked for another link.
     pub(super) reconnect: bool,
-    /// The peer is closed, but messages in flight still wait for their outcomes.
+    /// The peer is closed, but messages in flight still wait for their outcomes. The driver's session reads this after
+    /// each `wake`. While it is set, the session goes on until they are settled or the link ends, with no time limit.
+    /// A plain `close` clears it, and the session then reports them as maybe delivered.
     pub(super) lingers: bool,
     /// The last message number given out, by index of the lane.
     pub(super) numbers: [u64; LANES],
@@ -196,6 +198,8 @@ impl Shared {
         self.resolve_all(expired, Outcome::NotSent(NotSent::Expired));
     }
 
+    /// Called by the owner, and when the last handle or the driver is dropped. Each call must empty the queue again,
+    /// because a session that loses its link puts its messages back even if the peer is closed.
     pub(super) fn close(&self) {
         self.close_and_linger(false);
     }

@@ -139,8 +139,12 @@ impl<'a> Call<'a> {
     }
 
     /// Sends a request through the queue of messages, which is what keeps it in order with them. The queue limits its
-    /// bytes, and repeats it on a new link like any message. If the caller gives up, a request that is queued stays
-    /// there until it is sent or expires.
+    /// bytes, and repeats it on a new link like any message.
+    ///
+    /// `Peer::queue` waits for the request's turn and for room, and returns a ticket or a rejection. Dropping that
+    /// future leaves nothing queued. After that, the request cannot be withdrawn: the ticket only receives its outcome,
+    /// and dropping it tells neither the queue nor the receiver. The request expires in the queue by its deadline, and
+    /// the receiver stops it then if it was sent.
     pub(crate) async fn send_keyed(
         &self,
         request: Request,
@@ -152,7 +156,8 @@ impl<'a> Call<'a> {
             return Err(self.peer.breaker_open());
         }
         let mut counted = CountPermit::default();
-        // Runs only once the request is the next of its key, so that it holds no permit while it waits for the others.
+        // Runs only once the request is the next of its key, so that it takes no permit that an earlier one needs. A
+        // permit in `held` is kept all along, and either kind is kept during the wait for room.
         let message = async {
             counted = self.count(held).await?;
             let message = Message::new(self.channel, request.body).with_headers(request.headers).with_order_key(key);
