@@ -114,14 +114,13 @@ struct Inner {
     active: AtomicUsize,
     /// Notified when the last open stream closes.
     idle: Notify,
-    /// Number of leases.
     leases: AtomicUsize,
     /// When the link was last in use, unless it is in use now. Locked only for a copy.
     last_used: Mutex<Instant>,
     /// How often callers got this link because it was already there, since the counter was last taken.
     reuses: AtomicU64,
-    /// The permit of a link that has its own, released as soon as the link ends. For the other links, the peer's
-    /// slot holds the permit.
+    /// The permit of a private, bulk or client's link, released as soon as the link ends. The slot holds that of a
+    /// member's data link, and a control link needs none.
     permit: Mutex<Option<AnyGuard>>,
     /// Cancelled when the link accepts nothing new any more.
     winding_down: CancellationToken,
@@ -141,7 +140,6 @@ struct Inner {
     writers: Writers,
     /// The finished streams whose data the peer has not acknowledged yet.
     unacknowledged: Unacknowledged,
-    /// Planted bugs.
     bug: Option<Bug>,
     /// Whether the bug `Loss::WritesStopHandlers` is planted.
     writes_stop_handlers: bool,
@@ -287,7 +285,8 @@ impl Link {
         !self.is_dead() && !self.is_winding_down()
     }
 
-    /// The number that the dialling side gave the link. Later dials have higher numbers.
+    /// The number that the dialling side gave the link. Later dials have higher numbers. The pool uses it, after
+    /// `is_long_before`, to choose between two links for one slot.
     pub(crate) fn dial(&self) -> u64 {
         if self.0.outbound { self.0.id.0 } else { self.0.remote.dial }
     }
@@ -297,8 +296,8 @@ impl Link {
         other.0.since.saturating_duration_since(self.0.since) >= span
     }
 
-    /// Whether closing the link frees a permit in the pool. A client's link may hold a permit of its own; a member's is
-    /// held by the peer's slot.
+    /// False only for a client's link without a permit. The pool passes over such a link when it chooses one to evict,
+    /// because an evicted link stays listed until it is drained.
     pub(crate) fn holds_permit(&self) -> bool {
         !self.0.remote.client || self.0.permit.lock().is_some()
     }
@@ -400,17 +399,16 @@ impl Link {
         self.abandon_transfer(CloseCode::CANCELLED);
     }
 
-    /// Releases the link's permit in the pool, though the link has not ended.
+    /// Releases the link's own permit, if it has one. An eviction calls this so that it need not wait for the drain.
     pub(crate) fn release_permit(&self) {
         drop(self.0.permit.lock().take());
     }
 
-    /// Stores the link's own permit in the pool.
+    /// Gives the link its own permit. The pool does so once, before it shares the link or starts its task.
     pub(crate) fn hold_permit(&self, permit: AnyGuard) {
         *self.0.permit.lock() = Some(permit);
     }
 
-    /// Counts a new lease.
     pub(crate) fn note_leased(&self) {
         self.0.leases.fetch_add(1, Ordering::AcqRel);
     }
@@ -429,12 +427,10 @@ impl Link {
         self.0.reuses.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Takes the count of such callers, which restarts at 0.
     pub(crate) fn take_reuses(&self) -> u64 {
         self.0.reuses.swap(0, Ordering::Relaxed)
     }
 
-    /// The count of such callers.
     pub(crate) fn reuses(&self) -> u64 {
         self.0.reuses.load(Ordering::Relaxed)
     }

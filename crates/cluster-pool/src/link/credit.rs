@@ -135,12 +135,15 @@ impl Credit {
         }
     }
 
-    /// Waits until a request may open a stream.
+    /// Waits until a request may open a stream. The caller first waits in [`Link::request_permit`], and gives up both
+    /// waits at its deadline. It keeps this permit until the answer, or only until the stream is open if the link
+    /// `counts_bytes`.
     pub(crate) async fn request_stream(&self) -> SemaphorePermit<'_> {
         self.requests.acquire().await.expect("nobody closes it")
     }
 
-    /// Waits until a stream to a handler may be opened.
+    /// Waits until a stream to a handler may be opened. The caller then calls [`Link::grant`], and the stream keeps the
+    /// permit until it closes.
     pub(crate) async fn stream(&self) -> OwnedSemaphorePermit {
         Arc::clone(&self.streams).acquire_owned().await.expect("nobody closes it")
     }
@@ -201,6 +204,7 @@ impl Link {
     }
 
     /// The same for a reply. Otherwise all would arrive at the end together, and the requester would hold them all.
+    /// The router returns the permit early if the write takes longer than `stall_timeout`.
     pub(crate) async fn reply_permit(&self, len: usize) -> Option<SemaphorePermit<'_>> {
         self.acquire_window(&self.credit().unreceived_replies, MEMBER_WINDOW, len).await
     }

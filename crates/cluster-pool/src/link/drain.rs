@@ -8,7 +8,8 @@
 //!
 //! This file has the counts and the rule. The pool's `tasks/drain.rs` sends the reports as datagrams, which may be lost
 //! or reordered. It repeats them, and calls `close_if_drained` after each change. If the peer stays silent, it closes
-//! an idle link without agreement. Control links are not drained, so they may open streams while they wind down.
+//! an idle link without agreement. It waits for an open stream without a limit; a shutdown has its own timeout. Control
+//! links are not drained, so they may open streams while they wind down.
 //!
 //! The rule is safe only if a stream is counted as opened before it can exist, and as seen only after it counts as
 //! open. `open.rs` keeps that order. The bytes of a report are released: later versions may only append to them.
@@ -118,7 +119,6 @@ impl Drain {
         self.report_received.notify_one();
     }
 
-    /// Waits for the other side's next report.
     async fn report_received(&self) {
         self.report_received.notified().await;
     }
@@ -144,7 +144,6 @@ impl Link {
         self.0.winding_down.cancel();
     }
 
-    /// This side's report.
     pub(crate) fn drain_report(&self) -> StreamCounts {
         self.0.drain.own_report(self.active_streams() == 0)
     }
@@ -182,7 +181,7 @@ impl Link {
         settled
     }
 
-    /// The code that the link will be closed with.
+    /// The code that the pool closes the link with, also when the peer stays silent.
     pub(crate) fn drain_code(&self) -> CloseCode {
         self.0.drain.code()
     }

@@ -10,9 +10,9 @@
 //! answers. The lane is opened when a link makes its second request, and never reopened. It is *wide* between members
 //! that limit requests by bytes, and then has no limit on their number.
 //!
-//! The pool's handle for a peer calls [`Link::request_on_lane`], and awaits the [`PendingRequest`]. The answering end
-//! is in `router/request_lane.rs`; it uses this file to claim its role, and shares its limits. The functions of `wire`
-//! only encode frames; those that take a buffer append to it.
+//! `peer/requests/exchange.rs` calls [`Link::request_on_lane`], and drops the [`PendingRequest`] at its deadline. The
+//! answering end is in `router/request_lane.rs`; it uses this file to claim its role, and shares its limits. The
+//! functions of `wire` only encode frames; those that take a buffer append to it.
 //!
 //! Every request in flight must end with exactly one [`Answer`], however the lane ends. Whoever appends to `State::out`
 //! must add the same to `queued_bytes`, because those positions decide whether a lost request is safe to repeat. Wakers
@@ -66,7 +66,8 @@ pub(crate) enum Answer {
     Frame(u16, Bytes),
     /// The answer is long, and comes on this stream.
     OwnStream(LinkRecv),
-    /// The lane has ended without an answer.
+    /// The lane has ended without an answer. The caller reports a request that was not written as safe to repeat. For
+    /// one that was, it treats `code` like the reset of a stream of its own, and no code as the loss of the link.
     Lost {
         /// Whether the request was written in full. If not, the other side has not seen all of it.
         written: bool,
@@ -276,13 +277,15 @@ impl Link {
         Some(PendingRequest { link: self, slot, _in_use: in_use })
     }
 
-    /// Claims the answering of the other side's requests for one lane. Returns `None` if there is one already.
+    /// Claims the answering of the other side's requests for one lane. Returns `None` if there is one already: the
+    /// router then ends the second lane as a protocol violation.
     pub(crate) fn claim_request_lane(&self) -> Option<Answering<'_>> {
         let requests = &self.0.requests;
         (!requests.answering.swap(true, Ordering::AcqRel)).then(|| Answering(requests))
     }
 
-    /// Whether a lane still answers the other side's requests.
+    /// Whether a lane still answers the other side's requests. A shutdown waits for that to end, because the lane may
+    /// hold unsent replies while it does not count as an open stream.
     pub(crate) fn is_answering(&self) -> bool {
         self.0.requests.answering.load(Ordering::Acquire)
     }

@@ -77,7 +77,8 @@ impl Link {
         }
     }
 
-    /// Waits for the next sweep, and returns how many streams it has stopped.
+    /// Waits for the next sweep, and returns how many streams it has stopped. The pool only counts and logs that
+    /// number, and drops this future only when the link ends.
     pub(crate) async fn sweep_unread(&self) -> u64 {
         let Unread { streams, crowded } = &self.0.unread;
         while streams.lock().len() <= WINDOWS_MAX {

@@ -226,7 +226,8 @@ impl FrameBuffer {
         self.announced(usize::MAX).ok().flatten().map(|(kind, _)| kind)
     }
 
-    /// Skips the next frame, which is too long, as it comes.
+    /// Skips the next frame as it comes. After `TooLong`, a lane of messages calls this, refuses that one message, and
+    /// reads on.
     pub(crate) fn skip(&mut self) {
         if let Ok(Some((_, len))) = self.announced(usize::MAX) {
             self.to_skip = HEADER_LEN + len;
@@ -239,12 +240,13 @@ impl FrameBuffer {
         self.reservation.take()
     }
 
-    /// Lets go of the buffer pool.
+    /// Lets go of the buffer pool. The router does so after a stream's first frame, so that a stream that lasts does
+    /// not keep the free buffers alive.
     pub(crate) const fn take_buffers(&mut self) -> Option<Arc<BufferPool>> {
         self.buffers.take()
     }
 
-    /// Bytes read beyond the frames taken so far.
+    /// Bytes read beyond the frames taken so far. Whoever goes on to read the stream directly must read these first.
     pub(crate) fn rest(&self) -> Bytes {
         Bytes::copy_from_slice(&self.read)
     }

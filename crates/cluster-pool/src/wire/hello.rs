@@ -26,6 +26,10 @@
 //! The bytes are released, and `docs/wire.md` specifies them. Nothing in a hello is believed before its names have been
 //! checked against the peer's certificate, and every wait for the peer has a timeout. A new [`Refusal`] needs a code in
 //! `codec`; older versions read an unknown code as [`Refusal::Other`] with its text.
+//!
+//! The accepting pool only logs a [`HelloError`]. On the dialling side it fails the dial, except that `WrongNode` first
+//! makes the pool try the peer's second address. A `Peer` counts each as a failure for its circuit breaker, except
+//! `Full` and a connection that was `GivenUp`. `cluster-manager` matches on the variants to explain a failed join.
 
 mod codec;
 mod fields;
@@ -92,7 +96,7 @@ pub trait Admission: Send + Sync + std::fmt::Debug {
     async fn admit(&self, hello: &Hello, class: LinkClass) -> Result<(), Refusal>;
 }
 
-/// Admits every member of the cluster.
+/// Admits every member and every client whose certificate is valid.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AdmitAll;
 
