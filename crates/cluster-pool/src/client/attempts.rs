@@ -34,7 +34,7 @@ pub(super) struct Attempts<'a> {
     /// The attempts begun so far.
     count: u32,
     /// The host of each operation that has failed, with repeats. The table prefers the hosts that occur least often.
-    /// From a length of 2, or of `max_retries` if that is less, it prefers even an avoided host to any of these.
+    /// After two such failures, or one if `max_retries` is 1, it prefers even an avoided host to those listed here.
     tried: Vec<HostId>,
 }
 

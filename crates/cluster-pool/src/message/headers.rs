@@ -177,7 +177,8 @@ impl Headers {
 
 /// Appends one header in the wire format.
 fn write(bytes: &mut BytesMut, name: &str, value: &[u8]) {
-    // Both lengths were checked, or were read from fields of this size.
+    // `with` checks both lengths, and `insert` copies headers that fit. Other callers of `from_iter` must see to that
+    // themselves: a length that does not fit is truncated, which corrupts the headers.
     bytes.put_u8(name.len() as u8);
     bytes.extend_from_slice(name.as_bytes());
     bytes.put_u16_le(value.len() as u16);

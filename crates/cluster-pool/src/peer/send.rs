@@ -4,12 +4,20 @@
 //! [wait list](super::queue::wait_list) of the lane, which hands out room.
 //!
 //! Waiting can deadlock, if the receiver is itself waiting for this sender, as when two nodes' handlers send to each
-//! other. So a sender also watches its flow. If that does not move, the sender gets a [`Bypass`]: it uses the queue's
-//! reserve, or is rejected.
+//! other. So a sender also watches its flow. A flow *moves* when the receiver settles one of its messages; an expiry
+//! does not count. If it does not move, the sender gets a [`Bypass`]: it uses the queue's reserve, or is rejected.
+//!
+//! `set_bypass` records that in the flow, so that others stop waiting too: `Handlers` covers the handlers of messages
+//! and requests, and the greater `Everybody` all senders. The record lasts for one more outcome than there are messages
+//! outstanding, or until the flow is empty. An empty flow records nothing.
 //!
 //! [`Peer::queue`] does the waiting, and [`Peer::enqueue`] makes each attempt under the peer's lock. A message needs
 //! room in its lane and, if it has a key, within that key's own limit. A rejected message is handed back with its
 //! original body, so every rejection must pass through [`Peer::hand_back`].
+//!
+//! A sender may give up at any await: dropping its position and its [`WaitListEntry`] wakes those behind it. Only a
+//! queued message counts in `flows` and `metrics.queued`, and it must then get its outcome through
+//! `Shared::resolve_all`. Its time to live counts from when it is queued, not from when its sender began to wait.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -133,7 +141,9 @@ impl Peer {
             }
             WaitListEntry { shared, lane, number: state.wait_lists[lane].enter(weight_of(message), wakeup) }
         };
-        // Starts the watchdog, which offers room again once a second. There may also be room already.
+        // Starts the driver's watchdog, which once a second takes back room that a woken sender has not used, and
+        // offers it again. `offer_room` sets free room aside for the first senders in the list, which may include this
+        // one.
         shared.queued.notify_one();
         shared.offer_room();
         // The wait list wakes a sender by dropping its `wakeup`, when it grants room or the peer is closed.
@@ -165,7 +175,9 @@ impl Peer {
             if known >= Some(bypass) || still_for >= timeout && (bypass == Bypass::Handlers || is_handler_stuck()) {
                 return bypass;
             }
-            // Nobody grants a bypass in an empty flow, and there may be very many of them.
+            // Nothing wakes this loop, so it polls for a bypass that another sender has recorded. An empty flow has
+            // none, and there may be very many, so its sender sleeps until its timeout. For an empty key, `moved_at` is
+            // when any key last moved.
             let quiet_for = if is_empty { timeout.saturating_sub(still_for) } else { Duration::ZERO };
             tokio::time::sleep(STALL_TIMEOUT.min(timeout / 4).max(quiet_for)).await;
         }
@@ -214,7 +226,8 @@ impl Peer {
         bypass: Option<Bypass>,
     ) -> Result<Ticket, Rejected> {
         let shared = self.shared();
-        // Adds the current trace to the headers, unless they name one. This changes the weight, so it comes first.
+        // Adds the current trace to the headers, unless they name one. This changes the weight, so it comes first. A
+        // message that is handed back keeps these headers.
         context::inherit_trace(&mut message.headers);
         let reject = |reason, message| Err(Rejected { node: shared.node.clone(), reason, message });
         let (len, max) = (message.body.len(), shared.config.message_len_max);
@@ -224,8 +237,8 @@ impl Peer {
         let now = shared.now();
         let mut state = shared.state.lock();
         // `full_key` has the number and bytes that the message's key has outstanding, if the message does not fit into
-        // its limit. `leave` says whether room was set aside for this sender, and `admits` whether nobody waits and it
-        // fits.
+        // its limit. `leave` says whether room is still set aside for this sender, and frees it for use under this
+        // lock. `admits` says whether nobody waits and it fits.
         let full_key = state.flows.full(&message);
         let room = state.queue.room(message.lane());
         let wait_list = &mut state.wait_lists[message.lane()];
@@ -259,7 +272,6 @@ impl Peer {
                 }
             }
         }
-        // The queue keeps `outcome`, with which the sender's ticket is resolved.
         let (outcome, ticket) = Ticket::new();
         let (expiry, first) = (state.queue.next_expiry(), !state.queue.holds(message.lane()));
         let was_idle = state.flows.is_empty();
@@ -273,7 +285,8 @@ impl Peer {
         if was_idle {
             shared.queued.notify_one();
         }
-        // A driver that already has messages of this priority looks again when it can send more of them.
+        // The driver needs waking only for a lane's first message or an earlier expiry. If it already has messages of
+        // this lane, it looks again when it can send more of them.
         if wake {
             shared.wake.notify_one();
         }
@@ -281,8 +294,9 @@ impl Peer {
     }
 }
 
-/// A sender's entry in the wait list of its lane, which is left by dropping this. That takes the peer's lock, so it
-/// must not be dropped under that lock. In `enqueue` it is a parameter, and so is dropped after the guard.
+/// A sender's entry in the wait list of its lane, which is left by dropping this; leaving twice does no harm. The drop
+/// offers unused room to the others. It takes the peer's lock, so it must not be dropped under that lock. In `enqueue`
+/// it is a parameter, and so is dropped after the guard.
 struct WaitListEntry<'a> {
     shared: &'a Shared,
     lane: usize,

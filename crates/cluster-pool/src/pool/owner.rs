@@ -5,7 +5,11 @@
 //!
 //! [`Owner`] here is that drop guard, and not the code that reads the pool's events. [`Owned`] is the inside of a
 //! `ConnectionPool`, and dereferences to the shared state. A task that held an `Owned` would keep the pool alive for
-//! ever. The steps of the drop are the last ones of `close`, and must be kept in line with them.
+//! ever.
+//!
+//! The drop repeats the last steps of `close`, in the same order: stop the tasks, close the transport, wait for the
+//! close frames, release the address. Unlike `close`, it waits neither for streams nor for tasks, and it returns before
+//! the address is free.
 
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
@@ -48,7 +52,7 @@ impl Deref for Owned {
 impl Drop for Owner {
     fn drop(&mut self) {
         let shared = &self.0;
-        // `close` has already stopped the pool.
+        // `close` has already stopped the pool, and releases the address itself, unless it is cancelled before that.
         if shared.shutdown.is_stopped() {
             return;
         }
@@ -59,8 +63,9 @@ impl Drop for Owner {
         shared.shutdown.stop();
         shared.transport.close(CloseCode::SHUTDOWN);
         shared.tasks.close();
-        // The close frames need a moment, and a runtime. Without a runtime they cannot be sent at all. `wait_idle`
-        // returns once they are sent, and `release` frees the local address.
+        // `wait_idle` returns once the close frames are sent, and `release` frees the local address. The spawner has
+        // its own handle to a runtime, so the drop may happen on any thread. If that runtime has ended, the task is
+        // dropped, and neither is called.
         let left = Arc::clone(shared);
         shared.spawner.spawn(Box::pin(async move {
             let _ = tokio::time::timeout(close_wait, left.transport.wait_idle()).await;

@@ -1,15 +1,16 @@
 //! Replaces or ends links whose certificates are no longer valid. A link may live for months; meanwhile its
 //! certificates may expire or be revoked, or their authority may no longer be trusted.
 //!
-//! Links of revoked peers close at once. In the other cases, a successor with current certificates takes over before
-//! the link is drained, so a member whose certificate was renewed loses nothing.
+//! Links of revoked peers close at once. The others are drained, so a member whose certificate was renewed loses
+//! nothing. A control link gets a successor first. That of a data link is dialled by the next caller that needs one.
 //!
-//! A node that has the cluster's shared token can issue itself a certificate at any time, so ending its streams would
-//! keep nobody out. Only its control link is replaced, on which it must show a current certificate to stay a member.
+//! The *token* is a secret from which every node derives the same authority. A node that has it can issue itself a
+//! certificate at any time, so ending its streams would keep nobody out. Only its control link is replaced, on which it
+//! must show a current certificate to stay a member.
 //!
 //! The transport judges both certificates of a connection, and the result is its [`Standing`]. `Expired` and
-//! `Renewable` carry the time since the expiry, and `Renewable` is the case of the token. Only a control link is
-//! dialled again here. The successor of a data link is dialled by the next caller that needs one.
+//! `Renewable` carry the time since the expiry, and it is `Renewable` if every side whose certificate has expired has
+//! the token.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,14 +27,15 @@ use crate::pool::DialTarget;
 use crate::pool::shared::Shared;
 use crate::sites;
 
-/// How often the certificates of all links are checked. One check compares two numbers.
+/// How often the certificates of all links are checked. A check only compares times, except that a link's first one,
+/// and the first after a change of trust, verifies the peer's chain.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long the side that was dialled waits for the dialler to make a new control link: the dialler checks at its own
 /// interval, and its clock may be behind.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long streams on a drained link may take to finish.
+/// How long streams on a drained link may take to finish. For a control link, this includes making its successor.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Checks every link at this interval, and at once when authorities or revocations have changed.
@@ -98,11 +100,13 @@ async fn replace_control_link(shared: &Arc<Shared>, link: &Link) {
         let _ended_or_late = tokio::time::timeout(SUCCESSOR_TIMEOUT, link.closed()).await;
         return;
     }
-    // This is the address that the peer has advertised in its hello.
+    // The address is the one that the peer has advertised in its hello. `attempt` waits its turn among the pool's
+    // dials, and then takes at most `dial_timeout`, 5 s by default. It sends the owner no event.
     let target = DialTarget { addr: link.remote().addr, node: Some(link.node().clone()) };
     match dial::attempt(shared, LinkClass::Control, &target).await {
-        // Of two links that one side has dialled, the later wins the slot. The link that `install` returns is not
-        // needed.
+        // Of two links that one side has dialled, the later wins the slot. `install` starts the successor's task, tells
+        // the owner that it is up, and retires the old link. `None` is the reservation of a permit, which a control
+        // link does not need.
         Ok(successor) => drop(install(shared, successor, None).await),
         Err(error) => {
             tracing::debug!(target: "cluster_pool::pool::standing", peer = %link.node(), error = %error.chain(), "a link could not be replaced")

@@ -1,17 +1,20 @@
 //! Which limit made a server refuse as full. [`Refusal::Full`](super::Refusal::Full) has no field for it, so it is
 //! passed beside the error, and sent in the refusal's text, which versions up to 0.6 ignore.
 //!
-//! The server's admission sets a [`LimitReached`], and the refusal then has the setting's name as its text. The
-//! dialling side parses that, so that its error can name the setting to raise. The texts are compared exactly, and must
-//! not change. A new limit must also be listed in `of_setting`. A dialler that does not know a text still sees the
-//! refusal as full, without a limit. `docs/wire.md` lists the texts.
+//! The pool's admission, in `pool/tasks/accept.rs`, sets a [`LimitReached`] when it gets no permit, and chooses the
+//! limit by the link's class and by whether the peer is a client. Once that is set, the refusal is sent as full,
+//! whatever the error. `encode` and `decode`, in `codec`, carry the setting's name as its text. The server logs that
+//! name, and a client's error shows it as the setting to raise.
+//!
+//! The texts are compared exactly, and must not change. A new limit must also be listed in `of_setting`. A dialler that
+//! does not know a text still sees the refusal as full, without a limit. `docs/wire.md` lists the texts.
 
 use std::sync::OnceLock;
 
 /// Set during one hello, if it is refused at a known limit.
 pub(crate) type LimitReached = OnceLock<ConnectionLimit>;
 
-/// A limit on a pool's data connections.
+/// A limit on a pool's data connections, which are its links of every class but control.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConnectionLimit {
     /// All data connections of the pool.
@@ -25,7 +28,7 @@ pub(crate) enum ConnectionLimit {
 }
 
 impl ConnectionLimit {
-    /// The setting's name, which is also its form on the wire.
+    /// The name of the field of `PoolConfig`, after `[pool]`. This is also its form on the wire.
     pub(crate) const fn setting(self) -> &'static str {
         match self {
             Self::Total => "[pool] max_total",
