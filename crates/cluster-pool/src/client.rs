@@ -28,7 +28,8 @@
 //! | `attempts`, `retry`, `retry_budget` | retries a call |
 //! | `config`, `error`, `report` | has the types of the interface |
 //!
-//! The typed methods, `ask` and `open_call`, are in `calls.rs`. The manager's `ask` wraps `execute_with_retry`.
+//! The typed methods, `ask` and `open_call`, are in `crate::calls`. `ConnectionManager::ask` wraps
+//! `execute_with_retry`.
 //!
 //! # The way of an attempt
 //!
@@ -214,7 +215,7 @@ impl ConnectionManager {
             host.transport.local_addr(),
         );
         let serving = Serving { streams: Arc::new(NoStreams), ..Serving::default() };
-        // Events come from control links, which a client does not have.
+        // Events come from the links that carry membership, which a client does not have.
         let (pool, _events) =
             ConnectionPool::start_on(Arc::clone(&host.spawner), host.transport, hello, config.pool.clone(), serving);
         let driver = Driver::start(&pool, &config, host.resolver, host.spawner, seed.derive("choices", 0)).await?;

@@ -3,12 +3,9 @@
 //! Calls that the handler makes pick the context up by themselves: a request made while another one is handled has no
 //! later deadline than that one, and belongs to the same trace.
 //!
-//! The context is a task-local for that. Handlers get one for a message, a request or a stream, from a link or from
-//! their own node.
-//!
-//! The router makes a context for each call of a handler, calls `Context::begin`, and runs the handler with the context
-//! as the task-local. Code that sends reads it through the functions at the end of this file, which must also work
-//! outside any handler.
+//! The router makes a context for each message, request or stream, whether from a link or from its own node. It calls
+//! `Context::begin`, and runs the handler with the context as a task-local. Code that sends reads it through the
+//! functions at the end of this file, which must also work outside any handler.
 
 mod for_tests;
 
@@ -259,7 +256,7 @@ impl Drop for HandlerScope {
     }
 }
 
-/// What the handler that runs here was given. A task that a handler has spawned cannot be told from any other.
+/// What the handler that runs here was given. A task that it has spawned gets `None`, except inside [`Context::run`].
 ///
 /// Peers use this to avoid deadlocks. A call from the handler of a request has a separate budget, for which it never
 /// waits. The handler of a message or request stops waiting for a full send queue that has not moved for a second. The

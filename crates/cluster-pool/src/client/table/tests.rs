@@ -1,8 +1,8 @@
 //! Tests of the table's rules, without a network and with time moved by hand.
 //!
 //! Each test plays the driver: it reports dials and calls through a [`Rig`], and then checks which hosts new calls get.
-//! The settings are the defaults, so a host is first avoided for a second. The policy is round robin, so that a hundred
-//! choices reach every host of the best rank.
+//! The settings are the defaults, so a host is first avoided for a second. The table ranks the hosts, and the policy
+//! chooses among the best. Here that is round robin, so a hundred choices reach all of those.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,14 +1,21 @@
 //! Watches a peer's queue and inbox while they hold messages, and reports those that do not move.
 //!
-//! Both functions run beside the driver, and never return. They poll once a second, but only while there are messages,
-//! so an idle peer has no timer. A stall is listed for as long as its guard is held.
+//! Both functions run beside the driver, and never return. They poll every `STALL_TIMEOUT`, one second, but only while
+//! there are messages, so an idle peer has no timer. A *flow* is the messages of one priority, or of one order key.
 //!
-//! `Stalls::hold` logs a new stall, lists it in `Router::stalls`, and returns its guard. Each poll takes the new guards
-//! before it drops the old ones, so a stall that lasts is logged only once. A *flow* is the messages of one priority,
-//! or of one key.
+//! `Stalls::hold` logs a new stall, and lists it in `Router::stalls` until its guard is dropped. Each poll takes the
+//! new guards before it drops the old ones, so a stall that lasts is logged only once.
 //!
-//! These are more than reports. A sender that waits for room gives up if a stall of incoming messages is listed and its
-//! own flow does not move. And nothing else expires the inbox, or offers room again while the queue stands still.
+//! Three waits depend on these polls to end. Each has its own time limit, and may last up to one interval longer:
+//!
+//! - Senders wait in order for *room*, which is free capacity in the queue. Room is set aside for a sender when it is
+//!   woken. If its future is not polled, those behind it wait until `offer_room` takes that room back, after a second.
+//!   While no sender comes or goes and the queue stands still, only the watchdog calls that.
+//! - Messages in an inbox that has never been read are refused after 60 s, or after 5 s if there are 100 or more. The
+//!   limit is 1 s if the node has handlers for messages, and the peer was made only to send.
+//! - A stalled handler or reader of this node may be waiting for a sender that waits for room. So while a stall of
+//!   incoming messages is listed, a sender whose flow has not moved for ten seconds uses the queue's reserve instead.
+//!   The router lists the stalls of handlers, and `watch_inbox` those of the inbox.
 
 use std::convert::Infallible;
 
@@ -26,7 +33,6 @@ pub(super) async fn watch_queue(shared: &Shared) -> Infallible {
         let mut _stalled: Vec<StallGuard<'_>> = Vec::new();
         while shared.state.lock().has_messages() {
             tokio::time::sleep(STALL_TIMEOUT).await;
-            // Room that was set aside for a waiting sender, and has not been used, goes to the next one.
             shared.offer_room();
             let now = shared.now();
             // `heads` gives the channel of each flow's oldest message, and since when the receiver has settled none of
@@ -54,9 +60,8 @@ pub(super) async fn watch_inbox(shared: &Shared) -> Infallible {
             if shared.pool.has_loss(Loss::InboxWaitsForEver) {
                 continue;
             }
-            // The inbox gives up its messages if its first reader has not come in time, which may be sooner on a node
-            // that has handlers for messages. Each must be settled in the delivery log of the lane that brought it,
-            // which tells its sender. `unserved` counts and logs the refusal, and returns its code and reason.
+            // Each expired message must be settled in its `deliveries`, the log of outcomes that this node reports to
+            // the sender, or the sender gets none. `unserved` counts and logs the refusal, and returns its detail.
             for arrived in inbox.expire(router.handles_messages()) {
                 arrived.deliveries.handle(arrived.number).ended(router.unserved(node, arrived.received.channel));
             }

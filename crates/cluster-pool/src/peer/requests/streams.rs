@@ -3,9 +3,9 @@
 //! Each stream begins with a frame that names the channel, the headers and the deadline. What follows belongs to the
 //! application.
 //!
-//! A peer and a client's connection each make a [`StreamRequest`], and call it with a link. Two times apply: `deadline`
-//! limits only the opening, and `ends` the whole life of the stream. Opening does not wait for an answer, so a refusal
-//! shows only when the stream is used.
+//! A peer and a client's connection each make a [`StreamRequest`], and open it on a link. Two times apply: `deadline`
+//! limits only the opening, and `ends` the whole life of the stream. Only `ends` is sent. Opening does not wait for an
+//! answer, so a refusal usually shows only when the stream is used.
 //!
 //! `docs/wire.md` has the layouts of the frames `stream` and `stripe`. They and the number of stripes are fixed,
 //! because released versions rely on them. `open_error` gives `Unwritten`, on which a peer takes another link if this
@@ -99,8 +99,8 @@ impl StreamRequest {
         let written = timeout_at(self.deadline, stream.send.write_all(&head())).await;
         let late = |_elapsed| PeerError::Timeout { node: link.node().clone(), timeout: self.timeout };
         written.map_err(late)?.map_err(|e| write_error(link, &e))?;
-        // Only now: until its head arrives, the stream counts against those that the other side serves at once, and so
-        // holds up messages and requests.
+        // The priority is lowered only after the head is written. The other side serves a limited number of streams at
+        // once, and this one counts among them until its head arrives. A late head would hold up messages and requests.
         stream.send.set_priority(StreamPriority::Bulk);
         Ok(stream)
     }

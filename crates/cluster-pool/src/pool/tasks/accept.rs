@@ -139,8 +139,8 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
     }
 }
 
-/// Refuses every peer while draining, and data connections for which there is no permit. Otherwise the owner's
-/// admission decides.
+/// Refuses every peer while draining. Otherwise it asks the owner's admission first, and then refuses a data connection
+/// for which there is no permit.
 #[derive(Debug)]
 struct PoolAdmission {
     shared: Arc<Shared>,
