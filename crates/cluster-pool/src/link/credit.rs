@@ -1,10 +1,12 @@
 //! Flow control of one link: how many streams of each kind may be open, and how many bytes of long requests and replies
-//! may be in flight. `docs/dev/links.md` has the whole argument.
+//! may be in flight.
 //!
-//! - *Outbound streams.* QUIC has one limit for all streams of a connection. Each kind stays within its own part of it,
-//!   by a semaphore on the side that opens them, so a lane of messages always finds a stream.
-//! - *Inbound streams.* The pool serves a limited number at once. Those that have reached a handler or carry a request
-//!   no longer count, and [`Link::grant`] raises QUIC's limit for them.
+//! - *Outbound streams.* Lanes, requests and streams to handlers share QUIC's limit on two-way streams. The side that
+//!   opens them bounds the last two with a semaphore each, so that a member's lane finds a stream. One-way streams,
+//!   which carry long answers, have a separate limit in QUIC.
+//! - *Inbound streams.* The pool serves `streams_served_max` at once. Those of handlers and of counted requests do not
+//!   count against that, and [`Link::grant`] raises QUIC's limit for them. A request is *counted* if its stream begins
+//!   with a stamp of its sending time, which happens only on a link that `counts_bytes`, and so never for a client.
 //! - *Long bodies.* A [`SendWindow`] lets only some be sent at once, so that the first ones arrive early.
 //!
 //! [`Credit`] also holds the other counts that the router keeps for each link. A stream of the peer is *served* from
@@ -12,9 +14,10 @@
 //! call [`Link::begin_handling`] or [`Link::begin_request`]. Their guards must be dropped before the [`Served`],
 //! because [`Credit::wait_to_serve`] subtracts their counts from that of the served streams.
 //!
-//! QUIC's limit starts at [`STREAMS_AT_FIRST`] and only rises. [`STREAMS_RESERVED`] is the *reserve*: the part of it
-//! that is kept for everything but the streams of handlers and of counted requests. The transport defines them as 64
-//! and 100.
+//! QUIC's limit starts at [`STREAMS_AT_FIRST`] (64) and only rises. Once 48 are in use, it is the *reserve* of
+//! [`STREAMS_RESERVED`] (100), plus room for the streams of handlers and of counted requests. A client gets only the
+//! reserve, so its streams to handlers can use that up, and its requests then wait for a stream. Its unread bytes are
+//! bounded separately, by one stream window for its whole connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -34,8 +37,9 @@ pub(crate) use cluster_transport::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESE
 /// How many requests may be opening a stream of their own at once. If the peer grants no further streams for requests,
 /// those that have their stream count as well.
 ///
-/// These and the lanes must fit into the peer's reserve. Only 87 of its 100 streams are certain to be available,
-/// because quinn announces freed streams late.
+/// These and the lanes must fit into the peer's reserve: the request lane, and up to four lanes of messages for each
+/// `Peer` that uses the link. Only 87 of its 100 streams are certain to be available, because quinn announces freed
+/// streams late. Streams that the application opens with `Link::open_bi` take from the reserve too, without a permit.
 const REQUEST_STREAMS: usize = 80;
 
 /// The most streams that a member is granted for its requests. Its limits on bytes are reached long before.
@@ -75,7 +79,6 @@ pub(crate) struct Credit {
     streams_max: usize,
     /// For the streams that this side opens to handlers.
     streams: Arc<Semaphore>,
-    /// Has [`REQUEST_STREAMS`] permits.
     requests: Semaphore,
     /// The send window for this side's requests. Replies always use `MEMBER_WINDOW`.
     window: SendWindow,
@@ -240,7 +243,6 @@ impl Link {
         }
     }
 
-    /// Counts a stream of the peer.
     pub(crate) fn begin_serving(&self) -> Served {
         self.credit().served.fetch_add(1, Ordering::AcqRel);
         self.grant(0);
@@ -267,9 +269,14 @@ impl Link {
 
     /// Raises the transport's limit on the peer's streams, so that the reserve stays free. `streams` is the number of
     /// streams to handlers that are known to be open, or 0 if the caller has no news of them.
+    ///
+    /// The transport derives two more limits from this one: the peer's one-way streams, and the bytes that this side
+    /// may have unacknowledged. The second must grow with the streams that this side opens, too, or full streams would
+    /// keep the others from writing.
     pub(crate) fn grant(&self, streams: usize) {
         let credit = self.credit();
         let peak = credit.streams_peak.fetch_max(streams, Ordering::AcqRel).max(streams);
+        // This counts open streams to handlers twice, which only makes the limit rise sooner.
         let in_use = streams + self.active_streams();
         // Each permitted stream costs memory even while it is unused, so the first limit stays until it is nearly
         // reached.

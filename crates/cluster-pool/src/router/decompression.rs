@@ -72,7 +72,8 @@ impl Router {
         if len > self.read_budget().limits.message_len_max {
             return Ok(Unpacked::TooLong(len));
         }
-        // This reference would keep the packed bytes alive after `unpack` has released their reservation.
+        // This reference would keep the packed bytes alive after `unpack` has released their reservation. The headers,
+        // if there are any, are a slice of the same frame and still do.
         request.body = Bytes::new();
         let room = self.0.unpacked_budget.of(link, Share::Requests);
         let (body, reservation) = unpack(room, packed, reservation).await.map_err(|e| e.to_string())?;

@@ -131,8 +131,8 @@ impl Host {
         if self.is_process_gone && self.link == LinkState::Connected { Listing::Departed } else { self.listing }
     }
 
-    /// What the policy compares. Errors multiply the load and are not added to it, so an idle host still gets the call
-    /// that clears them.
+    /// Of two random hosts of the best rank, the one with less load gets the call, unless the policy is round robin.
+    /// Errors multiply the load and are not added to it, so an idle host still gets the call that clears them.
     pub(super) fn load(&self) -> usize {
         self.users.max(self.open_calls) * (1 + self.health.errors_in_a_row() as usize)
     }

@@ -6,7 +6,7 @@
 //! bodies are written as they are.
 //!
 //! The session asks [`Lane::is_ready_for`] before each [`Lane::write`], which only buffers. [`Lane::poll_step`] does
-//! all I/O. A lane never resolves a ticket itself: it returns each message exactly once, in [`Step::Settled`] or from
+//! all I/O. A lane never tells a sender its outcome: it returns each message exactly once, in [`Step::Settled`] or from
 //! [`Lane::into_unsettled`].
 //!
 //! A lane begins with a frame that names its series. `message` frames follow, or `keyed item`s on the keyed lane. The
@@ -187,7 +187,6 @@ impl Lane {
         }
     }
 
-    /// Messages in flight.
     pub(super) const fn in_flight(&self) -> usize {
         self.unsettled
     }

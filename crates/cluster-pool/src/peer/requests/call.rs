@@ -5,7 +5,15 @@
 //! peer's metrics and the detection of stalls.
 //!
 //! A request with an order key takes [`Call::send_keyed`] instead of the last two steps. Callers retry by the error's
-//! `fate`, so an error may say that nothing was sent only if no handler can have seen the request.
+//! `fate`, so an error may say that nothing was sent only if no handler can have seen the request. `Timeout`,
+//! `LinkLost`, `HandlerFailed`, `ReplyTooLong` and `Malformed` mean maybe delivered, and all others not sent.
+//! `exchange::refused` makes `HandlerFailed` of the code `FAILED`, `ReplyTooLong` of `REPLY_TOO_LARGE`, and `Refused`
+//! of any other.
+//!
+//! Admission has a limiter for `requests_max`, and one for the bytes of each channel. A limiter *sheds* waiters, which
+//! fails them before their deadlines, in two cases. If a request that had to wait uses up its time, it sheds those with
+//! less than twice that time left. If `is_stuck` returns `true`, it sheds that waiter and those with similar deadlines.
+//! Dropping a permit frees it. `Permit::succeed` also restarts the time for which the limiter has stood still.
 
 use std::io;
 use std::time::Duration;
@@ -41,8 +49,9 @@ pub(crate) struct Call<'a> {
     deadline: Instant,
     /// The time from `began` to `deadline`, which is less than the caller asked for if the deadline is inherited.
     timeout: Duration,
-    /// Tells this node's router that a call is in flight, so that it can suspect a deadlock. It raises the gauge
-    /// `forwarding` if a request handler calls, and otherwise `calling`, until it is dropped.
+    /// Raises the router's gauge `forwarding` if a request handler calls, and otherwise `calling`. The router then
+    /// suspects a deadlock if inbound requests wait for memory without progress, and refuses them: after a second with
+    /// `forwarding`, and after ten with only `calling`.
     _calling: GaugeGuard<'a>,
 }
 
@@ -76,6 +85,7 @@ impl<'a> Call<'a> {
 
     /// Waits until the request may be in flight, and returns its permits for the number and the bytes of requests.
     /// `held` is a permit that a tower service has taken already. `len` is called when the request is the next.
+    /// A request that a request handler makes has a separate budget of bytes, and fails at once if that is full.
     pub(crate) async fn admit(
         &self,
         held: Option<OwnedSemaphorePermit>,
@@ -86,6 +96,7 @@ impl<'a> Call<'a> {
         // The wait can be a deadlock only if a request handler of this node is running (`answering`), and waits for
         // this caller, such as a task that it has spawned. That is unlikely, so the wait is given up late.
         let stuck_after = REPORT_AFTER.min(self.timeout / STUCK_WAIT_DIVISOR);
+        // While the limiter stands still, it calls this at least once a second, with the time that this has lasted.
         let is_stuck = |still_for| {
             self.note_failure();
             still_for >= stuck_after && shared.router.activity().answering.get() > 0
@@ -100,7 +111,8 @@ impl<'a> Call<'a> {
         Ok((counted, permit))
     }
 
-    /// Waits until fewer than `requests_max` are in flight.
+    /// Waits until fewer than `requests_max` are in flight. The result has no `permit` if no limit is set, or if `held`
+    /// replaces it. While no request gets a reply, the wait notes a failure at least once a second. That sheds nobody.
     async fn count(&self, held: Option<OwnedSemaphorePermit>) -> Result<CountPermit, PeerError> {
         let shared = self.peer.shared();
         shared.admission.count(held, self.deadline, || self.note_failure()).await.map_err(|denied| {
@@ -134,12 +146,12 @@ impl<'a> Call<'a> {
                 result => break result,
             }
         };
-        // Only a reply tells the limiter that its queue moves.
+        // Only a reply counts as progress for the limiter. Any other result just frees the permit.
         self.finish(result, counted).inspect(|_| permit.succeed())
     }
 
     /// Sends a request through the queue of messages, which is what keeps it in order with them. The queue limits its
-    /// bytes, and repeats it on a new link like any message.
+    /// bytes, adds the current trace to its headers, and repeats it on a new link like any message.
     ///
     /// `Peer::queue` waits for the request's turn and for room, and returns a ticket or a rejection. Dropping that
     /// future leaves nothing queued. After that, the request cannot be withdrawn: the ticket only receives its outcome,
@@ -211,7 +223,7 @@ impl<'a> Call<'a> {
     }
 
     /// Records the result for the detection of stalls. A reply also counts in the metrics, and proves that the link
-    /// works.
+    /// works, which resets the peer's back-off.
     fn finish(&self, result: Result<Reply, PeerError>, counted: CountPermit) -> Result<Reply, PeerError> {
         let shared = self.peer.shared();
         match &result {

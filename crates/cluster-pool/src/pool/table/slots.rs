@@ -9,7 +9,7 @@
 //! # The life of a slot
 //!
 //! 1. A caller's [`Slots::lease_or_dial`] takes a permit and returns a [`SlotReservation`]. For an inbound link,
-//!    [`Slots::reserve_inbound`] does so, and for a dial by address [`Slots::adopt`].
+//!    [`Slots::reserve_inbound`] does so, and for a dial by address [`Slots::adopt`]. Control links skip this step.
 //! 2. [`Slots::install`] puts the link into the slot, uses up the reservation, and answers the callers that wait. The
 //!    task of a dial calls [`Slots::end_dial`] afterwards, whether or not it has succeeded.
 //! 3. [`Slots::remove`] takes out a link that has ended, and [`Slots::remove_idle`] one that is evicted.
@@ -187,7 +187,7 @@ impl Slots {
         slot.current.as_ref().filter(|link| link.is_usable()).map(|link| Lease::new(link.clone()))
     }
 
-    /// Waits for a link to a peer.
+    /// Waits for a usable link to a peer.
     pub(crate) async fn wait_for(&self, node: &NodeId) -> Link {
         loop {
             let mut link_installed = std::pin::pin!(self.link_installed.notified());
@@ -312,7 +312,7 @@ impl Slots {
     }
 
     /// Offers a new link, for which a permit may have been kept. Callers that wait for a dial to that peer get the
-    /// winner at once. `own` is the name of this node. The caller must retire the link that loses.
+    /// winner at once. `own` is the name of this node. The caller must wind down the link that loses.
     pub(crate) fn install(&self, own: &NodeId, link: &Link, reservation: Option<SlotReservation>) -> Installed {
         crossing!();
         let mut slot = self.slots.entry(link.node().clone()).or_default();
