@@ -44,8 +44,8 @@ impl Peer {
     /// As for [`send`](Self::send).
     pub async fn tell<M: TypedMessage + Sync>(&self, message: &M) -> Result<Ticket, CallError> {
         let queued = match message.order_key() {
-            // The priority selects where the caller waits before the message exists, so it must be that of
-            // `Message::of`. The `?` passes on a failure to encode, and `queued` has the queue's answer.
+            // The caller waits behind the earlier senders of this priority, so it must be the one that `Message::of`
+            // gives every message. The `?` passes on a failure to encode, and `queued` has the queue's answer.
             None => self.send_lazily(Priority::Normal, || Message::of(message)).await?,
             Some(_) => self.send(Message::of(message)?).await,
         };

@@ -73,8 +73,8 @@ pub(super) struct Drain {
     peer_report: Mutex<Option<StreamCounts>>,
     /// Notified when a report arrives.
     report_received: Notify,
-    /// Whether this side's last report had an open stream. If the link then ends unsettled, the pool counts a cut
-    /// stream.
+    /// Whether this side's last report had an open stream. If the link then ends unsettled, the pool counts a
+    /// stream that may have lost data.
     was_busy: AtomicBool,
     /// The code that the link is closed with.
     code: AtomicU32,
@@ -155,8 +155,8 @@ impl Link {
 
     /// Notes the other side's report, and winds this side down too.
     pub(crate) fn note_drain(&self, report: StreamCounts) {
-        // A large transfer needs `STRIPES` streams, and the other side opens no more, so it will never be complete. On
-        // a link without a transfer, this does nothing.
+        // A bulk link carries only one transfer, which needs `STRIPES` streams. The other side opens no more, so with
+        // fewer it will never be complete. On other links, this does nothing.
         if report.opened < STRIPES as u64 {
             self.abandon_transfer(CloseCode::CANCELLED);
         }

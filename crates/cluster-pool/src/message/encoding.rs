@@ -1,8 +1,8 @@
 //! How typed values become bytes, and why that fails.
 //!
 //! Typed messages, requests and streaming calls name an [`Encoding`] in their trait, and the layers above call `encode`
-//! and `decode` with it. The bytes do not say which encoding they have, and nodes of different versions read them. So
-//! the bytes of an existing encoding never change, and another format becomes a new variant.
+//! and `decode` with it. Nodes of different versions read the bytes. So those of an existing encoding never change, and
+//! another format for serde becomes a new variant. `Protobuf` is no variant, but a wrapper that serde sees as bytes.
 //!
 //! A new variant also needs a mark of its own in `typed.rs`. The mark is the two bytes in front of a typed body, and
 //! `mark_in` there tells only postcard from all other encodings.

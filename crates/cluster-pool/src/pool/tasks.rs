@@ -16,8 +16,7 @@
 //!   started the pool. The other classes (*data*, *private* and *bulk*) carry the application's traffic, and "data
 //!   link" stands for all three where they are not told apart. A member has at most one *shared* control link and one
 //!   of the class data. Private and bulk links serve one caller.
-//! - A *permit* is the right to one such connection. A *reservation* keeps a slot's permit for a link that is on its
-//!   way.
+//! - A *permit* is the right to one data link. A *reservation* keeps a slot's permit for a link that is on its way.
 //! - A *lease* marks a link as in use. Without leases and streams, it is *idle*.
 //! - A link that *winds down* accepts nothing new. To *retire* it is to wind it down and close it afterwards.
 //! - A *life* is one run of a node's process. A *hello* names the node and its life.
@@ -27,9 +26,9 @@
 //!   idle link is to free its permit and drain it.
 //! - A *spawner* is a runtime. `Shared::links` is a second one for the application's traffic, if there is one.
 //!
-//! `Shared` is the state of the pool. A new task is started with `Shared::spawn` or `Shared::spawn_for`, and must end
-//! when `shutdown.stopped()` completes, because closing the pool waits for it. Log lines name their targets, which are
-//! released and do not follow the files.
+//! `Shared` is the state of the pool. A new task is started with `Shared::spawn`, or with `Shared::spawn_for`, which
+//! puts a data link's task on `Shared::links`. It must end when `shutdown.stopped()` completes, because closing the
+//! pool waits for it. Log lines name their targets, which are released and do not follow the files.
 //!
 //! # Calls that several files make
 //!

@@ -7,6 +7,10 @@
 //! A long request is itself the first frame, and waits for memory before it is read. That wait can be part of a
 //! deadlock, if the handlers that hold the memory are waiting for its sender. [`Preamble::stuck`] watches for this, and
 //! the request is then shed.
+//!
+//! The pool serves at most `streams_served_max` streams of a link at once, and further ones wait in the transport. A
+//! stream does not count while it holds the guard of `begin_request` or `begin_handling`, so a new kind that lasts
+//! takes up that limit unless it holds one. Only a member is granted further QUIC streams for those that do.
 
 use std::sync::atomic::Ordering;
 
@@ -76,7 +80,8 @@ impl Preamble<'_> {
             () = self.stuck(|| waits.get() > 0) => true,
         };
         if !matches!(reader.kind(), Some(wire::KIND_REQUEST | wire::KIND_PACKED_REQUEST)) {
-            // Its sender wants no answer, and may go on writing.
+            // Only a request is given up here. Any other frame, or one whose kind has not arrived yet, is read on: its
+            // sender may want no answer, and go on writing.
             return reader.next(&mut **recv, max, Some(room)).await;
         }
         if is_stuck {
@@ -88,10 +93,10 @@ impl Preamble<'_> {
     /// Returns when a wait for memory may be circular: the requests that hold it get no replies, and may themselves
     /// be waiting for a call of this node.
     ///
-    /// `waits` says whether the request is waiting for memory. A second counts as still if it is, request handlers are
-    /// running (`answering`), and no long request of this link got a reply. One such second is enough if a request
-    /// handler has a call in flight (`forwarding`). With only other calls in flight (`calling`), it takes ten in a row.
-    /// `STALL_TIMEOUT` is that second, and `REPORT_AFTER` the ten.
+    /// It checks once a second (`STALL_TIMEOUT`) for a standstill: the request `waits` for memory, request handlers are
+    /// running (`answering`), and no long request of this link has got a reply since the last check. It returns at the
+    /// first standstill if a request handler has a call in flight (`forwarding`). With only other calls in flight
+    /// (`calling`), the standstill must last ten seconds (`REPORT_AFTER`). Without calls, it never returns.
     async fn stuck(&self, waits: impl Fn() -> bool) {
         let replied = || self.link.credit().replied.load(Ordering::Relaxed);
         let mut unsuspected_at = Instant::now();
@@ -119,9 +124,9 @@ impl Preamble<'_> {
 #[async_trait]
 impl StreamServer for Router {
     async fn serve(&self, link: &Link, mut stream: LinkStream) {
-        // On the link of a large transfer, any stream may turn out to be one of its parts, which are called stripes. If
-        // this guard is dropped without `add` while stripes are missing, it ends the whole transfer. On other links it
-        // does nothing.
+        // On the link of a large transfer, any stream may turn out to be one of its parts, which are called stripes.
+        // The first begins with `KIND_STREAM`, and the others with `KIND_STRIPE`. If this guard is dropped without
+        // `add` while stripes are missing, it ends the whole transfer. On other links it does nothing.
         let stripe = PendingStripe::of(link.stripe_assembler());
         let mut reader = FrameBuffer::reusing(link.buffers());
         let mut preamble = Preamble { router: self, link, stamped: None };
@@ -186,13 +191,14 @@ impl StreamServer for Router {
                 Ok(series) => return Box::pin(keyed_lane::serve(self, link, stream, reader, series)).await,
                 Err(error) => error.to_string(),
             },
+            // A *wide* lane may have any number of requests in flight, if the link counts bytes. Any other has 256.
             wire::KIND_REQUESTS => return request_lane::serve(self, link, stream, reader, wire::is_wide(&body)).await,
             wire::KIND_STREAM => match wire::read_stream(body) {
                 Ok(wire::StreamHeader { channel, headers, deadline_ms, open }) => {
                     drop(reservation);
                     // A handler may keep its stream for long, so this one stops counting against the limit of served
-                    // streams. `open` is how many such streams the sender says it has, and the link grants streams for
-                    // them.
+                    // streams. `open` is how many such streams the sender says it has, including those that it still
+                    // waits to open. The link grants a member that many, up to `open_streams_max`.
                     let _handled = link.begin_handling(open as usize);
                     // Zero stands for no deadline.
                     let deadline = (deadline_ms > 0).then(|| after_ms(Instant::now(), deadline_ms));

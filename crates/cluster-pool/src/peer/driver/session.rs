@@ -11,6 +11,12 @@
 //!
 //! A message that is queued again without a number gets a new one. That leaves a gap, as does one that expires before
 //! it is repeated. The receiver accepts gaps, but takes a number that does not rise for a duplicate.
+//!
+//! A message keeps its `Sent` whenever it is put back. If it then expires, is dropped or its peer is closed,
+//! `resolve_all` reports it as maybe delivered instead of not sent. A refusal is reported as it is.
+//!
+//! A lane is *quiet* if nothing is being written on it or in flight. It is *ready* for a message that fits into its
+//! window of unsettled messages and bytes, if little is still unwritten. A quiet lane is ready for any message.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -163,6 +169,8 @@ impl<'a> Session<'a> {
                     false
                 }
             };
+            // `pop` offers the first message of each priority, by the length of its body, and takes one of those that
+            // are accepted, in a weighted rotation.
             let popped = state.queue.pop(|it, len| is_ready(it.index(), len));
             let popped = popped.or_else(|| state.queue.pop_keyed(|len| is_ready(KEYED_LANE, len)));
             let Some(queued) = popped else { break };
@@ -182,6 +190,7 @@ impl<'a> Session<'a> {
         drop(state);
         if has_taken {
             self.used_at = Instant::now();
+            // Wakes the senders that wait for room in the queue. It takes the state's lock.
             self.shared.offer_room();
         }
         self.shared.resolve_all(for_earlier_life, Outcome::MaybeDelivered(Unknown::Restarted));
@@ -193,7 +202,7 @@ impl<'a> Session<'a> {
     fn open(&mut self, index: usize) {
         let link = self.lease.link().clone();
         // No timeout is needed: the messages expire by themselves, and `run_loop` notices when the link ends. `None`
-        // means that no permit is tied to the stream.
+        // means that the stream holds no permit: the link's limit on streams leaves room for the lanes.
         self.opening =
             Some((index, Box::pin(async move { link.open_with_guard(None).await.map_err(|e| e.to_string()) })));
     }
@@ -228,6 +237,7 @@ impl<'a> Session<'a> {
                     self.shared.resolve_all(alike, Outcome::of(code, self.lease.life()));
                 }
             }
+            // The receiver accepts nothing new, but still reports the outcomes of the messages in flight.
             Step::GoAway => self.wind_down(link),
             Step::Failed(error) => self.lose_lane(index, &error, link),
         }
@@ -250,6 +260,7 @@ impl<'a> Session<'a> {
             let unread = in_flight.into_iter().map(|(_, queued)| queued).chain(writing).collect::<Vec<_>>();
             return self.put_back(unread);
         }
+        // An error of the whole connection has marked the link as dead before the lane saw it.
         if link.is_dead() {
             return self.send_again(writing, in_flight);
         }
