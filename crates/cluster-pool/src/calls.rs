@@ -178,7 +178,8 @@ pub struct ItemReceiver<T> {
     name: &'static str,
     encoding: Encoding,
     reader: FrameBuffer,
-    /// The call's deadline. Only the caller has one here: the router stops a handler at its own.
+    /// The call's deadline as the caller gave it. An earlier, inherited one is enforced only by the other side. A
+    /// handler has none here: the router stops it at its own.
     ends: Option<Instant>,
     /// Whether an outcome follows the items. If not, the end of the stream ends them.
     outcome_due: bool,

@@ -51,7 +51,9 @@ pub use trace_context::{TraceParent, TraceParentError};
 
 /// Selects the receiver's handler for a message: a number that both sides agree on, 16 bits on the wire.
 ///
-/// Streams on 65534 serve observers, and `cluster-grpc` uses 65535. Agents up to version 0.4 send to 1 to 5.
+/// The numbers up to 65533 are the application's. The cluster's own services, such as those for observers, use 65534,
+/// and `cluster-grpc` uses 65535. The operators' commands, such as `cluster doctor`, reach an application's untyped
+/// handlers on 1 to 5 if either end has version 0.4 or earlier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[doc(alias = "method", alias = "route")]
 pub struct Channel(pub u16);
@@ -74,7 +76,8 @@ pub struct Message {
     pub headers: Headers,
     /// The priority.
     pub priority: Priority,
-    /// The message is dropped when it has waited for this long. `None`: only when the peer's own limit is reached.
+    /// The message is dropped when it has waited for this long, and in any case after
+    /// [`PeerConfig::queue_age_max`](crate::PeerConfig::queue_age_max).
     pub time_to_live: Option<Duration>,
     /// How a long body is compressed.
     pub compression: Option<Compression>,

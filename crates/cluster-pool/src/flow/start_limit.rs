@@ -2,7 +2,7 @@
 //! packets and other channels would wait behind it.
 //!
 //! A handler holds its permit from before it is spawned until it first yields, so slow handlers that await something
-//! are not limited. One that returns without yielding keeps it until its caller has the result.
+//! are not limited. One that returns without yielding keeps it until the code that spawned it has taken the result.
 //!
 //! Each link has one limit, and so has a node's queue to itself. The router acquires a permit and passes it to
 //! `in_task` in `handler/placement.rs`, which releases it. Permits must be granted in the order of asking.

@@ -18,7 +18,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// The length of the periods for which the smallest offset is recorded. A minimum is forgotten after one or two of
-/// them, so that clocks may drift. Heartbeats, which no stream delays, renew it.
+/// them, so that clocks may drift. Heartbeats, which no stream delays, renew it. Only a stamp begins a new period, so
+/// after a silence of any length the last minimum counts for one more, unless `note_answer` raises it.
 const WINDOW_MS: i64 = 5_000;
 
 /// The clock of one end of a link.
@@ -27,8 +28,9 @@ pub(crate) struct LinkClock {
     /// When the link came up on this side.
     origin: Instant,
     offsets: Mutex<Offsets>,
-    /// The router notifies this when a request seems late. The peer's clock may merely have stood still, so the
-    /// heartbeat then pings at once, and the answer reaches `note_answer`.
+    /// The router notifies this when it turns a request down because four fifths of its time seem to have passed. The
+    /// peer's clock may merely have stood still, so the heartbeat then sends an extra ping, and the answer reaches
+    /// `note_answer`. That helps only later requests.
     pub(crate) doubted: Notify,
 }
 

@@ -30,9 +30,10 @@
 //!
 //! - `handle_failed` lengthens the back-off, and counts towards opening the circuit breaker.
 //! - `handle_deferred` lengthens only the back-off.
-//! - `handle_abandoned` counts nothing. It is for a dial whose future was dropped.
+//! - `handle_abandoned` counts nothing. It is for a dial that was dropped with the future of `resume`.
 //! - `handle_connected` is followed by `handle_rested`, which publishes no event, or by `handle_disconnected`. That
-//!   lengthens the back-off only if the end was not *orderly*, and the link had neither answered nor lasted a second.
+//!   lengthens the back-off only if the end was not *orderly*, and the link had neither lasted a second nor brought a
+//!   reply or a message's outcome.
 //!
 //! `next` does not dial again until one of these has ended the dial or the link. `handle_alive` may come at any time:
 //! it resets the back-off and the breaker.

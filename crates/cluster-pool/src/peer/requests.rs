@@ -5,10 +5,16 @@
 //! metrics. `exchange` sends it on one link and reads the answer, and `streams` opens a stream on one link. Clients use
 //! those two as well.
 //!
+//! A `StreamRequest` has two times. Its `deadline()` is `timeout` from now, and limits only the opening. `ends` limits
+//! the life of the stream, and is inherited. `open` and `open_bulk` both send it with the channel and the headers, and
+//! wait for no answer. The receiver joins the stripes of a large transfer into one stream, and drops the handler of
+//! either kind at `ends`. Nothing on this side watches `ends`.
+//!
 //! # Terms
 //!
 //! - A *channel* is the number that selects the receiver's handler. A *lease* is a link that the pool has lent.
-//! - *Admission* limits the requests in flight, and gives each a *permit*.
+//! - *Admission* limits the requests in flight by the bytes of each channel, and by number if
+//!   `PeerConfig::requests_max` is set. A request holds a *permit* of each limit until it ends.
 //! - The *request lane* is one stream of a link that small requests share. A long request has a stream of its own.
 //! - A request with an *order key* goes through the peer's queue of messages instead, and its reply comes as the
 //!   *detail* of its outcome.
@@ -101,6 +107,7 @@ impl Peer {
                 return Box::pin(call.send_keyed(request, key, permit)).await;
             }
             let len = request.body.len() + request.headers.size();
+            // This shortcut takes only bytes. It declines if `requests_max` is set, or if others wait for the channel.
             let admitted = match self.shared().admission.at_once(request.channel, len) {
                 Some(admitted) => admitted,
                 None => Box::pin(call.admit(permit, || len)).await?,
@@ -110,7 +117,8 @@ impl Peer {
         .await
     }
 
-    /// Like [`call`](Self::call), but the body is made only once the request is the next: callers that wait hold none.
+    /// Like [`call`](Self::call), but the body is made only once the request is the next to be admitted: callers that
+    /// wait behind it hold none.
     ///
     /// # Errors
     /// That of `body`, or as for [`request`](Self::request).
@@ -126,7 +134,7 @@ impl Peer {
     ) -> Result<Reply, E> {
         anywhere(pin!(async {
             let call = Call::begin(self, channel, timeout)?;
-            // `admit` may call `len` twice, and the body is made by the first call.
+            // `at_once` would need the length now. `admit` may call `len` twice, and the first call makes the body.
             let mut make = Some(body);
             let mut made = Ok(Bytes::new());
             let len = || {
@@ -175,7 +183,6 @@ impl Peer {
         anywhere(pin!(self.open_shared(&StreamRequest::new(channel, headers, ends, timeout), timeout))).await
     }
 
-    /// Opens the stream on the link that messages and requests use too.
     async fn open_shared(&self, request: &StreamRequest, timeout: Duration) -> Result<LinkStream, PeerError> {
         loop {
             let lease = self.wait_for_link(request.deadline(), timeout).await?;
@@ -253,8 +260,9 @@ impl Peer {
             }
             let not_connected =
                 |last: &str| Err(PeerError::NotConnected { node: shared.node.clone(), timeout, last: last.to_owned() });
-            // A pool that shuts down first drains only inbound work, and may still dial; later it may not. Such a node
-            // no longer follows membership, so one failed dial has to do.
+            // A pool drains in two phases, and `is_draining` holds in both. In the first, running handlers may still
+            // dial, but the node no longer follows membership, so a caller gives up once a dial has failed. In the
+            // second, `may_dial` is false.
             if !shared.pool.may_dial() || shared.pool.is_draining() && status.latest() == PeerState::BackingOff {
                 return not_connected("this node is shutting down");
             }

@@ -207,9 +207,9 @@ pub struct Serving {
     pub admission: Arc<dyn Admission>,
     /// Runs the data links and the code that serves their streams. `None` uses the [transport's
     /// choice](crate::Transport::links), or else the spawner of the pool's other tasks. Packets are received there,
-    /// too. Control links stay with the pool, which also receives packets while this spawner does not: blocking or
-    /// overloading it stops no probe. If its runtime ends before the pool, its links end, and new ones run with the
-    /// pool.
+    /// too. Control links stay on the pool's own spawner, which takes over receiving whenever this one does not keep
+    /// up. So blocking or overloading this one stops none of membership's probes. If its runtime ends before the pool,
+    /// its links end, and new ones run with the pool.
     pub links: Option<Arc<dyn Spawner>>,
 }
 

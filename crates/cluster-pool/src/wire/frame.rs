@@ -9,8 +9,10 @@
 //! A frame is *long* above 4 KiB. Its memory is reserved in the receiver's budget while it is read, and whoever takes
 //! the frame must also take that reservation, with `FrameBuffer::take_reservation`, before reading the next.
 //!
-//! `envelope::parse_header` fails for an unknown version, and for a body that is longer than `max`. The *budget* has a
-//! share for each sender and a total for all senders. Dropping a `Reservation` returns its memory to both.
+//! `envelope::parse_header` fails for an unknown version, and with `EnvelopeError::TooLong` for a body that is longer
+//! than `max`. The *budget* has a share for each sender and a total for all senders. When the total is used up, one
+//! frame at a time is still read to its end, so half-read frames cannot wait for each other. Dropping a `Reservation`
+//! returns its memory to both.
 
 use std::io;
 use std::pin::pin;
@@ -125,8 +127,8 @@ const FURTHER_READS: usize = 4 * 1024;
 /// went on sharing it would keep that memory for as long as its stream.
 const SHARED_MAX: usize = 64 * 1024;
 
-/// Checks whether a stream has ended, without waiting. Dropping a half before its end is known tells the peer to stop,
-/// which costs a packet.
+/// Reads the end of a stream if it has arrived, without waiting. Dropping a half before its end is read tells the peer
+/// to stop, which costs a packet.
 pub(crate) async fn note_end<R: AsyncRead + Unpin + ?Sized>(from: &mut R) {
     let mut nothing = [0; 1];
     std::future::poll_fn(|cx| {
@@ -166,7 +168,7 @@ pub(crate) struct FrameBuffer {
     to_skip: usize,
     /// Memory reserved for the next frame.
     reservation: Option<Reservation>,
-    /// Where the buffers of long frames come from and return to, if they are reused.
+    /// Where the buffers of long frames come from, if they are reused. Only those of frames above `SHARED_MAX` return.
     buffers: Option<Arc<BufferPool>>,
 }
 
@@ -181,7 +183,7 @@ impl FrameBuffer {
         Self { buffers: Some(buffers), ..Self::default() }
     }
 
-    /// The next frame, if it has arrived in full. It reads nothing and reserves no memory.
+    /// The next frame, if it has arrived in full. It reads nothing and reserves no memory, even for a long frame.
     ///
     /// # Errors
     /// The bytes are not an envelope, or announce too long a body. The rest of the stream is unusable then, unless that
@@ -246,7 +248,8 @@ impl FrameBuffer {
         self.buffers.take()
     }
 
-    /// Bytes read beyond the frames taken so far. Whoever goes on to read the stream directly must read these first.
+    /// Bytes read beyond the frames taken so far. Whoever goes on to read the stream directly must read these first. A
+    /// skip that is under way is not applied to them.
     pub(crate) fn rest(&self) -> Bytes {
         Bytes::copy_from_slice(&self.read)
     }
@@ -266,7 +269,7 @@ impl FrameBuffer {
     /// The next frame, or `None` if the stream ends between two frames. With `budget`, a long frame is read as there is
     /// memory for it.
     ///
-    /// There is no time limit: a reader cannot tell a silent sender from one that waits for credit or for the path.
+    /// There is no time limit: a reader cannot tell a silent sender from one that waits for flow control or the path.
     ///
     /// # Errors
     /// The stream failed, or the bytes are not a frame.
@@ -295,9 +298,12 @@ impl FrameBuffer {
         }
     }
 
-    /// Accounts for what has arrived of a long frame, and allocates for what comes next.
+    /// Accounts for what has arrived of a long frame, and allocates for what comes next. `next` calls it again after
+    /// each read, and relies on its cancel safety: a dropped `admit` or `cover` has taken nothing, and `cover` is given
+    /// the total so far, so repeating it charges nothing twice.
     async fn reserve_for(&mut self, len: usize, budget: Option<SenderBudget<'_>>) {
-        // The gauge tells the caller that this frame waits for memory and not for the network, which may be a deadlock.
+        // While this count is raised, the frame waits for memory and not for the network. The router then refuses a
+        // request whose wait may be a deadlock.
         let _waits = budget.and_then(|budget| budget.waits).map(|waits| waits.raise(1));
         if let (None, Some(budget)) = (&self.reservation, budget) {
             // Waits until the whole length fits into the sender's share, so that its frames cannot wait for each other.

@@ -8,8 +8,11 @@
 //! The driver calls [`HostTable::begin_search`] once for each attempt, and then [`HostTable::choose`] until that no
 //! longer says to wait. All random choices come from the table's seed, so that a simulation can be repeated.
 //!
-//! A host's link is `Connected`, `Dialling`, `Idle` (none was needed) or `Down` (one is missing). `Host::begin_dial`
-//! makes it `Dialling`, so its result must always go into the outputs.
+//! A host's link is `Connected`, `Dialling`, `Idle` (none was needed, or the pool was full) or `Down` (one is missing).
+//! `Host::begin_dial` makes it `Dialling`, so its result must always go into the outputs.
+//!
+//! `Host::is_usable` holds for a connected or idle host. Any other must be reachable, and either be `Down` with its
+//! back-off over, or have been `Dialling` for less than the given time.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -78,12 +81,15 @@ pub(crate) struct Chosen {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     is_avoided: bool,
+    /// Listed, then unlisted, then departed. Unlike the host's field, `Host::listing()` also says departed while the
+    /// link leads to a process that has left the members.
     listing: Listing,
     /// How many of the call's attempts have failed on it.
     tries: usize,
     is_stalled: bool,
     preference: Preference,
     is_outside_subset: bool,
+    /// Whether its link is `Down`, or is being dialled after it was.
     is_reconnecting: bool,
     /// Only for a retry. If most hosts reject a request, as followers do, this finds the one that does not.
     has_errors: bool,
@@ -101,12 +107,11 @@ enum Preference {
 impl Search<'_> {
     /// `None` if the call cannot use the host now.
     fn rank(&self, now: Instant, host: &Host) -> Option<Rank> {
+        // A call has had its try at a host once a dial has failed during its search, or two have ended.
         let may_wait = now < self.began + self.wait_max && !host.has_failed_after(self.dials_before);
-        // `is_usable` holds for an idle host, and for a reachable one whose dial is due or has taken less than
-        // `wait_max` so far. `has_failed_after` says that this call has had its try at dialling the host.
         let is_usable = host.link == LinkState::Connected || may_wait && host.is_usable(now, self.wait_max);
         let tries = self.tried.iter().filter(|id| **id == host.id).count();
-        // Such a host gets the worst value in the first two fields, so that even an avoided one goes before it.
+        // A spent host gets the worst value in the first two fields, so that even an avoided one goes before it.
         let is_spent = tries > 0 && self.needs_untried_host;
         is_usable.then(|| Rank {
             // A host on trial admits a call only when its next trial is due.
@@ -127,7 +132,8 @@ impl Search<'_> {
 }
 
 impl HostTable {
-    /// Begins a call's search, and a look-up if one is due.
+    /// Begins a call's search, and a look-up if one is due: `resolve_interval` after the last, or a second after it if
+    /// it has failed or no host is usable.
     pub(crate) fn begin_search<'a>(
         &mut self,
         now: Instant,
@@ -137,7 +143,8 @@ impl HostTable {
         let has_look_up_failed = matches!(self.look_up, LookUp::Failed { .. });
         let has_begun_look_up = self.look_up_if_due(now, self.hosts.iter().any(|host| host.is_usable(now, WAIT_MAX)));
         for host in &mut self.hosts {
-            // Gives hosts whose dial failed long ago another chance, if this call has a special use for them.
+            // A host that this call has a special use for counts as reachable again if it is `Down` and its back-off
+            // ended at least a second ago.
             let may_be_preferred = preferred.is_some_and(|preferred| host.node().is_none_or(|node| node == preferred));
             if may_be_preferred || !tried.is_empty() && !host.is_in_subset {
                 host.forget_old_dial_error(now);
@@ -238,7 +245,8 @@ impl HostTable {
             return Choice::AllFailed;
         }
         untried.retain(|host| !host.is_dialling());
-        // `urgent_dial_at` is the end of a host's back-off, but at most 250 ms after its last dial.
+        // `urgent_dial_at` is the end of a host's back-off, but at most `URGENT_DIAL_PAUSE` (250 ms) after its last
+        // dial has ended.
         untried.sort_by_key(|host| (host.urgent_dial_at(), !host.is_in_subset));
         for host in untried.into_iter().take(free) {
             if now < host.urgent_dial_at() {

@@ -3,9 +3,10 @@
 //!
 //! A link's task enters it, and holds the [`Registration`] until it ends.
 //!
-//! A link may therefore be listed for a moment after it is dead, and is not listed before its task has first run. The
-//! methods return copies, so that callers can close links or wait for them without the lock. The order is that of the
-//! ids unless a method says otherwise. It must not vary, so that simulated runs repeat exactly.
+//! A link may therefore be listed for a moment after it is dead, and is not listed before its task has first run. That
+//! task checks the revocations itself, so such a link does not escape them. The methods return copies, so that callers
+//! can close links or wait for them without the lock. The order is that of the ids unless a method says otherwise. It
+//! must not vary, so that simulated runs repeat exactly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +40,6 @@ impl Registry {
         Registration(self.clone(), link.id())
     }
 
-    /// The number of links of a class.
     pub(crate) fn count(&self, class: LinkClass) -> usize {
         self.0.lock().values().filter(|link| link.class() == class).count()
     }
@@ -51,7 +51,6 @@ impl Registry {
         links
     }
 
-    /// Every link.
     pub(crate) fn all(&self) -> Vec<Link> {
         self.0.lock().values().cloned().collect()
     }
