@@ -29,8 +29,9 @@
 //! # Rules
 //!
 //! - A permit is taken before a data connection is made or admitted, and is returned by dropping it.
-//! - Its tasks are spawned by `Shared`, so that `close` can wait for them. They hold an `Arc<Shared>` and never a
-//!   [`ConnectionPool`], which would keep the pool from stopping when its last handle is dropped.
+//! - The pool's tasks are spawned by `Shared`, so that `close` can wait for them. They hold an `Arc<Shared>` and never
+//!   a [`ConnectionPool`], which would keep the pool from stopping when its last handle is dropped. `Owner` is the drop
+//!   guard that stops it, and `Owned` is a handle to that which dereferences to `Shared`.
 //! - No lock is held across an await.
 //! - `Link::close` ends a link at once, and discards what is in flight. `Link::wind_down` returns at once too, and the
 //!   link's task then drains a data connection. Both take a `CloseCode`, which tells the peer why.
@@ -183,6 +184,7 @@ impl ConnectionPool {
             hello: RwLock::new(hello),
             control: Slots::default(),
             data: Slots::default(),
+            // Always empty. `slots` returns it for private and bulk links, which only `open` lists.
             private: Slots::default(),
             limits: Limits::new(Max {
                 total: config.max_total,
@@ -205,6 +207,7 @@ impl ConnectionPool {
             cut_streams: AtomicU64::new(0),
             limit_counters: LimitCounters::default(),
             shutdown: Shutdown::default(),
+            // Set when the first data connection moves the receiving of packets to the spawner `links`.
             receives_with_links: AtomicBool::new(false),
             rate_limited_log: RateLimitedLog::default(),
             revoked: Latest::new(Arc::default()),
@@ -239,8 +242,8 @@ impl ConnectionPool {
         self.0.hello.read().life
     }
 
-    /// Changes this side's hello from now on. Links that are up are not told. The pool sets `draining`, `unpacks` and
-    /// the `dial` of its own dials itself.
+    /// Changes this side's hello from now on. Links that are up are not told. The pool itself sets `draining`,
+    /// `unpacks` (the capabilities of this build) and, when it dials, `dial` (the number of the new link).
     pub fn set_hello(&self, change: impl FnOnce(&mut Hello)) {
         change(&mut self.0.hello.write());
     }
@@ -256,17 +259,16 @@ impl ConnectionPool {
         Arc::clone(self.0.links.as_ref().unwrap_or(&self.0.spawner))
     }
 
-    /// Whether this bug is planted.
     pub(crate) fn has(&self, bug: crate::planted::Bug) -> bool {
         self.0.config.has(bug)
     }
 
-    /// The same for the bugs that `Loss` lists.
     pub(crate) fn has_loss(&self, loss: crate::planted::Loss) -> bool {
         self.0.config.has_loss(loss)
     }
 
-    /// Waits until there is a link of a shared class (control or data) to a peer, whichever side dials it.
+    /// Waits until there is a link of a shared class (control or data) to a peer, whichever side dials it. For any
+    /// other class, this never returns.
     ///
     /// # Cancel safety
     /// Safe.

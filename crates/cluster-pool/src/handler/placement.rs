@@ -55,7 +55,6 @@ impl Placement {
         Arc::clone(&self.threads)
     }
 
-    /// Notes how long one poll of a handler took.
     pub(crate) fn note_poll(&self, took: Duration) {
         if took >= LONG_POLL {
             self.threads.note_long_poll();
@@ -65,7 +64,6 @@ impl Placement {
         }
     }
 
-    /// Notes that a handler has returned.
     pub(crate) fn note_return(&self, longest_poll: Duration) {
         if longest_poll < LONG_POLL {
             self.threads.note_quick_handler();
@@ -91,7 +89,8 @@ pub(crate) fn has_threads() -> bool {
 ///
 /// `start` is a permit of `flow::start_limit`, which bounds the tasks that have not begun. It is held until the future
 /// first waits, or else until the caller has its result. With `threads`, polls that may be long are kept from taking
-/// the last worker.
+/// the last worker. Both are `None` for a stream that a node opens to itself. `start` alone is `None` for a request
+/// without a key that it sends to itself.
 pub(crate) async fn in_task<T: Send + 'static>(
     start: Option<OwnedSemaphorePermit>,
     threads: Option<Arc<Threads>>,
@@ -101,8 +100,8 @@ pub(crate) async fn in_task<T: Send + 'static>(
     let task = async move {
         let mut work = pin!(work);
         if let Poll::Ready(result) = begin(work.as_mut(), threads.as_deref()).await {
-            // The permit goes with the result. So a lane gets to count this reply as unsent before it starts the next
-            // handler.
+            // The permit goes with the result. No request's handler starts while its channel has too many unsent
+            // replies on the link, so the lane must get to count this reply before the next handler has the permit.
             return (result, start);
         }
         drop(start);
@@ -118,9 +117,9 @@ pub(crate) async fn in_task<T: Send + 'static>(
     unconstrained(task).await.ok().map(|(result, _start)| result)
 }
 
-/// Makes a handler's first poll, the only one that may wait for a permit of [`Threads`]. `must_leave_worker` is true if
-/// a long poll is expected and there are several workers. `run` then polls in place, or in `block_in_place` if the poll
-/// would take the last worker.
+/// Makes a handler's first poll. `must_leave_worker` is true if a long poll is expected and there are several workers.
+/// `run` then polls in place, or in `block_in_place` if the poll would take the last worker. The permit limits a
+/// channel's first polls at once, initially to one more than there are workers.
 async fn begin<F: Future>(work: Pin<&mut F>, threads: Option<&Threads>) -> Poll<F::Output> {
     wake_another_worker().await;
     let Some(threads) = threads.filter(|threads| threads.must_leave_worker()) else {
@@ -130,7 +129,8 @@ async fn begin<F: Future>(work: Pin<&mut F>, threads: Option<&Threads>) -> Poll<
     with_context(|cx| threads.run(|| work.poll(cx))).await
 }
 
-/// Makes a later poll.
+/// Makes a later poll. It must not wait for a permit, because a handler that has begun may hold what the holders of the
+/// permits are blocked on.
 async fn resume<F: Future>(work: Pin<&mut F>, threads: Option<&Threads>) -> Poll<F::Output> {
     let Some(threads) = threads.filter(|threads| threads.must_leave_worker()) else {
         return with_context(|cx| work.poll(cx)).await;
@@ -146,7 +146,6 @@ async fn wake_another_worker() {
     until_woken().await;
 }
 
-/// Calls a function with the current task's context.
 async fn with_context<T>(act: impl FnOnce(&mut Context<'_>) -> T) -> T {
     let mut act = Some(act);
     std::future::poll_fn(|cx| Poll::Ready(act.take().expect("it is ready at once")(cx))).await

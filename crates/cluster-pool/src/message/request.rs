@@ -3,8 +3,8 @@
 //!
 //! A new option is a field with a default in [`Request::new`], and a `with_` method. It takes effect only where
 //! requests are sent: in `peer/requests/` for other nodes, and in `peer/to_self.rs` for the node itself. A client
-//! shares only `peer/requests/exchange.rs` with them. A request with an order key travels as a `Message`, into which
-//! `send_keyed` in `peer/requests/call.rs` copies each option by hand.
+//! sends from `client/connection.rs`, which calls `peer/requests/exchange.rs` directly. A request with an order key
+//! travels as a `Message`, into which `send_keyed` in `peer/requests/call.rs` copies each option by hand.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
 //! Separates the right to close a peer from the right to use it. A cluster hands the same peer to many callers, none of
 //! which may close it for the others.
+//!
+//! Closing fails new requests and streams. It does not end open streams, or requests without an order key that are in
+//! flight. A clone of an [`OwnedPeer`] can close the peer too.
 
 use std::ops::Deref;
 
@@ -30,6 +33,8 @@ impl OwnedPeer {
     /// node that is shutting down and still handles them. [`flushed`](Peer::flushed) waits for that. `close` ends the
     /// wait, and so does dropping the last handle.
     pub fn close_gracefully(&self) {
+        // With `true`, the driver keeps its link for the outcomes, unless a plain `close` came first. `close` is the
+        // same call with `false`, which ends that wait.
         self.0.shared().close_and_linger(true);
     }
 }

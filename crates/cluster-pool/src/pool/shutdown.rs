@@ -4,10 +4,10 @@
 //! |---|---|---|
 //! | announced | [`Shutdown::announcement`] | Peers that dial are told that this node drains, but are still served. |
 //! | draining inbound | [`Shutdown::drain_inbound`] | Connections and two-way data streams are refused; links drain. |
-//! | draining | [`Shutdown::drain`] | No new data link is dialled, and those of the last phase drain too. |
+//! | draining | [`Shutdown::drain`] | No new data link is dialled, and those dialled meanwhile drain too. |
 //! | stopped | [`Shutdown::stop`] | Every task of the pool ends, and closes its link at once. |
 //!
-//! While the pool drains inbound, handlers that still run may dial new shared links.
+//! While the pool drains inbound, handlers that still run may dial new shared links, but no private or bulk ones.
 //!
 //! No phase is ever left, but any may be skipped: a pool that is dropped stops without draining. So each has its own
 //! signal, and only `drain` includes the phase before it.

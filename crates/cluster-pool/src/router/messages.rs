@@ -1,8 +1,9 @@
 //! Calls the handler of one message, whether it came on a lane or from the node itself, and turns the result into the
 //! detail of its outcome. `None` means that the message was taken.
 //!
-//! Both lanes of messages and `Own` call [`Router::handle_message`]. They keep the order, hold the memory and settle
-//! the message; nothing here does.
+//! `message_lane`, `keyed_lane` and `Own` call [`Router::handle_message`]. They keep the order, hold the memory and
+//! settle the message; nothing here does. The lanes also pass messages to the inbox: here, one without a handler is
+//! refused.
 
 use cluster_transport::transport::CloseCode;
 use cluster_types::NodeId;

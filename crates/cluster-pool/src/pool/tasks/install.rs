@@ -3,8 +3,14 @@
 //! Two links to one peer arise when both sides dial at once, or the peer restarts. The slot decides which wins. The
 //! loser still gets a task, because the peer may have opened streams on it already.
 //!
-//! Every new link must pass through [`install`] exactly once, because that starts its task. Both ends apply the same
-//! rule to two links, so they retire the same one: the newer life wins, and there is a fixed order within one life.
+//! Every new link must pass through [`install`] exactly once, because that starts its task.
+//!
+//! A link that is dead or winds down is always replaced. Otherwise the newer life wins. Within one life, the later link
+//! wins if they came up at least ten seconds apart, then the one dialled by the smaller name, then the later dial. Both
+//! ends and all versions must decide alike, or each would close the link that the other keeps.
+//!
+//! The owner gets `LinkUp` for a control link that takes the slot, and `LinkDown` only for one that ends while it is
+//! still there. So a replaced link has no `LinkDown`, and one that loses at once has neither event.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +53,9 @@ async fn end_if_silent(shared: Arc<Shared>, link: Link) {
 
 /// Puts a link into its slot, where a permit may have been kept for it, and starts its task. Returns the link to use,
 /// which is the present one if the new link loses. For a control link, this waits for room in the owner's queue.
+///
+/// Only a member's link of the class data has a `reservation`. A control link needs no permit, and a private, bulk or
+/// client's link holds its own.
 pub(crate) async fn install(shared: &Arc<Shared>, link: Link, reservation: Option<SlotReservation>) -> Link {
     let own = shared.hello().node;
     // A node that shuts down dials for the calls of its last handlers, and accepts nothing in return. Its link must
@@ -57,8 +66,8 @@ pub(crate) async fn install(shared: &Arc<Shared>, link: Link, reservation: Optio
         link_task::spawn(shared, &link);
         return link;
     }
-    // The slot uses up the reservation, and hands the winner to the callers that wait for a dial. `own` is for the rule
-    // between two links, which compares the names of the two nodes.
+    // The slot uses up the reservation, and hands the winner to the callers that wait for a dial. Its one permit covers
+    // the winner, so the loser finishes its streams without one.
     match shared.slots(link.class()).install(&own, &link, reservation) {
         Installed::Current { replaced } => {
             if let Some(loser) = replaced {
@@ -112,6 +121,7 @@ pub(crate) async fn retire(shared: Arc<Shared>, loser: Link, code: CloseCode) {
     }
     let drained = async {
         loop {
+            // This waits only for streams, not for leases.
             loser.wait_idle().await;
             tokio::time::sleep(LOSER_GRACE).await;
             if loser.active_streams() == 0 {
