@@ -6,13 +6,13 @@
 //! The body of a [`TypedMessage`] or [`TypedRequest`] begins with two bytes derived from the type's name. Two programs
 //! that use a channel for different types find out at the first message, instead of reading nonsense.
 //!
-//! This layer adds only encoding: each function here wraps the untyped one of a message, a peer or the router. A
-//! *channel* is the number that selects a handler.
-//!
-//! Those two bytes are the type's *mark*. A reply has none, and nor has a *plain* value, which [`Message::encode`] and
+//! The two bytes are the type's *mark*. A reply has none, and nor has a *plain* value, which [`Message::encode`] and
 //! [`Request::encode`] make. Marks and encodings are part of the wire format, so they must not change. A body that
 //! cannot be decoded is refused as a mismatch, before the application's function is called. Its sender then learns that
 //! nothing was done. A reply that cannot be encoded is a failure instead, because the function has run.
+//!
+//! This layer adds only encoding: each function here wraps the untyped one of a message, a peer or the router. A
+//! *channel* is the number that selects a handler.
 
 mod error;
 
@@ -94,7 +94,7 @@ fn decode<T: DeserializeOwned>(encoding: Encoding, bytes: &[u8]) -> Result<T, Ty
     })
 }
 
-/// Decodes postcard without a name. If that fails, tells whether the sender has put the type's name in front.
+/// Decodes a plain value. If that fails, the error tells whether the body begins with the type's mark.
 fn decode_plain<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TypedError> {
     decode(Encoding::Postcard, bytes).map_err(|error| {
         let name = bare_name_of::<T>();

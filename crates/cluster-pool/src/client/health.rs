@@ -163,7 +163,8 @@ impl Health {
             CallOutcome::Succeeded => {
                 self.successes += 1;
                 self.unanswered_since = None;
-                // Errors can overtake slower successes, and then only seem to have come in a row.
+                // Even a stale success lifts an avoidance for errors. A host may fail calls faster than it serves
+                // others, so that its errors only seem to have come in a row.
                 if !is_stale || self.reason() == Some(AvoidReason::Errors) {
                     self.restore();
                 }

@@ -48,7 +48,8 @@ impl<H: ?Sized> Spawned<H> {
             tokio::select! {
                 biased;
                 () = given_up.cancelled() => {}
-                // Sending fails only if the caller has just gone. Blocking is allowed there, so it is not reported.
+                // The closure ignores how long each poll has held its thread, because a handler may block on this
+                // runtime. Sending fails only if the caller has just gone.
                 result = catch_panics(work, |_held| {}) => drop(done.send(result)),
             }
         }));

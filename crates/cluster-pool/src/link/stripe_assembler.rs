@@ -4,9 +4,13 @@
 //! The streams that wait here count as open and refer to their link. So if one stream fails to arrive, the others must
 //! be ended: otherwise the link would neither close nor be freed, and a shutdown would wait for it.
 //!
-//! A bulk link carries one transfer, and has one assembler. The router makes a [`PendingStripe`] for each inbound
-//! stream before it reads the first frame, and adds the stream if that frame names an index from 1 up. The guard of
-//! stripe 0 is dropped only when its handler has ended, and then finds nothing left to abandon.
+//! Only a bulk link uses its assembler. It carries one transfer of [`STRIPES`] streams: 32, which is part of the wire
+//! format. The router makes a [`PendingStripe`] for each inbound stream before it reads the first frame, and adds the
+//! stream if that frame names an index. Stripe 0 is never added, so its `PendingStripe` abandons the transfer after the
+//! handler has ended. That does not affect the streams that were taken out.
+//!
+//! Surplus streams are not refused. A stripe that comes after `all` has returned waits here until the transfer is
+//! abandoned. A second stripe 0 waits in `all` too, at most until the router's timeout of ten seconds.
 //!
 //! The link abandons the transfer when it ends, and when a drain shows that the peer has opened too few streams. To
 //! *end* a stream, with `LinkStream::end`, is to stop and reset its halves with a code that the peer sees.
@@ -26,7 +30,7 @@ type Arrived = Result<Vec<(usize, LinkStream)>, CloseCode>;
 pub(crate) struct StripeAssembler {
     /// Locked for one look or change.
     arrived: Mutex<Arrived>,
-    /// Wakes the only task that waits in `all`. `notify_one` keeps a wake-up that comes before the wait.
+    /// Wakes the task that waits in `all`. `notify_one` keeps a wake-up that comes before the wait.
     changed: Notify,
 }
 
@@ -85,13 +89,13 @@ impl StripeAssembler {
 pub(crate) struct PendingStripe<'a>(Option<&'a StripeAssembler>);
 
 impl<'a> PendingStripe<'a> {
-    /// On other links, which have no assembler, this does nothing.
+    /// Links of other classes pass `None`, and then this does nothing.
     pub(crate) const fn of(stripe_assembler: Option<&'a StripeAssembler>) -> Self {
         Self(stripe_assembler)
     }
 
     /// Adds the stream to its transfer. If the link has no transfer, or the index is invalid or taken, it returns the
-    /// stream for the caller to end. A bad index also abandons the transfer.
+    /// stream, which the router ends with `PROTOCOL`. A bad index also abandons the transfer.
     pub(crate) fn add(mut self, index: usize, stripe: LinkStream) -> Result<(), LinkStream> {
         let Some(stripe_assembler) = self.0 else { return Err(stripe) };
         stripe_assembler.add(index, stripe)?;

@@ -14,7 +14,7 @@ use tracing::{Instrument, Span};
 
 use super::{Headers, TRACE, TraceParent};
 
-/// The trace context of the current span and its `tracestate`, for outgoing requests.
+/// The trace context of the current span and its `tracestate`, for outgoing messages, requests and streams.
 #[cfg(feature = "opentelemetry")]
 pub(crate) fn current() -> Option<(TraceParent, String)> {
     use opentelemetry::trace::TraceContextExt;

@@ -11,9 +11,15 @@
 //!
 //! `send` checks for room and pushes, and the driver's session pops and puts back. Both hold the peer's lock. The queue
 //! itself enforces no limit in `push`, and resolves no ticket: whoever gets a message out of it must give that an
-//! outcome or put it back. Each change of a lane must keep `bytes`, `earliest` and `is_sorted` true.
+//! outcome or put it back. `Shared::resolve_all` gives the outcome and updates `flows`, in any order of the messages.
+//! Each change of a lane must keep `bytes`, `earliest` and `is_sorted` true.
 //!
-//! The *reserve* is room beyond the limits, for senders whose wait could deadlock.
+//! A message gets its number when it is popped, and keeps it in [`Sent`]. The receiver takes a number for new only if
+//! it is above all that it has seen on that lane. So any message may be removed, but those that were sent must stay in
+//! their order at the front: one that is overtaken is skipped as a duplicate.
+//!
+//! The *reserve* is room beyond the limits, for senders whose wait could deadlock. Only [`Overflow::Wait`] uses it. The
+//! queue *moves* for a sender when the receiver settles a message of its flow.
 //!
 //! `sometimes!` and `always!` record a condition for the simulator. They never panic, and do nothing in production.
 
@@ -65,7 +71,6 @@ pub(super) struct Sent {
 }
 
 impl QueuedMessage {
-    /// Bytes that it counts as: body, headers and the cost of a queue entry.
     fn weight(&self) -> usize {
         weight_of(&self.message)
     }
@@ -95,7 +100,7 @@ pub(super) struct Bounds {
     pub(super) len_max: usize,
     pub(super) bytes_max: usize,
     pub(super) age_max: Duration,
-    /// Whether the limits apply to each lane, and not to all together.
+    /// Whether the limits apply to each lane, and not to all together. This is so for [`Overflow::Wait`] only.
     pub(super) is_per_lane: bool,
 }
 
@@ -108,7 +113,6 @@ pub(super) struct Occupancy {
 }
 
 impl Occupancy {
-    /// The occupancy with these messages added.
     pub(super) const fn plus(self, len: usize, bytes: usize) -> Self {
         Self { len: self.len + len, bytes: self.bytes + bytes, ..self }
     }
@@ -225,7 +229,7 @@ impl SendQueue {
     }
 
     /// Puts back a message that was taken but must be sent again: it is the next of its priority. (This may exceed the
-    /// limits by the messages that lanes had taken.)
+    /// limits by the messages that were in flight or being written.)
     pub(super) fn push_front(&mut self, queued: QueuedMessage) {
         self.bytes[queued.message.lane()] += queued.weight();
         self.earliest = self.earliest.min(queued.expires_at);

@@ -62,7 +62,7 @@ impl ConnectionPool {
             connection.close(CloseCode::DONE);
             Ok(heard?)
         };
-        // `silence` is the cause of a timeout, which only a dial that joins a cluster looks for.
+        // `silence` would say why nothing has answered. Only a dial that joins a cluster asks the transport for that.
         let timeout = self.0.config.dial_timeout;
         tokio::time::timeout(timeout, ask).await.unwrap_or(Err(DialError::Timeout { addr, timeout, silence: None }))
     }

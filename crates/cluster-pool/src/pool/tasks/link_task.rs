@@ -7,10 +7,15 @@
 //! The branches share one task, so none may block, and one that must not end the link returns `Infallible`. They are
 //! polled in the order in which they are written.
 //!
-//! `Shared::note_end` adds a link's counts to the statistics. `Slots::remove` takes a link out of its slot only if it
-//! is still the current one there, and returns whether it was. Its second argument is a planted bug. A finished stream
-//! is *cut* if its link ends before the peer has acknowledged it, and a cut makes `ConnectionPool::close` return
-//! `false`.
+//! `Link::wind_down` is all that it takes to end a data link without loss. The drain then sends the peer *reports* of
+//! this side's streams, which wind the peer down too, and closes the link with the given code. It waits for open
+//! streams without a limit. Meanwhile the link may stay in its slot: the next caller dials a successor, which takes
+//! over the slot and its permit. A control link has no drain, so whoever winds it down must also close it.
+//!
+//! `Shared::note_end` adds a link's counts to the statistics, and must be called only once. `Slots::remove` takes a
+//! link out of its slot only if it is still the current one there, and returns whether it was. Its second argument is a
+//! planted bug. A finished stream is *cut* if its link ends before the peer has acknowledged it, and a cut during
+//! `ConnectionPool::close` makes that return `false`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,9 +40,9 @@ pub(super) fn spawn(shared: &Arc<Shared>, link: &Link) {
     if let Some(there) = &shared.links
         && link.class() != LinkClass::Control
     {
-        // With the first data link, the receiving of packets moves to the runtime of the data links, and `stand_in`
-        // takes over whenever that is busy. Doing so earlier would make every packet of a control link wake two
-        // threads.
+        // With the first data link, the receiving of packets moves to the runtime of the data links. Doing so earlier
+        // would make every packet of a control link wake two threads. While that runtime is busy, `stand_in` receives
+        // them on the pool's own.
         if !shared.receives_with_links.swap(true, Ordering::AcqRel) {
             shared.transport.receive_on(Arc::clone(there));
             shared.spawn(stand_in(Arc::clone(shared)));
@@ -86,8 +91,10 @@ async fn run_link(running: Running) {
         never = watch_unread(&shared, &link) => match never {},
         error = read_datagrams(&shared, &link, &heartbeat) => error,
         error = heartbeat.watch(&link), if link.class() != LinkClass::Control => error,
-        // This needs no condition: only the requests of the application wake it, and a control link has none.
+        // This pings the peer when a request has seemed late, to correct the estimate of the peer's clock. It returns
+        // only if the link has ended. A control link has no requests of the application, so there it never wakes.
         error = heartbeat.check_clock(&link) => error,
+        // `DRAIN` is the first byte of a report's datagram.
         error = drain::run_drain(&link, heartbeat::DRAIN), if link.class() != LinkClass::Control => error,
         error = accept_streams(&shared, &link) => error,
     };
@@ -95,14 +102,16 @@ async fn run_link(running: Running) {
     let ended = link.note_dead(ended);
     // A peer that shuts down has had its own time to read, and reports what it cuts.
     let has_peer_left = ended == ConnectionError::ClosedByPeer { code: CloseCode::SHUTDOWN };
-    // It closes with these codes once both sides have reported that nothing is in flight.
+    // These codes are taken to mean that the peer has finished its drain: `DONE` for a link that is no longer needed,
+    // `DUPLICATE` for one that has lost its slot to another of the same life, and `OVERLOADED` for one evicted for
+    // room.
     let has_peer_settled = matches!(
         ended,
         ConnectionError::ClosedByPeer { code: CloseCode::DONE | CloseCode::DUPLICATE | CloseCode::OVERLOADED }
     );
     // `was_busy_draining` says that the link was draining, and that its last report had an open stream.
     if link.was_busy_draining() && !has_peer_left && !has_peer_settled {
-        // Its open streams may have held replies and outcomes.
+        // Its open streams may have held replies and outcomes. They count as one cut, however many they were.
         shared.cut_streams.fetch_add(1, Ordering::Relaxed);
     }
     // Counted before the link is removed: otherwise its numbers would be missing in between.
