@@ -53,7 +53,7 @@ impl Bug {
     }
 }
 
-/// A bug in the pool by which something is lost between two living processes.
+/// A further bug in the pool or in a client. Despite the name, not every one loses something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Loss {

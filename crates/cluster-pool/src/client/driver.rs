@@ -185,6 +185,7 @@ impl Driver {
 
     /// Dials a host, and then waits for the end of its link, or until it leaves the table.
     async fn dial(self: Arc<Self>, id: HostId, addr: SocketAddr) {
+        // Without the pool the client is gone, so the table needs no answer.
         let Some(pool) = self.pool.upgrade() else { return };
         // The pool limits the time of the dial. The lease is dropped at once, so that the link can become idle.
         let result = pool.get_or_create_at(addr).await.map(|lease| (lease.node().clone(), lease.life()));

@@ -1,4 +1,4 @@
-//! Contains a handler's panic, and notices a handler that blocks its thread.
+//! Contains a handler's panic, and times each of its polls.
 //!
 //! The router runs every handler through [`catch_panics`], because many handlers share the task of a lane, and a panic
 //! must fail only its own message or request. This file only measures the polls; the caller decides what follows from a

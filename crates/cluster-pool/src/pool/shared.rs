@@ -43,7 +43,7 @@ use crate::{sites, wire};
 pub(super) struct Shared {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) config: PoolConfig,
-    /// Read at each hello, written when the incarnation changes. Locked briefly, never across an await.
+    /// What new links are told about this node. The owner changes it with `set_hello`.
     pub(super) hello: RwLock<Hello>,
     /// The shared control link of each member.
     pub(super) control: Slots,
@@ -57,7 +57,6 @@ pub(super) struct Shared {
     pub(super) limits: Limits,
     /// Which node answers at which address, for callers that know no name.
     pub(super) addresses: Addresses,
-    /// Second addresses of peers.
     pub(super) second: SecondAddresses,
     /// The statistics by peer.
     pub(super) counters: Counters,
@@ -68,7 +67,6 @@ pub(super) struct Shared {
     pub(super) dials: Semaphore,
     /// Limits the inbound handshakes in flight.
     pub(super) handshakes: Arc<HandshakeLimits>,
-    /// The next `LinkId`.
     pub(super) next_link: AtomicU64,
     pub(super) dropped_datagrams: AtomicU64,
     pub(super) refused_handshakes: AtomicU64,
@@ -79,7 +77,7 @@ pub(super) struct Shared {
     pub(super) cut_streams: AtomicU64,
     pub(super) limit_counters: LimitCounters,
     pub(super) shutdown: Shutdown,
-    /// Whether packets are received where the data links run.
+    /// Set by the first data connection that runs on `links`, which moves the transport's receiving of packets there.
     pub(super) receives_with_links: AtomicBool,
     pub(super) rate_limited_log: RateLimitedLog,
     /// The revoked certificates. Each link's task watches them.
@@ -110,11 +108,12 @@ impl Shared {
     /// The hello for a peer that dials. A process that is stopping says so, because its successor may be asking.
     pub(super) fn hello_to_dialler(&self) -> Hello {
         let hello = self.hello();
+        // The owner cancels this token when it begins to stop, which may be long before the pool drains.
         Hello { draining: hello.draining || self.shutdown.announcement().is_cancelled(), ..hello }
     }
 
-    /// Adds the cut streams and the reuses of a link that has ended to those of the pool. A second call for the same
-    /// link would count its cut streams again.
+    /// Adds the cut streams of a link that has ended to the pool's, and its reuses: how often a caller got it without a
+    /// dial. A second call would count the cut streams again. `Counters::note_end` alone may be repeated.
     pub(super) fn note_end(&self, link: &Link) {
         if !self.config.has_loss(Loss::CutsFinishedStreams) {
             self.cut_streams.fetch_add(link.cut_streams() as u64, Ordering::Relaxed);
@@ -167,17 +166,18 @@ impl Shared {
         }
     }
 
-    /// A dead link if there is one, or else the link that has been idle longest.
+    /// Chooses for `evicting`, its only caller: a dead link, or else the one that has been idle longest.
+    /// It must not keep returning a link that `evict` leaves alone, or that loop would never end.
     pub(super) fn longest_idle(&self) -> Option<Link> {
-        // A client's link stays in `open` after its eviction, until it is drained. `holds_permit` is false only for a
-        // client's link without a permit, so that it is not chosen again.
+        // A client's link gives up its permit when it dies or is evicted, but stays in `open` for a while.
+        // `holds_permit` is false only for such a link.
         let idle =
             self.evictable().into_iter().filter(|link| link.holds_permit() && (link.is_dead() || link.is_idle()));
         idle.min_by_key(|link| (!link.is_dead(), link.last_used()))
     }
 
-    /// Ends an idle link and removes it from its slot, if it has one. Its permit is free at once; the link itself
-    /// closes when the peer has confirmed that nothing is in flight.
+    /// Winds an idle link down and removes it from its slot, if it has one. It gives up its permit at once, and closes
+    /// when the peer has confirmed that nothing is in flight. A link that is in use again is left alone.
     pub(super) fn evict(&self, link: &Link, code: CloseCode) {
         // `remove_idle` checks again under the slot's lock, and frees the slot's permit unless a dial or another link
         // on its way needs it. A client's link has no slot, and holds the permit that `release_permit` frees.
@@ -190,12 +190,12 @@ impl Shared {
         }
     }
 
-    /// What the pool passes to a new link.
     pub(super) fn link_options(&self, outbound: bool) -> LinkOptions {
         let is_client = self.hello.read().client;
         // The link's flow control: its limits on open streams and on bytes in flight, which are lower for a client.
         let credit = Credit::new(self.config.open_streams_max, is_client);
         LinkOptions {
+            // A draining pool cancels this. A link dialled while it drains only inbound lasts until the full drain.
             winding_down: self.shutdown.token_for_link(outbound),
             credit,
             bug: self.config.planted(),

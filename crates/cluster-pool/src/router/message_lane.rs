@@ -5,7 +5,7 @@
 //! its outcome is reported again. A message goes to the handler of its channel, or else to the inbox of its sender.
 //!
 //! The lane goes on reporting during every wait, because what it waits for may depend on the sender learning an earlier
-//! outcome.
+//! outcome. Outcomes are reported as they are settled, so a message in the inbox does not hold up those of later ones.
 //!
 //! `dispatch` calls [`serve`] for each such stream. Every message must use up one number, also if it is refused or a
 //! duplicate, because the sender counts them too.
@@ -47,7 +47,8 @@ pub(super) async fn serve(
     if cluster_sites::buggify!(crate::sites::LANE_MEETS_DRAIN) {
         return stream.end(CloseCode::DRAINING);
     }
-    // Waits until the lane of the sender's previous link has ended, and gets the log that both share.
+    // Waits until the lane of the sender's previous link has ended, and gets the log that both share. Lanes of the same
+    // link do not wait for each other.
     let guard = tokio::select! {
         biased;
         _over = link.closed() => return,
@@ -79,9 +80,8 @@ struct Lane<'a> {
     reader: FrameBuffer,
     priority: Priority,
     deliveries: Arc<DeliveryLog>,
-    /// Identifies this lane in the log. After a reconnect, only the latest lane reports.
+    /// Identifies this lane in the log. It is outdated once the sender opens another for the series on the same link.
     generation: u64,
-    /// The number of the last message.
     last_number: u64,
     /// Messages read on this stream, duplicates too, whose outcome has not been reported yet. After the sender has
     /// finished the stream, the lane goes on until this is zero.
@@ -113,7 +113,8 @@ impl Lane<'_> {
                 }
                 () = self.link.winding_down(), if !sent_go_away => {
                     sent_go_away = true;
-                    // Tells the sender to begin nothing new here. What it has sent already is still handled.
+                    // The sender then winds down its end of the whole link. What it has sent already is still handled.
+                    // This cannot split a report: if one was interrupted, an outcome is waiting and the first arm wins.
                     if self.stream.send.write_all(&wire::go_away()).await.is_err() {
                         return;
                     }
@@ -176,6 +177,7 @@ impl Lane<'_> {
         if self.deliveries.is_new(self.last_number) {
             add(&self.router.0.counters.refused);
             tracing::debug!(target: "cluster_pool::router::lanes", peer = %self.link.node(), "a message exceeds this node's size limit");
+            // `settle` records the number and its outcome in one step, without a reason.
             self.deliveries.settle(self.last_number, CloseCode::TOO_LARGE);
         }
     }
@@ -218,7 +220,8 @@ impl Lane<'_> {
             (body, reservation) = self.while_reporting(unpacked).await??;
         }
         let received = Received { channel, headers, body, priority: self.priority, life: self.link.life() };
-        // `takes` is also true for an operator's message without a handler, which must not reach the inbox.
+        // `takes` is also true for any message with the `ADMIN_HEADER` of operators' tools, which must not reach the
+        // inbox. `handle_message` refuses it if it has no handler.
         if self.router.0.messages.takes(channel, &received.headers) {
             let (router, deliveries) = (self.router, Arc::clone(&self.deliveries));
             let context = router.context(self.link, channel, received.headers.clone(), None);
@@ -227,7 +230,7 @@ impl Lane<'_> {
             let handling = deliveries.handle(number);
             let detail = tokio::select! {
                 biased;
-                // Without a start limit, the handler runs in this task.
+                // With `None` as the start limit, the handler runs in this task. The link's end does not cancel it.
                 detail = router.handle_message(&context, received, None) => detail,
                 // The handler may be waiting for a caller that waits for the outcome of an earlier message.
                 never = self.keep_reporting() => match never {},
@@ -254,8 +257,7 @@ impl Lane<'_> {
         Ok(())
     }
 
-    /// Waits for a future and meanwhile reports outcomes: what it waits for may itself depend on the outcome of an
-    /// earlier message.
+    /// Waits for a future and meanwhile reports outcomes. Drops it if the link ends or another lane takes over.
     async fn while_reporting<T>(&mut self, work: impl Future<Output = T>) -> Result<T, FrameError> {
         let deliveries = Arc::clone(&self.deliveries);
         let mut work = pin!(work);

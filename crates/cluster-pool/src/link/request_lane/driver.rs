@@ -1,7 +1,11 @@
 //! The task of a request lane: writes the frames that callers have queued, and hands each answer to its caller.
 //!
-//! When the link winds down, the lane is finished after its last answer. If it ends in any other way, each caller
-//! learns whether its request was written in full, and so whether it may have been handled.
+//! A link *winds down* before it is closed: it accepts no new requests, and the lane is finished after its last answer.
+//! If the lane ends in any other way, each caller learns whether its request was written in full, and so whether it may
+//! have been handled. The other side's codes `DRAINING` and `UNSUPPORTED` say that none was.
+//!
+//! Dropping the stream aborts each half that has not ended, with the code `CANCELLED`. When the answering side meets an
+//! abort, it cancels the lane's handlers, and only logs the code. The link lives on, with a stream for each request.
 //!
 //! The link's task in the pool waits in [`Link::request_lane_wanted`], and then spawns [`Link::run_request_lane`], once
 //! for each link. Callers append their frames to `State::out`, and wake this task through `State::writer`. Reading must
@@ -27,14 +31,14 @@ impl Link {
         self.0.requests.wanted.notified().await;
     }
 
-    /// Opens the lane, and runs it until it ends.
     pub(crate) async fn run_request_lane(&self) {
         let requests = &self.0.requests;
+        // The stream holds no permit or lease, hence `None`. Opening fails if the link has ended or is winding down.
         let Ok(stream) = self.open_with_guard(None).await else { return requests.end_all(0, None) };
         let reader = FrameBuffer::default();
         let mut lane = Lane { link: self, stream, reader, writing: Bytes::new(), written: 0, code: None };
-        // The lane stays open for later requests, so it does not count as an open stream while this guard exists. The
-        // guard must be dropped before `lane`, and so is declared after it.
+        // A link with an open stream is never idle, so this guard takes the lane out of that count. Dropping the stream
+        // lowers the count too, however it has ended, so the guard must be dropped first or the count could underflow.
         let _aside = self.set_aside();
         match &mut requests.state.lock().stage {
             // The link has ended while the stream was being opened.
@@ -66,7 +70,6 @@ struct Lane<'a> {
     reader: FrameBuffer,
     /// The frames that were taken from the shared buffer, and are not written yet.
     writing: Bytes,
-    /// The bytes written since the lane began.
     written: u64,
     /// The code that the other side ended it with.
     code: Option<CloseCode>,
