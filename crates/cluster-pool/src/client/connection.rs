@@ -106,7 +106,7 @@ impl ManagedConnection {
         // Inside an operation, the request is no call of its own, and only leaves its outcome for the operation.
         let is_alone = self.operation.lock().is_none();
         let tracked = is_alone.then(|| self.track());
-        // This sends the request once, on this link, and does not reconnect. The limit applies to the body and to the
+        // This sends the request once, on this link, and does not reconnect. `MESSAGE_LEN_MAX` limits the body and the
         // reply.
         let reply = exchange::exchange(&self.lease, &request, deadline, MESSAGE_LEN_MAX).await;
         let outcome = reply.as_ref().map_or_else(CallOutcome::of_error, |_| CallOutcome::Succeeded);
@@ -222,8 +222,8 @@ pub(super) struct Operation<'a> {
 
 impl Operation<'_> {
     /// Reports how the operation has ended. The retry loop passes `Succeeded`, `Failed`, or `Inconclusive` for the
-    /// caller's own fault. If both the operation and its last request have failed, the request's outcome is reported
-    /// instead, because it tells a timeout or a lost link from an error.
+    /// caller's own fault. If neither the operation nor its last request has succeeded, the request's outcome is
+    /// reported instead, because it tells a timeout or a lost link from an error.
     pub(super) fn finish(mut self, outcome: CallOutcome) {
         let has_failed = |last: &CallOutcome| outcome != CallOutcome::Succeeded && *last != CallOutcome::Succeeded;
         self.tracked.outcome = self.connection.operation.lock().filter(has_failed).unwrap_or(outcome);

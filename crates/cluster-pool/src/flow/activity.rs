@@ -5,9 +5,10 @@
 //! gauges:
 //!
 //! - A caller that waits for room among its requests (`peer/requests/call.rs`) gives up early only if `answering` is
-//!   above zero. A node that answers nothing cannot be what the other side is waiting for.
-//! - A request that waits for the receiver's memory (`router/dispatch.rs`) is refused only if `forwarding` or `calling`
-//!   is above zero as well.
+//!   above zero. Otherwise no request to this node can be waiting for that caller.
+//! - A request that waits for this node's memory (`router/dispatch.rs`) is at a *standstill* while `answering` is above
+//!   zero and no long request of its link gets a reply. It is refused after a second of that if `forwarding` is above
+//!   zero, after ten seconds if only `calling` is, and never if both are zero.
 //!
 //! So a gauge that is too low leaves a deadlock in place, and one that is too high refuses work that is only slow.
 
@@ -26,9 +27,11 @@ pub(crate) struct Activity {
     pub(crate) answering: Gauge,
     /// Running handlers of messages and streams. Only the statistics read this.
     pub(crate) handling: Gauge,
-    /// Requests to other members that request handlers have made, and that have not ended.
+    /// Requests that request handlers have made through a `Peer`, with or without a key, and that have not ended. They
+    /// count while they wait for room, too. Messages, streams and a node's requests to itself do not count.
     pub(crate) forwarding: Gauge,
-    /// The same for requests from anywhere else.
+    /// The same for requests that other code has made, including the handlers of messages and streams. Such a request
+    /// is most likely unrelated to a standstill, but may come from a task that a request handler has spawned.
     pub(crate) calling: Gauge,
     /// Orders the received items that have a key, by sender. It is here, and not in a link, so that the order holds
     /// across reconnects.

@@ -37,7 +37,7 @@ const GRACE: Duration = Duration::from_secs(60);
 /// Whether anybody reads an inbox.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Reader {
-    /// The application has the peer, and may begin to read.
+    /// The application has the peer, and may begin to read. This is assumed until `set_claimed` says otherwise.
     #[default]
     Expected,
     /// The peer was made only to send.
@@ -103,7 +103,8 @@ pub(crate) struct Inbox {
 
 impl Inbox {
     /// Adds a message when there is room. Returns the message if nobody is going to read it. If the future is dropped,
-    /// the message is dropped without being settled.
+    /// the message is dropped without being settled. The lane's guard then takes its number back, so that a repeat
+    /// counts as new, or on the keyed lane settles it as failed.
     pub(crate) async fn put(&self, entry: InboxEntry) -> Result<(), InboxEntry> {
         loop {
             let mut room = std::pin::pin!(self.room.notified());

@@ -8,7 +8,14 @@
 //!
 //! A caller appends its frame to a buffer and waits in a slab. One task, in `driver`, writes the buffer and stores the
 //! answers. The lane is opened when a link makes its second request, and never reopened. It is *wide* between members
-//! that limit requests by bytes, and then has no limit on their number.
+//! that limit requests by bytes. Only `SLOTS` then limits their number, and they carry stamps, which older members do
+//! not read.
+//!
+//! The link's task spawns the driver once, when `wanted` is notified. The driver opens the stream and sets
+//! `Stage::Open`. It takes all of `State::out` at a time and writes it outside the lock, so a request that has left
+//! `out` may still be unwritten. It sets `Stage::Closed` and finishes the stream when the link winds down and nothing
+//! is in flight. However it ends, it calls `end_all` with its count of written bytes. The lane itself does not count as
+//! an open stream; each request on it does.
 //!
 //! `peer/requests/exchange.rs` calls [`Link::request_on_lane`], and drops the [`PendingRequest`] at its deadline. The
 //! answering end is in `router/request_lane.rs`; it uses this file to claim its role, and shares its limits. The
@@ -49,7 +56,7 @@ pub(crate) const IN_FLIGHT_MAX: usize = 256;
 const REQUEST_LEN_MAX: usize = crate::flow::read_budget::SHORT_LEN_MAX;
 
 /// Longer answers get a stream of their own. This is part of the wire format: a caller ends its lane at a frame that
-/// exceeds this by more than the longest head.
+/// exceeds this by more than `wire::HEAD_LEN_MAX`.
 pub(crate) const ANSWER_LEN_MAX: usize = 16 * 1024;
 
 /// Bytes that may wait on the lane for flow-control credit. Beyond that, requests get streams of their own.
@@ -112,7 +119,6 @@ struct State {
     in_flight: Slab<InFlight>,
     /// Numbers given out so far.
     numbers: u64,
-    /// Bytes to write next.
     out: BytesMut,
     /// Bytes that were handed to the lane.
     queued_bytes: u64,
@@ -180,7 +186,7 @@ impl Drop for Answering<'_> {
 }
 
 impl Requests {
-    /// Stores an answer. It is ignored if the requester has given up.
+    /// Stores an answer. If the requester has given up, the answer is dropped, which stops the stream of a long one.
     fn note_answer(&self, number: u64, answer: Answer) {
         let mut state = self.state.lock();
         let Some(slot) = state.slot_of(number) else { return };
@@ -290,7 +296,6 @@ impl Link {
         self.0.requests.answering.load(Ordering::Acquire)
     }
 
-    /// Notes a long answer, which comes on a stream of its own.
     pub(crate) fn note_long_answer(&self, number: u64, stream: LinkRecv) {
         self.0.requests.note_answer(number, Answer::OwnStream(stream));
     }

@@ -20,7 +20,11 @@
 //! - The *handler lock* lets only one message without a key be handled at a time. If its holder awaits the ticket of a
 //!   message that it has sent, it lends the lock to that message and to those before it in their lane. A [`Loan`] names
 //!   that message, takes effect when the ticket is polled, and ends when it is dropped with the ticket. A loan does not
-//!   change the order, so it cannot help a message in the holder's own lane.
+//!   change the order, so it cannot help a message in the holder's own lane. A borrower runs with a guard of its own,
+//!   which it may lend in turn.
+//!
+//! Nothing detects a handler that awaits an item of its own flow. That item cannot begin before the handler returns, so
+//! the wait lasts until the item expires, or for ever if it has no time to live.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -148,7 +152,8 @@ impl Queued {
         let is_next = async {
             self.position.first().await;
             if self.lane != KEYED_LANE {
-                // The context remembers the lock, so that `send` can find and lend it when this handler calls.
+                // The context keeps a weak reference to the guard. It is the current context while the handler is
+                // polled, so `current_lock` finds the guard there, but not in a task that the handler spawns.
                 self.context
                     .note_lock(guard.insert(Box::pin(handler_lock.take(self.lane, self.position.number())).await));
             }
@@ -179,7 +184,8 @@ impl Queued {
             }
         }
         drop(guard);
-        // Tells the limiters that the queue moves, so that they do not shed the senders which wait.
+        // Tells the limiters that the queue moves, so that they do not shed the senders which wait. An item that has
+        // expired above frees its room too, but does not count as progress.
         self.permits.into_iter().for_each(Permit::succeed);
     }
 }
@@ -259,8 +265,8 @@ impl Own {
         let answer = async {
             match request.order_key {
                 Some(key) => Box::pin(self.call_in_order(key, context, request.body, deadline)).await,
-                // The router enforces the context's deadline, and answers `Late` after it. `None` is the start limit,
-                // which only the queued items have.
+                // The router enforces the context's deadline, and answers `Late` after it. Only queued items have a
+                // start limit, which bounds the handlers that have been given a task and have not begun.
                 None => Ok(self.router.handle_request(&context, request.body, Instant::now(), None).await),
             }
         };
@@ -374,7 +380,8 @@ impl Own {
         let never = after(Instant::now(), Duration::MAX);
         let mut permits = Vec::new();
         for limiter in limiters {
-            // There is no deadline, but the wait is given up if no item of this limiter is handled for ten seconds.
+            // There is no deadline. The last closure gets the time since an item of this limiter was handled, and has
+            // the waiters shed once that is ten seconds.
             let permit = limiter.acquire(never, || weight, |still_for| still_for >= REPORT_AFTER);
             permits.push(anywhere(pin!(permit)).await.ok()?);
         }
@@ -411,7 +418,6 @@ impl Own {
 
 /// Handles the queued items, until no more can be sent.
 async fn serve_messages(router: Router, handler_lock: Arc<HandlerLock>, mut queued: mpsc::Receiver<Queued>) {
-    // Limits the handlers that have been given a task and have not begun, as for the items of a link.
     let start_limit = StartLimit::default();
     let mut running = FuturesUnordered::new();
     loop {
@@ -440,7 +446,8 @@ async fn serve_streams(router: Router, mut opened: mpsc::Receiver<Opened>) {
                 });
                 served.push(async {
                     // With several threads, each handler gets a task, so that a busy one does not hold up the others.
-                    // `in_task` aborts it if this future is dropped, and returns `None` if the runtime ends.
+                    // `in_task` aborts it if this future is dropped, and returns `None` if the runtime ends. The two
+                    // `None`s say that a stream has no start limit, and that its polls stay on tokio's workers.
                     if has_threads() { in_task(None, None, handling).await.unwrap_or_default() } else { handling.await }
                 });
             }

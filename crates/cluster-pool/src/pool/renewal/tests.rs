@@ -5,8 +5,14 @@
 //! report at the third failure in a row. So a lasting fault is found at 30 s, and reported at 32 s.
 //!
 //! A `Pki` is a directory with an authority, which issues files into it. The renewal reads only the copies one level
-//! above, so a test decides when each new file appears. The file `revoked` has one node name on each line. The texts
-//! that the tests match come from `cluster-identity`, apart from that of `RenewalError`.
+//! above, so a test decides when each new file appears. The texts that the tests match come from `cluster-identity`,
+//! apart from that of `RenewalError`.
+//!
+//! A site's only file of revocations is `revoked`, which has one node name on each line. Signed lists are X.509 CRLs,
+//! in PEM or DER, and have files of their own, which `CredentialFiles::with_revocation_list` adds. A `Pki` signs none;
+//! other tests make them with `revocation_list` of `outside_tools::openssl`. Every added file must exist. A source
+//! returns `PartlyRead` only if one file fails while another revokes something, or if several fail. So a site reaches
+//! neither that error nor the verification of lists.
 
 use std::path::Path;
 
@@ -51,6 +57,7 @@ const FILES: [&str; 3] = ["a.crt", "a.key", "ca.crt"];
 /// Issues another key and certificate for `a`, by the same authority, and returns the files.
 fn issued(from: &Path) -> [Vec<u8>; 3] {
     let pki = Pki::new(from);
+    // `issue` would keep an existing key.
     let _ = std::fs::remove_file(from.join("a.key"));
     pki.issue(Role::Node("a".parse().unwrap()), NOW).unwrap();
     FILES.map(|file| std::fs::read(from.join(file)).unwrap())

@@ -16,12 +16,12 @@ use tokio::time::Instant;
 
 use crate::link::Link;
 
-/// The announcement is repeated after two round trips, but not sooner than this: datagrams can be lost.
+/// A report is repeated after two round trips, but not sooner than this: datagrams can be lost.
 const RESEND_MIN: Duration = Duration::from_millis(10);
 /// The longest interval between repetitions, for links that stay in use for long.
 const RESEND_MAX: Duration = Duration::from_secs(1);
-/// If the peer says nothing about the end for this long, the link is closed without its agreement. Twice the longest
-/// tolerated pause.
+/// If the peer says nothing about the end for this long, the link is closed without its agreement. This is twice the
+/// default of `[membership] pause` on a LAN, the longest pause of a member that is tolerated, but does not follow it.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Returns when the link has ended. For most of a link's life this only waits for it to wind down. `kind` is the first
