@@ -37,7 +37,7 @@ pub struct ConnectionConfig {
     /// Retries after the first attempt. Default 3.
     pub max_retries: u32,
     /// Delay before the first retry. It doubles with each further one, up to 10 s, and is multiplied by a random factor
-    /// of 1 to 1.5. Default 100 ms.
+    /// of 1 to 1.5. It must be above zero and at most 10 s. Default 100 ms.
     pub retry_delay: Duration,
     /// How long a host is avoided after its first failure. Doubles with each further failure in a row, up to a minute.
     /// Default 1 s.

@@ -13,15 +13,25 @@
 //! - To run its handler at once, call [`DeliveryLog::handle`], and then [`Handling::ended`]. The log does not know the
 //!   number until then, so this suits only a lane whose successor waits for the handler.
 //! - To put it into the inbox, call [`DeliveryLog::enter`] before, and [`PendingDelivery::arrived`] once it is there.
-//!   The inbox settles it later.
+//!   The inbox settles it later. If `handle` has been called already, [`Handling::pass_on`] leaves that to the inbox.
 //! - To queue it for a handler that may outlive the lane, call `enter` and `arrived` at once, and then `handle`. A
 //!   repetition on the next lane is then recognised while the handler runs.
 //! - To refuse it, call [`DeliveryLog::settle`], or `handle` and `ended` to give a reason.
 //!
-//! A detail must be recorded before its message is settled, so that it reaches the sender before the outcome.
-//!
 //! To report, a lane calls [`DeliveryLog::begin_lane`] once. It then waits in [`DeliveryLog::has_outcomes`], and writes
-//! what [`DeliveryLog::report`] returns.
+//! what [`DeliveryLog::report`] returns. `report` does not check that its caller is the latest lane.
+//!
+//! # Details
+//!
+//! A detail must be recorded before its message is settled, because the sender takes the outcome as final. There are
+//! two ways, each with its own bound on memory:
+//!
+//! - `ended` never waits. It drops the detail if `DETAILS_MAX` is reached or the log is abandoned.
+//! - While the keyed lane reports, its replies wait for room in [`DeliveryLog::explain_when_next`], and are then
+//!   settled with [`Handling::explained`]. None is dropped there, even if the log is abandoned.
+//!
+//! Only `report` wakes those who wait for room, so the caller must end the wait if no report comes. The keyed lane does
+//! so when it stops reporting or the reply's deadline is near, and calls `ended` instead.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -92,10 +102,8 @@ impl State {
     }
 }
 
-/// The messages accepted, and the outcomes to report.
 #[derive(Debug, Default)]
 pub(crate) struct DeliveryLog {
-    /// Locked for a few lines at a time.
     state: Mutex<State>,
     /// Notified when there are outcomes to report, or another lane takes over.
     changed: Notify,
@@ -134,13 +142,14 @@ impl DeliveryLog {
         lane
     }
 
-    /// Notes that the sender's process seems to have ended. From now on details are dropped, because no lane may come
-    /// to report them. Outcomes are still kept.
+    /// Notes that the sender's process seems to have ended. Until another lane begins, `explain` drops details, because
+    /// none may come to report them. Outcomes are still kept, and a lane that is running goes on reporting.
     pub(crate) fn abandon(&self) {
         self.state.lock().is_abandoned = true;
     }
 
-    /// Notes that no lane reports any more. If the log is abandoned, this frees the details that are left.
+    /// Frees the unreported details if the log is abandoned. It is called whenever a lane ends, and after `abandon` if
+    /// none is running.
     pub(crate) fn end_lanes(&self) {
         let mut state = self.state.lock();
         if state.is_abandoned {
@@ -206,7 +215,7 @@ impl DeliveryLog {
         self.when(|state| state.staged[class] < REPORT_LEN, stage).await;
     }
 
-    /// Waits until fewer than `max` outcomes are unreported.
+    /// The keyed lane waits here before each frame, so a sender that reads no reports cannot make the log grow.
     pub(crate) async fn unreported_below(&self, max: usize) {
         self.when(|state| state.settled.len() < max, |_| {}).await;
     }

@@ -147,12 +147,11 @@ impl Link {
         }
     }
 
-    /// Counts a new stream.
+    /// Raises the number of open streams, for an accepted one too. The drain's totals are not affected.
     pub(super) fn note_stream_opened(&self) {
         self.0.active.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Counts a closed stream.
     pub(super) fn note_stream_closed(&self) {
         // The time is set first: once the count has dropped, the pool may read it to evict the link.
         if self.active_streams() == 1 && self.0.leases.load(Ordering::Acquire) == 0 {

@@ -218,7 +218,7 @@ impl Lifecycle {
     }
 
     /// The next step, depending on whether a link is wanted. After [`Next::Dial`] the caller must report the outcome.
-    /// Until then, and while there is a link, there is nothing to do.
+    /// It must not call this until then, or while there is a link: the simulator counts that as a failure.
     pub(super) fn next(&mut self, now: Instant, wanted: bool) -> Next {
         let busy = matches!(self.phase, Phase::Connecting { .. } | Phase::Connected { .. });
         always!(sites::NEVER_DIALS_CONNECTED, !busy);
@@ -302,7 +302,8 @@ impl Lifecycle {
         }
     }
 
-    /// The link has ended. This is no failure if the link had proven itself or the end was `orderly`.
+    /// The link has ended. This is no failure if the link had proven itself or the end was `orderly`: it was drained,
+    /// this node closed it, or the peer did so in favour of another link.
     pub(super) fn handle_disconnected(&mut self, now: Instant, reason: String, orderly: bool) {
         let Phase::Connected { since, proven, .. } = self.phase else { return };
         self.phase = Phase::Idle;

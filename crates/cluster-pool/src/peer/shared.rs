@@ -11,6 +11,20 @@
 //! Messages are numbered by lane when they are first written, and keep their numbers if they are sent again. The
 //! receiver needs the numbers only to rise, and takes any other for a duplicate. It tolerates gaps, so a message that
 //! waits to be sent again may expire or be dropped.
+//!
+//! # The way of a message
+//!
+//! 1. Its sender waits in `flow_order` until it is the first of its flow. With an order key, it then waits there until
+//!    the message fits into the 4 MiB that one key may have outstanding.
+//! 2. If the lane is full, the sender waits in `wait_lists` until [`Shared::offer_room`] sets room aside for it. Up to
+//!    here the sender owns the message, so emptying the queue does not affect it.
+//! 3. The message enters `queue` and `flows` together. The queue counts only its own contents, so room that is set
+//!    aside stays valid whatever is removed, and the reserve is only an excess over its limits.
+//! 4. The *session*, which is the driver's work on one link, takes it out of `queue` to write it, and may put it back
+//!    if the link ends. It stays in `flows` until `resolve_all`. For a request with a key, the caller turns that
+//!    outcome into its reply or a `PeerError`.
+//!
+//! The driver's *watchdog* reports stalls, and calls `offer_room` once a second while [`State::has_messages`] holds.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -36,7 +50,6 @@ use crate::pool::ConnectionPool;
 use crate::router::Router;
 use crate::sync::latest::Latest;
 
-/// Shared by the handles and the driver.
 #[derive(Debug)]
 pub(super) struct Shared {
     /// Tells its messages apart from those of other peers for the same node.
@@ -50,7 +63,7 @@ pub(super) struct Shared {
     /// Notified when the driver has something to do. Use `notify_one`, which is remembered if the driver is not
     /// waiting.
     pub(super) wake: Notify,
-    /// Senders that are not queued yet, by flow. The first of each may wait for room in its key.
+    /// The senders whose messages are not queued yet. One that waits for its key's limit checks again only when woken.
     pub(super) flow_order: KeyOrder<Flow>,
     /// Wakes the driver's watchdog when a message is queued and none was outstanding, or a sender begins to wait.
     pub(super) queued: Notify,
@@ -67,11 +80,11 @@ pub(super) struct Shared {
     pub(super) has_inbox: AtomicBool,
 }
 
-/// What lies under the peer's lock.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) addr: SocketAddr,
     pub(super) queue: SendQueue,
+    /// What each flow has outstanding, and when the receiver last settled any of it.
     pub(super) flows: Flows,
     /// The first senders of flows that wait for room in the queue, by lane.
     pub(super) wait_lists: [WaitList; LANES],
@@ -190,7 +203,6 @@ impl Shared {
         drop(wakeups);
     }
 
-    /// Ends the messages that have expired.
     pub(super) fn expire(&self) {
         crossing!();
         let now = self.now();

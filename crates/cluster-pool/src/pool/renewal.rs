@@ -265,9 +265,9 @@ impl Watch {
     }
 }
 
-/// Short enough that a certificate renewed in the last tenth of its life is in use in time. A short-lived certificate
-/// is also valid for one lifetime before its issue, because clocks differ. Its span is then two lifetimes, so this is a
-/// twelfth of one.
+/// The interval between checks. It is at most a twelfth of a certificate's lifetime, so that one which is renewed in
+/// the last tenth is replaced in time. The divisor is 24 because a short-lived certificate's span is two lifetimes:
+/// clocks differ, so it is also valid for one before its issue. [`PERIOD_MIN`] takes precedence.
 fn period(validity: Validity) -> Duration {
     (validity.span() / 24).clamp(PERIOD_MIN, PERIOD)
 }

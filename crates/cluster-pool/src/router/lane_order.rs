@@ -10,7 +10,7 @@
 //!
 //! Removing an entry loses its logs, so a message that is repeated afterwards would be handled twice. An entry is
 //! therefore removed only if no lane uses it, and its sender has restarted, has been reaped, or has long been silent.
-//! The manager reports what membership knows through `Router::forget` and `Router::drop_replies`.
+//! `cluster-manager` reports what membership knows through `Router::forget` and `Router::drop_replies`.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -50,7 +50,7 @@ impl Drop for LaneGuard<'_> {
 }
 
 /// A sender may have several peers for this node, and each numbers its own messages. This many unused series are
-/// remembered.
+/// remembered. Beyond that, the oldest loses its log, even though its entry stays.
 const SERIES_MAX: usize = 16;
 
 /// The lock and the logs for one [`Sender`].
@@ -161,8 +161,8 @@ impl LaneOrder {
             let (_, life, lane) = *entry.key();
             if lane == KEYED_LANE && entry.member.as_ref().is_some_and(|member| has_ended(member, life)) {
                 for (_, deliveries) in &entry.deliveries {
-                    // `abandon` stops the log from keeping further replies, and `end_lanes` frees those that it has. If
-                    // a lane is still running, its guard does the second step.
+                    // `abandon` stops the log from keeping replies for a later lane, until one begins. `end_lanes`
+                    // frees those that it has. If a lane is still running, its guard does the second step.
                     deliveries.abandon();
                     if !entry.is_busy() {
                         deliveries.end_lanes();

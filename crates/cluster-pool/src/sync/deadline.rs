@@ -24,8 +24,8 @@ pub(crate) fn is_stale(since: Instant, now: Instant, deadline: Instant) -> bool 
 }
 
 /// The time that is left, for the wire. It is rounded down, so the receiver gets up to a millisecond less than the
-/// caller has. It is at least 1 even if no time is left, because 0 means no deadline there, and makes an item with an
-/// order key a message instead of a request.
+/// caller has. It is at least 1 even if no time is left, because 0 means no deadline there, and the receiver would
+/// take a request with an order key for a message.
 pub(crate) fn millis(left: Duration) -> u32 {
     u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1)
 }

@@ -3,9 +3,13 @@
 //! [`run`] is for a known node, [`run_at`] for an address whose node is not known yet, and [`attempt`] only makes the
 //! link. At most `dials_max` handshakes run at once, to limit their CPU time.
 //!
-//! Callers that want the same link wait on one [`Dial`], which the table has recorded together with a permit. When the
-//! dial ends, it is removed from the table first and resolved afterwards, so a caller that tries again starts a new
-//! one. A control dial has no such callers, and its outcome goes to the owner as an event.
+//! Callers that want the same link wait on one [`Dial`], which the table has recorded. When the dial ends, it is
+//! removed from the table first and resolved afterwards, so a caller that tries again starts a new one. A control dial
+//! has no such callers, and its outcome goes to the owner as an event.
+//!
+//! In `run`, the node's slot owns the permit, and frees it once it has no link, dial or reservation. After a failure,
+//! that takes both dropping the reservation and `end_dial`. `run_at` owns its [`Permit`] until `adopt` passes it to a
+//! slot. Dropping it frees it, and neither `Addresses::end_dial` nor `resolve` depends on it.
 //!
 //! `install` returns the link to use, which is another one if the new link has lost its slot. It also resolves a
 //! [`Dial`] that is recorded in that slot, as an inbound link may have done before. The first outcome stays.
@@ -51,7 +55,7 @@ pub(crate) async fn run(
     let outcome = match outcome {
         Ok(link) => Ok(install(&shared, link, reservation).await),
         Err(error) => {
-            // The permit must be free before any caller learns of the failure.
+            // The permit must be free before any caller learns of the failure, and perhaps asks for another.
             drop(reservation);
             Err(error)
         }
@@ -76,8 +80,8 @@ impl Drop for DialWaiters {
     }
 }
 
-/// An unanswered dial stops counting against `dials_max` after this time: it costs only an occasional packet, so the
-/// next one may start.
+/// Any dial stops counting against `dials_max` after this time, because one that is unanswered costs only an occasional
+/// packet.
 const PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// Connects and exchanges hellos, unless that takes too long or the pool closes. The timeout does not run while the
@@ -125,6 +129,7 @@ async fn establish(shared: &Shared, class: LinkClass, target: &DialTarget) -> Re
     if class == LinkClass::Data && cluster_sites::buggify!(crate::sites::DIAL_FAILS_AT_ONCE) {
         return Err(ConnectError::NoAnswer { addr: target.addr }.into());
     }
+    // This is `class` itself, unless a bug is planted.
     let settings = shared.settings_for(class);
     let greeted = greet(shared, class, target, shared.second.connect(&*shared.transport, target, settings)).await;
     match (greeted, shared.second.of_target(target)) {
@@ -154,11 +159,13 @@ async fn greet(
     if let Some(limit) = limit {
         shared.addresses.note_limit(target.addr, limit);
     }
+    // Both `true`s say that the link is outbound.
     Ok(Link::new(id, connection, greeted?, class, true, shared.link_options(true)))
 }
 
 /// Like [`run`], when it is not yet known which node will answer. Unlike there, a failed attempt frees its permit only
-/// after the callers have been told. They get `DialError::Full` as `PoolError::PoolFull`, and any other error wrapped.
+/// after the callers have been told. One that tries again at once on another thread may find it still taken, and in a
+/// full pool evict an idle link or fail with `PoolError::PoolFull`.
 pub(crate) async fn run_at(shared: Arc<Shared>, addr: SocketAddr, dial: Arc<Dial>, permit: Permit) {
     let waiters = DialWaiters(dial);
     let outcome = match attempt(&shared, LinkClass::Data, &DialTarget { addr, node: None }).await {

@@ -1,4 +1,4 @@
-//! The bytes of a hello, and the checks on it.
+//! The bytes of hellos and refusals.
 //!
 //! `golden_bytes` compares what this version writes with the snapshot in `snapshots/`. The other tests read what older
 //! and later versions send. These bytes are released, so a failure is mended in the code, and not by changing them. A
@@ -56,7 +56,7 @@ fn refusals_are_what_they_were() {
     assert!(Refusal::decode(&[0xff; 3]).is_err());
 }
 
-/// Frozen: whatever is added to the hello, one from the first release must keep its meaning.
+/// Frozen: whatever is added to the hello, one from 0.2.0, the first release in this format, must keep its meaning.
 #[test]
 fn a_hello_of_the_first_release_is_understood() {
     let frozen = "01010470726f640464622d3100888e98a8c0e08081014d000a0000018a3e0103000200120203070707";
