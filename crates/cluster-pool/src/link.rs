@@ -9,7 +9,8 @@
 //! - A link's *class* is *control* (membership), *data* (shared by all callers), *private* (one caller) or *bulk* (one
 //!   large transfer).
 //! - A link is *idle* without open streams and without *leases*, which callers hold while they use it. A *permit* is
-//!   its part of the pool's limit on connections.
+//!   its part of the pool's limit on connections. The pool *evicts* an idle link, which winds it down and frees its
+//!   permit, after the idle timeout or to make room for another.
 //! - A link that *winds down* opens no new streams. It is then *drained*: closed once both sides agree that nothing is
 //!   in flight. It is *dead* once it is known to have ended.
 //! - A stream has a sending and a receiving *half*. A half is *finished* when it ends normally, and *reset* or
@@ -110,14 +111,17 @@ struct Inner {
     since: Instant,
     /// Set once the link is known to have ended.
     dead: AtomicBool,
-    /// Streams open in either direction.
+    /// Streams open in either direction. The request lane itself is left out, and the requests on it count instead.
+    /// Datagrams do not count as use.
     active: AtomicUsize,
     /// Notified when the last open stream closes.
     idle: Notify,
     leases: AtomicUsize,
-    /// When the link was last in use, unless it is in use now. Locked only for a copy.
+    /// When the link last became idle, or else came up. The idle timeout runs from then, and a full pool evicts the
+    /// link with the earliest time first.
     last_used: Mutex<Instant>,
-    /// How often callers got this link because it was already there, since the counter was last taken.
+    /// How often callers got this link because it was already there. The pool's statistics take the count over when
+    /// the link ends.
     reuses: AtomicU64,
     /// The permit of a private, bulk or client's link, released as soon as the link ends. The slot holds that of a
     /// member's data link, and a control link needs none.
@@ -271,7 +275,6 @@ impl Link {
         self.0.remote.unpacks & COUNTS_BYTES != 0 && !self.0.remote.client && !self.0.credit.is_client
     }
 
-    /// Whether the bug `Loss::WritesStopHandlers` is planted.
     pub(crate) fn writes_stop_handlers(&self) -> bool {
         self.0.writes_stop_handlers
     }
@@ -297,7 +300,7 @@ impl Link {
     }
 
     /// False only for a client's link without a permit. The pool passes over such a link when it chooses one to evict,
-    /// because an evicted link stays listed until it is drained.
+    /// because an evicted link stays among the pool's open links until it is drained.
     pub(crate) fn holds_permit(&self) -> bool {
         !self.0.remote.client || self.0.permit.lock().is_some()
     }
@@ -380,12 +383,13 @@ impl Link {
         self.0.leases.load(Ordering::Acquire) == 0 && self.active_streams() == 0
     }
 
-    /// When the link was last in use.
     pub(crate) fn last_used(&self) -> Instant {
         *self.0.last_used.lock()
     }
 
-    /// Records now as the time of the last use, by which the pool chooses links to evict.
+    /// `note_returned` and `note_stream_closed` call this if they are about to leave the link idle. No lock spans their
+    /// check and their decrement, so if the last two uses end at the same moment, both may skip it. The link then looks
+    /// idle for longer than it has been.
     fn touch(&self) {
         *self.0.last_used.lock() = Instant::now();
     }
@@ -422,7 +426,6 @@ impl Link {
         self.0.leases.fetch_sub(1, Ordering::AcqRel) == 1
     }
 
-    /// Counts a caller who got the link because it was already there.
     pub(crate) fn note_reused(&self) {
         self.0.reuses.fetch_add(1, Ordering::Relaxed);
     }

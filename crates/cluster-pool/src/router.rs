@@ -155,7 +155,10 @@ const UNLIMITED: usize = usize::MAX;
 #[derive(Debug)]
 struct Requests {
     handler: Arc<dyn RequestHandler>,
-    /// Permits for the requests handled at once. More wait, and so do their requesters.
+    /// Permits for the requests handled at once. A limit of 0 counts as 1. A request waits in `acquire` until its
+    /// deadline, and is refused as overloaded if it is shed. When the handler has returned, `succeed` on the permit
+    /// tells the limiter that its queue moves. A queue that stands still is reported as a stall, and is shed only once
+    /// a request that had to wait has used up its time.
     limit: Option<Arc<Limiter>>,
     placement: Placement,
 }
@@ -196,6 +199,7 @@ struct Table {
 #[derive(Debug, Clone, Default)]
 pub struct Router(
     Arc<Table>,
+    /// The value given to `owned_by`, if any.
     Owner,
     /// Not in the table, because `owned_by` begins a new one: nodes that share handlers keep their stalls, their counts
     /// of running work and the order of their keys apart.
@@ -293,6 +297,10 @@ impl Router {
     }
 
     /// Passes what has the [`ADMIN_HEADER`] to the present handlers of `admin` from now on.
+    ///
+    /// Operators' tools set that header. It selects a second table of handlers, and never falls back to the
+    /// application's. This replaces that table with a copy, which the `on_` methods and `remove` do not touch. Any
+    /// sender can set the header, so these handlers must check the sender themselves.
     #[doc(hidden)]
     pub fn set_admin_handlers(&self, admin: &Self) {
         self.0.messages.set_admin(&admin.0.messages);
@@ -373,12 +381,10 @@ impl Router {
         });
     }
 
-    /// The context for a handler.
     fn context(&self, link: &Link, channel: Channel, headers: Headers, deadline: Option<Instant>) -> Context {
         Context::new((link.node(), Origin::Link(link.clone())), channel, headers, deadline, &self.1)
     }
 
-    /// The context for something that a node sent to itself.
     pub(crate) fn context_for_self(
         &self,
         (own, winding_down): (&NodeId, &CancellationToken),
@@ -430,6 +436,8 @@ impl Router {
         };
         // Dropping this guard cancels the context's token, also if the handler is dropped before it has returned.
         let _ending = context.begin(work);
+        // A request that waits for room at its sender, or for memory at its receiver, is taken for a deadlock only if
+        // `answering` is above zero on that node. Only the statistics read `handling`. Neither counts queued work.
         let Activity { answering, handling, .. } = self.activity();
         let _running = if work == Work::Request { answering } else { handling }.raise(1);
         // Log lines of the handler carry the request's trace id.

@@ -96,7 +96,8 @@ pub(crate) struct StreamHeader {
     pub(crate) headers: Headers,
     /// Until the caller stops waiting for the stream's end, or 0.
     pub(crate) deadline_ms: u32,
-    /// The streams to handlers that the caller has on this link, or 0 if it does not say.
+    /// The streams to handlers that the caller has on this link or waits to open, or 0 if it does not say. The receiver
+    /// grants a member that many, up to `open_streams_max`.
     pub(crate) open: u32,
 }
 
@@ -188,12 +189,13 @@ fn numbered(out: &mut BytesMut, kind: u16, head: &[u8], number: u64, payload: &[
     out.extend_from_slice(payload);
 }
 
-/// Begins a lane of requests, with a limited number in flight.
+/// Begins a lane of requests, with at most 256 in flight.
 pub(crate) fn requests() -> Bytes {
     framed(KIND_REQUESTS, &[], &[])
 }
 
-/// Begins a lane that may have any number of requests in flight.
+/// Begins a lane that may have any number of requests in flight. It is sent only between members that both have
+/// [`COUNTS_BYTES`].
 pub(crate) fn wide_requests() -> Bytes {
     framed(KIND_REQUESTS, &[&[1]], &[])
 }
@@ -354,10 +356,10 @@ pub(crate) fn read_stream(body: Bytes) -> Result<StreamHeader, FrameError> {
     Ok(StreamHeader { channel: Channel(u16::from_le_bytes(channel)), headers, deadline_ms, open })
 }
 
-/// The contents of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct RequestFrame {
     pub(crate) channel: Channel,
+    /// Unlike a stream, a request always has a deadline: 0 means that no time is left.
     pub(crate) deadline_ms: u32,
     pub(crate) headers: Headers,
     pub(crate) body: Bytes,

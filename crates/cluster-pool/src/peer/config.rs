@@ -201,6 +201,10 @@ impl PeerConfig {
     }
 
     /// The limits on what is in flight on the lane with this index. Those of the keyed lane are fixed.
+    ///
+    /// The receiver does not check that window. But it pauses reading the keyed lane at 65,536 unreported outcomes
+    /// (`UNREPORTED_MAX`), which is twice the `len` here. It also refuses items as overloaded if it has no memory for
+    /// them, whatever the window is.
     pub(super) const fn window(&self, lane: usize) -> Window {
         // Eight times the 4 MiB that one key may have outstanding, so that a busy key leaves room for others. An item
         // counts at least `ITEM_OVERHEAD`, 1 KiB, against its key, which gives the number.
@@ -224,9 +228,8 @@ impl PeerConfig {
 /// How much may be in flight on one lane.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Window {
-    /// Messages.
     pub(super) len: usize,
-    /// Bytes of their bodies.
+    /// Counts only the bodies, as they were queued. Unlike a weight, it leaves out the headers and the overhead.
     pub(super) bytes: usize,
 }
 

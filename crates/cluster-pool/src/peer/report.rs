@@ -1,6 +1,14 @@
 //! Answers the question "why is nothing arriving?" with a peer's report on itself.
 //!
 //! [`Peer::explain`] takes a snapshot of the connection, the queue and the counters. It changes nothing.
+//!
+//! `failures` is the count of the back-off. A dial that yields no link raises it, and so does a link that is lost
+//! within a second and before any answer. `last_error` is also set when the driver's link is drained or reconnected,
+//! and stays when the back-off is reset without an answer. So it can be `Some` while `failures` is 0.
+//!
+//! The last line of the text counts the outcomes of messages, including requests with an order key. `refused` means by
+//! the receiver. The line leaves out the one other outcome, `closed`, and the `rejected` messages, which were never
+//! queued. The tests of released versions match "failed 5 times in a row, last because: ", so that wording must stay.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -43,7 +51,8 @@ pub struct PeerReport {
     pub rtt: Option<Duration>,
     /// Statistics of the link's path.
     pub path: Option<PathStats>,
-    /// Why the last attempt or link failed. Cleared when a link proves itself.
+    /// Why the last attempt or link failed. Cleared when a link proves itself: a request gets a reply on it, or the
+    /// receiver reports the outcome of a message.
     pub last_error: Option<String>,
     /// Consecutive failed attempts.
     pub failures: u32,
@@ -65,6 +74,7 @@ impl Peer {
         // `inner`. The parts of a report may therefore be from slightly different moments.
         let (shared, metrics, state) = (self.shared(), self.metrics(), self.state());
         let link = self.link_now();
+        // `now` counts from the peer's creation, like the times of the lifecycle and the queue. `since` stops at zero.
         let (now, life) = (shared.now(), self.life());
         let inner = shared.state.lock();
         PeerReport {
