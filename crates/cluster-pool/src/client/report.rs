@@ -23,9 +23,10 @@ pub struct HostHealth {
     pub addr: SocketAddr,
     /// The node that last answered there.
     pub node: Option<NodeId>,
-    /// Connections in use.
+    /// Connections in use: the callers that hold one to this host, or wait for one. They all share one link.
     pub in_use: usize,
-    /// Failures since the last success. One that ends many calls counts once, and so do five errors in a row.
+    /// Failures since the last success. A failure is what makes the client avoid the host: a fault that ends many calls
+    /// counts once, and so do five errors in a row. After that, each failed trial call counts once more.
     pub failures: u32,
     /// How much longer it is avoided. After that it gets one call at a time until one succeeds, if it can be reached.
     pub avoided_for: Option<Duration>,
@@ -45,7 +46,7 @@ pub enum AvoidReason {
     Unreachable,
     /// Its link ended under a call.
     LinkLost,
-    /// Calls have timed out or were given up, while it served no other.
+    /// Calls have timed out or were given up, while it served no other call.
     NoAnswer,
     /// It has failed or refused five calls in a row.
     Errors,

@@ -40,7 +40,8 @@ pub struct Limiter {
 
 #[derive(Debug, Default)]
 struct Waiters {
-    /// By deadline and number. Dropping a sender sheds its waiter.
+    /// By deadline and number. Dropping a sender sheds its waiter, unless that has its permit already: an entry stays
+    /// until it is shed or the permit is dropped.
     by_deadline: BTreeMap<(Instant, u64), oneshot::Sender<()>>,
     /// The last number given out. Numbers tell apart waiters with the same deadline.
     numbers: u64,
@@ -168,7 +169,7 @@ impl Limiter {
     }
 
     /// Called when a caller that had to wait is done, with or without a permit. If it has used up its time, the queue
-    /// is too long, so this sheds the waiters that have less than twice that time left.
+    /// is too long, so this sheds the waiters that have less time left than twice what it spent waiting and working.
     fn leave(&self, waiter: Waiter) {
         let now = Instant::now();
         let spent = now - waiter.since;

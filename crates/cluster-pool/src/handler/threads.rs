@@ -92,7 +92,7 @@ impl Threads {
             return poll();
         }
         drop(on_worker);
-        // Without `block_on`, the handler would have no budget, and one that is always ready would never yield.
+        // `block_on` gives the handler a cooperative budget, without which one that is always ready would never yield.
         block_in_place(|| Handle::current().block_on(async { poll() }))
     }
 

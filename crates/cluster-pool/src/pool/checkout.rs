@@ -7,10 +7,14 @@
 //! awaits anything: others may already be waiting for the outcome. `Shared::evicting` repeats a lookup after each
 //! eviction, so a lookup that fails must leave nothing behind. `note_reused` and `note_full` only feed the statistics.
 //!
-//! A *reservation* keeps a slot's permit for the link that a dial will bring. Dropping it or a permit gives it back.
+//! A dial by name gets a *reservation*, which keeps its slot's permit for the link. A dial by address has no slot until
+//! the hello names the node, so it gets the permit itself. Dropping either gives it back.
 //!
-//! A shutdown first drains inbound work only, while the handlers that still run may call other members. `is_draining`
-//! is true from then on, but `may_dial` stays true until the next phase. Only `get_or_create` uses that allowance.
+//! A shutdown drains in two phases, and `is_draining` is true in both. The first winds down the present links, but
+//! `may_dial` stays true, so that handlers which still run can call other members through `get_or_create`. The second
+//! also winds down the links dialled meanwhile. Neither the dial nor `install` refuses a link in these phases, so the
+//! checks in this file decide who may dial. Within the workspace only clients use `get_or_create_at`, and they skip the
+//! first phase. A dial fails with `DialError::Closing` once the pool has stopped.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -38,8 +42,8 @@ impl ConnectionPool {
         self.0.addresses.limit(addr)
     }
 
-    /// Lets all other tasks run between two of many inbound handshakes. This is for a pool with a runtime of its own: a
-    /// busy application's runtime would hardly get to them.
+    /// From now on, while many inbound handshakes are in flight, all other tasks run before the next one begins. This
+    /// is for a pool with a runtime of its own: on an application's busy runtime, handshakes would wait too long.
     #[doc(hidden)]
     pub fn pace_handshakes(&self) {
         self.0.handshakes.pace();
@@ -129,12 +133,12 @@ impl ConnectionPool {
         })
     }
 
-    /// Whether shared data links may still be dialled, which they may while only inbound work is drained.
     pub(crate) fn may_dial(&self) -> bool {
         self.0.shutdown.may_dial()
     }
 
-    /// A node has a new address: its next caller must not wait for a dial of the old one.
+    /// A node has a new address: its next caller must not wait for a dial of the old one. That dial goes on for those
+    /// who already wait for it, and its link competes for the slot like any other.
     pub(crate) fn note_moved(&self, node: &NodeId) {
         self.0.data.disown_dial(node);
     }
@@ -190,7 +194,8 @@ impl ConnectionPool {
         })?;
         link.hold_permit(AnyGuard::new(permit));
         // Leased first: a link without a lease could be closed at once. `install` returns this same link, because it
-        // has no slot in which it could lose to another.
+        // has no slot in which it could lose to another. It waits only for control links, so the caller cannot be
+        // cancelled before the link has its task.
         let lease = Lease::new(link.clone());
         install(&self.0, link, None).await;
         Ok(lease)

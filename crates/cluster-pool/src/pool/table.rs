@@ -9,12 +9,13 @@
 //! | `permits` | the data connections, against their limits |
 //! | `handshake_limits` | the inbound handshakes in flight |
 //!
-//! A *slot* is a peer's entry for one class of link. A *permit* is the right to one data connection; a slot holds one
-//! for as long as it has a link, a dial or a *reservation* for a link that is on its way. A *lease* marks a link as in
-//! use, so that it is not evicted. A *life* is one run of a node's process.
+//! A *slot* is a peer's entry for one class of link. A *permit* is the right to one data connection; a data slot
+//! holds one for as long as it has a link, a dial or a *reservation* for a link that is on its way. A *lease* marks a
+//! link as in use, so that it is not evicted. A *life* is one run of a node's process.
 //!
-//! Locks are taken in this order: an address, a slot, the counts of the permits. `crossing!()` marks where the
-//! interleaved tests may switch threads, and `reachable!`, `sometimes!` and `always!` mark what simulations check.
+//! Locks are taken in this order: an address, a slot, the counts of the permits. No lock is taken while that of
+//! `registry` or `handshake_limits` is held. `crossing!()` marks where the interleaved tests may switch threads, and
+//! `reachable!`, `sometimes!` and `always!` mark what simulations check.
 //! A `DashMap` locks a whole shard while an entry is held, so a second call on the same map may deadlock until that
 //! entry is dropped.
 //!

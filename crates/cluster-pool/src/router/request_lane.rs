@@ -68,7 +68,8 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         writing: Bytes::new(),
     };
     // The pool closes links that are idle, and a link that winds down waits until it is. So the lane's own stream is
-    // not counted as a use, and each request in flight is.
+    // not counted as a use while `idle` exists, and each request in flight is. `idle` must be dropped before the
+    // stream.
     let idle = link.set_aside();
     let (mut winding_down, mut closed) = (pin!(link.winding_down()), pin!(link.closed()));
     // Once the link winds down, it stays in use until the requester ends the lane: it has all answers by then.
@@ -245,8 +246,9 @@ impl Lane<'_> {
             let Some(_memory) = router.0.memory.hold_item(link, request.body.len() + request.headers.size()) else {
                 return (number, Some(router.overloaded(NO_MEMORY)));
             };
+            // Both the request's timeout and its time in a queue count from `due`.
             let mut answer = router.answer_on(link, request, due, due).await;
-            // Charges a long reply for as long as it is being sent on its own stream.
+            // Charges a long reply while it is sent on its own stream. Without memory, a refusal replaces it.
             let _unsent = router.hold_reply(link, channel, &mut answer);
             match answer {
                 Answer::Reply(reply) if reply.len() > ANSWER_LEN_MAX => {

@@ -5,9 +5,13 @@
 //! share. And a flow that has not moved for a while may be deadlocked: its receiver may be waiting for a sender that
 //! waits for room here. Such senders then get a [`Bypass`], and use the queue's reserve instead of waiting.
 //!
-//! `send` calls [`Flows::add`] when it queues a message, and `Shared::resolve_all` calls [`Flows::remove`] with its
-//! outcome, once each. The message's weight must not change in between. A flow *moves* when the receiver settles one of
-//! its messages. An expiry does not count, since it shows nothing about the receiver.
+//! The limit of a key is `KEY_BYTES_MAX`, 4 MiB, which the manual promises. The receiver does not check it, but the
+//! keyed lane's window is derived from it: 32 MiB and 32,768 messages in flight. The receiver pauses reading at twice
+//! that number of unreported outcomes. A node's messages to itself have the same limit, in `peer/to_self.rs`.
+//!
+//! `send` calls [`Flows::add`] when it queues a message, and the peer's `resolve_all` calls [`Flows::remove`] with its
+//! outcome, once each. The message's weight must not change in between. A flow *moves* when the receiver reports the
+//! outcome of one of its messages. An expiry does not count, since it shows nothing about the receiver.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,11 +36,17 @@ impl Flow {
 
 /// The senders that must not wait for room in a flow, because the flow may be waiting for them. The order of the
 /// variants matters: a later one includes those before it.
+///
+/// A sender that gives up waiting records this in the flow, where the others find it by polling. With a bypass, a full
+/// key takes more until it has half the size of the reserve outstanding. A message that still finds no room is
+/// rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Bypass {
-    /// Handlers of messages and requests.
+    /// Handlers of messages and requests. They give up when the flow has not moved for a second.
     Handlers,
-    /// All senders, since any task may be what a stuck handler waits for.
+    /// All senders, since any task may be what a stuck handler waits for. Other senders give up after ten seconds, if
+    /// this node's incoming messages are stalled too. Any sender of a key that gives up before its turn also records
+    /// this, because it must not overtake those before it.
     Everybody,
 }
 
@@ -46,7 +56,7 @@ struct Outstanding {
     /// The channel of each message without an outcome, the oldest first; `None` for a request.
     channels: VecDeque<Option<Channel>>,
     bytes: usize,
-    /// When the receiver last settled one of them, or the first was added.
+    /// When the receiver last reported an outcome, or the first was added.
     moved_at: Instant,
     /// Who may bypass the wait for room, and for how many more outcomes that holds.
     bypass: Option<(Bypass, usize)>,
@@ -61,7 +71,7 @@ pub(crate) struct Flows {
 }
 
 /// What a message counts against its key's limit. The overhead, 1 KiB, is larger than in the queue, because it stands
-/// for what the item takes at the receiver.
+/// for what the message takes at the receiver.
 fn weight_of(message: &Message) -> usize {
     message.body.len() + message.headers.size() + ITEM_OVERHEAD
 }
@@ -76,8 +86,8 @@ impl Flows {
     }
 
     /// Returns `None` if the message has no key, or fits into its key's limit. Otherwise returns the number and the
-    /// bytes of the messages that the key has outstanding. A key with nothing outstanding takes any message. The limit
-    /// is `KEY_BYTES_MAX`, 4 MiB.
+    /// bytes of the messages that the key has outstanding, which a rejection reports. A key with nothing outstanding
+    /// takes any message. A sender that waits for its key asks again after each outcome of that key.
     pub(crate) fn full(&self, message: &Message) -> Option<(usize, usize)> {
         let flow = self.flows.get(&Flow::Key(message.order_key?))?;
         (flow.bytes + weight_of(message) > KEY_BYTES_MAX).then_some((flow.channels.len(), flow.bytes))
@@ -136,8 +146,8 @@ impl Flows {
         self.flows.get(&flow).map(|flow| flow.moved_at).or(of_lane)
     }
 
-    /// For each flow, the channel of its oldest message and since when it has not moved. The watchdog reports stalls
-    /// from this. A flow that has only requests is left out, because they may be long polls.
+    /// For each flow, the channel of its oldest message and since when it has not moved. A task of the peer reports
+    /// a stall after ten seconds. A flow that has only requests is left out, because a handler may wait on purpose.
     pub(crate) fn heads(&self) -> impl Iterator<Item = (Channel, Instant)> {
         self.flows.values().filter_map(|flow| Some((*flow.channels.iter().flatten().next()?, flow.moved_at)))
     }

@@ -26,8 +26,7 @@ pub(crate) async fn close_idle(shared: Arc<Shared>) {
         }
         let unused = |link: &Link| {
             let timeout = shared.config.idle_timeout;
-            // Simulations sometimes evict early. They do not evict at once, because a close frame overtakes the last
-            // data.
+            // Simulations sometimes evict early.
             let timeout = if buggify!(sites::IDLE_EVICTED_EARLY) { timeout / 8 } else { timeout };
             // `last_used` is when the link last became idle, or else when it came up.
             link.is_idle() && link.last_used().elapsed() >= timeout
@@ -65,8 +64,8 @@ pub(crate) async fn report_refused(shared: Arc<Shared>) {
     }
 }
 
-/// Receives packets while the spawner of the data links does not, so blocking or overloading it stops no probe. The
-/// transport does the work, and its `stand_in` never returns. This must run on the pool's own spawner.
+/// The runtime of the data links normally receives all packets, including probes. This takes over while that runtime is
+/// blocked or overloaded, so it must run on the pool's own. The transport's `stand_in` never returns.
 pub(crate) async fn stand_in(shared: Arc<Shared>) {
     tokio::select! {
         biased;
