@@ -10,8 +10,8 @@
 //!
 //! # A map of the source
 //!
-//! Each module is a layer, and uses none in a row above its own. It begins with what it does and what its terms mean.
-//! Log targets are released, so they do not follow the files.
+//! Each module is a layer, and uses none in a row above its own. Its documentation says what its terms mean.
+//! Log targets stay the same from one release to the next, so they need not match the files.
 //!
 //! | module | what it does | technique |
 //! |---|---|---|

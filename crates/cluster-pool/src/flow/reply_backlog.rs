@@ -1,7 +1,7 @@
-//! Backpressure from unsent replies to handlers, for each channel of one link.
+//! Makes request handlers wait while their replies are not being sent, for each channel of one link.
 //!
 //! While a channel has many replies that wait to be sent, none of its handlers begins: it would only make more. This
-//! wait cannot be circular, because a reply needs nothing but the path and its reader.
+//! wait cannot be circular, because a reply needs nothing but the network and a requester that reads it.
 //!
 //! The router calls [`ReplyBacklog::add`] for each long reply, and holds the guard while the reply is unsent. Before it
 //! starts a request's handler, it asks [`ReplyBacklog::is_full`], and if so waits in [`ReplyBacklog::room`].
@@ -17,7 +17,8 @@ use tokio::sync::Notify;
 use crate::message::Channel;
 
 /// The weight at which a channel's handlers wait. The router also uses it through [`ReplyBacklog::is_large`]: when its
-/// memory for replies is used up, only a link with this many unsent bytes loses replies.
+/// memory for replies is used up, it replaces long replies with the error `REPLY_TOO_LARGE`, but only on a link with
+/// this many unsent bytes.
 const WEIGHT_MAX: usize = 64 << 20;
 
 /// A reply above a mebibyte counts less than its length, so that a few unread ones do not stop their channel. A weight
@@ -43,7 +44,7 @@ struct Backlog {
 }
 
 impl ReplyBacklog {
-    /// Whether any channel can have so many that its handlers wait.
+    /// Whether the link has `WEIGHT_MAX` unsent bytes. With fewer, no channel can be full.
     pub(crate) fn is_large(&self) -> bool {
         self.bytes.load(Ordering::Acquire) >= WEIGHT_MAX
     }
@@ -100,7 +101,7 @@ impl Drop for UnsentReply<'_> {
             channels.remove(&self.channel);
         }
         drop(channels);
-        // While the backlog still keeps the path busy, each reply that leaves wakes only one handler. Handlers that
+        // While the backlog still keeps the network busy, each reply that leaves wakes only one handler. Handlers that
         // await something would otherwise all begin at once, before any has added its reply.
         if weight < WEIGHT_MAX / 2 {
             shrunk.notify_waiters();

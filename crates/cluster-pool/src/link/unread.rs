@@ -8,8 +8,8 @@
 //! The transport does not tell how much a stream holds, so a sweep moves up to one window into a buffer. The peer may
 //! then send another: after a sweep, unread streams take at most twice the bound.
 //!
-//! A *window* is the transport's flow-control window of one stream. `buffered` has the half that a sweep can read
-//! ahead.
+//! A *window* is the transport's flow-control window of one stream. `buffered` wraps a receiving half, so that a
+//! sweep can read ahead of the application.
 //!
 //! [`Link::limit_unread`] registers each receiving half that the application gets. The link's task in the pool calls
 //! [`Link::sweep_unread`] in a loop. A sweep yields often, and the application may read meanwhile. So it holds no lock
@@ -69,7 +69,8 @@ impl Link {
     }
 
     /// Drops the transport's halves that have nothing left to read, so that the handles of the application do not keep
-    /// a draining link open. A handler's half is dropped only after a reset, because the handler may still be working.
+    /// a draining link open. If the peer has opened the stream (`StreamRole::Handler`), its half is dropped only after
+    /// a reset, because its handler may still be working on what it has read.
     pub(super) fn release_ended_readers(&self) {
         let all: Vec<_> = self.0.unread.streams.lock().values().filter_map(Weak::upgrade).collect();
         for stream in all {

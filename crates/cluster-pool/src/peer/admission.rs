@@ -3,11 +3,12 @@
 //!
 //! Each channel has a budget in bytes, so that no channel waits for another. A request is *nested* if a request handler
 //! makes it. Nested requests have a second budget, and never wait for it: those that fill it may be waiting for this
-//! very handler.
+//! very handler. They do wait for `requests_max`, like all others.
 //!
-//! A request first tries [`Admission::at_once`]. If that fails, `requests::call` waits in [`Admission::count`] and then
-//! in [`Admission::bytes`]. It holds both permits until the request has ended. A request with an order key takes only
-//! the first, because the queue of messages limits its bytes.
+//! A request first tries [`Admission::at_once`]. If that fails, or its body is not made yet, it waits in
+//! [`Admission::count`] and then in [`Admission::bytes`]. It holds both permits until it has ended, and calls `succeed`
+//! on both only after a reply. A request with an order key calls only `count`, because the queue of messages limits its
+//! bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +41,6 @@ pub(super) struct Admission {
 /// A request's part of `requests_max`, which is returned by dropping this. It is empty if no limit is set.
 #[derive(Debug, Default)]
 pub(super) struct CountPermit {
-    /// The caller calls `succeed` on it after a reply.
     pub(super) permit: Option<Permit>,
     /// A permit that was taken straight from the semaphore, as a tower service does.
     _bare: Option<OwnedSemaphorePermit>,
@@ -58,13 +58,17 @@ impl Admission {
         }
     }
 
-    /// The permits of `requests_max`, for a service that takes one before it has a request.
+    /// The permits of `requests_max`, for a tower service, which takes one before it has a request. A service that
+    /// waits here is never shed, and `has_queue` does not see it.
     pub(super) fn semaphore(&self) -> Arc<Semaphore> {
         self.count.semaphore()
     }
 
     /// Admits a request if nothing but its bytes counts, and they fit. This spares most requests the futures below, so
     /// it must never admit one that they would not. It does not overtake a request that waits.
+    ///
+    /// The caller may already hold a permit from [`Self::semaphore`]. It keeps that until the request ends, and passes
+    /// it to `count` only if this declines.
     pub(super) fn at_once(&self, channel: Channel, len: usize) -> Option<(CountPermit, Permit)> {
         if self.is_count_set || self.shared_permits.is_some() {
             return None;
@@ -91,7 +95,8 @@ impl Admission {
         if held.is_some() || !self.is_count_set {
             return Ok(CountPermit { permit: None, _bare: held });
         }
-        // The limit is the application's, so a slow queue is not shed before a deadline has been missed.
+        // The limit is the application's, so a lack of progress sheds nobody. The limiter still sheds waiters once a
+        // request that had to wait has used up its time.
         let is_stuck = |_| {
             stalled();
             false
@@ -113,8 +118,8 @@ impl Admission {
     ) -> Result<Permit, usize> {
         let is_nested = context::current_work() == Some(Work::Request);
         let budget = self.budget(channel, is_nested);
-        // The overhead of 1 KiB stands in for a count, and must not undercut one that was set. A weight above the whole
-        // budget takes all of it, so such a request is sent alone.
+        // The overhead of 1 KiB bounds the number of small requests. It is left out if `requests_max` is set, or it
+        // could admit fewer than that. A weight above the whole budget takes all of it, so that request is sent alone.
         let mut weigh = || len() + if self.is_count_set { 0 } else { ITEM_OVERHEAD };
         let permit = match is_nested {
             true => budget.try_acquire(weigh()),

@@ -5,9 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{Router, Stall};
 
-/// The live counters. Each means what the field of [`RouterStats`] with its name does. Two cases are counted otherwise:
-/// the keyed lane counts an item that finds no memory as `refused`, and does not count a reply above its sender's
-/// limit.
+/// The live counters. Each means what the field of [`RouterStats`] with its name does. There are three exceptions:
+///
+/// - A message or request with an order key that finds no memory counts as `refused`, not as `overloaded`.
+/// - If a request has an order key, a reply that is longer than the requester accepts is not in `replies_too_long`.
+/// - A message whose handler returns `HandlerError::Overloaded` counts as `overloaded`, like a request.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) messages: AtomicU64,

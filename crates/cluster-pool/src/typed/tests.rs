@@ -28,8 +28,8 @@ fn a_typed_message_is_read_as_it_was_written_and_nothing_else_is() {
     let message = Message::of(&order).unwrap();
     assert_eq!(message.channel, Channel(7));
     assert_eq!(received(message.body.clone()).read::<Order>().unwrap(), order);
-    // The body has 8 bytes: 2 of the mark, 5 of the text and 1 of the number. These errors leave the mark out of their
-    // count, and `OtherType` includes it.
+    // The body has 8 bytes: 2 of the mark, 5 of the text and 1 of the number. These errors do not count the mark, so
+    // they report 5 - 2 and 10 - 2 bytes.
     let short = received(message.body.slice(..5)).read::<Order>().unwrap_err().to_string();
     assert!(short.starts_with("3 bytes are not a valid Order: "), "{short}");
     let long = received([&message.body[..], b"!!"].concat()).read::<Order>().unwrap_err().to_string();
@@ -69,7 +69,7 @@ fn a_mark_is_the_same_on_every_machine() {
     }
     assert_eq!(Batch::<std::borrow::Cow<'static, str>>::name(), "Batch");
     assert_eq!(Order::name(), "Order");
-    // Computed with an implementation in another language. The hashes before folding are 0x18e78237 and, in the
-    // authors' list, 0xbf9cf968.
+    // Computed with an implementation in another language. The hashes before folding are 0x18e78237 and, as in FNV's
+    // own test vectors, 0xbf9cf968.
     assert_eq!([mark("Order"), mark("foobar")], [0x9ad0_u16, 0x46f4].map(u16::to_le_bytes));
 }

@@ -73,7 +73,8 @@ impl WaitList {
 
     /// Takes back the room that a sender has not used for a second. Its future is not being polled, perhaps because its
     /// task awaits another send further back in this list, which would then wait for ever. When it is polled again, it
-    /// counts as a newcomer. The peer's watchdog has this called once a second, so the list needs no timer.
+    /// counts as a newcomer. `Shared::offer_room` calls this before it grants, and the peer's driver calls that
+    /// once a second while senders wait, so the list needs no timer.
     pub(crate) fn revoke_unused(&mut self, now: Instant) {
         // Room is granted in the order of the numbers, so the first grant is the oldest.
         while let Some((&number, &(_, since))) = self.granted.first_key_value()

@@ -21,7 +21,7 @@ use tokio::sync::Semaphore;
 /// With this many handshakes in flight, an address must be proven.
 const UNPROVEN_MAX: usize = 32;
 
-/// With more handshakes in flight, they begin one at a time.
+/// If pacing is on and more handshakes than this are in flight, they begin one at a time.
 const UNPACED_MAX: usize = 8;
 
 /// A peer that has waited this long would give up before its handshake ends: by default, a dial may take five seconds
@@ -30,7 +30,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub(crate) struct HandshakeLimits {
-    /// Set for a pool with a runtime of its own; see [`HandshakeGuard::wait_to_begin`].
+    /// Set by `ConnectionPool::pace_handshakes`, which a node calls when it starts its pool.
     is_paced: AtomicBool,
     /// Lets paced handshakes begin one at a time.
     beginning: Semaphore,
