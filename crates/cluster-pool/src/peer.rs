@@ -43,6 +43,20 @@
 //! - `Bug` and `Loss` name bugs that tests plant, and `sites` the points that the simulator watches. Neither has an
 //!   effect in production.
 //!
+//! # The handles and the driver
+//!
+//! They share one `State` under a lock that is not reentrant. Most methods of `Shared` take it themselves.
+//!
+//! - The driver dials only while a message is queued or `callers` is above zero, and only when the back-off and the
+//!   breaker allow it. `wait_for_link` returns a lease on the pool's link. If there is none, it counts itself in
+//!   `callers` and waits, until its deadline or until the peer is closed, the breaker is open or the pool shuts down.
+//! - The driver does not watch the state. Whoever gives it something to do calls `wake.notify_one()` afterwards.
+//! - The lifecycle is changed through `update_lifecycle`, which publishes its events and copies its state to `status`,
+//!   where callers can wait for a change. It does not wake the driver.
+//! - The lifecycle and `status` describe only the driver. They stay `Idle` while requests use a link that the pool
+//!   already has, and do not change when such a link comes or goes. [`Peer::state`] therefore asks the pool too.
+//! - `ended` wakes its present waiters whenever messages get their outcomes. `queued` is for the driver's watchdog.
+//!
 //! # Files
 //!
 //! | file | what it does |
@@ -245,7 +259,7 @@ impl Peer {
     #[must_use]
     pub fn state(&self) -> PeerState {
         match self.shared().state.lock().lifecycle.state() {
-            // An idle peer holds no link, but the pool may have one.
+            // An idle peer holds no link, but the pool may have one. The peer's lock is still held here.
             PeerState::Idle if self.link_now().is_some() => PeerState::Connected,
             state => state,
         }
@@ -264,7 +278,8 @@ impl Peer {
         of_session.or_else(|| self.link_now().map(|link| link.life()))
     }
 
-    /// The pool's current link to the node, whether or not this peer is using it.
+    /// The pool's current link to the node, whether or not this peer is using it. It is not dead, but may be winding
+    /// down. This locks only the pool's entry for the node.
     fn link_now(&self) -> Option<Link> {
         self.shared().pool.current(LinkClass::Data, self.node())
     }
@@ -300,7 +315,8 @@ impl Peer {
     }
 
     /// Notes whether the application has this peer, and so could call `receive`. If not, and the router has handlers
-    /// for messages, the others wait only a second for a first `receive`. Once set, a claim is never taken back.
+    /// for messages, the messages in the inbox wait only a second for a first `receive`. After a call with `true`,
+    /// further calls change nothing.
     #[doc(hidden)]
     pub fn set_claimed(&self, is_claimed: bool) {
         self.shared().inbox.set_claimed(is_claimed);

@@ -3,11 +3,11 @@
 //!
 //! A frame needs memory at two levels:
 //!
-//! 1. [`SenderBudget::admit`] takes the whole announced length from the sender's own [`Account`], so that one sender's
-//!    frames cannot wait for each other.
+//! 1. [`SenderBudget::admit`] takes the whole announced length from the sender's own [`Account`], so that a frame
+//!    waits for its share only before it is read, and never while it holds a part of it.
 //! 2. [`Reservation::cover`] takes from the [`SharedMemory`] of all senders only as bytes arrive, so that an
-//!    announcement costs the others nothing. The last sixteenth is kept for senders that hold little: of that, each
-//!    takes at most half of what the others leave.
+//!    announcement costs the others nothing. An account must leave as much free as it holds already, up to a
+//!    sixteenth of the whole, which keeps that part for senders that hold little.
 //!
 //! Dropping the [`Reservation`] returns both.
 //!
@@ -72,9 +72,10 @@ const UNIT: usize = 1024;
 pub struct ReadLimits {
     /// The longest message, request or reply that is read, in bytes. More than 1 GiB counts as 1 GiB. Default 64 MiB.
     pub message_len_max: usize,
-    /// Bytes per sender that may be read but not handled yet, counting those above 4 KiB: so much in messages, in items
-    /// with a key, and in requests. A longer one is read alone. Default 32 MiB, but 128 MiB for the requests of a
-    /// member, which limits each channel to [a part of that](crate::PeerConfig::request_bytes_max).
+    /// Bytes per sender that may be read but not handled yet, counting bodies above 4 KiB. Messages, items with an
+    /// order key, and requests each have this limit to themselves. A body that exceeds it is read alone. Default
+    /// 32 MiB, but 128 MiB for the requests of a member. The sending member limits each channel to
+    /// [a part of that](crate::PeerConfig::request_bytes_max).
     pub sender_bytes_max: usize,
     /// The same for all senders together, counting the bytes that have arrived. Default 256 MiB. When they are used up,
     /// one more message or request is read to its end. The last sixteenth is kept for senders that hold little.

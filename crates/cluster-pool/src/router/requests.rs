@@ -8,7 +8,11 @@
 //! calls `handle_request` itself.
 //!
 //! A requester takes most refusals to mean that nothing was done, and may retry. So once a handler has begun, the
-//! router itself may answer only with `FAILED`, `REPLY_TOO_LARGE` or [`Answer::Late`].
+//! router itself may answer only with `FAILED`, `REPLY_TOO_LARGE` or [`Answer::Late`], which the requester sees as a
+//! timeout.
+//!
+//! The deadline counts from `due`. Whether a request is shed as stale is judged from `queued`, which is the same time
+//! on a lane. For a long request it is when the body has been read, and for `Own` the time of the call.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -45,7 +49,8 @@ pub(crate) enum Answer {
 }
 
 /// A request that has no answer from its handler yet. If it is dropped after four fifths of the time from `since` to
-/// the deadline, it counts as a failure. Ten seconds of failures without an answer in between are listed as a stall.
+/// the deadline, it counts as a failure. Ten seconds of failures without an answer in between are listed as a stall,
+/// which changes no answer. `since` is when the request reached the channel's limit.
 struct Unanswered<'a> {
     router: &'a Router,
     context: &'a Context,
@@ -118,8 +123,9 @@ impl Router {
         self.handle_request_inline(&requests, context, body, queued).await
     }
 
-    /// Runs the handler in a task of its own, once the start limit allows one more. `in_task` releases the permit when
-    /// the handler first waits, and aborts the task if this future is dropped.
+    /// Runs the handler in a task of its own, once the start limit allows one more. That limit keeps a burst from
+    /// filling the runtime's queue. `in_task` releases the permit when the handler first waits, and aborts the task if
+    /// this future is dropped.
     async fn handle_request_in_task(
         &self,
         requests: Arc<Requests>,
@@ -148,7 +154,6 @@ impl Router {
             .unwrap_or_else(|| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned()))
     }
 
-    /// Runs the handler in the current task.
     async fn handle_request_inline(
         &self,
         requests: &Requests,
@@ -172,15 +177,20 @@ impl Router {
         if now >= deadline {
             return self.late();
         }
+        // This includes the requests that the limit then sheds or delays beyond their deadline.
         add(&self.0.counters.requests);
         let Requests { handler, limit, placement } = requests;
-        // The limiter calls this about once a second while no handler of the channel returns, and `true` would shed its
-        // queue. The limit is the application's, so that is only reported. The limiter still sheds after a missed
-        // deadline. Each request weighs 1.
+        // While this request waits and no handler of the channel returns, the limiter calls this at least once a
+        // second, with how long that has lasted. `true` would shed its queue. The limit is the application's, so that
+        // is only reported.
         let is_stuck = |_| {
             unanswered.note_failure();
             false
         };
+        // Each request weighs 1. When one that had to wait leaves the queue without a permit, or drops its permit, the
+        // limiter compares the time spent since `acquire` with the time left. If less than a sixteenth as much is left,
+        // it sheds the waiters that have less than twice the spent time left. `succeed` has no influence on that, and a
+        // request that ends earlier sheds nobody.
         let permit = match limit {
             None => None,
             Some(limit) => match limit.acquire(deadline, || 1, is_stuck).await {
@@ -200,7 +210,7 @@ impl Router {
         };
         unanswered.answered();
         if let Some(permit) = permit {
-            // Tells the limiter that its queue moves. A permit that is only dropped does not count as progress.
+            // Tells the limiter that its queue moves, which only defers the calls of `is_stuck`.
             permit.succeed();
         }
         self.answer_of(context, handled)
@@ -211,7 +221,6 @@ impl Router {
         Answer::Late
     }
 
-    /// Turns a handler's result, or its panic, into the answer.
     fn answer_of(&self, context: &Context, handled: Result<crate::handler::traits::Handled, String>) -> Answer {
         let counters = &self.0.counters;
         let channel = context.channel();
@@ -235,7 +244,8 @@ impl Router {
         }
     }
 
-    /// Counts a reply until it is sent, or replaces it with a refusal if there is no memory for it.
+    /// Counts a long reply until the result is dropped, or replaces it with a refusal if there is no memory for it. The
+    /// result is `None` if nothing is counted.
     pub(super) fn hold_reply<'a>(&'a self, link: &'a Link, channel: Channel, answer: &mut Answer) -> HeldReply<'a> {
         let Answer::Reply(reply) = answer else { return None };
         self.0.memory.hold_reply(link, channel, reply.len()).unwrap_or_else(|reason| {
@@ -274,7 +284,7 @@ impl Router {
                 return add(&self.0.counters.cancelled);
             }
         };
-        // Tells the requests that wait for memory that those which hold it are making progress.
+        // `dispatch` refuses a request that waits for memory only after this count has stood still for a second.
         if reservation.is_some() && matches!(answer, Answer::Reply(_)) {
             link.credit().replied.fetch_add(1, Ordering::Relaxed);
         }

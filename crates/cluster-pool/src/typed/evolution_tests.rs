@@ -32,7 +32,8 @@ fn the_attributes_of_serde_work_in_message_pack_and_are_named_by_postcard() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(tag = "op")]
     enum Tagged {
-        // An address has a readable and a compact form, and serde mixes them up inside these attributes.
+        // An address has a readable and a compact form. Inside these attributes serde always reads the readable one, so
+        // the encoder must write that.
         Dial { addr: SocketAddr },
     }
     #[derive(Debug, PartialEq, Serialize, Deserialize)]

@@ -127,8 +127,8 @@ fn op() -> impl Strategy<Value = Op> {
 }
 
 proptest! {
-    /// Under any sequence of operations the limits hold, the byte count is right, and messages of one priority stay in
-    /// order.
+    /// Under any sequence of operations the limits hold, the byte count is zero exactly when the queue is empty, and
+    /// messages of one priority stay in order.
     #[test]
     fn any_use_keeps_bounds_and_order(ops in prop::collection::vec(op(), 1..200)) {
         let mut queue = queue(8, 2_000);

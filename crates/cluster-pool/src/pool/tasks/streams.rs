@@ -3,10 +3,15 @@
 //! On a control link, a stream is one request, which the pool's owner answers. On the other links, it goes to the
 //! pool's `StreamServer`, usually the router, unless it is a long answer to a request of this side.
 //!
-//! The link's task runs [`accept_streams`]. Each stream's task holds a [`Served`], which counts against
-//! `streams_served_max` until the task ends or the router passes the stream to a handler. A one-way stream begins with
-//! its purpose, a [`OneWay`]. A stream that is refused is ended with a code, from which the peer learns whether it may
-//! try again.
+//! The link's task runs [`accept_streams`]. Each stream's task holds a [`Served`] to its end, which counts against
+//! `streams_served_max`. The router offsets that with a guard of its own for a stream that it passes to a stream
+//! handler, and for a long request of a member from version 0.4 on. At the limit nothing is accepted, not even a long
+//! answer. A one-way stream begins with its purpose, a [`OneWay`], which is read without a timeout.
+//!
+//! A stream that is refused is ended with a code. `DRAINING` tells a requester that nothing was done, so it may be sent
+//! only for a stream that nobody has acted on. On a control link, `Link::request` returns `RequestError::Frame` for
+//! every code, so its caller must assume that the owner may have acted. Dropping a stream without `finish` tells the
+//! peer that its data is incomplete.
 //!
 //! The *router* is the layer that passes streams to the application's *handlers*. A *long answer* is a reply that is
 //! too long for the stream that small requests share, and so comes on a one-way stream with its request's number. A
@@ -56,7 +61,6 @@ pub(crate) async fn accept_streams(shared: &Arc<Shared>, link: &Link) -> Connect
     }
 }
 
-/// A stream that the peer opened.
 enum Inbound {
     Bi(LinkStream),
     Uni(LinkRecv),
