@@ -34,12 +34,12 @@ struct Taken {
 
 impl CredentialsUser for Taken {
     fn reload(&self, _credentials: &Credentials) -> Result<(), ReloadError> {
-        *self.credentials.lock().unwrap() += 1;
+        *self.credentials.lock() += 1;
         Ok(())
     }
 
     fn revoke(&self, revoked: Revocations) {
-        self.revoked.lock().unwrap().push(revoked);
+        self.revoked.lock().push(revoked);
     }
 }
 
@@ -88,7 +88,7 @@ impl Site {
 
     /// How often new credentials were taken into use.
     fn taken(&self) -> usize {
-        *self.taken.credentials.lock().unwrap()
+        *self.taken.credentials.lock()
     }
 
     /// Runs the clock until a time after the start, and a little longer for what happens then.
@@ -144,17 +144,17 @@ async fn revocations_and_certificates_are_taken_each_for_itself() {
     site.write("revoked", b"b\n");
     let told = site.renewal.look_now().await.unwrap_err().to_string();
     assert!(told.contains("the key does not match"), "{told}");
-    assert_eq!(*site.taken.revoked.lock().unwrap(), ["b".parse::<Revocations>().unwrap()]);
+    assert_eq!(*site.taken.revoked.lock(), ["b".parse::<Revocations>().unwrap()]);
 
     site.write("a.key", &key);
     site.write("revoked", b"no name\n");
     let told = site.renewal.look_now().await.unwrap_err().to_string();
     assert!(told.contains("line 1"), "{told}");
-    assert_eq!((site.taken(), site.taken.revoked.lock().unwrap().len()), (1, 1));
+    assert_eq!((site.taken(), site.taken.revoked.lock().len()), (1, 1));
     // A missing file does not clear the revocations.
     std::fs::remove_file(site.dir.path().join("revoked")).unwrap();
     assert!(site.renewal.look_now().await.is_err());
-    assert_eq!(site.taken.revoked.lock().unwrap().len(), 1);
+    assert_eq!(site.taken.revoked.lock().len(), 1);
 }
 
 /// A pipe can be read only once. A second check must not take its emptiness for a list that revokes nothing.
