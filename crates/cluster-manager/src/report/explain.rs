@@ -274,6 +274,9 @@ fn sentence(evidence: &Evidence) -> String {
 /// Formats an event about the member that is being explained.
 fn event_text(kind: &EventKind) -> String {
     let detail = match kind {
+        EventKind::Suspected(_, evidence) | EventKind::Failed(_, evidence) if evidence.accusers.is_empty() => {
+            format!("silent for {}", span(evidence.silence))
+        }
         EventKind::Suspected(_, evidence) | EventKind::Failed(_, evidence) => {
             format!("silent for {}, suspected by {}", span(evidence.silence), names(&evidence.accusers))
         }

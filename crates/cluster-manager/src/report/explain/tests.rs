@@ -124,3 +124,11 @@ fn recent_events_show_their_details() {
         assert_eq!(event_text(&kind), text);
     }
 }
+
+#[test]
+fn a_verdict_without_accusers_names_none() {
+    let member = Arc::new(Member::new(claim("x", 3), at(0)));
+    let evidence = Evidence { silence: Duration::from_secs(60), ..Evidence::bare(Accusation::NotBack) };
+    assert_eq!(event_text(&EventKind::Failed(Arc::clone(&member), evidence.clone())), "failed: silent for 60.0 s");
+    assert_eq!(event_text(&EventKind::Suspected(member, evidence)), "suspected: silent for 60.0 s");
+}
