@@ -18,7 +18,7 @@ use super::seed_watch::SeedWatch;
 use super::unknown_addrs::UnknownAddresses;
 use super::{Discovery, DiscoveryError};
 use crate::driver::{Command, Whereabouts};
-use crate::health::DiscoveryStatus;
+use crate::health::{DiscoveryStatus, is_unknown_name};
 use crate::join::{Seed, Watched};
 
 /// The timeout of one query.
@@ -29,6 +29,10 @@ const PERIOD_MIN: Duration = Duration::from_millis(100);
 
 /// The first pause while the node is alone.
 const ALONE_FIRST: Duration = Duration::from_secs(1);
+
+/// The longest pause while the node is alone and its name has never resolved. A name that is made together with the nodes
+/// often does so only after half a minute. Other failures may come from overload, so their pauses grow further.
+const UNANSWERED_MAX: Duration = Duration::from_secs(3);
 
 /// The searches of one node. Dropping this ends them.
 #[derive(Debug)]
@@ -113,8 +117,11 @@ struct Search {
 impl Search {
     async fn run(mut self, seed: RandomSeed) {
         let period = self.discovery.period().clamp(PERIOD_MIN, Duration::from_secs(24 * 60 * 60));
-        let alone = BackoffConfig::new(ALONE_FIRST.min(period), period, Jitter::Equal);
-        let mut alone = Backoff::new(alone.unwrap_or_else(|_| BackoffConfig::join()), seed);
+        let backoff_to = |max: Duration| {
+            let config = BackoffConfig::new(ALONE_FIRST.min(max), max, Jitter::Equal);
+            Backoff::new(config.unwrap_or_else(|_| BackoffConfig::join()), seed)
+        };
+        let (mut alone, mut unanswered) = (backoff_to(period), backoff_to(period.min(UNANSWERED_MAX)));
         let mut draws = seed.derive("period", 0).stream();
         let mut is_first = true;
         let mut was_answered = false;
@@ -131,6 +138,8 @@ impl Search {
                 alone.reset();
                 // Random, so that nodes that started together do not query together.
                 period.mul_f64(0.75 + draws.fraction() / 2.0)
+            } else if !was_answered && lock(&self.status).last_error.as_deref().is_some_and(is_unknown_name) {
+                unanswered.note_failure(now)
             } else {
                 alone.note_failure(now)
             };

@@ -20,6 +20,7 @@ use crate::problem::{Problem, Severity};
 use crate::readiness::Readiness;
 use crate::services::shards::{ShardGroup, ShardStats};
 pub use discovery::DiscoveryStatus;
+pub(crate) use discovery::is_unknown_name;
 pub use quorum::Quorum;
 
 /// A node's health. Its `Display` is one line, followed by one for each problem.

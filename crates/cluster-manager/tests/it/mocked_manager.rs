@@ -90,11 +90,7 @@ async fn discovered_names_are_resolved_and_used_as_seeds() {
     let addr = first.local_addr();
     let mut resolver = MockResolver::new();
     resolver.expect_resolve().withf(|name| name == "a.internal:1").returning(move |_| Ok(vec![addr]));
-    let mut discovery = MockDiscovery::new();
-    discovery.expect_describe().return_const("a mock".to_owned());
-    discovery.expect_period().return_const(Duration::from_secs(30));
-    discovery.expect_take_left_out().return_const(0_usize);
-    discovery.expect_find().returning(|| Ok(vec!["a.internal:1".parse().unwrap()]));
+    let discovery = discovery_of("a.internal:1");
     let credentials = credentials(&authority, "b");
     let transport = Arc::new(net.transport(&credentials));
     let builder = Cluster::builder(credentials, Profile::Local).discover(discovery);
@@ -108,6 +104,52 @@ async fn discovered_names_are_resolved_and_used_as_seeds() {
     assert!(status.answers >= 2 && status.strangers == 0, "{status:?}");
     for node in [first, second] {
         assert!(node.shutdown(TIMEOUT).await.is_clean());
+    }
+}
+
+/// A discovery that gives one name every 30 s, as `--discover dns:` does.
+fn discovery_of(name: &'static str) -> MockDiscovery {
+    let mut discovery = MockDiscovery::new();
+    discovery.expect_describe().return_const("a mock".to_owned());
+    discovery.expect_period().return_const(Duration::from_secs(30));
+    discovery.expect_take_left_out().return_const(0_usize);
+    discovery.expect_find().returning(move || Ok(vec![name.parse().unwrap()]));
+    discovery
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_joins_within_seconds_of_its_names_first_answer() {
+    for seconds in [20, 30, 40, 50] {
+        let (net, authority) = (MemoryNet::new(), authority());
+        let first = start(&net, &authority, "a", MockResolver::new());
+        let (addr, answers_at) = (first.local_addr(), Instant::now() + Duration::from_secs(seconds));
+        let mut resolver = MockResolver::new();
+        let answer = move || if Instant::now() < answers_at { Err("no such host".into()) } else { Ok(vec![addr]) };
+        resolver.expect_resolve().returning(move |_| answer());
+        let credentials = credentials(&authority, "b");
+        let transport = Arc::new(net.transport(&credentials));
+        let builder = Cluster::builder(credentials, Profile::Local).discover(discovery_of("db:1"));
+        let second = builder.start_on(host(transport, resolver)).unwrap();
+        tokio::time::sleep_until(answers_at).await;
+        until("a joined", || second.member("a").is_some()).await;
+        let delay = answers_at.elapsed();
+        assert!(delay < Duration::from_secs(4), "{delay:?} after a first answer at {seconds} s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn health_says_that_the_absence_of_a_name_may_be_cached() {
+    let (net, authority) = (MemoryNet::new(), authority());
+    let mut resolver = MockResolver::new();
+    resolver.expect_resolve().returning(|_| Err("no such host".into()));
+    let credentials = credentials(&authority, "a");
+    let transport = Arc::new(net.transport(&credentials));
+    let builder = Cluster::builder(credentials, Profile::Local).seeds(["seed:1"]).discover(discovery_of("db:1"));
+    let node = builder.start_on(host(transport, resolver)).unwrap();
+    for name in ["seed:1", "db:1"] {
+        let problem = async || node.health().await.problems().into_iter().find(|text| text.contains(name));
+        let text = wait::until(TIMEOUT, Duration::from_millis(10), async || problem().await.ok_or(name)).await;
+        assert!(text.contains("cached"), "{text}");
     }
 }
 

@@ -19,3 +19,8 @@ pub struct DiscoveryStatus {
     /// The error of the last query, if it failed.
     pub last_error: Option<String>,
 }
+
+/// Whether a failure is about a name without an address, in the words of a join, a search or `DnsDiscovery`.
+pub(crate) fn is_unknown_name(failure: &str) -> bool {
+    ["cannot be resolved", "there is no name", "no such name"].iter().any(|words| failure.contains(words))
+}

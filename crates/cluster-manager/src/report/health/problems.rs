@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_gossip::keys::Lack;
 use cluster_pool::Way;
 
-use super::Health;
+use super::{Health, is_unknown_name};
 use crate::keys::KEYS_AWAITED;
 use crate::problem::{Problem, ProblemKind as Kind, Severity};
 
@@ -96,7 +96,8 @@ impl Health {
         problems.extend(self.shard_problems());
         let failing = self.discoveries.iter().filter_map(|discovery| discovery.last_error.as_ref());
         problems.extend(failing.map(|error| {
-            Kind::DISCOVERY_FAILING.with(format!("discovery is failing: {error}; check its name or path"))
+            let cached = may_be_cached(error);
+            Kind::DISCOVERY_FAILING.with(format!("discovery is failing: {error}{cached}; check its name or path"))
         }));
         problems
     }
@@ -128,7 +129,8 @@ impl Health {
             }
             false => "check the seeds",
         };
-        format!("no seed has let this node in yet{failed}; {remedy}, or expect 1 member to start a new cluster")
+        let cached = may_be_cached(&failed);
+        format!("no seed has let this node in yet{failed}{cached}; {remedy}, or expect 1 member to start a new cluster")
     }
 
     fn partition_problem(&self) -> Option<Problem> {
@@ -294,4 +296,9 @@ fn rounded(left: Duration) -> String {
 
 fn present(problems: impl IntoIterator<Item = Option<Problem>>) -> Vec<Problem> {
     problems.into_iter().flatten().collect()
+}
+
+/// What to add to a failure that is about an unknown name, which may be right all the same.
+fn may_be_cached(failure: &str) -> &'static str {
+    if is_unknown_name(failure) { "; if the name is new, that answer may be cached, often for 30 s" } else { "" }
 }
