@@ -13,7 +13,7 @@ use super::{StoreError, StoreErrorKind};
 /// The table that records the migrations. It holds no data of users, so it can be made again.
 const RECORD: &str = "durable_migrations";
 
-const TO_RESTORE: &str = "restore a whole backup; to begin empty instead, drop all views, tables and routines whose names begin with `durable_`";
+const TO_RESTORE: &str = "restore a whole backup; to begin empty instead, drop all views, tables, sequences and routines whose names begin with `durable_`";
 
 pub(super) struct Migration {
     /// The file's name, which begins with the migration's number.
@@ -29,16 +29,21 @@ impl Migration {
     /// The name after `prefix` in each line that begins with it. A `CREATE` that is indented or worded otherwise is
     /// missed.
     fn created(&self, prefix: &'static str) -> impl Iterator<Item = &'static str> {
-        self.sql.lines().filter_map(move |line| line.strip_prefix(prefix)?.split([' ', '(']).next())
+        self.sql.lines().filter_map(move |line| line.strip_prefix(prefix)?.split([' ', '(', ';']).next())
     }
 
     fn tables(&self) -> impl Iterator<Item = &'static str> {
         self.created("CREATE TABLE IF NOT EXISTS ")
     }
 
-    /// The names of the migration's tables, and then of its routines and views.
+    /// The names of the migration's tables, and then of its routines, views and sequences.
     pub(super) fn objects(&self) -> impl Iterator<Item = &'static str> {
-        let prefixes = ["CREATE OR REPLACE FUNCTION ", "CREATE OR REPLACE PROCEDURE ", "CREATE OR REPLACE VIEW "];
+        let prefixes = [
+            "CREATE OR REPLACE FUNCTION ",
+            "CREATE OR REPLACE PROCEDURE ",
+            "CREATE OR REPLACE VIEW ",
+            "CREATE SEQUENCE IF NOT EXISTS ",
+        ];
         self.tables().chain(prefixes.into_iter().flat_map(|prefix| self.created(prefix)))
     }
 }
