@@ -1,14 +1,19 @@
 #!/bin/sh
-# Issues certificates for the first N pods with the authority in ./keys, and prints them as a secret:
-#   sh secret.sh 3 | kubectl apply -f -
+# Issues certificates for the first N pods, and prints them as a secret: secret.sh N [DIRECTORY [CLUSTER]]
+# The authority is in the directory, ./keys by default. If there is none, it makes one for the cluster, `prod` by default.
+# Installations that share an authority are one cluster, so give each its own directory.
 # Run it again to renew them, or for more pods. Running agents pick them up. Every pod can read every key in this secret:
 # docs/identity.md shows how cert-manager gives each pod its own.
 set -eu
-pods=${1:?how many pods?}
-[ -e keys/ca.key ] || cluster pki init keys --cluster prod >&2
-set -- --from-file=keys/ca.crt
+pods=${1:?usage: secret.sh N [DIRECTORY [CLUSTER]]} dir=${2:-keys} name=${3:-}
+[ -e "$dir/ca.key" ] || cluster pki init "$dir" --cluster "${name:-prod}" >&2
+if [ -n "$name" ] && ! cluster pki show "$dir/ca.crt" | grep -qxF "cluster://$name"; then
+  echo "the authority in $dir is not that of the cluster $name: give each cluster a directory of its own" >&2
+  exit 1
+fi
+set -- --from-file="$dir/ca.crt"
 for i in $(seq 0 $((pods - 1))); do
-  cluster pki issue keys --name "cluster-$i" >&2
-  set -- "$@" --from-file="keys/cluster-$i.crt" --from-file="keys/cluster-$i.key"
+  cluster pki issue "$dir" --name "cluster-$i" >&2
+  set -- "$@" --from-file="$dir/cluster-$i.crt" --from-file="$dir/cluster-$i.key"
 done
 kubectl create secret generic cluster-keys --dry-run=client -o yaml "$@"
