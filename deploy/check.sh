@@ -193,13 +193,32 @@ able "docker: the Compose file" docker-compose && check "docker: the Compose fil
 able "docker: hadolint" hadolint && check "docker: hadolint" timeout 20 hadolint docker/Dockerfile
 
 make_secret() {
-  mkdir "$work/bin" && ln -s "$cluster" "$work/bin/cluster" && cd "$work" &&
-    PATH=$work/bin:$PATH timeout 20 sh "$OLDPWD/kubernetes/secret.sh" 3 >secret.yaml && grep -q 'cluster-2.key: .' secret.yaml
+  local script=$PWD/kubernetes/secret.sh
+  mkdir "$work/bin" && ln -s "$cluster" "$work/bin/cluster" && cd "$work" || return
+  secret() { PATH=$work/bin:$PATH timeout 20 sh "$script" "$@" >secret.yaml; }
+  secret 3 && grep -q 'cluster-2.key: .' secret.yaml && "$cluster" pki show keys/cluster-2.crt | grep -F cluster://prod/ || return
+  secret 1 other test && "$cluster" pki show other/cluster-0.crt | grep -F cluster://test/ && ! secret 1 other prod
+}
+
+# base_has BASE WORKLOADS OBJECT...: the base makes these objects, and each workload is a cluster of its namespace.
+base_has() {
+  local built
+  built=$(timeout 20 kubectl kustomize "kustomize/$1") || return
+  diff <(sed -n 's/^kind: //p; s/^  name: //p' <<<"$built" | paste -d / - - | sort) <(printf '%s\n' "${@:3}" | sort) &&
+    [ "$(grep -A 3 'name: CLUSTER_CLUSTER$' <<<"$built" | grep -c 'fieldPath: metadata.namespace$')" = "$2" ]
 }
 
 able "kubernetes: the manifests fit the schema" kubernetes-validate &&
   check "kubernetes: the manifests fit the schema" timeout 60 kubernetes-validate --strict kubernetes/*.yaml
 able "kubernetes: the secret" "$cluster" kubectl && check "kubernetes: the secret" make_secret
+if able "kubernetes: the bases for Kustomize" kubectl; then
+  check "kubernetes: the base for agents" base_has agents 2 {Deployment,Service,PodDisruptionBudget}/cluster {StatefulSet,Service,PodDisruptionBudget}/voter
+  check "kubernetes: the base for a service" base_has service 1 {Deployment,Service,PodDisruptionBudget}/service
+fi
+
+# --- Shell
+
+able "shell: shellcheck" shellcheck && check "shell: shellcheck" timeout 60 shellcheck kubernetes/*.sh suite/kubernetes/*.sh
 
 # --- Python
 

@@ -34,7 +34,7 @@ namespace=$(kubectl "$@" get poddisruptionbudget "$name" -o 'jsonpath={.metadata
 replicas=$(kubectl "$@" get statefulset "$name" -o 'jsonpath={.spec.replicas}')
 settle=$(kubectl "$@" get statefulset "$name" -o 'jsonpath={.spec.minReadySeconds}')
 
-down= up=
+down='' up=''
 for pod in $(seq -f "$name-%g" 0 $((replicas - 1))); do
   if is_ready "$@"; then up="$up $pod"; else down="$down $pod"; fi
 done
