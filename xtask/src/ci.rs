@@ -15,7 +15,7 @@ use crate::build::{self, Built};
 use crate::cli::{CiArgs, RandomArgs, Step};
 use crate::shell::{self, has_cargo_command};
 use crate::suites::Suite;
-use crate::{Outcome, api, campaigns, compat, docker, integration, interrupt, stable, tests, tidy, tiers};
+use crate::{Outcome, api, campaigns, compat, docker, integration, interrupt, kubernetes, stable, tests, tidy, tiers};
 use background::Background;
 
 /// Seeds of each scenario, enough to cover every site of the simulated worlds; campaigns with thousands of seeds are
@@ -74,6 +74,7 @@ fn run_step(root: &Path, step: Step, suites: &[Suite]) -> Outcome {
         Step::Planted => simulate(root, &["planted"]),
         Step::Scenarios => simulate(root, &["scenarios", "--each", SCENARIO_SEEDS]),
         Step::Docker => docker::run(root, &docker::Options::default()),
+        Step::Kubernetes => kubernetes::run(root, &[]),
         Step::Stable => stable::run(root, &[]),
         Step::Bench => benchmarks(root),
         Step::Fuzz => type_check(root, "fuzz"),

@@ -123,6 +123,12 @@ pub(crate) enum Task {
     },
     /// Build the shipped images, and run them under load and faults; needs Docker Engine and mmdebstrap
     Docker(crate::docker::Options),
+    /// Start a Kubernetes node, and follow the manual on it under load and faults; needs root and Kubernetes' programs
+    Kubernetes {
+        /// Scenarios, `--keep` or `--deploy DIR`, as `cargo run -p wallet -- kubernetes --help` explains
+        #[arg(allow_hyphen_values = true)]
+        args: Vec<String>,
+    },
     /// Run the checks before a release; all of them by default
     Release { checks: Vec<crate::release::Check> },
     /// Run the gate, as CI does: plain `cargo test`, the lints, the other tests, and samples of the suites
@@ -193,6 +199,8 @@ pub(crate) enum Step {
     Scenarios,
     /// `cargo xtask docker`
     Docker,
+    /// `cargo xtask kubernetes`
+    Kubernetes,
     /// `cargo xtask stable`
     Stable,
     /// `bench/peers` and `counter bench` type-check

@@ -23,6 +23,7 @@ mod full_size;
 mod idle;
 mod integration;
 mod interrupt;
+mod kubernetes;
 mod mutants;
 mod process_group;
 mod release;
@@ -67,6 +68,7 @@ fn main() -> ExitCode {
         Task::Compat { filter, keep, random } => compat::run(&root, filter, keep, random),
         Task::Databases { parts } => databases::run(&root, &parts),
         Task::Docker(options) => docker::run(&root, &options),
+        Task::Kubernetes { args } => kubernetes::run(&root, &args),
         Task::Fresh => campaigns::fresh(&root),
         Task::Clients => tests::clients(&root),
         Task::Openapi => tests::openapi(&root),

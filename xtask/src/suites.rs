@@ -22,6 +22,8 @@ pub(crate) enum Suite {
     Compat,
     /// The shipped images and Compose files on a real Docker Engine
     Docker,
+    /// The shipped manifests and their manual on a real kubelet
+    Kubernetes,
 }
 
 impl Suite {
@@ -32,7 +34,7 @@ impl Suite {
             Self::Links => &["cluster-grpc", "cluster-manager", "cluster-pool", "cluster-testkit", "systems"],
             Self::Durable => &["cluster-durable", "cluster-shards", "counter", "durable-campaigns", "wallet"],
             Self::Raft => &["cluster-raft", "raft_kv"],
-            Self::Processes | Self::Rivals | Self::Compat | Self::Docker => &[],
+            Self::Processes | Self::Rivals | Self::Compat | Self::Docker | Self::Kubernetes => &[],
         }
     }
 }

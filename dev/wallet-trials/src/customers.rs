@@ -57,6 +57,11 @@ impl Customers {
         }
     }
 
+    /// For a balancer that chooses a node for each connection.
+    pub(crate) fn without_keep_alive(self) -> Self {
+        Self { http: Http::without_keep_alive(), ..self }
+    }
+
     /// Keeps up the load until `events` has ended, and then audits the accounts.
     pub(crate) async fn endure(&self, events: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
         println!("{:<28} {:>9} {:>8} {:>9}  shards", "", "answered", "retries", "slowest");

@@ -12,6 +12,7 @@ use clap::ValueEnum;
 use tokio::time::Instant;
 
 use crate::Failure;
+use crate::containers::require;
 use project::{Project, docker};
 use replicas::endure;
 
@@ -116,8 +117,4 @@ impl Scenario {
             Self::PublishedAgent => agents::at_a_published_port(project).await,
         }
     }
-}
-
-fn require(holds: bool, otherwise: impl Into<Failure>) -> Result<(), Failure> {
-    if holds { Ok(()) } else { Err(otherwise.into()) }
 }

@@ -20,9 +20,18 @@ pub(crate) struct Http(Client<HttpConnector, Full<Bytes>>);
 
 impl Http {
     pub(crate) fn new() -> Self {
+        Self::keeping(usize::MAX)
+    }
+
+    /// Makes a connection for each request.
+    pub(crate) fn without_keep_alive() -> Self {
+        Self::keeping(0)
+    }
+
+    fn keeping(idle_connections: usize) -> Self {
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
-        Self(Client::builder(TokioExecutor::new()).build(connector))
+        Self(Client::builder(TokioExecutor::new()).pool_max_idle_per_host(idle_connections).build(connector))
     }
 
     pub(crate) async fn get(&self, url: &str) -> Result<Bytes, Failure> {

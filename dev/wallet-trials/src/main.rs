@@ -4,12 +4,14 @@
 mod backups;
 mod bench;
 mod chaos;
+mod containers;
 mod customers;
 mod demo;
 mod distance;
 mod docker;
 mod fleet;
 mod http;
+mod kubernetes;
 mod load;
 mod patroni;
 mod pgpool;
@@ -63,6 +65,8 @@ enum Trial {
         /// What to run [default: all]
         scenarios: Vec<docker::Scenario>,
     },
+    /// Follows the manual for Kubernetes under load and faults, and audits the accounts. Needs the node of `cargo xtask kubernetes`
+    Kubernetes(kubernetes::Options),
     /// Lets Patroni switch over and fail over three temporary servers, and audits the accounts. Needs patroni and etcd
     Patroni {
         /// How often the primary changes
@@ -106,6 +110,7 @@ impl Trial {
                 Self::Chaos { minutes, seed, voters } => chaos::run(minutes, seed, voters).await,
                 Self::Platform(options) => platform::run(options).await,
                 Self::Docker { scenarios } => docker::run(&scenarios).await,
+                Self::Kubernetes(options) => kubernetes::run(options).await,
                 Self::Patroni { rounds } => patroni::run(rounds).await,
                 Self::Pgpool => pgpool::run().await,
                 Self::Roll { other, url, replicas } => roll::run(&other, url, replicas).await,

@@ -18,6 +18,7 @@ const fn of_suite(suite: Suite) -> &'static [Step] {
         Suite::Rivals => &[Step::Bench, Step::Fuzz, Step::Restate, Step::Dbos],
         Suite::Compat => &[Step::Compat],
         Suite::Docker => &[Step::Docker],
+        Suite::Kubernetes => &[Step::Kubernetes],
     }
 }
 

@@ -11,9 +11,10 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::container::{Container, METRICS_PORT};
+use super::container::Container;
 use super::project::{Project, docker};
 use super::require;
+use crate::containers::METRICS_PORT;
 use crate::{Failure, until};
 
 const KILLS: usize = 7;

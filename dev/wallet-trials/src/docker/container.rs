@@ -11,10 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use super::project::docker;
 use crate::Failure;
-use crate::http::Http;
-
-pub(super) const HTTP_PORT: u16 = 8080;
-pub(super) const METRICS_PORT: u16 = 8002;
+use crate::containers::{HTTP_PORT, METRICS_PORT, metric};
 
 /// After this long, the server of the metrics closes a connection that has sent nothing.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,13 +75,8 @@ impl Container {
         Ok((total >> 20, anonymous >> 20))
     }
 
-    /// The first series of this metric whose labels contain `label`.
     pub(super) async fn metric(&self, name: &str, label: &str) -> Result<f64, Failure> {
-        let page = Http::new().get(&format!("http://{}:{METRICS_PORT}/metrics", self.address)).await?;
-        let start = format!("{name}{{");
-        let line = str::from_utf8(&page)?.lines().find(|line| line.starts_with(&start) && line.contains(label));
-        let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
-        value.ok_or_else(|| format!("{} has no metric {name}", self.name).into())
+        metric(self.address, name, label).await
     }
 
     /// Kills it, and returns how many milliseconds after the end of its process `reaction` was complete.

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use outside_tools::processes::PATIENCE;
-use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::container::{Container, HTTP_PORT};
+use super::container::Container;
 use super::project::{Project, docker};
 use super::replicas::{POLL_INTERVAL, Replicas, endure};
 use super::require;
+use crate::containers::begin_upload;
 use crate::fleet::until_all_are_owned;
 use crate::{Failure, until};
 
@@ -150,7 +149,7 @@ async fn upload_until_restart(wallet: &Container) -> Result<(), Failure> {
     let mut uploads = Vec::new();
     while uploads.len() < 2 * MEMORY_MIB {
         // An error means that the process has ended.
-        let Ok(upload) = timeout(PATIENCE, begin_upload(wallet)).await? else { break };
+        let Ok(upload) = timeout(PATIENCE, begin_upload(wallet.address)).await? else { break };
         uploads.push(upload);
     }
     let was_restarted = async || {
@@ -158,18 +157,6 @@ async fn upload_until_restart(wallet: &Container) -> Result<(), Failure> {
         require(wallet.fact(".RestartCount").await? != "0", "the replica was not restarted")
     };
     until(was_restarted).await
-}
-
-/// Sends all but the last byte of a request, so that the wallet holds 1 MiB until the connection is dropped.
-async fn begin_upload(wallet: &Container) -> std::io::Result<TcpStream> {
-    let body = " ".repeat(1 << 20);
-    let request = format!(
-        "POST /accounts/upload HTTP/1.1\r\nhost: wallet\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
-        body.len() + 1
-    );
-    let mut connection = TcpStream::connect((wallet.address, HTTP_PORT)).await?;
-    connection.write_all(request.as_bytes()).await?;
-    Ok(connection)
 }
 
 pub(super) async fn quota(replicas: &Replicas<'_>) -> Result<(), Failure> {

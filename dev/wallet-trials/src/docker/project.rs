@@ -1,16 +1,15 @@
 //! A Compose project with a random name. Dropping it removes its containers, networks and volumes, and nothing else.
 
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::Command;
 
 use cluster_manager::Token;
 use outside_tools::processes::PATIENCE;
-use tokio::time::timeout;
 
 use super::container::Container;
 use super::require;
 use crate::Failure;
-
-const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
+use crate::containers::{DEPLOY, commands_of_manual, output};
 
 pub(super) struct Project {
     pub(super) name: String,
@@ -42,18 +41,15 @@ impl Project {
     pub(super) async fn compose_with(&self, variables: &[(&str, &str)], args: &[&str]) -> Result<String, Failure> {
         let mut command = self.command("docker");
         command.arg("compose").args(args).envs(variables.iter().copied());
-        output(command).await
+        output(command, PATIENCE).await
     }
 
     /// Runs the first block of commands below this heading of the manual, on this project's files.
     pub(super) async fn follow_manual(&self, heading: &str, variables: &[(&str, &str)]) -> Result<String, Failure> {
-        let manual = std::fs::read_to_string(format!("{DEPLOY}/README.md"))?;
-        let section = manual.split(&format!("# {heading}\n")).nth(1);
-        let block = section.and_then(|section| section.split("```sh").nth(1)?.split("```").next());
-        let block = block.ok_or_else(|| format!("deploy/README.md has no commands below {heading:?}"))?;
+        let block = commands_of_manual(Path::new(DEPLOY), heading, 0)?;
         let mut command = self.command("sh");
-        command.args(["-ec", &without_project(block)?]).envs(variables.iter().copied());
-        output(command).await
+        command.args(["-ec", &without_project(&block)?]).envs(variables.iter().copied());
+        output(command, PATIENCE).await
     }
 
     /// The containers of these services that run and have a network.
@@ -106,30 +102,5 @@ fn without_project(commands: &str) -> Result<String, Failure> {
 pub(super) async fn docker(args: &[&str]) -> Result<String, Failure> {
     let mut command = Command::new("docker");
     command.args(args);
-    output(command).await
-}
-
-async fn output(command: Command) -> Result<String, Failure> {
-    let line = format!("{} {:?}", command.get_program().display(), Vec::from_iter(command.get_args()));
-    let mut command = tokio::process::Command::from(command);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
-    let child = command.spawn().map_err(|error| format!("{line} cannot be started: {error}"))?;
-    let mut group = ProcessGroup(child.id());
-    let output = timeout(PATIENCE, child.wait_with_output()).await;
-    let output = output.map_err(|_elapsed| format!("{line} has not ended within {PATIENCE:?}"))??;
-    group.0.take();
-    require(output.status.success(), format!("{line} has failed: {}", String::from_utf8_lossy(&output.stderr)))?;
-    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
-}
-
-/// Kills an abandoned command with its children, which could otherwise create containers after the project's removal.
-struct ProcessGroup(Option<u32>);
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        if let Some(id) = self.0 {
-            // It fails if the group has just ended.
-            let _ = Command::new("sh").args(["-c", &format!("kill -s KILL -- -{id}")]).output();
-        }
-    }
+    output(command, PATIENCE).await
 }
