@@ -137,6 +137,32 @@ async fn a_new_node_joins_within_seconds_of_its_names_first_answer() {
     }
 }
 
+/// `--discover dns:` and `DnsDiscovery` resolve their names themselves, so it is the discovery that fails.
+#[tokio::test(start_paused = true)]
+async fn a_discovery_that_does_not_know_its_name_is_asked_every_few_seconds() {
+    for reason in [
+        "failed to lookup address information: Name or service not known",
+        "failed to lookup address information: Name does not resolve",
+        "failed to lookup address information: Temporary failure in name resolution",
+        "there is no name db",
+    ] {
+        let mut discovery = MockDiscovery::new();
+        discovery.expect_describe().return_const("a mock".to_owned());
+        discovery.expect_period().return_const(Duration::from_secs(30));
+        discovery
+            .expect_find()
+            .return_const(Err(DiscoveryError::Unavailable { what: "db".into(), reason: reason.into() }));
+        let credentials = credentials(&authority(), "a");
+        let transport = Arc::new(MemoryNet::new().transport(&credentials));
+        let builder = Cluster::builder(credentials, Profile::Local).discover(discovery);
+        let node = builder.start_on(host(transport, MockResolver::new())).unwrap();
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        let health = node.health().await;
+        assert!(health.discoveries[0].failures >= 20, "{reason}: {:?}", health.discoveries);
+        assert!(health.to_string().contains("cached"), "{health}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn health_says_that_the_absence_of_a_name_may_be_cached() {
     let (net, authority) = (MemoryNet::new(), authority());

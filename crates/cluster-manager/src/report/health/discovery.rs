@@ -20,7 +20,9 @@ pub struct DiscoveryStatus {
     pub last_error: Option<String>,
 }
 
-/// Whether a failure is about a name without an address, in the words of a join, a search or `DnsDiscovery`.
+/// Whether a failure is about a name without an address, in the words of a join, a search, `DnsDiscovery`, or the
+/// standard library, whose resolver `--discover dns:` uses.
 pub(crate) fn is_unknown_name(failure: &str) -> bool {
-    ["cannot be resolved", "there is no name", "no such name"].iter().any(|words| failure.contains(words))
+    let wordings = ["cannot be resolved", "there is no name", "no such name", "failed to lookup address"];
+    wordings.iter().any(|words| failure.contains(words))
 }
