@@ -22,6 +22,7 @@ start() { "$@" >"/var/log/$1.log" 2>&1 & }
 make_directories() {
   local dir
   for dir in /run /var/lib /var/log; do mount --no-mtab -t tmpfs -o mode=755 node $dir; done
+  mount -t tmpfs node /dev/shm
   mount --make-rshared /
   mkdir -p /run/node/{addresses,bin,cni,plugins,sysctl}
   mkdir -m 1777 /var/lib/tmp

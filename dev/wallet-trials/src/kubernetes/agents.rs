@@ -36,8 +36,7 @@ pub(super) async fn rotate(namespace: &Namespace) -> Result<(), Failure> {
 
 /// The fingerprints of the tokens that the pod's node accepts.
 pub(super) async fn tokens(namespace: &Namespace, pod: &Pod) -> Result<Vec<String>, Failure> {
-    let health = namespace.kubectl(&format!("exec {} -- cluster health --live --json", pod.name)).await?;
-    Ok(serde_json::from_value(serde_json::from_str::<serde_json::Value>(&health)?["tokens"].take())?)
+    Ok(serde_json::from_value(namespace.health(pod).await?["tokens"].take())?)
 }
 
 /// Fails unless every pod has only the Secret's new token.

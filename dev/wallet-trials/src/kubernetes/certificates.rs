@@ -22,9 +22,9 @@ pub(super) async fn first_start(namespace: &Namespace) -> Result<(), Failure> {
     // The first pod usually asks too early, and this makes sure of it.
     let name = format!("cluster.{}.svc.cluster.local:7946", namespace.name);
     require(lookup_host(&name).await.is_err(), format!("{name} should not exist yet"))?;
-    let blames_cache = async || {
+    let reports_name = async || {
         let health = namespace.kubectl("exec cluster-0 -- cluster health 2>&1 || true").await?;
-        require(health.contains("cannot be resolved"), format!("health does not report the name: {health}"))?;
+        require(health.contains("discovery is failing"), format!("health does not report the name: {health}"))?;
         Ok(health)
     };
     let measure = async {
@@ -38,10 +38,11 @@ pub(super) async fn first_start(namespace: &Namespace) -> Result<(), Failure> {
         }
         Ok(answered.elapsed())
     };
-    let (members, health, delay) = tokio::try_join!(namespace.follow_manual(INSTALL), poll(blames_cache), measure)?;
-    println!("all were ready {delay:.1?} after the name's first answer");
+    let (members, health, delay) = tokio::try_join!(namespace.follow_manual(INSTALL), poll(reports_name), measure)?;
+    println!("before the name's first answer, health said: {}", health.replace('\n', ""));
+    println!("all were ready {delay:.1?} after that answer");
     require(delay < DELAY_MAX, format!("they should be ready within {DELAY_MAX:?} of that answer"))?;
-    require(health.contains("cached"), format!("health does not say that the answer may be cached: {health}"))?;
+    require(health.contains("cached"), "health should say that the answer may be cached")?;
     require(members.contains("cluster-1 ") && members.contains("cluster-2 "), format!("members are missing: {members}"))
 }
 

@@ -117,6 +117,10 @@ impl Namespace {
         Ok(pods)
     }
 
+    pub(super) async fn health(&self, pod: &Pod) -> Result<Value, Failure> {
+        Ok(serde_json::from_str(&self.kubectl(&format!("exec {} -- cluster health --live --json", pod.name)).await?)?)
+    }
+
     /// The verdicts of `failed` that an agent has printed.
     pub(super) async fn verdicts(&self, observer: &Pod) -> Result<Vec<Value>, Failure> {
         let log = self.kubectl(&format!("logs {}", observer.name)).await?;

@@ -41,6 +41,8 @@ pub(super) async fn endure(
     service.borrow_mut().insert("service".to_owned(), format!("http://{address}"));
     let customers = Customers::of(&service, CUSTOMERS, 1).without_keep_alive();
     let replicas = Replicas { namespace, may_restart: RefCell::default(), customers };
+    let cluster = namespace.health(&replicas.any().await?).await?["cluster"].take();
+    require(cluster == *namespace.name, format!("the cluster should have its namespace's name, not {cluster}"))?;
     let events = async {
         replicas.recover_unharmed("installed", 3).await?;
         events(&replicas, &mut database).await
