@@ -16,8 +16,8 @@ mod miss;
 pub(crate) mod shared_reads;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use cluster_manager::Cluster;
 use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::pool::context::deadline_after;
 use cluster_manager::pool::in_words;
+use cluster_manager::types::sync::Mutex;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
@@ -32,7 +33,6 @@ use crate::encoding::format::{self, millis};
 use crate::encoding::record::Record;
 use crate::encoding::request_id;
 use crate::error::DurableError;
-use crate::sync::lock;
 use crate::wire::extension::{Extension, KeyRange};
 use crate::wire::{Answer, Ask, Attempt, Call, Operation, Refusal};
 use address::Address;
@@ -229,13 +229,13 @@ impl Caller {
 
     /// For a shard that has never answered, the attempt has expired already, and its refusal tells the shard's clock.
     fn first_attempt(&self, shard: u32, deadline: Instant) -> Attempt {
-        let Some(last) = *lock(&self.clocks[shard as usize]) else { return Attempt::default() };
+        let Some(last) = *self.clocks[shard as usize].lock() else { return Attempt::default() };
         let expires = last.clock.saturating_add(millis(deadline - last.received + EXPIRY_MARGIN));
         Attempt { token: last.token, expires, is_repeat: false }
     }
 
     fn note_clock(&self, shard: u32, Answer { token, clock, outcome }: Answer) -> Result<Bytes, Refusal> {
-        *lock(&self.clocks[shard as usize]) = Some(ShardClock { token, clock, received: Instant::now() });
+        *self.clocks[shard as usize].lock() = Some(ShardClock { token, clock, received: Instant::now() });
         outcome
     }
 }

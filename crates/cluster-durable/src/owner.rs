@@ -41,7 +41,6 @@ use cluster_shards::{Service, Shard, ShardError};
 use futures_util::future::BoxFuture;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::sync::lock;
 use crate::wire::extension::Extension;
 use crate::wire::{Answer, Ask, Call, Operation, Refusal};
 use commit::hints::Hints;
@@ -89,7 +88,7 @@ pub(crate) fn start(
         Box::pin(fetcher::run(context())),
         Box::pin(sweeper::run(context(), move |round| round % poller.groups() == index)),
         Box::pin(delivery::stop_when_draining(context())),
-        Box::pin(async move { monitored.monitor.run(|| lock(&monitored.cache).bytes()).await }),
+        Box::pin(async move { monitored.monitor.run(|| monitored.cache.lock().bytes()).await }),
         Box::pin(inspector.run()),
         Box::pin(replacement::run(context())),
         Box::pin(yielding::run(context(), cluster.config().swim.budget.total())),

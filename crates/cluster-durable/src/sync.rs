@@ -1,12 +1,6 @@
-//! Locking and yielding, in forms that keep one task's panic or blocking from spreading to other tasks.
+//! Yielding, in a form that keeps one task's blocking from spreading to other tasks.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
-
-/// Locks a mutex without regard to poisoning.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Moves this task to the back of its thread's run queue, where another thread can steal it.
 ///

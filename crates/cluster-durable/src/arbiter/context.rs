@@ -12,9 +12,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 
 use cluster_manager::shards::{ArbiterHost, Session};
+use cluster_manager::types::sync::Mutex;
 use cluster_manager::{Cluster, NodeId, WeakCluster};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -28,7 +29,6 @@ use super::startup::Startup;
 use super::timing::Timing;
 use crate::encoding::format::millis;
 use crate::planted::Bug;
-use crate::sync::lock;
 
 pub(crate) struct ArbiterContext {
     pub(super) cluster: WeakCluster,
@@ -144,7 +144,7 @@ impl ArbiterContext {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     /// Makes a change that the next heartbeat should follow.

@@ -4,17 +4,17 @@
 //!
 //! A *group* is a named set of keys of one entity type, divided into shards. A *handle* is the user's `Durable`.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::Cluster;
 use cluster_manager::shards::ShardHost;
+use cluster_manager::types::sync::Mutex;
 use cluster_shards::{ShardError, Shards};
 
 use super::affinity::Affinity;
 use crate::entity::EntityType;
-use crate::sync::lock;
 use crate::wire::extension::Extension;
 use crate::wire::{Call, Refusal};
 
@@ -55,7 +55,7 @@ impl Directory {
         count: u32,
         entity: EntityType,
     ) -> Result<Arc<Address>, ShardError> {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         all.retain(|address| address.strong_count() > 0);
         let is_same = |it: &Arc<Address>| (&*it.name, it.count, it.entity.channel) == (name, count, entity.channel);
         let shards = if let Some(other) = all.iter().filter_map(Weak::upgrade).find(is_same) {
@@ -73,7 +73,7 @@ impl Directory {
     /// The one group of an entity type. The error is for the user, and names the group `sender`.
     pub(crate) fn find(&self, entity: EntityType, sender: &str) -> Result<Arc<Address>, String> {
         let is_wanted = |address: &Arc<Address>| address.entity.id == entity.id;
-        let found = Vec::from_iter(lock(&self.0).iter().filter_map(Weak::upgrade).filter(is_wanted));
+        let found = Vec::from_iter(self.0.lock().iter().filter_map(Weak::upgrade).filter(is_wanted));
         let Some(first) = found.first() else {
             return Err(format!(
                 "a message is for a group that this node does not know: make a `Durable<{}>` before you serve {:?}, and keep it",

@@ -7,13 +7,14 @@
 //! wake-up for a request to yield, so its callers would go on two at a time, and share fewer commits.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 
+use cluster_manager::types::sync::Mutex;
 use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
 
-use crate::sync::{lock, requeue};
+use crate::sync::requeue;
 
 pub(super) struct Flight<T> {
     future: Mutex<BoxFuture<'static, T>>,
@@ -55,7 +56,7 @@ impl<T: Clone> Flight<T> {
     /// Polls the future once, unless it has ended.
     fn advance(&self) -> Option<&T> {
         let waker = Waker::from(Arc::clone(&self.waiters));
-        let mut future = lock(&self.future);
+        let mut future = self.future.lock();
         if !self.has_ended()
             && let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker))
         {

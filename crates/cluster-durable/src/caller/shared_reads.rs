@@ -10,11 +10,12 @@
 //! is the time shortly before a deadline after which it begins no retry.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::pool::context::deadline_after;
+use cluster_manager::types::sync::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -23,7 +24,6 @@ use super::flight::Flight;
 use super::{Caller, Calling, Poll, last_attempt};
 use crate::encoding::record::Record;
 use crate::error::DurableError;
-use crate::sync::lock;
 use crate::wire::Operation;
 
 /// Each reader of a key decodes its own copy of a new state, so this bounds the work for one change.
@@ -114,9 +114,9 @@ impl SharedReads {
 
     fn enter(&self, key: &str, timeout: Duration) -> Reader<'_> {
         let key = Arc::<str>::from(key);
-        let mut keys = lock(&self.keys);
+        let mut keys = self.keys.lock();
         let shared = keys.entry(Arc::clone(&key)).or_default();
-        let mut state = lock(shared);
+        let mut state = shared.lock();
         state.readers += 1;
         state.arrivals += 1;
         Reader {
@@ -163,7 +163,7 @@ impl Reader<'_> {
     }
 
     fn next_step(&self, unless: Option<u64>) -> Step {
-        let mut state = lock(&self.shared);
+        let mut state = self.shared.lock();
         let purpose = match (&state.last, unless) {
             (None, Some(revision)) => Purpose::Poll(revision),
             (Some((record, _)), Some(revision)) if Record::revision_of(record) == revision => Purpose::Poll(revision),
@@ -205,7 +205,7 @@ impl Reader<'_> {
         let shared = Arc::clone(&self.shared);
         async move {
             let record = caller.retry(&key, Operation::Read { unless }, timeout, poll).await?;
-            lock(&shared).last = Some((record.clone(), arrivals));
+            shared.lock().last = Some((record.clone(), arrivals));
             Ok(record)
         }
     }
@@ -213,8 +213,8 @@ impl Reader<'_> {
 
 impl Drop for Reader<'_> {
     fn drop(&mut self) {
-        let mut keys = lock(&self.reads.keys);
-        let mut state = lock(&self.shared);
+        let mut keys = self.reads.keys.lock();
+        let mut state = self.shared.lock();
         state.readers -= 1;
         if state.readers == 0 {
             keys.remove(&self.key);

@@ -4,10 +4,11 @@
 //! the same names. No field may hold a `Cluster`, or the node would never be dropped.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use cluster_manager::Cluster;
 use cluster_manager::layers::Layers;
+use cluster_manager::types::sync::Mutex;
 use cluster_shards::ShardError;
 
 use crate::arbiter::ArbiterContext;
@@ -17,7 +18,6 @@ use crate::caller::address::Directory;
 use crate::entity::EntityType;
 use crate::owner::messages::poller::Poller;
 use crate::store::Store;
-use crate::sync::lock;
 
 #[derive(Default)]
 pub(crate) struct NodeState {
@@ -71,7 +71,7 @@ impl<T> PerStore<T> {
     /// `create` gets a number that none of the other values has.
     pub(super) fn get_or_create(&self, store: &Arc<dyn Store>, create: impl FnOnce(u32) -> Arc<T>) -> Arc<T> {
         let store = Arc::downgrade(store);
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         all.retain(|entry| entry.value.strong_count() > 0);
         if let Some(value) = all.iter().filter(|it| it.store.ptr_eq(&store)).find_map(|it| it.value.upgrade()) {
             return value;

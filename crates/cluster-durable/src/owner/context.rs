@@ -2,8 +2,9 @@
 //!
 //! Each part locks itself, and none refers back to the context. State that only one loop uses stays in that loop.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use cluster_manager::types::sync::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 

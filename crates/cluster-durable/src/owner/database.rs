@@ -17,11 +17,12 @@ pub(crate) mod routes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use cluster_manager::Cluster;
 use cluster_manager::pool::in_words;
+use cluster_manager::types::sync::Mutex;
 use tokio::time::Instant;
 
 use super::health::monitor::{Monitor, Problem};
@@ -32,7 +33,6 @@ use crate::planted::Bug;
 use crate::settings::Settings;
 use crate::store::calls::{TIMEOUT, bounded, check_count, is_timeout};
 use crate::store::{Arbiter, Commit, Found, Group, Head, Lookup, Now, Page, Position, Proven, Scans, Store};
-use crate::sync::lock;
 use crate::wire::Refusal;
 use clock_sync::ClockSync;
 use identity::StoreIdentity;
@@ -138,7 +138,7 @@ impl Database {
     }
 
     pub(crate) fn responsiveness(&self) -> MutexGuard<'_, Responsiveness> {
-        lock(&self.responsiveness)
+        self.responsiveness.lock()
     }
 
     /// A store that gives proofs implements `Store::read_proven`, which can also leave out long bodies.

@@ -31,10 +31,11 @@ mod tls;
 mod verifier;
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use tokio::sync::{OnceCell, Semaphore};
@@ -47,7 +48,6 @@ use super::{
     Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Options, Page, Polled, Position, Proven,
     Ruling, Scans, Selected, Selection, Store, StoreError, StoreErrorKind, async_trait,
 };
-use crate::sync::lock;
 use answers::{column, heads};
 use arguments::Arguments;
 use bulkhead::Bulkhead;
@@ -145,13 +145,13 @@ impl Postgres {
     /// Returns the path to the tables. Only the first call that succeeds does any work.
     async fn migrate(&self) -> Result<&SearchPath, StoreError> {
         let migrate = || async {
-            let unfinished = lock(&self.migrating).clone();
+            let unfinished = self.migrating.lock().clone();
             let migrating = match unfinished {
                 Some(migrating) => migrating,
                 None => self.begin_migrating(self.pool.acquire().await?),
             };
             let outcome = migrating.await;
-            *lock(&self.migrating) = None;
+            *self.migrating.lock() = None;
             outcome
         };
         let migrated = self.pool.explaining(self.migrated.get_or_try_init(migrate)).await;
@@ -171,7 +171,7 @@ impl Postgres {
                 format!("its tables were not migrated within {MIGRATION_TIMEOUT:?}: see its load and its locks");
             in_use.end(ended.unwrap_or_else(|_elapsed| Err(StoreErrorKind::Unreachable.with(silence))))
         };
-        lock(&self.migrating).insert(migrate.boxed().shared()).clone()
+        self.migrating.lock().insert(migrate.boxed().shared()).clone()
     }
 
     async fn check_rights(&self, schema: &Schema) -> Result<(), StoreError> {
@@ -291,10 +291,10 @@ impl Store for Postgres {
     }
 
     async fn poll(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
-        let inspects = lock(&self.inspection).is_due(Instant::now());
+        let inspects = self.inspection.lock().is_due(Instant::now());
         let row = self.call("durable_due_packed", packed::encode_poll(inspects, after, now), 1).await?;
         let answer = packed::decode_poll(&row, inspects, after)?;
-        let mut inspection = lock(&self.inspection);
+        let mut inspection = self.inspection.lock();
         if let Some((has_index, oldest)) = answer.findings {
             inspection.handle_findings(Instant::now(), has_index, oldest);
         }

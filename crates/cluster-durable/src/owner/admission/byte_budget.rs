@@ -10,13 +10,13 @@
 //! caller. A *backlog* is many messages that are overdue. A waiter's `Priority` gives its kind, rank and deadline. Each
 //! queue serves its oldest waiter and that of the highest rank alternately.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use cluster_manager::types::sync::Mutex;
 use tokio::sync::oneshot;
 
 use super::deadlines::{Kind, Priority};
 use super::fair_queue::{Arrival, FairQueue};
-use crate::sync::lock;
 
 /// The largest weight in the small classes.
 pub(crate) const SMALL: usize = 16 * 1024;
@@ -73,13 +73,13 @@ impl ByteBudget {
 
     pub(crate) fn try_acquire(self: &Arc<Self>, kind: Kind, weight: usize) -> Option<Permit> {
         let class = Class::of(kind, weight);
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         (state.waiting[class.0].is_empty() && state.admits(class)).then(|| self.permit(&mut state, class, weight))
     }
 
     /// Grants a permit even if the budget is full, for the little work that must not wait.
     pub(crate) fn force(self: &Arc<Self>, weight: usize) -> Permit {
-        self.permit(&mut lock(&self.0), Class::of(Kind::Request, weight), weight)
+        self.permit(&mut self.0.lock(), Class::of(Kind::Request, weight), weight)
     }
 
     /// Returns `None` if the priority's deadline comes first. The call is cancel safe.
@@ -107,7 +107,7 @@ impl ByteBudget {
 
     /// Whether anything has waited since the last call.
     pub(crate) fn take_has_been_full(&self) -> bool {
-        let state = &mut *lock(&self.0);
+        let state = &mut *self.0.lock();
         std::mem::replace(&mut state.has_been_full, state.waiting.iter().any(|queue| !queue.is_empty()))
     }
 
@@ -118,7 +118,7 @@ impl ByteBudget {
 
     /// Applies a change, and then admits the waiters that fit, beginning with the class that holds least.
     fn update<T>(self: &Arc<Self>, change: impl FnOnce(&mut State) -> T) -> T {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         let result = change(&mut state);
         let mut granted = Vec::new();
         while let Some(class) = Class::ALL
@@ -159,7 +159,7 @@ impl Drop for Permit {
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
         let Self(budget, class, arrival) = *self;
-        lock(&budget.0).waiting[class.0].remove(arrival);
+        budget.0.lock().waiting[class.0].remove(arrival);
     }
 }
 
@@ -192,6 +192,6 @@ mod tests {
         let [granted, next] = waiters;
         drop(granted);
         assert!(next.now_or_never().is_some_and(|permit| permit.is_some()));
-        assert_eq!(lock(&budget.0).used, [0; 4]);
+        assert_eq!(budget.0.lock().used, [0; 4]);
     }
 }

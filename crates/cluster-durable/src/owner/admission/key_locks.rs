@@ -12,16 +12,16 @@
 
 use std::collections::HashMap;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::deadlines::Deadlines;
 use crate::encoding::format::ROW_OVERHEAD;
-use crate::sync::lock;
 use crate::wire::Refusal;
 
 /// One name may take three quarters of the small requests that a caller may have in flight to a shard, so that other
@@ -113,7 +113,7 @@ impl KeyLocks {
 
     /// Adds a user, and also returns how many users the name has now.
     fn enter<'a>(&'a self, name: &'a [u8], bytes: usize) -> (KeyLock<'a>, usize) {
-        let mut entries = lock(&self.0);
+        let mut entries = self.0.lock();
         let new = || LockState { turn: Semaphore::new(1), changed: Notify::new(), messages: Mutex::default() };
         let entry = entries.entry(name.into()).or_insert_with(|| Entry { state: Arc::new(new()), users: 0, bytes: 0 });
         entry.users += 1;
@@ -147,12 +147,12 @@ impl KeyLock<'_> {
             return timeout_at(until, turn).await.map_err(|_elapsed| Obstacle::LongRequests);
         }
         let original_deadline = deadlines.admit_by;
-        let message_time_before = lock(&self.state.messages).total();
+        let message_time_before = self.state.messages.lock().total();
         let mut wakes_at = original_deadline;
         loop {
             let acquired = timeout_at(wakes_at, &mut turn).await;
             let now = Instant::now();
-            let messages = *lock(&self.state.messages);
+            let messages = *self.state.messages.lock();
             let extension = messages.total().saturating_sub(message_time_before);
             deadlines.admit_by = deadlines.finish_by.min(original_deadline + extension);
             self.has_waited_for_message.store(extension >= LONG_MESSAGE, Ordering::Relaxed);
@@ -172,26 +172,26 @@ impl KeyLock<'_> {
     }
 
     pub(crate) fn has_other_users(&self) -> bool {
-        lock(&self.locks.0)[self.name].users > 1
+        self.locks.0.lock()[self.name].users > 1
     }
 
     /// Makes the next message yield, if a message has delayed the request that is now refused.
     pub(crate) fn note_refusal(&self) {
         if self.has_waited_for_message.load(Ordering::Relaxed) {
-            lock(&self.state.messages).yields_until = Some(Instant::now() + REPEAT_TIME);
+            self.state.messages.lock().yields_until = Some(Instant::now() + REPEAT_TIME);
         }
     }
 
     pub(crate) async fn acquire_for_message(&self) -> MessageTurn<'_> {
         let acquire = async || self.state.turn.acquire().await.expect("nobody closes it");
         let mut _turn = acquire().await;
-        let yields_until = lock(&self.state.messages).yields_until.take();
+        let yields_until = self.state.messages.lock().yields_until.take();
         if let Some(until) = yields_until.filter(|until| *until > Instant::now()) {
             drop(_turn);
             sleep_until(until).await;
             _turn = acquire().await;
         }
-        lock(&self.state.messages).running_since = Some(Instant::now());
+        self.state.messages.lock().running_since = Some(Instant::now());
         MessageTurn { state: &self.state, _turn }
     }
 
@@ -203,14 +203,14 @@ impl KeyLock<'_> {
 
 impl Drop for MessageTurn<'_> {
     fn drop(&mut self) {
-        let time = &mut *lock(&self.state.messages);
+        let time = &mut *self.state.messages.lock();
         time.ended += time.running_since.take().map_or(Duration::ZERO, |since| since.elapsed());
     }
 }
 
 impl Drop for KeyLock<'_> {
     fn drop(&mut self) {
-        let mut entries = lock(&self.locks.0);
+        let mut entries = self.locks.0.lock();
         let entry = entries.get_mut(self.name).expect("it has a user");
         entry.users -= 1;
         entry.bytes -= self.bytes;

@@ -9,10 +9,11 @@
 //! plain one is, or 0 if all are timers. All these times are milliseconds since 1970.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::NodeId;
+use cluster_manager::types::sync::Mutex;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -21,7 +22,6 @@ use crate::caller::address::Address;
 use crate::owner::context::GroupContext;
 use crate::owner::scheduler::retries::Mark;
 use crate::store::{Commit, Message, Now};
-use crate::sync::lock;
 use crate::wire::extension::{Extension, Hint};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -88,7 +88,7 @@ impl Hints {
             if group == own.id && self.group.shards.has(shard) {
                 self.group.scheduler.update(|scheduler| scheduler.handle_hint(hint));
             } else {
-                merge(&mut lock(&self.pending).entry(destination).or_insert(pending).hint, hint);
+                merge(&mut self.pending.lock().entry(destination).or_insert(pending).hint, hint);
                 self.wake.notify_one();
             }
         }
@@ -98,14 +98,14 @@ impl Hints {
         let is_new_timer = !position.is_plain() && *failures == 0;
         let is_short = (now.timers + 1..=now.timers + SHORT_TIMER_MS).contains(&position.due);
         if is_new_timer && is_short && self.group.shards.has(position.shard) {
-            lock(&self.alarms).insert((position.due, position.shard));
+            self.alarms.lock().insert((position.due, position.shard));
             self.wake.notify_one();
         }
     }
 
     /// Hints at the timers that are due, and returns the time until the next one.
     fn fire_alarms(&self) -> Option<Duration> {
-        let mut alarms = lock(&self.alarms);
+        let mut alarms = self.alarms.lock();
         loop {
             let (due, shard) = *alarms.first()?;
             let now = self.group.address.host.wall_clock_ms();
@@ -130,7 +130,7 @@ impl Hints {
                 () = sleep(next_alarm.unwrap_or_default()), if next_alarm.is_some() => {}
             }
             let mut by_receiver = BTreeMap::<(u32, NodeId), (Arc<Address>, Vec<Hint>)>::new();
-            lock(&self.pending).retain(|(group, _), Pending { hint, key, address }| {
+            self.pending.lock().retain(|(group, _), Pending { hint, key, address }| {
                 // A shard without an owner needs no hint, because its next owner reads all its messages.
                 let Some(owner) = address.shards.owner(key) else { return false };
                 let receiver = (*group, owner);

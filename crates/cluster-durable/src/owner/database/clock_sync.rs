@@ -7,13 +7,13 @@
 //! A message is *plain* if it is no timer. Its date decides its place in the order of delivery.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use cluster_manager::types::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::store::calls::{bounded, check_count};
 use crate::store::{Group, Now, Polled, Position, Store};
-use crate::sync::lock;
 
 /// Readings stand still during a step back of up to this many milliseconds, so that messages keep their order.
 const STEP_HIDDEN_MAX: u64 = 5_000;
@@ -34,7 +34,7 @@ impl ClockSync {
 
     /// The store's time in milliseconds since 1970, or `None` if the store has never told it.
     pub(crate) fn read(&self) -> Option<u64> {
-        lock(&self.clock).read(Instant::now())
+        self.clock.lock().read(Instant::now())
     }
 
     /// Polls the store for due messages, and takes a sample of its clock from the answer.
@@ -42,7 +42,7 @@ impl ClockSync {
         let sent = Instant::now();
         let polled = bounded(self.store.poll(after, now)).await?;
         if let Some(unix_ms) = polled.clock {
-            lock(&self.clock).handle_sample(sent, Instant::now(), unix_ms);
+            self.clock.lock().handle_sample(sent, Instant::now(), unix_ms);
         }
         check_count(&polled.first, after.len()).map(|()| polled)
     }

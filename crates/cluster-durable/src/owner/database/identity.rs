@@ -7,13 +7,12 @@
 //! A member whose own store has replaced the group announces no bytes, so no release counts it.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_manager::NodeId;
 use cluster_manager::shards::ShardHost;
+use cluster_manager::types::sync::Mutex;
 
-use crate::sync::lock;
 use crate::wire::appendix::{AFTER_0_6_0, Answers, Appendix, HEADER_LEN};
 
 /// Each takes about ten bytes of gossip.
@@ -68,7 +67,7 @@ impl StoreIdentity {
     }
 
     fn replace(&self, list: fn(&mut Appendix) -> &mut BTreeSet<u64>, lives: BTreeSet<u64>) {
-        let mut appendix = lock(&self.appendix);
+        let mut appendix = self.appendix.lock();
         if *list(&mut appendix) != lives {
             *list(&mut appendix) = lives;
             drop(appendix);
@@ -86,7 +85,7 @@ impl StoreIdentity {
     /// Announces that this process has outlived a term whose last commit in the store is one of these. The store may be
     /// the reason for the term's end, so it cannot carry this news.
     pub(crate) fn announce_survival(&self, shard: u32, last_commits: impl IntoIterator<Item = u64>) {
-        let mut appendix = lock(&self.appendix);
+        let mut appendix = self.appendix.lock();
         let survived = &mut appendix.survived;
         survived.extend(last_commits.into_iter().map(|sequence| (shard, sequence)));
         survived.drain(..survived.len().saturating_sub(SURVIVED_MAX));
@@ -100,7 +99,7 @@ impl StoreIdentity {
     }
 
     pub(crate) fn announce_answers(&self, answers: Answers) {
-        let former = std::mem::replace(&mut lock(&self.appendix).answers, answers);
+        let former = std::mem::replace(&mut self.appendix.lock().answers, answers);
         if former != answers {
             self.publish();
         }
@@ -131,7 +130,7 @@ impl StoreIdentity {
     }
 
     fn publish(&self) {
-        let appendix = lock(&self.appendix);
+        let appendix = self.appendix.lock();
         if self.is_replaced() {
             return self.host.announce_store(Vec::new());
         }

@@ -9,8 +9,9 @@
 //! for the retries. The failures of an outage must not count against any key.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use cluster_manager::types::sync::Mutex;
 use futures_util::future::BoxFuture;
 use hashlink::LruCache;
 use tokio::sync::{Notify, oneshot};
@@ -25,7 +26,7 @@ use crate::owner::shard::freshness::KnownHead;
 use crate::planted::Bug;
 use crate::store::calls::pause_after;
 use crate::store::{Found, Lookup};
-use crate::sync::{lock, requeue};
+use crate::sync::requeue;
 use crate::wire::Refusal;
 
 /// The rows in a batch if the store cannot leave out long bodies, so that each row may take 1 MiB.
@@ -126,7 +127,7 @@ struct Queued<'a>(&'a Reader, Option<Arrival>);
 impl Queued<'_> {
     /// Returns whether the entry was still in the queue.
     fn leave(&mut self) -> bool {
-        self.1.take().is_some_and(|arrival| lock(&self.0.state).waiting.remove(arrival).is_some())
+        self.1.take().is_some_and(|arrival| self.0.state.lock().waiting.remove(arrival).is_some())
     }
 }
 
@@ -168,7 +169,7 @@ impl Reader {
     }
 
     fn enqueue(&self, entry: Entry) -> Queued<'_> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.outage.is_none() && !state.quarantined.is_empty() && state.quarantined.contains_key(&entry.key) {
             state.retries.push_back(Batch { entries: vec![entry], failures: FAILURES_TO_QUARANTINE, answers: 0 });
             self.wake(Lane::Retry);
@@ -179,7 +180,7 @@ impl Reader {
     }
 
     fn refusal(&self) -> Refusal {
-        let outage = lock(&self.state).outage.clone();
+        let outage = self.state.lock().outage.clone();
         outage.map_or_else(|| self.database.overloaded(), Refusal::Again)
     }
 
@@ -207,12 +208,12 @@ impl Reader {
             match self.call(&batch).await {
                 Ok(found) => {
                     let size = Size { weight, items: batch.entries.len() };
-                    lock(&self.state).sizer.handle_success(size, began.elapsed(), weight >= limit / 2);
+                    self.state.lock().sizer.handle_success(size, began.elapsed(), weight >= limit / 2);
                     failures = 0;
                     self.answer(batch, found);
                 }
                 Err(error) => {
-                    lock(&self.state).sizer.handle_failure(weight, began.elapsed());
+                    self.state.lock().sizer.handle_failure(weight, began.elapsed());
                     failures = if self.handle_failure(batch, error) { 0 } else { failures + 1 };
                 }
             }
@@ -226,14 +227,14 @@ impl Reader {
     }
 
     fn limit(&self) -> usize {
-        let limit = lock(&self.state).sizer.limit();
+        let limit = self.state.lock().sizer.limit();
         let has_bound = self.bodies == Bodies::Long || self.database.leaves_out_long_bodies();
         if has_bound { limit } else { limit.min(ROWS_MAX) }
     }
 
     /// Returns nothing during an outage, when only the retries probe the store.
     fn next_new(&self, limit: usize) -> Option<Batch> {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         let mut batch = Batch::default();
         let mut size = 0;
         while size < limit
@@ -249,7 +250,7 @@ impl Reader {
 
     /// Takes the next retry that a turn still waits for, and splits it if the limit has shrunk meanwhile.
     fn next_retry(&self, limit: usize) -> Option<Batch> {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         let mut size = 0;
         let mut fits = |entry: &Entry| {
             let is_first = size == 0;
@@ -283,7 +284,7 @@ impl Reader {
     }
 
     fn answer(&self, batch: Batch, found: Vec<Option<Found>>) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.outage = None;
         if batch.failures > 0 {
             batch.entries.iter().for_each(|entry| _ = state.quarantined.remove(&entry.key));
@@ -305,7 +306,7 @@ impl Reader {
         let is_first_failure = batch.answers == 0;
         let is_store_up = std::mem::replace(&mut batch.answers, answers) < answers;
         batch.failures += u32::from(is_store_up);
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         // The answers before a first failure may be older than the outage.
         if !(is_first_failure && is_store_up) {
             state.outage = (!is_store_up).then(|| error.problem.clone());

@@ -6,9 +6,10 @@
 
 use std::any::TypeId;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -20,7 +21,6 @@ use crate::entity::erased::{Cause, RunError};
 use crate::planted::Bug;
 use crate::store::Group;
 use crate::store::calls::pause_after;
-use crate::sync::lock;
 
 /// How often a route is compared with what the receiver's members say of their store.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -82,12 +82,12 @@ impl Routes {
             return Ok(route);
         }
         let route = Route { group: self.search(&address).await?, address, checked: Instant::now() };
-        lock(&self.known).insert(entity.id, route.clone());
+        self.known.lock().insert(entity.id, route.clone());
         Ok(route)
     }
 
     fn cached(&self, entity: EntityType) -> Option<Route> {
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         let route = known.get_mut(&entity.id)?;
         if route.checked.elapsed() >= CHECK_INTERVAL {
             if is_elsewhere(&announced_origins(&route.address.host), Some(route.group)) {
@@ -123,12 +123,12 @@ impl Routes {
         if group == self.database.group() {
             return Some(Arc::clone(&self.own));
         }
-        lock(&self.known).values().find(|route| route.group == group).map(|route| Arc::clone(&route.address))
+        self.known.lock().values().find(|route| route.group == group).map(|route| Arc::clone(&route.address))
     }
 
     /// Empties the cache. A commit fails if one of its routes is out of date, as after a restore.
     pub(crate) fn forget_all(&self) {
-        lock(&self.known).clear();
+        self.known.lock().clear();
     }
 }
 

@@ -5,15 +5,15 @@
 //! counter in `Monitor::count_problem`. Users' alerts match the names, so released ones cannot change.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use cluster_manager::shards::{DurableStats, ShardHost};
+use cluster_manager::types::sync::Mutex;
 use cluster_manager::{Cluster, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
 use tokio::time::{Instant, sleep};
 
 use super::activity::Activity;
-use crate::sync::lock;
 
 /// Users' log filters name this target, so it does not follow the module's path.
 const LOG_TARGET: &str = "cluster_durable::owner::monitor";
@@ -131,7 +131,7 @@ impl Monitor {
     }
 
     pub(crate) fn activity(&self) -> MutexGuard<'_, Activity> {
-        lock(&self.activity)
+        self.activity.lock()
     }
 
     pub(crate) fn count(&self, change: impl FnOnce(&mut DurableStats)) {
@@ -154,11 +154,11 @@ impl Monitor {
 
     /// The kinds and texts of the problems that health shows now.
     pub(crate) fn problems(&self) -> Vec<(&'static str, String)> {
-        lock(&self.shown).iter().map(|(kind, shown)| (*kind, shown.text.clone())).collect()
+        self.shown.lock().iter().map(|(kind, shown)| (*kind, shown.text.clone())).collect()
     }
 
     pub(crate) fn is_store_failing(&self) -> bool {
-        lock(&self.shown).contains_key(Problem::StoreFails.shown().0)
+        self.shown.lock().contains_key(Problem::StoreFails.shown().0)
     }
 
     fn count_problem(&self, which: Problem) {
@@ -197,7 +197,7 @@ impl Monitor {
         let Some(cluster) = self.cluster.upgrade() else { return };
         let (kind, seconds) = which.shown();
         let now = Instant::now();
-        let mut all = lock(&self.shown);
+        let mut all = self.shown.lock();
         let slot = || match which {
             Problem::StoreFails => self.store_slot.clone(),
             _ => cluster.problem_slot(ProblemKind::new(kind)),
@@ -246,7 +246,7 @@ impl Monitor {
             }
             let bytes = cache_bytes();
             self.count(|stats| stats.cache_bytes = bytes);
-            lock(&self.shown).retain(|kind, shown| {
+            self.shown.lock().retain(|kind, shown| {
                 let lasts = Instant::now() < shown.until;
                 if !lasts {
                     shown.slot.clear();

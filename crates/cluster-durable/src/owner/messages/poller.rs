@@ -10,11 +10,12 @@
 //! it is due: the wall clock for a timer, and otherwise the store's.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::Cluster;
+use cluster_manager::types::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -24,7 +25,6 @@ use crate::owner::health::monitor::Problem;
 use crate::owner::scheduler::handle::PolledLag;
 use crate::owner::shard::loaded::Term;
 use crate::store::{Now, Position, Store};
-use crate::sync::lock;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
@@ -81,13 +81,13 @@ impl Poller {
 
     /// Returns how many groups have come before.
     pub(crate) fn add(&self, group: &Arc<GroupContext>) -> usize {
-        let mut groups = lock(&self.poll_loop.groups);
+        let mut groups = self.poll_loop.groups.lock();
         groups.push(Arc::downgrade(group));
         groups.len() - 1
     }
 
     pub(crate) fn groups(&self) -> usize {
-        lock(&self.poll_loop.groups).len()
+        self.poll_loop.groups.lock().len()
     }
 
     pub(crate) fn clock(&self) -> Arc<ClockSync> {
@@ -110,7 +110,7 @@ impl PollLoop {
 
     /// Returns whether the call has succeeded. A node without shards makes none.
     async fn poll(&self, looks_back: bool) -> Option<bool> {
-        let groups = Vec::from_iter(lock(&self.groups).iter().filter_map(Weak::upgrade));
+        let groups = Vec::from_iter(self.groups.lock().iter().filter_map(Weak::upgrade));
         // The highest latency gives the most careful estimate of which commits have become visible.
         let began = groups.iter().map(|group| group.database.time()).max_by_key(|time| time.latency)?;
         let mut after = Vec::new();

@@ -3,16 +3,15 @@
 //! Counting in the store is costly just when the store is busy. So a count is made only on demand, one at a time, and
 //! is cached for a multiple of its duration. However often operators ask, they take little of the store's time.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::owner::context::GroupContext;
 use crate::store::Selection;
 use crate::store::calls::bounded;
-use crate::sync::lock;
 
 /// While the oldest message is no later than this, the node has read nearly all that are due.
 const LAG_MIN: Duration = Duration::from_secs(1);
@@ -48,11 +47,11 @@ impl BacklogCounter {
         }
         // The future is made before the check, so that it cannot miss a count that ends in between.
         let counted = self.has_counted.notified();
-        if lock(&self.count).is_none() {
+        if self.count.lock().is_none() {
             self.is_wanted.notify_one();
             let _in_time = timeout(WAIT_MAX, counted).await;
         }
-        let stored = *lock(&self.count);
+        let stored = *self.count.lock();
         Backlog { count: stored.unwrap_or(read), is_complete: stored.is_some() }
     }
 
@@ -70,10 +69,10 @@ impl BacklogCounter {
             let selection = Selection { shards, due_by, wants_count: true, ..Selection::default() };
             let began = Instant::now();
             let selected = bounded(database.store().messages(database.group(), &selection)).await;
-            *lock(&self.count) = selected.ok().and_then(|selected| selected.count);
+            *self.count.lock() = selected.ok().and_then(|selected| selected.count);
             self.has_counted.notify_waiters();
             sleep(KEPT_MIN.max(KEPT_FACTOR * began.elapsed())).await;
-            *lock(&self.count) = None;
+            *self.count.lock() = None;
         }
     }
 }

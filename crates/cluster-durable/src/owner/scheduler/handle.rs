@@ -7,14 +7,14 @@
 //! at a message, and takes one of a limited number of *slots*. Its `Ticket` goes to `handle_staged` and then to
 //! `handle_settled`.
 
-use std::sync::{Mutex, MutexGuard};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Read, Run, Scheduler, Ticket, Time};
-use crate::sync::lock;
 
 /// How late the messages are that the polls have found.
 #[derive(Clone, Copy, Default)]
@@ -58,11 +58,11 @@ impl SchedulerHandle {
 
     /// Wakes neither loop, so a change that may allow a read or a run must use [`update`](Self::update).
     pub(crate) fn lock(&self) -> MutexGuard<'_, Scheduler> {
-        lock(&self.scheduler)
+        self.scheduler.lock()
     }
 
     pub(crate) fn polled_lag(&self) -> PolledLag {
-        *lock(&self.polled_lag)
+        *self.polled_lag.lock()
     }
 
     /// How late the oldest message is. No poll finds a message while it waits after a failure, so failures count too.
@@ -73,19 +73,19 @@ impl SchedulerHandle {
 
     /// As [`lag`](Self::lag) at the last poll, but a message gets no later while its handler runs within its timeout.
     pub(crate) fn queue_lag(&self) -> Duration {
-        *lock(&self.queue_lag)
+        *self.queue_lag.lock()
     }
 
     pub(crate) fn set_polled_lag(&self, polled: PolledLag) {
         let now = Instant::now();
         let run_times = self.lock().run_times(now);
         let failing = self.lock().failures(now).lag_without(now, |id| run_times.get(id).copied().unwrap_or_default());
-        *lock(&self.polled_lag) = polled;
-        *lock(&self.queue_lag) = polled.queued.max(failing);
+        *self.polled_lag.lock() = polled;
+        *self.queue_lag.lock() = polled.queued.max(failing);
     }
 
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Scheduler) -> T) -> T {
-        let result = change(&mut lock(&self.scheduler));
+        let result = change(&mut self.scheduler.lock());
         self.may_read.notify_one();
         self.may_run.notify_one();
         result
@@ -112,13 +112,13 @@ impl SchedulerHandle {
 
     /// A message's run has ended, so its slot and its key are free for another.
     pub(crate) fn handle_staged(&self, ticket: &Ticket) {
-        lock(&self.scheduler).handle_staged(ticket, Instant::now());
+        self.scheduler.lock().handle_staged(ticket, Instant::now());
         self.may_run.notify_one();
     }
 
     /// The store has a message's outcome, or the shard is lost. That frees memory for another read.
     pub(crate) fn handle_settled(&self, ticket: Ticket) {
-        lock(&self.scheduler).handle_settled(ticket);
+        self.scheduler.lock().handle_settled(ticket);
         self.may_read.notify_one();
     }
 }

@@ -5,9 +5,10 @@
 //! to what the store commits in time. A permit is returned after its commit, which is the back-pressure on requests.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
+use cluster_manager::types::sync::Mutex;
 use tokio::sync::Notify;
 
 use super::effects::Effects;
@@ -16,7 +17,6 @@ use super::loaded::{LoadedShard, Staged};
 use crate::encoding::format::ROW_OVERHEAD;
 use crate::owner::admission::byte_budget::{ByteBudget, Permit, SMALL};
 use crate::owner::admission::deadlines::{Kind, Priority};
-use crate::sync::lock;
 use crate::wire::Refusal;
 
 pub(crate) struct CommitQueue {
@@ -89,12 +89,12 @@ impl CommitQueue {
     }
 
     pub(crate) fn mark_dirty(&self, shard: Arc<LoadedShard>) {
-        lock(&self.dirty).push_back(shard);
+        self.dirty.lock().push_back(shard);
         self.wake.notify_one();
     }
 
     pub(crate) fn take_dirty(&self, count_max: usize) -> Vec<Arc<LoadedShard>> {
-        let mut dirty = lock(&self.dirty);
+        let mut dirty = self.dirty.lock();
         let count = dirty.len().min(count_max);
         dirty.drain(..count).collect()
     }

@@ -8,9 +8,10 @@
 //! after the store has confirmed its turn. Closing refuses all waiters that are left.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
+use cluster_manager::types::sync::Mutex;
 use cluster_shards::Shard;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
@@ -25,7 +26,6 @@ use crate::owner::admission::batch_size::Size;
 use crate::owner::admission::byte_budget::Permit;
 use crate::owner::admission::key_locks::KeyLocks;
 use crate::store::{Commit, Head};
-use crate::sync::lock;
 use crate::wire::Refusal;
 
 /// Reads that wait for a change may take a quarter of the calls that one caller may have in flight to a shard. That
@@ -125,18 +125,18 @@ impl LoadedShard {
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        lock(&self.state).is_some()
+        self.state.lock().is_some()
     }
 
     pub(crate) fn note_failing_commit(&self, problem: &str) {
-        if let Some(state) = &mut *lock(&self.state) {
+        if let Some(state) = &mut *self.state.lock() {
             state.failure = Some(problem.into());
         }
     }
 
     /// Fails if the shard has closed, or while its commit keeps failing.
     pub(crate) fn check_commits(&self) -> Result<(), Refusal> {
-        let failure = lock(&self.state).as_ref().ok_or_else(Refusal::shard_moved)?.failure.clone();
+        let failure = self.state.lock().as_ref().ok_or_else(Refusal::shard_moved)?.failure.clone();
         failure.map_or(Ok(()), |reason| Err(Refusal::Again(reason)))
     }
 
@@ -167,7 +167,7 @@ impl LoadedShard {
     }
 
     pub(crate) fn journal<T>(&self, look: impl FnOnce(&mut Journal) -> T) -> Result<T, Refusal> {
-        Ok(look(&mut lock(&self.state).as_mut().ok_or_else(Refusal::shard_moved)?.journal))
+        Ok(look(&mut self.state.lock().as_mut().ok_or_else(Refusal::shard_moved)?.journal))
     }
 
     /// `then` sees the journal before a commit can take the effects.
@@ -178,7 +178,7 @@ impl LoadedShard {
         permit: Permit,
         then: impl FnOnce(&Journal),
     ) -> Result<Staged, Refusal> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let State { journal, waiting, .. } = state.as_mut().ok_or_else(Refusal::shard_moved)?;
         let is_first = waiting.is_empty();
         let (sender, outcome) = oneshot::channel();
@@ -189,7 +189,7 @@ impl LoadedShard {
 
     /// Waits for the commit of a turn that has been staged already.
     pub(crate) fn follow(&self, turn: u64, permit: Permit) -> Result<Staged, Refusal> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let State { waiting, .. } = state.as_mut().ok_or_else(Refusal::shard_moved)?;
         let (sender, outcome) = oneshot::channel();
         if turn <= self.committed.load(Ordering::Relaxed) {
@@ -204,7 +204,7 @@ impl LoadedShard {
     /// Returns the commit with its size in bytes and turns, or `None` if the shard has closed. A turn that only stores
     /// the clock has no weight, and does not count.
     pub(crate) fn begin_commit(&self) -> Option<(Arc<Commit>, Size)> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let State { journal, waiting, .. } = state.as_mut()?;
         self.sent.store(journal.last_turn(), Ordering::Relaxed);
         let weights = waiting.iter().map(|waiter| waiter.permit.weight()).filter(|weight| *weight > 0);
@@ -213,7 +213,7 @@ impl LoadedShard {
 
     /// Answers the turns that are now committed, and returns whether more have been staged meanwhile.
     pub(crate) fn end_commit(&self, stored: Head) -> Result<bool, Conflict> {
-        let Some(State { journal, waiting, failure, .. }) = &mut *lock(&self.state) else { return Ok(false) };
+        let Some(State { journal, waiting, failure, .. }) = &mut *self.state.lock() else { return Ok(false) };
         let committed = journal.end_commit(stored)?;
         *failure = None;
         self.committed.store(committed, Ordering::Relaxed);
@@ -232,7 +232,7 @@ impl LoadedShard {
 
     pub(crate) fn close(&self, refusal: &Refusal) {
         self.stopping.cancel();
-        let Some(state) = lock(&self.state).take() else { return };
+        let Some(state) = self.state.lock().take() else { return };
         for waiter in state.waiting {
             let _ = waiter.outcome.send(Err(refusal.clone()));
         }

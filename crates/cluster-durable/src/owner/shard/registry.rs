@@ -1,11 +1,12 @@
 //! The registry of the shards that this node has loaded, by their indexes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use cluster_manager::types::sync::Mutex;
 
 use super::freshness::KnownHead;
 use super::loaded::{LoadedShard, Term};
-use crate::sync::lock;
 
 #[derive(Default)]
 pub(crate) struct LoadedShards {
@@ -16,32 +17,32 @@ pub(crate) struct LoadedShards {
 
 impl LoadedShards {
     pub(crate) fn insert(&self, shard: Arc<LoadedShard>) {
-        lock(&self.loaded).insert(shard.index(), shard);
+        self.loaded.lock().insert(shard.index(), shard);
     }
 
     pub(crate) fn remove(&self, shard: &LoadedShard) {
-        lock(&self.loaded).remove(&shard.index());
-        lock(&self.last_heads).insert(shard.index(), shard.known());
+        self.loaded.lock().remove(&shard.index());
+        self.last_heads.lock().insert(shard.index(), shard.known());
     }
 
     pub(crate) fn take_last_head(&self, index: u32) -> Option<KnownHead> {
-        lock(&self.last_heads).remove(&index)
+        self.last_heads.lock().remove(&index)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        lock(&self.loaded).is_empty()
+        self.loaded.lock().is_empty()
     }
 
     pub(crate) fn has(&self, index: u32) -> bool {
-        lock(&self.loaded).contains_key(&index)
+        self.loaded.lock().contains_key(&index)
     }
 
     /// Returns `None` if the shard is gone, or has been loaded again under another fencing token.
     pub(crate) fn get(&self, term: Term) -> Option<Arc<LoadedShard>> {
-        lock(&self.loaded).get(&term.shard).filter(|shard| shard.term() == term).cloned()
+        self.loaded.lock().get(&term.shard).filter(|shard| shard.term() == term).cloned()
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<LoadedShard>> {
-        lock(&self.loaded).values().cloned().collect()
+        self.loaded.lock().values().cloned().collect()
     }
 }

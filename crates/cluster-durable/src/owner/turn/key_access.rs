@@ -25,7 +25,6 @@ use crate::owner::shard::effects::Effects;
 use crate::owner::shard::loaded::{LoadedShard, Staged};
 use crate::planted::Bug;
 use crate::store::{Found, Lookup};
-use crate::sync::lock;
 use crate::wire::Refusal;
 
 pub(crate) struct KeyAccess<'a> {
@@ -52,7 +51,7 @@ impl<'a> KeyAccess<'a> {
     }
 
     pub(super) fn state_in_memory(&self) -> Result<Option<StoredState>, Refusal> {
-        let cached = lock(&self.group.cache).get(self.shard.token(), self.key);
+        let cached = self.group.cache.lock().get(self.shard.token(), self.key);
         if cached.is_some() || Bug::EvictsUncommitted.is_planted() {
             return Ok(cached);
         }
@@ -99,7 +98,7 @@ impl<'a> KeyAccess<'a> {
         let state = StoredState::from(next_body()?);
         // A damaged state is not cached, so that an operator can repair its row.
         if wants_state && group.entity.check_state(&state).is_ok() {
-            lock(&group.cache).put(shard.token(), key, state.clone());
+            group.cache.lock().put(shard.token(), key, state.clone());
         }
         Ok((receipt, state))
     }
@@ -156,7 +155,7 @@ impl<'a> KeyAccess<'a> {
                 group.scheduler.update(|scheduler| scheduler.withdraw(shard.term(), key, turn, &withdrawn));
             }
             if has_changed {
-                lock(&group.cache).put(shard.token(), key, journal.state(key).expect("it was staged"));
+                group.cache.lock().put(shard.token(), key, journal.state(key).expect("it was staged"));
                 self.lock.changed().notify_waiters();
             }
         })

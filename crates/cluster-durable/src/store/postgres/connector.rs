@@ -5,11 +5,12 @@
 //! connection at that warning, and the call fails and is repeated.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::pool::in_words;
+use cluster_manager::types::sync::Mutex;
 use futures_util::TryFutureExt as _;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use rustls::RootCertStore;
@@ -28,7 +29,6 @@ use super::schema::texts;
 use super::server::Server;
 use super::target::Target;
 use crate::store::{StoreError, StoreErrorKind};
-use crate::sync::lock;
 
 /// The first version of PostgreSQL with `vacuum_truncate` and `plan_cache_mode`.
 const VERSION_MIN: u32 = 12;
@@ -112,13 +112,13 @@ impl Connector {
     pub(super) async fn connect(&self, progress: &Progress) -> Result<Connection, StoreError> {
         let Target { password, servers, common, .. } = &self.target;
         let passwords = progress.time(Step::Password, password.current(servers, common)).await?;
-        let pause = match lock(&self.refused).as_ref().filter(|last| last.passwords == passwords) {
+        let pause = match self.refused.lock().as_ref().filter(|last| last.passwords == passwords) {
             Some(last) if last.at.elapsed() < last.pause => return Err(last.error.clone()),
             last => LOGIN_BACKOFF.after(last.map_or(Duration::ZERO, |last| last.pause)),
         };
         let outcome = self.find_primary(&passwords, progress).await;
         let refusal = outcome.as_ref().err().filter(|error| error.kind() == StoreErrorKind::Login);
-        *lock(&self.refused) =
+        *self.refused.lock() =
             refusal.map(|error| Refused { passwords, error: error.clone(), at: Instant::now(), pause });
         outcome
     }

@@ -8,9 +8,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use futures_util::FutureExt as _;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -22,7 +23,6 @@ use super::connector::{Connection, Connector};
 use super::errors;
 use super::progress::Progress;
 use crate::store::{StoreError, StoreErrorKind, calls};
-use crate::sync::lock;
 
 pub(super) const CONNECTIONS: usize = 4;
 
@@ -97,7 +97,7 @@ impl Pool {
         let in_use =
             |pooled, queued_at| InUse { pool: Arc::clone(self), pooled: Some(pooled), queued_at, may_finish: false };
         let mut waiter = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             state.idle.retain(|pooled| !pooled.connection.client.is_closed());
             if let Some(pooled) = state.idle.pop() {
                 return Ok(in_use(pooled, None));
@@ -119,20 +119,20 @@ impl Pool {
 
     /// What the oldest attempt has spent most of its time on.
     pub(super) fn slow_attempt(&self) -> Option<String> {
-        let step = lock(&self.state).attempts.values().next()?.progress.slowest_step();
+        let step = self.state.lock().attempts.values().next()?.progress.slowest_step();
         Some(format!("a new connection is not open yet, and its slowest step is {step}"))
     }
 
     /// Makes later calls use new connections.
     pub(super) fn retire_connections(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.generation += 1;
         state.idle.clear();
     }
 
     /// What slows the store down, in words for the node's health report.
     pub(super) fn hindrance(&self) -> Option<String> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let is_current = |it: &&Shortage| it.at.elapsed() < REFUSAL_PAUSE && it.granted < CONNECTIONS;
         if let Some(Shortage { granted, error, .. }) = state.shortage.as_ref().filter(is_current) {
             let advice = match errors::is_one_too_many(error) {
@@ -172,7 +172,7 @@ impl Pool {
     }
 
     fn handle_connected(self: &Arc<Self>, number: u64, connection: Connection, opening_time: Duration) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         let Some(attempt) = state.attempts.remove(&number) else { return };
         if number < state.first_timely {
             state.slow_success = Some((Instant::now(), attempt.progress.slowest_step()));
@@ -188,7 +188,7 @@ impl Pool {
     }
 
     fn handle_failed(self: &Arc<Self>, number: u64, error: StoreError) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         if state.attempts.remove(&number).is_none() {
             return;
         }
@@ -204,14 +204,14 @@ impl Pool {
     }
 
     fn release(self: &Arc<Self>, pooled: Pooled) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         state.offer(pooled);
         self.replenish(state);
     }
 
     /// Also cancels the statement, because the server does not notice a closed connection while that waits for a standby.
     fn close(self: &Arc<Self>, Pooled { connection, _slot: slot, .. }: Pooled) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         drop(slot);
         state.spawn(connection.canceller().cancel());
         self.replenish(state);
@@ -312,7 +312,7 @@ impl Drop for Waiter<'_> {
         if self.answer.is_terminated() {
             return;
         }
-        let state = &mut *lock(&self.pool.state);
+        let state = &mut *self.pool.state.lock();
         self.answer.close();
         match self.answer.try_recv() {
             Ok(Ok(pooled)) => state.offer(pooled),
@@ -367,6 +367,6 @@ impl Drop for InUse {
         // The wait for the connection may have left the statement too little time, and would do so again with each
         // replacement. So the statement gets the time that a replacement would take, and at most that of its call.
         let grace = pooled.opening_time.min(queued_at.elapsed());
-        lock(&self.pool.state).spawn(reclaim(Arc::downgrade(&self.pool), pooled, grace));
+        self.pool.state.lock().spawn(reclaim(Arc::downgrade(&self.pool), pooled, grace));
     }
 }

@@ -1,10 +1,7 @@
 //! Times the steps of one attempt to connect, so that errors and health can name the slowest.
 
-use std::sync::Mutex;
-
+use cluster_manager::types::sync::Mutex;
 use tokio::time::Instant;
-
-use crate::sync::lock;
 
 #[derive(Clone, Copy)]
 pub(super) enum Step {
@@ -28,19 +25,19 @@ struct TimedStep {
 impl Progress {
     pub(super) async fn time<T>(&self, step: Step, work: impl Future<Output = T>) -> T {
         let index = {
-            let mut steps = lock(&self.0);
+            let mut steps = self.0.lock();
             steps.push(TimedStep { step, began: Instant::now(), ended: None });
             steps.len() - 1
         };
         let outcome = work.await;
-        lock(&self.0)[index].ended = Some(Instant::now());
+        self.0.lock()[index].ended = Some(Instant::now());
         outcome
     }
 
     /// Names the step, and where to look. The text has no duration, because the log repeats a problem whose text changes.
     pub(super) fn slowest_step(&self) -> &'static str {
         let now = Instant::now();
-        let slowest = lock(&self.0).iter().max_by_key(|it| it.ended.unwrap_or(now) - it.began).map(|it| it.step);
+        let slowest = self.0.lock().iter().max_by_key(|it| it.ended.unwrap_or(now) - it.began).map(|it| it.step);
         match slowest {
             None => "waiting for a thread: see this process's load",
             Some(Step::Password) => "getting the password: see its callback or its file",

@@ -5,9 +5,10 @@
 
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use futures_util::{TryFutureExt as _, TryStreamExt as _};
 use tokio::time::timeout;
 use tokio_postgres::binary_copy::BinaryCopyInWriter;
@@ -21,7 +22,6 @@ use super::schema::{self, Schema};
 use super::statements;
 use crate::store::sql::{Purpose, Row, Statement, Survey, Transaction, Value};
 use crate::store::{StoreError, StoreErrorKind};
-use crate::sync::lock;
 
 /// The timeout is long, because one statement counts, sorts or deletes all rows of a table.
 const TIMEOUT: Duration = Duration::from_secs(1_800);
@@ -94,7 +94,7 @@ impl Session {
     }
 
     fn connection(&self) -> Arc<Connection> {
-        Arc::clone(&lock(&self.connection))
+        Arc::clone(&self.connection.lock())
     }
 
     async fn reconnect(&self) -> Result<(), StoreError> {
@@ -102,7 +102,7 @@ impl Session {
         if start_of_server(&connection).await? != self.server_start {
             return Err(StoreErrorKind::Unavailable.with("it has restarted or failed over meanwhile: run this again"));
         }
-        *lock(&self.connection) = Arc::new(connection);
+        *self.connection.lock() = Arc::new(connection);
         Ok(())
     }
 
