@@ -1,4 +1,5 @@
--- Reads of all of a node's shards in one statement, which pass no messages that were deleted long ago.
+-- Reads of all of a node's shards in one statement, which pass no messages that were deleted long ago, and calls that fail if row
+-- security hides their rows.
 -- Nodes of 0.7.0 and earlier do not call any of it, and the trigger changes none of their rows.
 --
 -- While a long transaction blocks the vacuum, the indexes keep the entries of deleted messages. So an owner keeps a *floor* for
@@ -88,6 +89,167 @@ BEGIN
 EXCEPTION WHEN insufficient_privilege OR read_only_sql_transaction THEN RETURN NULL;
 END $$;
 
+-- Row security hides rows without an error, so a read would take a key for new, and a delete would leave its row. This fails unless
+-- the user is exempt on each of these tables, or has a permissive policy for each command that nodes need there.
+CREATE OR REPLACE FUNCTION durable_check_policies(VARIADIC _tables text[]) RETURNS boolean LANGUAGE plpgsql
+SET lock_timeout = '2s' AS $$
+DECLARE
+    _table text;
+    _is_heartbeat boolean := 'durable_nodes' = ANY (_tables);
+    _closed text[];
+BEGIN
+    FOREACH _table IN ARRAY _tables LOOP
+        -- This takes a lock that a change of row security or of a policy waits for, so the answer holds for the whole transaction.
+        EXECUTE format('SELECT FROM %I WHERE false', _table);
+        CONTINUE WHEN NOT row_security_active(_table);
+        _closed := _closed || ARRAY (
+            SELECT format(
+                'row-level security closes table %s to %s: add a policy for %I, as with `CREATE POLICY %I ON %I.%1$s TO %3$I USING (true)`',
+                _table, string_agg(command, ', '), current_user, 'durable_' || current_user, current_schema())
+            FROM (VALUES
+                ('SELECT', 'r', true),
+                ('INSERT', 'a', _is_heartbeat OR _table <> 'durable_owners'),
+                ('UPDATE', 'w', _is_heartbeat OR _table IN ('durable_shards', 'durable_states')),
+                ('DELETE', 'd', _table IN ('durable_states', 'durable_receipts', 'durable_messages', 'durable_nodes'))
+            ) AS commands (command, code, is_needed)
+            WHERE is_needed AND NOT EXISTS (
+                SELECT FROM pg_policy, unnest(polroles) AS grantee
+                WHERE polrelid = _table::regclass AND polpermissive AND polcmd::text IN (code, '*')
+                    -- A policy without USING admits no row that exists.
+                    AND (polqual IS NOT NULL OR code = 'a' AND polwithcheck IS NOT NULL)
+                    AND CASE grantee WHEN 0 THEN true ELSE pg_has_role(grantee, 'USAGE') END)
+            HAVING count(*) > 0);
+    END LOOP;
+    IF cardinality(_closed) > 0 THEN RAISE insufficient_privilege USING MESSAGE = array_to_string(_closed, '; '); END IF;
+    RETURN true;
+END $$;
+
+-- As `durable_read_within`, but a row that row security hides is an error.
+CREATE OR REPLACE PROCEDURE durable_read_checked(
+    _group int, _shards int[], _is_state boolean[], _names bytea[], _len_max int,
+    INOUT _heads bigint[], INOUT _lengths int[], INOUT _bodies bytea[]
+) LANGUAGE plpgsql AS $$ BEGIN
+    _heads := durable_heads(_group, _shards);
+    SELECT array_agg(octet_length(body)), array_agg(CASE WHEN octet_length(body) <= _len_max THEN body END)
+        INTO _lengths, _bodies
+        FROM (
+            SELECT CASE WHEN is_state
+                THEN (SELECT body FROM durable_states WHERE key = name AND group_id = _group)
+                -- `+ 0` rules out the index by expiry, which looks as cheap while the table is empty.
+                ELSE (SELECT body FROM durable_receipts WHERE id = name AND group_id + 0 = _group) END AS body
+            FROM unnest(_is_state, _names) WITH ORDINALITY AS r (is_state, name, n) ORDER BY n OFFSET 0) AS found;
+    IF array_position(_lengths, NULL) IS NOT NULL
+        AND (row_security_active('durable_states'::regclass) OR row_security_active('durable_receipts'::regclass))
+    THEN
+        PERFORM durable_check_policies('durable_states', 'durable_receipts');
+    END IF;
+    COMMIT;
+END $$;
+
+-- As `durable_commit_indexed`, but a row that row security hides from a delete is an error. An insert fails by itself.
+CREATE OR REPLACE PROCEDURE durable_commit_checked(
+    _group int, _shards int[], _tokens bigint[], _expected bigint[], _sequences bigint[], _clocks bigint[], _versions bigint[],
+    _state_of int[], _state_keys bytea[], _state_bodies bytea[],
+    _receipt_of int[], _receipt_expires bigint[], _receipt_ids bytea[], _receipt_bodies bytea[],
+    _consumed_of int[], _consumed_dues bigint[], _consumed_ids bytea[],
+    _withdrawn_of int[], _withdrawn_keys bytea[], _withdrawn_prefixes bytea[], _withdrawn_pointers bytea[],
+    _sent_of int[], _sent_groups int[], _sent_shards int[], _sent_dues bigint[], _sent_ids bytea[], _sent_keys bytea[],
+    _sent_failures int[], _sent_bodies bytea[],
+    _receivers bigint[],
+    INOUT _heads bigint[]
+) LANGUAGE plpgsql AS $$
+DECLARE
+    _applies boolean[];
+    _head bigint[];
+    _row record;
+    _version bigint := 1;
+    _has_index boolean;
+    -- The receipts that this call may still empty. The sweep does the rest.
+    _blanks_left int := 2000;
+    _may_have_missed boolean := cardinality(_withdrawn_of) > 0;
+BEGIN
+    PERFORM durable_begin();
+    -- Each receiving group has three numbers: its id, its shards and its origin.
+    FOR n IN 1 .. cardinality(_receivers) BY 3 LOOP
+        PERFORM FROM durable_groups WHERE id = _receivers[n] AND shards = _receivers[n + 1] AND origin = _receivers[n + 2];
+        IF NOT FOUND THEN RAISE 'the group that a message is for is no longer in the store'; END IF;
+    END LOOP;
+    -- In ascending order, so that two batches cannot deadlock.
+    FOR i IN 1 .. cardinality(_shards) LOOP
+        UPDATE durable_shards SET sequence = _sequences[i], clock = _clocks[i]
+            WHERE group_id = _group AND shard = _shards[i] AND token = _tokens[i] AND sequence = _expected[i];
+        _applies[i] := FOUND;
+        IF FOUND THEN
+            _head := ARRAY[_tokens[i], _sequences[i], _clocks[i]];
+            _version := greatest(_version, _versions[i]);
+        ELSE
+            -- A write, so that a repeat waits for the standbys that its first attempt may not have reached.
+            UPDATE durable_shards SET token = token WHERE group_id = _group AND shard = _shards[i]
+                RETURNING ARRAY[token, sequence, clock] INTO STRICT _head;
+        END IF;
+        _heads := _heads || _head;
+    END LOOP;
+    FOR n IN 1 .. cardinality(_withdrawn_of) LOOP
+        CONTINUE WHEN NOT _applies[_withdrawn_of[n]];
+        _has_index := coalesce(_has_index, durable_has_index());
+        IF _has_index THEN
+            SET LOCAL enable_sort = off;
+            DELETE FROM durable_messages WHERE ctid = ANY (ARRAY (
+                SELECT ctid FROM durable_messages WHERE key = _withdrawn_keys[n] AND key >= '' AND group_id = _group
+                    AND id >= _withdrawn_prefixes[n] AND substr(id, 1, length(_withdrawn_prefixes[n])) = _withdrawn_prefixes[n]
+                ORDER BY due, id));
+        ELSE
+            DELETE FROM durable_messages WHERE group_id = _group AND shard = _shards[_withdrawn_of[n]] AND key = _withdrawn_keys[n]
+                AND id >= _withdrawn_prefixes[n] AND substr(id, 1, length(_withdrawn_prefixes[n])) = _withdrawn_prefixes[n];
+        END IF;
+        CONTINUE WHEN _withdrawn_pointers[n] IS NULL;
+        _blanks_left := _blanks_left - durable_blank(_group, _shards[_withdrawn_of[n]], _withdrawn_pointers[n], _blanks_left);
+        IF _blanks_left = 0 THEN
+            INSERT INTO durable_receipts
+                VALUES (_group, _shards[_withdrawn_of[n]], 1::bigint << 62, set_byte(_withdrawn_pointers[n], 0, 254), '');
+        END IF;
+    END LOOP;
+    INSERT INTO durable_states
+        SELECT _group, key, body FROM unnest(_state_of, _state_keys, _state_bodies) AS r (i, key, body)
+        WHERE _applies[i] AND body IS NOT NULL
+        ON CONFLICT (key, group_id) DO UPDATE SET body = excluded.body;
+    IF array_position(_state_bodies, NULL) IS NOT NULL THEN
+        FOR _row IN SELECT key FROM unnest(_state_of, _state_keys, _state_bodies) AS r (i, key, body)
+            WHERE _applies[i] AND body IS NULL
+        LOOP
+            DELETE FROM durable_states WHERE key = _row.key AND group_id = _group;
+            IF NOT FOUND THEN _may_have_missed := true; END IF;
+        END LOOP;
+    END IF;
+    INSERT INTO durable_receipts
+        SELECT _group, _shards[i], expires, id, body
+        FROM unnest(_receipt_of, _receipt_expires, _receipt_ids, _receipt_bodies) AS r (i, expires, id, body)
+        WHERE _applies[i];
+    FOR n IN 1 .. cardinality(_consumed_of) LOOP
+        CONTINUE WHEN NOT _applies[_consumed_of[n]];
+        DELETE FROM durable_messages
+            WHERE group_id = _group AND shard = _shards[_consumed_of[n]] AND due = _consumed_dues[n] AND id = _consumed_ids[n];
+        IF NOT FOUND THEN _may_have_missed := true; END IF;
+    END LOOP;
+    IF _may_have_missed AND (row_security_active('durable_states'::regclass) OR row_security_active('durable_receipts'::regclass)
+        OR row_security_active('durable_messages'::regclass))
+    THEN
+        PERFORM durable_check_policies('durable_states', 'durable_receipts', 'durable_messages');
+    END IF;
+    IF cardinality(_sent_of) > 0 THEN
+        INSERT INTO durable_messages
+            SELECT group_id, shard, due, id, key, failures, body
+            FROM unnest(_sent_of, _sent_groups, _sent_shards, _sent_dues, _sent_ids, _sent_keys, _sent_failures, _sent_bodies)
+                AS r (i, group_id, shard, due, id, key, failures, body)
+            WHERE _applies[i];
+    END IF;
+    IF _version > 1 THEN
+        INSERT INTO durable_versions VALUES (_group, _version) ON CONFLICT DO NOTHING;
+    END IF;
+    IF true = ALL (_applies) THEN _heads := NULL; END IF;
+    COMMIT;
+END $$;
+
 -- As `durable_due_within`, with a floor and its epoch for each scan. The floors of the scans in `_renewed` are raised first, and
 -- returned with `_epoch` unless that is NULL. The scans of a shard ignore its floor, so they also find a row that the trigger has
 -- not seen, such as one that an operator has updated.
@@ -167,6 +329,9 @@ BEGIN
                     ORDER BY due, id LIMIT rows_max) AS m
                 WHERE _is_by_key AND only_key IS NOT NULL AND (bytes_max IS NULL OR bytes - length(body) < bytes_max)
         ) AS r (n, kind, due, id, key, failures, body);
+    IF _kinds IS NULL AND row_security_active('durable_messages'::regclass) THEN
+        PERFORM durable_check_policies('durable_messages');
+    END IF;
     IF _epoch IS NULL THEN _floors := NULL; END IF;
     -- A former primary can hold a message whose commit never counted. This lock blocks no commit, but it is logged, so
     -- the answer waits for the synchronous standbys, and a former primary has none.

@@ -6,7 +6,7 @@
 //!
 //! [`Store`] has each method's contract. To change a call's parameters, add a procedure in a new migration, since older
 //! nodes still call the old one. List that in `schema.rs`, and adapt `arguments.rs`, `answers.rs` and the count of
-//! outputs here. `packed.rs` has both directions of polls and heartbeats.
+//! outputs here, and `row_security.rs`. `packed.rs` has both directions of polls and heartbeats.
 
 mod answers;
 mod arguments;
@@ -20,6 +20,7 @@ mod password;
 mod pool;
 mod progress;
 mod rights;
+mod row_security;
 mod schema;
 mod search_path;
 mod server;
@@ -193,7 +194,13 @@ impl Postgres {
         let SearchPath { schema, setting } = self.migrate().await?;
         // The procedures find their tables by the path, which is set while their first argument is evaluated.
         let rest = String::from_iter((2..=arguments.0.len()).map(|number| format!(", ${number}")));
-        let call = format!("{procedure}(CASE WHEN {setting} <> '' THEN $1 END{rest}{})", ", NULL".repeat(outputs));
+        let first = match row_security::tables_of(procedure) {
+            [] => format!("CASE WHEN {setting} <> '' THEN $1 END"),
+            tables => {
+                format!("CASE WHEN {setting} = '' THEN NULL WHEN {} THEN $1 END", row_security::check(schema, tables))
+            }
+        };
+        let call = format!("{procedure}({first}{rest}{})", ", NULL".repeat(outputs));
         let typed = Vec::from_iter(arguments.0.iter().map(|(value, kind)| (&**value as _, kind.clone())));
         let rows = loop {
             let is_qualified = self.qualifies_calls.load(Ordering::Relaxed);
@@ -269,12 +276,12 @@ impl Store for Postgres {
         });
         let arguments =
             Arguments::of(group).ints(shards.iter().copied()).with(is_state, Type::BOOL_ARRAY).byteas(names);
-        let row = self.call("durable_read_within", arguments.int(len_max.min(i32::MAX as usize) as u32), 3).await?;
+        let row = self.call("durable_read_checked", arguments.int(len_max.min(i32::MAX as usize) as u32), 3).await?;
         Ok(Proven::new(answers::found(&row)?, heads(&row, "_heads")?))
     }
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
-        let row = self.call("durable_commit_indexed", arguments::of_commits(group, commits), 1).await?;
+        let row = self.call("durable_commit_checked", arguments::of_commits(group, commits), 1).await?;
         let heads = heads(&row, "_heads")?;
         let have_all_applied = heads.is_empty();
         Ok(if have_all_applied { commits.iter().map(|commit| commit.head).collect() } else { heads })

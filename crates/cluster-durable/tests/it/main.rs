@@ -39,6 +39,7 @@ mod released;
 mod releases;
 mod replicas;
 mod rights;
+mod row_security;
 mod search_paths;
 mod slow_connections;
 mod stale;

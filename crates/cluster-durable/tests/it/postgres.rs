@@ -136,9 +136,14 @@ pub(crate) async fn start_pgbouncer(server: &Postgres) -> tokio::process::Child 
 }
 
 pub(crate) async fn start_pgbouncer_with(server: &Postgres, more_settings: &str) -> tokio::process::Child {
+    start_pgbouncer_as(server, "postgres", more_settings).await
+}
+
+/// The pooler logs in as `user`, whatever its clients say.
+pub(crate) async fn start_pgbouncer_as(server: &Postgres, user: &str, more_settings: &str) -> tokio::process::Child {
     let dir = server.host().display();
     let settings = format!(
-        "[databases]\npostgres = host={dir} user=postgres\n[pgbouncer]\nunix_socket_dir = {dir}\nlisten_port = 6432\n\
+        "[databases]\npostgres = host={dir} user={user}\n[pgbouncer]\nunix_socket_dir = {dir}\nlisten_port = 6432\n\
          auth_type = any\npool_mode = transaction\n{more_settings}\n"
     );
     fs::write(server.host().join("pooler.ini"), settings).unwrap();

@@ -9,7 +9,7 @@ use crate::node::Node;
 use crate::postgres::until;
 
 /// Each right that the manual grants on a table, with that table.
-fn manuals_grants() -> Vec<(&'static str, &'static str)> {
+pub(crate) fn manuals_grants() -> Vec<(&'static str, &'static str)> {
     let lines = include_str!("../../../../docs/durable.md").lines();
     let statements =
         lines.filter_map(|line| line.split_once("-c 'GRANT ")?.1.split_once(" TO app")?.0.split_once(" ON "));
@@ -35,7 +35,7 @@ pub(crate) async fn server() -> (Postgres, String) {
 }
 
 /// Starts a replica, and returns it with the reason for which it is unready, which must have these words.
-async fn start_unready(url: &str, words: &str) -> (Node, String) {
+pub(crate) async fn start_unready(url: &str, words: &str) -> (Node, String) {
     let node = Node::start_as_replica(url, Options::default()).await;
     let problem = async || node.problem("durable_store_awaited").await.unwrap_or_else(|| panic!("it ignores {words}"));
     until(async || problem().await.contains(words)).await;

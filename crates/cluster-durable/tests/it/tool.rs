@@ -10,6 +10,7 @@ mod outputs;
 mod paused_nodes;
 mod read_only;
 mod rig;
+mod row_security;
 mod sequences;
 
 use std::io::Write as _;

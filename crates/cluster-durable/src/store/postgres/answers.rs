@@ -38,7 +38,7 @@ pub(super) fn keys(row: &Row) -> Result<Vec<String>, StoreError> {
     Ok(list(row, "_keys")?.map(|key| String::from_utf8_lossy(key).into_owned()).collect())
 }
 
-/// Decodes `durable_read_within`, which returns only the length of a body that is too long.
+/// Decodes `durable_read_checked`, which returns only the length of a body that is too long.
 pub(super) fn found(row: &Row) -> Result<Vec<Found>, StoreError> {
     let rows = list::<Option<i32>>(row, "_lengths")?.zip(list(row, "_bodies")?).map(|row| match row {
         (_, Some(body)) => Found::Body(Bytes::copy_from_slice(body)),

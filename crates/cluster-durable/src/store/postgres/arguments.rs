@@ -82,7 +82,7 @@ fn rows<'a, I: IntoIterator>(commits: &'a [Arc<Commit>], of: impl Fn(&'a Commit)
     (1..).zip(commits).flat_map(|(index, commit)| of(commit).into_iter().map(move |row| (index, row))).unzip()
 }
 
-/// The arguments of `durable_commit_indexed`. *Pointers* are further rows among the receipts, which index them by key.
+/// The arguments of `durable_commit_checked`. *Pointers* are further rows among the receipts, which index them by key.
 pub(super) fn of_commits(group: Group, commits: &[Arc<Commit>]) -> Arguments<'_> {
     let (state_of, states) = rows(commits, |commit| &commit.states);
     let (receipt_of, receipts) = rows(commits, pointers::rows);

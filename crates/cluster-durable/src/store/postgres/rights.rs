@@ -21,10 +21,11 @@ const TABLES: [(&str, &str); 7] = [
 ];
 
 /// The routines that serve only older nodes, a trigger or reports.
-const NEVER_CALLED: [&str; 13] = [
+const NEVER_CALLED: [&str; 15] = [
     "durable_check_fence",
     "durable_commit",
     "durable_commit_all",
+    "durable_commit_indexed",
     "durable_due",
     "durable_due_in_shard",
     "durable_due_pages",
@@ -34,6 +35,7 @@ const NEVER_CALLED: [&str; 13] = [
     "durable_guard_floors",
     "durable_json",
     "durable_read",
+    "durable_read_within",
     "durable_text",
 ];
 
@@ -51,7 +53,7 @@ pub(super) async fn check(client: &Client, schema: &Schema) -> Result<(), StoreE
 fn query() -> String {
     let tables = TABLES.map(|(table, rights)| format!("('{table}'::regclass, '{{{rights}}}'::text[])")).join(", ");
     let routines = Vec::from_iter(schema::objects().filter(|name| !NEVER_CALLED.contains(name))).join(",");
-    // A right on single columns can suffice. Row-level security without any policy hides all rows and refuses new ones.
+    // A right on single columns can suffice. `row_security.rs` checks the policies.
     format!(
         "WITH needed (relation, rights) AS (VALUES {tables})
         SELECT format('permission denied for table %s: run `GRANT %s ON %s.%1$s TO %4$I`',
@@ -60,9 +62,6 @@ fn query() -> String {
             WHERE NOT CASE privilege WHEN 'DELETE' THEN has_table_privilege(oid, privilege)
                 ELSE has_any_column_privilege(oid, privilege) END
             GROUP BY relname, relnamespace
-        UNION ALL SELECT format('row-level security closes table %s: add a policy for %I', relation, current_user)
-            FROM needed
-            WHERE row_security_active(relation::oid) AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = relation)
         UNION ALL SELECT format('permission denied for routines: run `GRANT EXECUTE ON ROUTINE %s TO %I`',
                 string_agg(format('%s.%s', pronamespace::regnamespace, proname), ', ' ORDER BY proname), current_user)
             FROM pg_proc

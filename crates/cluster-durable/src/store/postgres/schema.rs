@@ -13,6 +13,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::errors::describe;
+use super::row_security::CHECK_CATALOG;
 use crate::store::migrations::{Catalog, Migration};
 use crate::store::{StoreError, StoreErrorKind, leftovers};
 
@@ -100,7 +101,8 @@ pub(super) async fn texts(client: &Client, path: Option<&Schema>, query: &str) -
 pub(super) async fn catalog(client: &Client, schema: &Schema) -> Result<Catalog, StoreError> {
     let path = Some(schema);
     let mut catalog = Catalog(texts(client, path, OBJECTS).await?.into_iter().collect());
-    let rows = texts(client, path, &catalog.query()).await.map_err(|error| match error.kind() {
+    let query = format!("{CHECK_CATALOG} {}", catalog.query());
+    let rows = texts(client, path, &query).await.map_err(|error| match error.kind() {
         StoreErrorKind::Denied => error.advising("\"Tables and rights\" in docs/durable.md has the grants"),
         _ => error,
     })?;

@@ -17,6 +17,7 @@ use super::connector::{Connection, Connector};
 use super::errors::describe;
 use super::pool::ATTEMPT_TIMEOUT;
 use super::progress::Progress;
+use super::row_security::CHECK_EXEMPTION;
 use super::schema::{self, Schema};
 use super::statements;
 use crate::store::sql::{Purpose, Row, Statement, Survey, Transaction, Value};
@@ -82,6 +83,7 @@ impl Session {
             };
             let database = schema::texts(client, None, "SELECT current_database()").await?.concat();
             let name = format!("{server}, database {database:?}, schema {schema}");
+            schema::texts(client, Some(&schema), CHECK_EXEMPTION).await?;
             let catalog = schema::catalog(client, &schema).await?;
             catalog.pending(&schema::MIGRATIONS)?;
             let is_ambiguous = is_url_ambiguous || !is_first_in_path;

@@ -8,6 +8,7 @@ use tokio_postgres::types::Type;
 
 use super::arguments::Arguments;
 use super::errors::describe;
+use super::row_security;
 use super::search_path::SearchPath;
 use crate::store::sql::{Row, Statement, Value};
 use crate::store::{Bytes, StoreError};
@@ -20,8 +21,9 @@ pub(super) async fn transact(
     path: &SearchPath,
     statements: Vec<Statement>,
 ) -> Result<Vec<Vec<Row>>, StoreError> {
+    let check = row_security::check(&path.schema, &["durable_messages"]);
     // After a `DO`, a pooler that balances reads sends the rest to the primary.
-    let begin = format!("BEGIN; DO $$ BEGIN END $$; SELECT {}; SET LOCAL jit = off", path.setting);
+    let begin = format!("BEGIN; DO $$ BEGIN END $$; SELECT {}; SET LOCAL jit = off; SELECT {check}", path.setting);
     // The driver sends each statement when it is first polled, and `join_all` polls a few futures in their order.
     assert!(statements.len() <= STATEMENTS_MAX);
     let all = join_all(Vec::from_iter(statements.into_iter().map(|statement| run(client, statement))));
