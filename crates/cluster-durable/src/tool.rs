@@ -20,6 +20,7 @@ mod roles;
 mod rows;
 mod snapshot;
 mod streams;
+mod target;
 mod undo;
 
 use std::io::{self, Write as _};
@@ -90,10 +91,10 @@ enum StoreCommand {
     },
     /// Delete the old rows that a finished move has kept. That move can then no longer be undone
     Prune {
-        /// The move's target, if that is another store. Nothing is deleted unless it still has the groups
+        /// The move's target, if that is another store. Nothing is deleted if it has lost a group, or rows of one that no node has served
         #[arg(long, value_name = "URL")]
         to: Option<String>,
-        /// Do it. Without this, it only says what would be deleted
+        /// Do it. Without this, it only says what would be deleted, and exits with 1
         #[arg(long)]
         yes: bool,
     },

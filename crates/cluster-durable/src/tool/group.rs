@@ -33,6 +33,10 @@ pub(super) struct Counts {
 }
 
 impl Counts {
+    pub(super) const fn has_fewer_than(self, other: Self) -> bool {
+        self.states < other.states || self.ids < other.ids || self.messages < other.messages
+    }
+
     pub(super) const fn total(self) -> u64 {
         self.states.saturating_add(self.ids).saturating_add(self.messages)
     }

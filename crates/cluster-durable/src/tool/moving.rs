@@ -25,7 +25,7 @@ use super::progress::Progress;
 use super::roles::{GroupRow, MoveId, Role, SourcePhase, TargetPhase};
 use super::rows::{Digest, Item};
 use super::snapshot::Snapshot;
-use super::{failed, quiescence, say};
+use super::{failed, quiescence, say, target};
 use crate::store::closure::Closure;
 
 /// The new numbers of shards, by the groups' names.
@@ -38,21 +38,6 @@ struct Move<'a> {
     shards: &'a Shards,
 }
 
-/// Fails unless this is the move's target, and still has all that the move has published.
-pub(super) async fn check_target(target: &Archive, id: MoveId) -> io::Result<()> {
-    let groups = target.groups().await?;
-    groups.incoming(id).ok_or_else(|| wrong_target(target))?;
-    groups.check_published(id)
-}
-
-fn wrong_target(target: &Archive) -> io::Error {
-    failed(format!(
-        "the source's move has another target than {}: give the same --to as at first, or if that store is lost, run \
-         `undo-move --target-is-lost`",
-        target.name()
-    ))
-}
-
 pub(super) async fn run(url: &str, to: Option<&str>, shards: &Shards) -> io::Result<()> {
     let source = &Archive::open("source", url, Purpose::Change).await?;
     let groups = source.groups().await?;
@@ -63,7 +48,7 @@ pub(super) async fn run(url: &str, to: Option<&str>, shards: &Shards) -> io::Res
         Some((_, SourcePhase::Undoing)) => Err(failed("the last move is being undone: run `undo-move` again first")),
         Some((id, phase)) => {
             check_names(shards, &groups.with(Role::Source(id, phase)))?;
-            let target = Archive::open("target", to.unwrap_or(url), Purpose::Change).await?;
+            let target = target::open(source, id, to.unwrap_or(url), Purpose::Change).await?;
             Move { id, source, target, shards }.complete().await
         }
         None => {
@@ -72,6 +57,10 @@ pub(super) async fn run(url: &str, to: Option<&str>, shards: &Shards) -> io::Res
                 say(&warning);
             }
             check_names(shards, &open)?;
+            // The fence discards the old rows of the last move within the store.
+            if let Some((last, _)) = groups.outgoing() {
+                target::check_rows(source, source, last).await?;
+            }
             if to.is_none() && open.iter().all(|group| has_wanted_shards(group, shards)) {
                 say("the groups have these numbers of shards already");
                 return Ok(());
@@ -161,7 +150,7 @@ impl Move<'_> {
     /// Takes the steps after the fence that are still missing.
     async fn complete(&self) -> io::Result<()> {
         match self.target.groups().await?.incoming(self.id) {
-            None => return Err(wrong_target(&self.target)),
+            None => return Err(overtaken()),
             Some(TargetPhase::Cancelled) => {
                 return Err(failed("the move was cancelled at its target: run `undo-move`, and then move again"));
             }
@@ -179,6 +168,7 @@ impl Move<'_> {
                 self.published().await?;
             }
         }
+        target::check_rows(self.source, &self.target, self.id).await?;
         self.source.change(async |change| change.retire(self.id, SourcePhase::Fenced).await).await?;
         self.source.sweep().await?;
         self.report().await

@@ -7,9 +7,8 @@ use std::io;
 use super::archive::{Archive, Purpose};
 use super::change::{Change, overtaken};
 use super::group::Counts;
-use super::moving::check_target;
 use super::roles::{GroupRow, Groups, Role, SourcePhase, unfinished_move, unpruned};
-use super::{Source, failed, quiescence, say};
+use super::{Source, failed, quiescence, say, target};
 
 async fn open(url: &str, is_confirmed: bool) -> io::Result<Archive> {
     if !is_confirmed {
@@ -78,18 +77,20 @@ pub(super) async fn prune(url: &str, to: Option<&str>, is_confirmed: bool) -> io
         }
     };
     if let Some(to) = to {
-        check_target(&Archive::open("target", to, Purpose::Read).await?, id).await?;
+        target::check(&archive, &target::open(&archive, id, to, Purpose::Read).await?, id).await?;
     } else if groups.incoming(id).is_none() {
         say("the move's target has not been checked, so these rows may be the only copy: --to checks it");
     } else if let Err(loss) = groups.check_published(id) {
         say(&format!("warning: {loss}"));
+    } else {
+        target::check_rows(&archive, &archive, id).await?;
     }
     let retired = Role::Source(id, SourcePhase::Retired);
     for group in groups.with(retired) {
         say(&format!("the old rows of {}: {}", group.name, count(&archive, &group).await?));
     }
     if !is_confirmed {
-        return Err(failed("add --yes to delete them for good"));
+        return Err(failed("nothing is deleted without --yes: add --yes to delete these old rows for good"));
     }
     let discard = async |change: &Change<'_>| {
         // This fails if an undo has begun meanwhile, for which these rows are the only ones.

@@ -194,7 +194,7 @@ impl Groups {
     /// Fails if this store is a move's target, and no longer has a group that the move has published.
     pub(super) fn check_published(&self, id: MoveId) -> io::Result<()> {
         let records = self.with(Role::Target(id, TargetPhase::Published));
-        let Some(GroupRow { name, .. }) = records.iter().find(|record| !self.has_data_of(record.origin)) else {
+        let Some(GroupRow { name, .. }) = records.iter().find(|record| self.holder_of(record.origin).is_none()) else {
             return Ok(());
         };
         let successor = self.visible(name).map(|group| group.role);
@@ -221,13 +221,19 @@ impl Groups {
         )))
     }
 
-    /// Whether the group with this id is still here, if only as the source of a later move.
-    fn has_data_of(&self, id: u64) -> bool {
-        self.0.iter().find(|group| u64::from(group.id) == id).is_some_and(|group| match group.role {
-            Role::Open => true,
-            Role::Source(..) => self.successor(group).is_none_or(|later| self.has_data_of(later)),
-            _ => false,
-        })
+    /// The group that has the data of the one with this id, if only as the source of a later move.
+    fn holder_of(&self, id: u64) -> Option<&GroupRow> {
+        let group = self.0.iter().find(|group| u64::from(group.id) == id)?;
+        match group.role {
+            Role::Open => Some(group),
+            Role::Source(..) => self.successor(group).map_or(Some(group), |later| self.holder_of(later)),
+            _ => None,
+        }
+    }
+
+    /// The group that has the data which a move has published here under this name.
+    pub(super) fn published(&self, id: MoveId, name: &str) -> Option<&GroupRow> {
+        self.holder_of(self.named(name).find(|group| group.role == Role::Target(id, TargetPhase::Published))?.origin)
     }
 
     /// The id of the group that a move within this store has published in place of this one.

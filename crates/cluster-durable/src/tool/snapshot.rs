@@ -97,6 +97,11 @@ impl<'a> Snapshot<'a> {
         Ok(self.shards(group).await?.iter().map(|shard| shard.head).collect())
     }
 
+    /// Whether a copy has had an owner since it was published. An owner raises its shard's token before it reads anything.
+    pub(super) async fn has_had_owner(&self, copy: u32, original: &Header) -> io::Result<bool> {
+        Ok(self.heads(copy).await?.iter().any(|head| *head != original.head()))
+    }
+
     pub(super) async fn count_in(&self, table: Table, group: u32) -> io::Result<u64> {
         self.number(&format!("SELECT count(*) FROM {} WHERE group_id = {group}", table.name())).await
     }

@@ -8,10 +8,9 @@ use std::io;
 use super::archive::{Archive, Purpose};
 use super::change::{Change, overtaken};
 use super::group::Header;
-use super::moving::check_target;
 use super::roles::{GroupRow, MoveId, Role, SourcePhase, TargetPhase, taken};
 use super::rows::Table;
-use super::{failed, say};
+use super::{failed, say, target};
 use crate::store::closure::Closure;
 
 enum Verdict {
@@ -23,8 +22,8 @@ enum Verdict {
 pub(super) async fn run(url: &str, to: &str) -> io::Result<()> {
     let source = Archive::open("source", url, Purpose::Change).await?;
     let (id, phase) = last_move(&source).await?;
-    let target = Archive::open("target", to, Purpose::Change).await?;
-    check_target(&target, id).await?;
+    let target = target::open(&source, id, to, Purpose::Change).await?;
+    target.groups().await?.check_published(id)?;
     let groups = source.change(async |change| mark(change, id, phase).await).await?;
     let headers = source.read(async |snapshot| snapshot.headers(&groups).await).await?;
     match target.change_exclusively(async |change| cancel(change, id, &headers).await).await? {
@@ -34,10 +33,22 @@ pub(super) async fn run(url: &str, to: &str) -> io::Result<()> {
         }
         Verdict::Used(name) => {
             source.change(async |change| change.retire(id, SourcePhase::Undoing).await).await?;
-            Err(failed(format!(
-                "the group {name:?} has been served or changed since the move, so the old rows are out of date: to go \
-                 back, `prune` the source and `move` the target there"
-            )))
+            let is_within_store = source.groups().await?.incoming(id).is_some();
+            let rest = match (target::find_loss(&source, &target, id).await?, is_within_store) {
+                (Some(loss), true) => format!("but {loss}: to go back, restore a backup"),
+                (Some(loss), false) => format!(
+                    "but {loss}: to go back and lose what the target has accepted, make sure that no node can serve it, and \
+                     run `undo-move --target-is-lost`"
+                ),
+                (None, true) => {
+                    let shards = headers.iter().map(|old| format!(" --shards {}={}", old.name, old.shards));
+                    format!("so the old rows are out of date: to go back, run `move{}`", String::from_iter(shards))
+                }
+                (None, false) => {
+                    "so the old rows are out of date: to go back, `prune` the source and `move` the target there".into()
+                }
+            };
+            Err(failed(format!("the group {name:?} has been served or changed since the move, {rest}")))
         }
     }
 }
@@ -93,10 +104,10 @@ async fn cancel(change: &Change<'_>, id: MoveId, headers: &[Header]) -> io::Resu
     Ok(Verdict::Cancelled)
 }
 
-/// An owner raises its shard's token before it reads anything. Without an owner, a group can only gain messages.
+/// Without an owner, a group can only gain messages. Rows that it has lost are a reason to go back.
 async fn is_unused(change: &Change<'_>, group: &GroupRow, source: &Header) -> io::Result<bool> {
-    let has_had_owner = change.now.heads(group.id).await?.iter().any(|head| *head != source.head());
-    Ok(!has_had_owner && change.now.count_in(Table::Messages, group.id).await? == source.counts.messages)
+    let has_had_owner = change.now.has_had_owner(group.id, source).await?;
+    Ok(!has_had_owner && change.now.count_in(Table::Messages, group.id).await? <= source.counts.messages)
 }
 
 async fn reopen(source: &Archive, role: Role) -> io::Result<()> {

@@ -5,7 +5,7 @@ use outside_tools::skip_without;
 
 use super::rig::{KINDS, Kind, PUBLISHED, Paused, Replica, Stores, fail, is_open, succeed};
 use super::{command, run, sqlite};
-use crate::fleet::SHARDS;
+use crate::fleet::{SHARDS, Step};
 
 async fn remove(url: &str, names: &[&str]) {
     for name in names {
@@ -126,4 +126,113 @@ async fn a_prune_within_one_store_warns_exactly_if_the_moved_group_is_gone() {
     // No other command deletes these rows, and `remove` needs them gone.
     assert!(warns(&["prune", "--yes"]));
     succeed(&url, &["remove", "g", "--yes"]).await;
+}
+
+/// Runs SQL on a store of either kind.
+async fn execute(stores: &Stores, url: &str, sql: &str) {
+    if let Some(path) = url.strip_prefix("sqlite:") {
+        return rusqlite::Connection::open(path).unwrap().execute_batch(sql).unwrap();
+    }
+    let schema = url.rsplit_once("schema=").unwrap().1;
+    stores.server.sql(&format!("SET search_path = {schema}; {sql}")).await.unwrap();
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_target_that_has_lost_rows_before_it_was_served_fails_a_move_and_a_prune_and_can_be_undone() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let source = stores.filled(Kind::Sqlite).await;
+    for (kind, loss) in [
+        (Kind::Postgres, "TRUNCATE durable_states"),
+        (Kind::Postgres, "TRUNCATE durable_messages"),
+        (Kind::Sqlite, "DELETE FROM durable_receipts"),
+    ] {
+        let target = stores.unused(kind);
+        succeed(&source, &["move", "--to", &target]).await;
+        execute(&stores, &target, loss).await;
+        for command in [&["move"][..], &["prune", "--yes"]] {
+            let said = run(&source, &[command, &["--to", &target]].concat(), &[]).await.expect_err(loss);
+            assert!(said.contains("only copy") && said.contains("`undo-move`"), "{loss}, {command:?}: {said}");
+        }
+        succeed(&source, &["undo-move", "--to", &target]).await;
+    }
+    Replica::start(&source, SHARDS).await.unwrap().audit("").await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn lost_rows_are_also_found_after_a_change_of_shards_and_beside_a_served_group() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let of_open_groups =
+        "DELETE FROM durable_states WHERE group_id IN (SELECT id FROM durable_groups WHERE shards > 0)";
+    let (source, target) = (stores.filled(Kind::Sqlite).await, stores.unused(Kind::Sqlite));
+    succeed(&source, &["move", "--to", &target]).await;
+    succeed(&target, &["move", "--shards=texts=2"]).await;
+    execute(&stores, &target, of_open_groups).await;
+    fail(&source, &["prune", "--yes", "--to", &target], "only copy").await;
+    for args in [&["prune", "--yes"], &["move", "--shards=texts=2"], &["move", "--shards=texts=3"]] {
+        fail(&target, args, "only copy").await;
+    }
+    succeed(&target, &["undo-move"]).await;
+    succeed(&source, &["prune", "--yes", "--to", &target]).await;
+
+    let (source, target) = (target, stores.unused(Kind::Sqlite));
+    succeed(&source, &["move", "--to", &target]).await;
+    let store = store::connect(&target).await.unwrap();
+    store.fence(store.find("copies").await.unwrap().unwrap().0, 0, 1 << 62).await.unwrap();
+    execute(&stores, &target, of_open_groups).await;
+    let said = run(&source, &["undo-move", "--to", &target], &[]).await.unwrap_err();
+    assert!(said.contains("`undo-move --target-is-lost`") && !said.contains("`prune`"), "{said}");
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_served_target_may_have_fewer_rows() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let (source, target) = (stores.filled(Kind::Sqlite).await, stores.unused(Kind::Sqlite));
+    succeed(&source, &["move", "--to", &target]).await;
+    let replica = Replica::start(&target, SHARDS).await.unwrap();
+    replica.node.ask("k", &[Step::Erase]).await;
+    replica.stop().await;
+    assert!(succeed(&target, &["groups"]).await.contains(&format!("texts: {SHARDS} shards, 0 states")));
+    succeed(&source, &["move", "--to", &target]).await;
+    succeed(&source, &["prune", "--yes", "--to", &target]).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_target_that_was_dropped_or_created_again_names_the_way_back() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let (source, target) = (stores.filled(Kind::Sqlite).await, stores.server.url() + "&dbname=new");
+    stores.server.sql("CREATE DATABASE new").await.unwrap();
+    succeed(&source, &["move", "--to", &target]).await;
+    for change in ["DROP DATABASE new", "CREATE DATABASE new"] {
+        stores.server.sql(change).await.unwrap();
+        for command in ["move", "undo-move", "prune"] {
+            fail(&source, &[command, "--to", &target], "`undo-move --target-is-lost`").await;
+        }
+    }
+    fail(&source, &["move", "--to", &stores.unused(Kind::Sqlite)], "`undo-move --target-is-lost`").await;
+}
+
+#[tokio::test]
+async fn the_advice_after_a_move_fits_where_its_target_is() {
+    let dir = tempfile::tempdir().unwrap();
+    let (url, other) = (sqlite(&dir, "store"), sqlite(&dir, "other"));
+    let store = store::connect(&url).await.unwrap();
+    store.open("g", 1, 5).await.unwrap();
+    store::connect(&other).await.unwrap();
+    succeed(&url, &["move", "--shards=g=2"]).await;
+    fail(&url, &["undo-move", "--to", &other], "leave out --to").await;
+    store.fence(store.find("g").await.unwrap().unwrap().0, 0, 1 << 62).await.unwrap();
+    fail(&url, &["undo-move"], "run `move --shards g=1`").await;
+    fail(&url, &["prune"], "nothing is deleted").await;
+
+    store::connect(&other).await.unwrap().open("h", 1, 5).await.unwrap();
+    succeed(&other, &["move", "--to", &url]).await;
+    fail(&other, &["undo-move"], "after `target:`").await;
 }

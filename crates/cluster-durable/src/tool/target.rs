@@ -1,0 +1,76 @@
+//! Checks a move's target, before a command reports success or deletes the source's old rows.
+
+use std::io;
+
+use cluster_manager::pool::in_words;
+
+use super::archive::{Archive, Purpose};
+use super::failed;
+use super::group::Header;
+use super::roles::{MoveId, Role};
+use super::snapshot::Snapshot;
+use crate::store::{StoreError, StoreErrorKind};
+
+const IF_LOST: &str = "if the move's target is lost for good, run `undo-move --target-is-lost`";
+
+/// Opens the target of a move that has begun. Fails if the URL leads to another store.
+pub(super) async fn open(source: &Archive, id: MoveId, url: &str, purpose: Purpose) -> io::Result<Archive> {
+    let target = Archive::open("target", url, purpose).await.map_err(|error| {
+        match StoreError::find(&error).map(StoreError::kind) {
+            None | Some(StoreErrorKind::Invalid | StoreErrorKind::Schema) => {
+                failed(format!("{}; check --to, or {IF_LOST}", in_words(&error)))
+            }
+            Some(_) => error,
+        }
+    })?;
+    if target.groups().await?.incoming(id).is_some() {
+        return Ok(target);
+    }
+    let advice = match source.groups().await?.incoming(id) {
+        Some(_) => "it is a move within the source, so leave out --to".to_owned(),
+        None => format!(
+            "give --to the store that its first run has printed after `target:`, which the source does not record, or {IF_LOST}"
+        ),
+    };
+    Err(failed(format!("the source's move has another target than {}: {advice}", target.name())))
+}
+
+/// Fails if the target lacks a group that the move has published, or [rows of one](find_loss).
+pub(super) async fn check(source: &Archive, target: &Archive, id: MoveId) -> io::Result<()> {
+    target.groups().await?.check_published(id)?;
+    check_rows(source, target, id).await
+}
+
+pub(super) async fn check_rows(source: &Archive, target: &Archive, id: MoveId) -> io::Result<()> {
+    let Some(loss) = find_loss(source, target, id).await? else { return Ok(()) };
+    Err(failed(format!("{loss}: to go back to it, run `undo-move`, with the same --to if any")))
+}
+
+/// Describes a group that has lost rows at the target before any node has served it. Only a group's owner deletes its
+/// rows. So once it has had one, nothing tells a loss from an erasure.
+pub(super) async fn find_loss(source: &Archive, target: &Archive, id: MoveId) -> io::Result<Option<String>> {
+    let old_rows = async |snapshot: &Snapshot<'_>| {
+        let mut groups = snapshot.groups().await?.0;
+        groups.retain(|group| matches!(group.role, Role::Source(by, _) if by == id));
+        snapshot.headers(&groups).await
+    };
+    let headers = source.read(old_rows).await?;
+    let compare = async |snapshot: &Snapshot<'_>| {
+        let groups = snapshot.groups().await?;
+        for header @ Header { name, counts, .. } in &headers {
+            let Some(group) = groups.published(id, name) else { continue };
+            if snapshot.has_had_owner(group.id, header).await? {
+                continue;
+            }
+            let found = snapshot.count(group.id).await?;
+            if found.has_fewer_than(*counts) {
+                return Ok(Some(format!(
+                    "the group {name:?} was moved with {counts}, and no node has served it since, but the target has \
+                     {found}, so the source may hold the only copy"
+                )));
+            }
+        }
+        Ok(None)
+    };
+    target.read(compare).await
+}
