@@ -181,6 +181,10 @@ pub fn main() -> ExitCode {
     if let Command::OnStore(StoreCommand::Backup { file } | StoreCommand::Export { file, .. }) = &command
         && streams::is_stderr(file)
     {
+        // This output would be refused. It may be an earlier backup, so even the reason must not be written.
+        if streams::stderr_has_bytes() {
+            return ExitCode::FAILURE;
+        }
         IS_SILENT.store(true, Ordering::Relaxed);
     } else {
         let log = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(io::stderr);

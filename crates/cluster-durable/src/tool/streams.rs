@@ -63,6 +63,14 @@ pub(super) const fn is_stderr(_: &Path) -> bool {
     false
 }
 
+fn has_bytes(stream: &File) -> bool {
+    stream.metadata().is_ok_and(|found| found.is_file() && found.len() > 0)
+}
+
+pub(super) fn stderr_has_bytes() -> bool {
+    duplicate(io::stderr()).is_ok_and(|stream| has_bytes(&stream))
+}
+
 impl Output {
     pub(super) fn create(path: &Path) -> io::Result<Self> {
         let is_special = fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir());
@@ -97,10 +105,8 @@ impl Output {
 
 impl Sink {
     fn stream(stream: File) -> io::Result<Self> {
-        if stream.metadata().is_ok_and(|found| found.is_file() && found.len() > 0) {
-            return Err(failed(
-                "it leads to a file that is not empty, which could not be read back: redirect with `>`",
-            ));
+        if has_bytes(&stream) {
+            return Err(failed("it leads to a file that is not empty, and a file holds only one copy: use a new one"));
         }
         Ok(Self::Stream(stream))
     }

@@ -70,7 +70,25 @@ async fn a_file_that_has_other_bytes_is_refused() {
     fill(&sqlite(&dir, "store"), "g").await;
     for line in ["backup - >> file", "backup - 1<> file", "export g /dev/fd/3 3>> file"] {
         let (has_succeeded, said) = shell(&dir, &format!(r#"echo old > file; "$TOOL" {line}"#));
-        assert!(!has_succeeded && said.contains("is not empty"), "{line}: {said}");
+        assert!(!has_succeeded && said.contains("is not empty") && !said.contains("`>`"), "{line}: {said}");
         assert_eq!(std::fs::read(dir.path().join("file")).unwrap(), b"old\n");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_leaves_an_earlier_backup_whole_although_standard_error_leads_into_it() {
+    let dir = tempfile::tempdir().unwrap();
+    fill(&sqlite(&dir, "store"), "g").await;
+    assert!(shell(&dir, r#""$TOOL" backup file"#).0);
+    for line in [
+        "backup - >> file 2>&1",
+        "backup - 1<> file 2>&1",
+        "backup file 2>> file",
+        "backup - --store sqlite:missing >> file 2>&1",
+        "export g /dev/fd/3 3>> file 2>&3",
+    ] {
+        assert!(!shell(&dir, &format!(r#""$TOOL" {line}"#)).0, "{line}");
+        let (is_whole, said) = shell(&dir, r#""$TOOL" verify file"#);
+        assert!(is_whole, "{line}: {said}");
     }
 }
