@@ -49,6 +49,11 @@ impl Allowlist {
         self.trusted.extend(self.identity.vouched_by(&self.trusted));
     }
 
+    /// Whether the store has replaced the group. The servers of its successor share this database, but not the group's id.
+    pub(super) fn is_replaced(&self) -> bool {
+        self.identity.is_replaced()
+    }
+
     pub(super) fn trusts(&self, member: &MemberInfo) -> bool {
         self.trusted.contains(&member.life.get())
     }

@@ -291,7 +291,7 @@ impl HeartbeatLoop {
 /// older than the rows: a true server has its row before its first shard, so a newcomer is not mistaken for a stranger.
 fn report_strangers(cluster: &Cluster, state: &mut State, announced: &[ShardGroup]) {
     let mut first = None;
-    for group in state.groups.values().filter(|group| group.refusal.is_none()) {
+    for group in state.groups.values().filter(|group| group.refusal.is_none() && !group.allowlist.is_replaced()) {
         let servers = announced.iter().filter(|it| it.name == group.name).flat_map(|it| &it.members);
         let owners = servers.filter(|it| it.owned > 0).filter_map(|it| cluster.member(it.node.as_str()));
         let is_stranger = |owner: &MemberInfo| owner.state == MemberState::Alive && !group.allowlist.trusts(owner);

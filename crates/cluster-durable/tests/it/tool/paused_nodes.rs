@@ -72,6 +72,11 @@ async fn restore_during_pause(arbiter: Arbiter, url: &str) {
         new.ask(&key.to_string(), &[append("x")]).await;
     }
     assert!(!nodes.old.cluster.health().await.is_ready());
+    // The handler's time spans a heartbeat of each node.
+    new.ask("k", &[Step::Wait(2 * S)]).await;
+    for node in [&nodes.old, &new] {
+        assert_eq!(node.problem("durable_other_database").await, None, "{}", node.cluster.node());
+    }
 }
 
 #[tokio::test]
