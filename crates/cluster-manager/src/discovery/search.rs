@@ -35,6 +35,9 @@ const ALONE_FIRST: Duration = Duration::from_secs(1);
 /// often does so only after half a minute. Other failures may come from overload, so their pauses grow further.
 const UNANSWERED_MAX: Duration = Duration::from_secs(3);
 
+/// For how long [`UNANSWERED_MAX`] holds, so that a mistyped name does not load the name servers for ever.
+const NEW_NAME_PERIOD: Duration = Duration::from_secs(120);
+
 /// The searches of one node. Dropping this ends them.
 #[derive(Debug)]
 pub(crate) struct Searches {
@@ -122,6 +125,7 @@ impl Search {
         let mut draws = seed.derive("period", 0).stream();
         let mut is_first = true;
         let mut was_answered = false;
+        let new_until = self.context.clock.now() + NEW_NAME_PERIOD;
         loop {
             self.look().await;
             if !was_answered {
@@ -131,11 +135,12 @@ impl Search {
                 was_answered = is_answered;
             }
             let now = self.context.clock.now();
+            let may_be_new = !was_answered && now < new_until;
             let wait = if self.context.has_peers() {
                 alone.reset();
                 // Random, so that nodes that started together do not query together.
                 period.mul_f64(0.75 + draws.fraction() / 2.0)
-            } else if !was_answered && lock(&self.status).last_error.as_deref().is_some_and(is_unknown_name) {
+            } else if may_be_new && self.status.lock().last_error.as_deref().is_some_and(is_unknown_name) {
                 unanswered.note_failure(now)
             } else {
                 alone.note_failure(now)

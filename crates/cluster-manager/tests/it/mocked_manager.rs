@@ -164,6 +164,27 @@ async fn a_discovery_that_does_not_know_its_name_is_asked_every_few_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_name_that_never_resolves_is_asked_for_less_often_after_two_minutes() {
+    let (net, authority) = (MemoryNet::new(), authority());
+    let queries = Arc::new(AtomicU64::new(0));
+    let (counted, mut resolver) = (Arc::clone(&queries), MockResolver::new());
+    resolver.expect_resolve().returning(move |_| {
+        counted.fetch_add(1, Ordering::Relaxed);
+        Err("no such host".into())
+    });
+    let credentials = credentials(&authority, "a");
+    let transport = Arc::new(net.transport(&credentials));
+    let builder = Cluster::builder(credentials, Profile::Local).discover(discovery_of("db:1"));
+    let _node = builder.start_on(host(transport, resolver)).unwrap();
+    tokio::time::sleep(Duration::from_secs(240)).await;
+    let before = queries.load(Ordering::Relaxed);
+    tokio::time::sleep(Duration::from_secs(150)).await;
+    // The pauses are between half of the period of 30 s and all of it.
+    let later = queries.load(Ordering::Relaxed) - before;
+    assert!((4..=11).contains(&later), "{later} queries in 150 s");
+}
+
+#[tokio::test(start_paused = true)]
 async fn health_says_that_the_absence_of_a_name_may_be_cached() {
     let (net, authority) = (MemoryNet::new(), authority());
     let mut resolver = MockResolver::new();

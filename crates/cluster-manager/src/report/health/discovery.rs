@@ -22,7 +22,8 @@ pub struct DiscoveryStatus {
 
 /// Whether a failure is about a name without an address, in the words of a join, a search, `DnsDiscovery`, or the
 /// standard library, whose resolver `--discover dns:` uses.
+/// A name server that is silent has said nothing about the name.
 pub(crate) fn is_unknown_name(failure: &str) -> bool {
     let wordings = ["cannot be resolved", "there is no name", "no such name", "failed to lookup address"];
-    wordings.iter().any(|words| failure.contains(words))
+    wordings.iter().any(|words| failure.contains(words)) && !failure.contains("no answer within")
 }
