@@ -35,6 +35,9 @@ pub(super) async fn open(source: &Archive, id: MoveId, url: &str, purpose: Purpo
     Err(failed(format!("the source's move has another target than {}: {advice}", target.name())))
 }
 
+/// The way on for an operator who has deleted rows by hand, which [`find_loss`] takes for a loss.
+pub(super) const IF_ON_PURPOSE: &str = "if you have deleted those rows on purpose, let a node serve the group once";
+
 /// Fails if the target lacks a group that the move has published, or [rows of one](find_loss).
 pub(super) async fn check(source: &Archive, target: &Archive, id: MoveId) -> io::Result<()> {
     target.groups().await?.check_published(id)?;
@@ -43,7 +46,7 @@ pub(super) async fn check(source: &Archive, target: &Archive, id: MoveId) -> io:
 
 pub(super) async fn check_rows(source: &Archive, target: &Archive, id: MoveId) -> io::Result<()> {
     let Some(loss) = find_loss(source, target, id).await? else { return Ok(()) };
-    Err(failed(format!("{loss}: to go back to it, run `undo-move`, with the same --to if any")))
+    Err(failed(format!("{loss}: to go back to it, run `undo-move`, with the same --to if any; {IF_ON_PURPOSE}")))
 }
 
 /// Describes a group that has lost rows at the target before any node has served it. Only a group's owner deletes its

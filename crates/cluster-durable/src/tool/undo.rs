@@ -35,7 +35,7 @@ pub(super) async fn run(url: &str, to: &str) -> io::Result<()> {
             source.change(async |change| change.retire(id, SourcePhase::Undoing).await).await?;
             let is_within_store = source.groups().await?.incoming(id).is_some();
             let rest = match (target::find_loss(&source, &target, id).await?, is_within_store) {
-                (Some(loss), true) => format!("but {loss}: to go back, restore a backup"),
+                (Some(loss), true) => format!("but {loss}: to go back, restore a backup; {}", target::IF_ON_PURPOSE),
                 (Some(loss), false) => format!(
                     "but {loss}: to go back and lose what the target has accepted, make sure that no node can serve it, and \
                      run `undo-move --target-is-lost`"
@@ -85,9 +85,14 @@ async fn cancel(change: &Change<'_>, id: MoveId, headers: &[Header]) -> io::Resu
     groups.check_published(id)?;
     if phase == TargetPhase::Published {
         let mut published = Vec::new();
+        let is_moved = |group: &GroupRow| headers.iter().any(|header| header.name == group.name);
+        let has_other_groups = !groups.with(Role::Open).iter().all(is_moved);
         for (record, header) in groups.with(Role::Target(id, phase)).iter().zip(headers) {
             match groups.find(&record.name) {
-                Ok(group) if u64::from(group.id) == record.origin && is_unused(change, group, header).await? => {
+                Ok(group)
+                    if u64::from(group.id) == record.origin
+                        && is_unused(change, group, header, has_other_groups).await? =>
+                {
                     published.push(group);
                 }
                 _ => return Ok(Verdict::Used(record.name.clone())),
@@ -104,10 +109,12 @@ async fn cancel(change: &Change<'_>, id: MoveId, headers: &[Header]) -> io::Resu
     Ok(Verdict::Cancelled)
 }
 
-/// Without an owner, a group can only gain messages. Rows that it has lost are a reason to go back.
-async fn is_unused(change: &Change<'_>, group: &GroupRow, source: &Header) -> io::Result<bool> {
+/// Without an owner, a group can only gain messages. Rows that it has lost are a reason to go back, but such a loss
+/// could hide messages that other groups of the store have sent.
+async fn is_unused(change: &Change<'_>, group: &GroupRow, source: &Header, has_other_groups: bool) -> io::Result<bool> {
     let has_had_owner = change.now.has_had_owner(group.id, source).await?;
-    Ok(!has_had_owner && change.now.count_in(Table::Messages, group.id).await? <= source.counts.messages)
+    let (found, copied) = (change.now.count_in(Table::Messages, group.id).await?, source.counts.messages);
+    Ok(!has_had_owner && (found == copied || found < copied && !has_other_groups))
 }
 
 async fn reopen(source: &Archive, role: Role) -> io::Result<()> {

@@ -97,7 +97,7 @@ const ON_DATA: [(&str, &[&str]); 3] = [
 const ON_OTHERS: [(&str, &[&str]); 6] = [
     ("durable_groups", &["find"]),
     ("durable_versions", &["find"]),
-    ("durable_shards", &["fence"]),
+    ("durable_shards", &["fence", "expire"]),
     ("durable_owners", &["fence", "arbitrate"]),
     ("durable_nodes", &["arbitrate"]),
     ("durable_revision", &["arbitrate"]),

@@ -1,7 +1,7 @@
 //! Makes an error of row security that hides all rows of a table from this user, which PostgreSQL does in silence.
 //!
 //! The routine `durable_check_policies` has the rule. The procedures for reads, commits and due messages call it only if
-//! they have missed a row. The other calls are rare, and run it first.
+//! they have missed a row. The other calls do not grow with the load, and run it first.
 
 /// Fails if the tables that decide on migrations are hidden, since they would look new or damaged. The routine may not
 /// exist yet, so this repeats its rule for `SELECT`.
@@ -24,7 +24,7 @@ pub(super) const CHECK_EXEMPTION: &str = "DO $$ DECLARE _problem text := (
         SELECT format('row-level security applies to the user %I on %s, so it may not see all rows: run this as a user with BYPASSRLS, or as the owner of the tables%s',
             current_user, string_agg(relname, ', ' ORDER BY relname),
             ' after `' || string_agg(format('ALTER TABLE %I.%I NO FORCE ROW LEVEL SECURITY', nspname, relname), '; ')
-                FILTER (WHERE relforcerowsecurity) || '`')
+                FILTER (WHERE relforcerowsecurity) || '`, which lets every reader of durable_json_states see all rows until you set FORCE again')
         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
         WHERE nspname = current_schema() AND row_security_active(c.oid) AND relname IN ('durable_groups', 'durable_versions',
             'durable_shards', 'durable_owners', 'durable_nodes', 'durable_states', 'durable_receipts', 'durable_messages')
@@ -51,7 +51,7 @@ pub(super) fn tables_of(procedure: &str) -> &'static [&'static str] {
         "durable_find_proven" => &["durable_groups", "durable_versions"],
         "durable_fence" => &["durable_shards", "durable_owners"],
         "durable_list" => &["durable_states"],
-        "durable_sweep" => &["durable_receipts"],
+        "durable_sweep" => &["durable_receipts", "durable_shards"],
         "durable_due_packed" => &["durable_messages"],
         "durable_arbitrate_packed" => &["durable_nodes", "durable_owners", "durable_revision"],
         _ => &[],

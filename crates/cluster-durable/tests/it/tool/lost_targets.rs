@@ -189,6 +189,18 @@ async fn lost_rows_are_also_found_after_a_change_of_shards_and_beside_a_served_g
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "long")]
+async fn lost_messages_are_not_undone_beside_a_group_that_may_have_sent_others() {
+    skip_without!(POSTGRES);
+    let stores = Stores::new().await;
+    let (source, target) = (stores.filled(Kind::Sqlite).await, stores.unused(Kind::Sqlite));
+    succeed(&source, &["move", "--to", &target]).await;
+    store::connect(&target).await.unwrap().open("sender", 1, 5).await.unwrap();
+    execute(&stores, &target, "DELETE FROM durable_messages").await;
+    fail(&source, &["undo-move", "--to", &target], "`undo-move --target-is-lost`").await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_served_target_may_have_fewer_rows() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
