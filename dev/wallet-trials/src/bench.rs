@@ -1,6 +1,7 @@
 //! The figures of `docs/performance.md`. This process calls, three others serve, and PostgreSQL syncs its commits.
 
 mod bad_days;
+mod builds;
 mod dead_rows;
 mod idle;
 mod operator;
@@ -10,7 +11,7 @@ mod timers;
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -20,6 +21,7 @@ use outside_tools::free_port;
 use outside_tools::postgres::Postgres;
 use outside_tools::processes::Signal;
 use outside_tools::usage::resident_mib;
+use tokio::process::Child;
 use tokio::time::{Instant, sleep};
 use wallet::{Command, GROUP, SHARDS, Wallet};
 
@@ -37,6 +39,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const WARM_UP: Duration = Duration::from_secs(15);
 const SHORT_WARM_UP: Duration = Duration::from_secs(2);
 
+/// Counts the transactions of [`hold_back_vacuum`].
+const HOLDERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND backend_xmin IS NOT NULL";
+
 #[derive(Args)]
 pub(crate) struct Options {
     /// What to measure
@@ -48,9 +53,18 @@ pub(crate) struct Options {
     /// The program of bench/dbos, to compare orders with
     #[arg(long, value_name = "PROGRAM")]
     dbos: Option<PathBuf>,
-    /// The program `wallet` of another build, to compare idle traffic with
+    /// The program `wallet` of another build, to compare idle traffic, orders or writes with
     #[arg(long, value_name = "PROGRAM")]
     other: Option<PathBuf>,
+    /// How long the part long-transaction keeps its transaction open
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    open_for: u32,
+}
+
+impl Options {
+    fn other_build(&self) -> Result<&Path, &'static str> {
+        self.other.as_deref().ok_or("this part compares two builds: name the other one's `wallet` with --other")
+    }
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -77,6 +91,14 @@ enum Part {
     Backlog,
     /// An order through three groups, beside DBOS
     Orders,
+    /// One caller's order with the database on loopback and 0.5 ms away, beside DBOS
+    DistantOrders,
+    /// Orders while a long transaction holds back the vacuum
+    LongTransaction,
+    /// Orders a second, in turns with the build in --other
+    OrdersInTurns,
+    /// The CPU time of a write to many keys, in turns with the build in --other
+    WritesInTurns,
     /// A page of keys among a thousand and among a million
     Pages,
     /// Twenty successive timers of 50 ms for one key
@@ -98,7 +120,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         // Even without telemetry, the server asks GitHub for a release at its start.
         crate::check_isolation("Restate would reach the network")?;
     }
-    for part in options.parts {
+    for part in &options.parts {
         match part {
             Part::Start => start().await?,
             Part::Arbiters => arbiters().await?,
@@ -111,6 +133,12 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
             Part::Overload => bad_days::overload().await?,
             Part::Backlog => bad_days::backlog().await?,
             Part::Orders => orders::run(options.dbos.as_deref()).await?,
+            Part::DistantOrders => orders::distant::run(options.dbos.as_deref()).await?,
+            Part::LongTransaction => {
+                orders::long_transaction::run(Duration::from_secs(options.open_for.into())).await?
+            }
+            Part::OrdersInTurns => builds::orders(options.other_build()?).await?,
+            Part::WritesInTurns => builds::writes(options.other_build()?).await?,
             Part::Pages => orders::pages().await?,
             Part::Timers => timers::run().await?,
             Part::Idle => idle::run(options.other.as_deref()).await?,
@@ -207,6 +235,14 @@ async fn messages() -> Result<(), Failure> {
 fn median(mut times: Vec<Duration>) -> Duration {
     times.sort();
     times[times.len() / 2]
+}
+
+/// Begins a transaction whose snapshot keeps all later rows from being vacuumed, as long as the server runs.
+async fn hold_back_vacuum(database: &Postgres) -> Result<Child, Failure> {
+    let hold = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_sleep('infinity')";
+    let holder = database.program("psql").args(["-Xqo/dev/null", "-c", hold]).kill_on_drop(true).spawn()?;
+    database.until(HOLDERS, "1").await?;
+    Ok(holder)
 }
 
 async fn over_http(restate: &[PathBuf]) -> Result<(), Failure> {

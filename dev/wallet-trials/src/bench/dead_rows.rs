@@ -5,16 +5,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wallet::{Command, GROUP};
 
-use super::{Rig, TIMEOUT, median};
+use super::{Rig, TIMEOUT, hold_back_vacuum, median};
 use crate::Failure;
 
 pub(super) async fn run() -> Result<(), Failure> {
     for rows in [0, 100_000, 1_000_000] {
         let rig = Rig::new(&[]).await?;
         rig.accounts.ask("payer", Command::Deposit { amount: 1_000_000 }, TIMEOUT).await?;
-        let hold = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1; SELECT pg_sleep(600)";
-        let _holder = rig.database.program("psql").args(["-Xqo/dev/null", "-c", hold]).kill_on_drop(true).spawn()?;
-        rig.database.until("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1").await?;
+        let _holder = hold_back_vacuum(&rig.database).await?;
         let dead = format!(
             "INSERT INTO durable_messages SELECT id, 0, n, '', 'busy', 0, '' FROM durable_groups, generate_series(1, {rows}) n
                 WHERE name = '{GROUP}';

@@ -1,6 +1,10 @@
 //! An order that reserves an item, calls a mock provider and confirms, beside the same in `bench/dbos`. Each side has its callers
 //! in its own one process. The time of a page of keys is measured here too.
 
+pub(super) mod distant;
+pub(super) mod long_transaction;
+mod relay;
+
 use std::cell::RefCell;
 use std::path::Path;
 use std::time::Duration;
@@ -90,9 +94,10 @@ struct Figures {
 }
 
 impl Shop {
-    async fn start(database: &Postgres) -> Result<Self, Failure> {
+    /// `host` is the directory of the database's socket.
+    async fn start(host: &Path) -> Result<Self, Failure> {
         let cluster = Cluster::local("a", &Cluster::local_authority("shop")?).start().await?;
-        let store = store::connect(&format!("{}&schema=ours", database.url())).await?;
+        let store = store::connect(&format!("{}&schema=ours", url(host))).await?;
         let mut settings = Settings::default();
         settings.arbiter = Some(Arbiter::Store);
         let stock = Durable::new(&cluster, "stock", SHARDS)?;
@@ -128,14 +133,21 @@ impl Shop {
         };
         try_join_all((0..callers).map(caller)).await?;
         let times = times.into_inner();
+        if times.is_empty() {
+            return Err(format!("no order has ended within {SECONDS} s").into());
+        }
         Ok(Figures { count: times.len() as u64, median: median(times) })
     }
 }
 
-async fn dbos(program: &Path, database: &Postgres, connections: u32, callers: u64) -> Result<Figures, Failure> {
-    let url = format!("postgres://{USER}@localhost/postgres?host={}", database.host().display());
-    let arguments =
-        [url, format!("{connections}-{callers}"), connections.to_string(), callers.to_string(), SECONDS.to_string()];
+fn url(host: &Path) -> String {
+    format!("postgres://{USER}@/postgres?host={}", host.display())
+}
+
+/// Each `run` on a database needs a name of its own, or DBOS would answer from its history.
+async fn dbos(program: &Path, host: &Path, run: &str, connections: u32, callers: u64) -> Result<Figures, Failure> {
+    let url = url(host).replacen("@/", "@localhost/", 1);
+    let arguments = [url, run.to_owned(), connections.to_string(), callers.to_string(), SECONDS.to_string()];
     let output = tokio::process::Command::new(program).args(arguments).env_clear().kill_on_drop(true).output().await?;
     let failure = || format!("{}: {}", program.display(), String::from_utf8_lossy(&output.stderr));
     let (count, median) = str::from_utf8(&output.stdout)?.trim().split_once(' ').ok_or_else(failure)?;
@@ -155,7 +167,7 @@ async fn stored(database: &Postgres, schemas: &str, orders: &str) -> Result<Stri
 
 pub(super) async fn run(peer: Option<&Path>) -> Result<(), Failure> {
     let database = Rig::database().await?;
-    let shop = Shop::start(&database).await?;
+    let shop = Shop::start(database.host()).await?;
     shop.measure("warm", CALLERS).await?;
     let (rate, time) = (shop.measure("many", CALLERS).await?.count / SECONDS, shop.measure("one", 1).await?.median);
     shop.cluster.shutdown(TIMEOUT).await;
@@ -164,9 +176,10 @@ pub(super) async fn run(peer: Option<&Path>) -> Result<(), Failure> {
     let Some(program) = peer else { return Ok(()) };
     let mut their_rate = 0;
     for connections in [4, 10, 32] {
-        their_rate = their_rate.max(dbos(program, &database, connections, CALLERS).await?.count / SECONDS);
+        let figures = dbos(program, database.host(), &format!("{connections}-{CALLERS}"), connections, CALLERS).await?;
+        their_rate = their_rate.max(figures.count / SECONDS);
     }
-    let their_time = dbos(program, &database, 10, 1).await?.median;
+    let their_time = dbos(program, database.host(), "10-1", 10, 1).await?.median;
     let size = stored(&database, "'dbos', 'public'", "orders").await?;
     println!("DBOS: {their_rate} a second at best; one caller's median {their_time:.1?}; {size} for each");
     let (rate, time) = (rate as f64 / their_rate as f64, time.div_duration_f64(their_time));
@@ -177,7 +190,7 @@ pub(super) async fn run(peer: Option<&Path>) -> Result<(), Failure> {
 /// Another group has as many keys between those that are listed.
 pub(super) async fn pages() -> Result<(), Failure> {
     let database = Rig::database().await?;
-    let shop = Shop::start(&database).await?;
+    let shop = Shop::start(database.host()).await?;
     for count in [1_000, 1_000_000] {
         let fill = format!(
             "INSERT INTO ours.durable_states SELECT id, md5(name || n)::bytea, '' FROM ours.durable_groups, generate_series(1, {count}) n
