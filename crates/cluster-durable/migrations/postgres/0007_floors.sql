@@ -11,17 +11,11 @@
 INSERT INTO durable_migrations VALUES (7) ON CONFLICT DO NOTHING;
 
 -- Every sender uses the sequences, also one with only the rights of an earlier version, and `pg_dump` reads them. A needless change
--- of the epoch only costs time. The statements begin their lines, so that they count among this file's objects.
-DO $sequences$ BEGIN
-    IF to_regclass(format('%I.durable_horizon', current_schema())) IS NULL THEN
+-- of the epoch only costs time.
 CREATE SEQUENCE IF NOT EXISTS durable_horizon MINVALUE 0;
-        GRANT SELECT ON durable_horizon TO PUBLIC;
-    END IF;
-    IF to_regclass(format('%I.durable_late_inserts', current_schema())) IS NULL THEN
+GRANT SELECT ON durable_horizon TO PUBLIC;
 CREATE SEQUENCE IF NOT EXISTS durable_late_inserts;
-        GRANT SELECT, USAGE ON durable_late_inserts TO PUBLIC;
-    END IF;
-END $sequences$;
+GRANT SELECT, USAGE ON durable_late_inserts TO PUBLIC;
 
 -- Until its transaction ends, each insert holds an advisory lock whose number has a second that none of its messages precedes.
 -- The lock comes before the last look at the horizon, so whoever raises that either sees the lock or is seen.

@@ -4,6 +4,7 @@
 //! the simple protocol, so no lock waits for a client. `store/migrations.rs` decides which migrations are pending.
 
 mod floors;
+mod repair;
 mod view;
 
 use std::fmt;
@@ -221,7 +222,7 @@ fn script(migration: &Migration, catalog: &Catalog, schema: &Schema, is_missing:
         END $migration$",
         objects.join(","),
         objects.len(),
-        migration.sql
+        repair::needed_sql(migration, catalog)
     );
     in_transaction(schema, &create, &block)
 }
