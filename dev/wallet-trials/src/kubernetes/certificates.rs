@@ -19,27 +19,34 @@ const DELAY_MAX: Duration = Duration::from_secs(10);
 
 pub(super) async fn first_start(namespace: &Namespace) -> Result<(), Failure> {
     namespace.set_image("cluster.yaml")?;
-    // The first pod usually asks too early, and this makes sure of it.
-    let name = format!("cluster.{}.svc.cluster.local:7946", namespace.name);
-    require(lookup_host(&name).await.is_err(), format!("{name} should not exist yet"))?;
+    // The first pod usually asks before its name exists. To be sure of that, the Service selects no pod at first.
+    namespace.edit("deploy/kubernetes/cluster.yaml", "selector: { app: cluster }", "selector: { app: none }")?;
+    let have_started = async || {
+        let pods = namespace.pods().await?;
+        require(pods.len() == 3, "pods are missing")?;
+        for pod in &pods {
+            pod.count_members("alive").await?;
+        }
+        Ok(pods)
+    };
     let reports_name = async || {
         let health = namespace.kubectl("exec cluster-0 -- cluster health 2>&1 || true").await?;
-        require(health.contains("discovery is failing"), format!("health does not report the name: {health}"))?;
-        Ok(health)
+        let line = health.lines().find(|line| line.contains("discovery is failing"));
+        Ok(line.ok_or_else(|| format!("health does not report the name: {health}"))?.trim().to_owned())
     };
     let measure = async {
+        let (pods, health) = (poll(have_started).await?, poll(reports_name).await?);
+        namespace.kubectl("set selector service cluster app=cluster").await?;
+        let name = format!("cluster.{}.svc.cluster.local:7946", namespace.name);
         until(async || Ok(lookup_host(&name).await.map(drop)?)).await?;
         let answered = Instant::now();
-        let pods = poll(async || {
-            Some(namespace.pods().await?).filter(|pods| pods.len() == 3).ok_or("pods are missing".into())
-        });
-        for pod in pods.await? {
+        for pod in pods {
             until(async || pod.check_ready().await).await?;
         }
-        Ok(answered.elapsed())
+        Ok((health, answered.elapsed()))
     };
-    let (members, health, delay) = tokio::try_join!(namespace.follow_manual(INSTALL), poll(reports_name), measure)?;
-    println!("before the name's first answer, health said: {}", health.replace('\n', ""));
+    let (members, (health, delay)) = tokio::try_join!(namespace.follow_manual(INSTALL), measure)?;
+    println!("before the name's first answer, health said: {health}");
     println!("all were ready {delay:.1?} after that answer");
     require(delay < DELAY_MAX, format!("they should be ready within {DELAY_MAX:?} of that answer"))?;
     require(health.contains("cached"), "health should say that the answer may be cached")?;
