@@ -149,9 +149,8 @@ async fn a_discovery_that_does_not_know_its_name_is_asked_every_few_seconds() {
         let mut discovery = MockDiscovery::new();
         discovery.expect_describe().return_const("a mock".to_owned());
         discovery.expect_period().return_const(Duration::from_secs(30));
-        discovery
-            .expect_find()
-            .return_const(Err(DiscoveryError::Unavailable { what: "db".into(), reason: reason.into() }));
+        let error = DiscoveryError::Unavailable { what: "db".into(), reason: reason.into() };
+        discovery.expect_find().returning(move || Err(error.clone()));
         let credentials = credentials(&authority(), "a");
         let transport = Arc::new(MemoryNet::new().transport(&credentials));
         let builder = Cluster::builder(credentials, Profile::Local).discover(discovery);
