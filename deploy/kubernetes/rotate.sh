@@ -1,8 +1,8 @@
 #!/bin/sh
 # Replaces the token in a Secret, in three rounds: rotate.sh SECRET [FLAGS OF KUBECTL...]
 # A round ends when every pod that uses the Secret has its tokens, or fails after TIMEOUT seconds. A run that has stopped
-# leaves a working cluster, and can be repeated.
-set -eu
+# leaves a working cluster, and the next one resumes it.
+set -euf
 secret=${1:?usage: rotate.sh SECRET [FLAGS OF KUBECTL...]}
 shift
 unset CLUSTER_TOKEN_FILE
@@ -24,8 +24,10 @@ users_of() {
 }
 
 variables_of() {
-  echo "{$1.containers[*].envFrom[*].secretRef.name}" \
-    "{$1.containers[*].env[?(@.valueFrom.secretKeyRef.key=='$key')].valueFrom.secretKeyRef.name}"
+  for containers in "$1.containers[*]" "$1.initContainers[*]"; do
+    printf '%s ' "{$containers.envFrom[*].secretRef.name}" \
+      "{$containers.env[?(@.valueFrom.secretKeyRef.key=='$key')].valueFrom.secretKeyRef.name}"
+  done
 }
 
 pods() {
@@ -37,14 +39,17 @@ pods() {
 has_tokens() {
   kubectl "$@" port-forward --address 127.0.0.1 "pod/$pod" :8001 >"$work/forwarded" 2>&1 &
   forwarder=$!
-  {
-    read -r said
-    case $said in
-      Forwarding*) said=$(cluster health --admin "$(echo "$said" | cut -d ' ' -f 3)" 2>&1) ;;
+  { sleep 30 && kill "$forwarder"; } </dev/null >/dev/null 2>&1 &
+  watchdog=$! said='kubectl port-forward has said nothing'
+  # Warnings may come first.
+  while read -r line; do
+    said=$line
+    case $line in
+      Forwarding*) said=$(cluster health --admin "$(echo "$line" | cut -d ' ' -f 3)" 2>&1 </dev/null); break ;;
     esac
-  } <"$work/forwarded"
-  kill "$forwarder" 2>/dev/null
-  wait "$forwarder" 2>/dev/null
+  done <"$work/forwarded"
+  kill "$watchdog" "$forwarder" 2>/dev/null
+  wait "$watchdog" "$forwarder" 2>/dev/null
   forwarder=''
   [ "$(echo "$said" | fingerprints)" = "$wanted" ]
 }
@@ -53,6 +58,7 @@ has_tokens() {
 all_have_tokens() {
   pod='the list of pods' said='kubectl has failed'
   present=$(pods "$@") || return
+  [ -n "$present" ] || fail "no pod uses the Secret $secret: check its name and the namespace, or start the pods first"
   for pod in $present; do
     case " $reached " in *" $pod "*) continue ;; esac
     has_tokens "$@" || return
@@ -72,7 +78,7 @@ deliver() {
 finish_round() {
   shown=$(CLUSTER_TOKEN=$tokens cluster token show)
   wanted=$(echo "$shown" | fingerprints) reached=''
-  all_have_tokens "$@" || deliver "$@"
+  all_have_tokens "$@" || { deliver "$@"; echo "waiting for $pod and any others to have $wanted"; }
   end=$(($(date +%s) + ${TIMEOUT:-900}))
   until all_have_tokens "$@"; do
     [ "$(date +%s)" -lt $end ] || fail "stopped at $pod, which should have $wanted, but says: $said
@@ -82,18 +88,42 @@ The cluster still works. Repair or restart what is named here, and run this agai
   echo "all pods have $wanted"
 }
 
+field() { echo "$stored" | sed -n "s/^$1=//p"; }
+nth_token() { echo "$tokens" | tr -s ', \t\r' '\n' | grep . | sed -n "$1p"; }
+
+# With the version that this run has last seen, the change fails if somebody else has made one.
+patch_secret() {
+  annotation=$1 data=$2
+  shift 2
+  # Not as an argument, which other users of this machine could see.
+  version=$(printf '{"metadata": {"resourceVersion": "%s", "annotations": {"cluster-rotation": %s}}, "stringData": {%s}}' \
+    "$version" "$annotation" "$data" |
+    kubectl "$@" patch secret "$secret" --type merge --patch-file /dev/stdin -o 'jsonpath={.metadata.resourceVersion}')
+}
+
+stored=$(kubectl "$@" get secret "$secret" -o "jsonpath=version={.metadata.resourceVersion}{'\n'}plan={.metadata.annotations.cluster-rotation}")
+# The plan has the fingerprints of the old and the new token, while a rotation is unfinished.
+version=$(field version) plan=$(field plan)
 for key in token CLUSTER_TOKEN ''; do
   [ -n "$key" ] || fail "the Secret $secret has neither the key token nor CLUSTER_TOKEN"
   tokens=$(kubectl "$@" get secret "$secret" -o "go-template={{with .data.$key}}{{base64decode .}}{{end}}")
   [ -z "$tokens" ] || break
 done
-# After an earlier run has stopped, pods may differ. Once they agree, all sign with the first token, and need no other.
+# Pods may differ at first. Once they agree, all sign with the first token, and need no other.
 finish_round "$@"
-old=$(echo "$tokens" | tr -s ', \t\r' '\n' | grep -m 1 .)
-new=$(cluster token new)
-for tokens in "$old,$new" "$new,$old" "$new"; do
-  # Not as an argument, which other users of this machine could see.
-  printf '{"stringData": {"%s": "%s"}}' "$key" "$tokens" |
-    kubectl "$@" patch secret "$secret" --type merge --patch-file /dev/stdin >/dev/null
+first=$(nth_token 1) second=$(nth_token 2)
+case $wanted in
+  "$plan") rounds="$second,$first $second" ;;
+  "${plan#*,},${plan%,*}") rounds=$first ;;
+  "${plan#*,}") rounds='' ;;
+  *)
+    new=$(cluster token new)
+    rounds="$first,$new $new,$first $new"
+    plan=$(CLUSTER_TOKEN=$first,$new cluster token show | fingerprints)
+    ;;
+esac
+for tokens in $rounds; do
+  patch_secret "\"$plan\"" "\"$key\": \"$tokens\"" "$@"
   finish_round "$@"
 done
+patch_secret null '' "$@"
