@@ -4,8 +4,9 @@
 set -euo pipefail
 [ -d /run/node ] || { echo "this would change the machine: run isolate.sh instead" >&2; exit 1; }
 agent=$1 wallet=$2
-cd "$(mktemp -d)"
-trap 'rm -r "$PWD"' EXIT
+dir=$(mktemp -d)
+trap 'rm -r "$dir"' EXIT
+cd "$dir"
 
 # add_program NAME FILE: puts a program, and the libraries that it links to, into the next images.
 add_program() {

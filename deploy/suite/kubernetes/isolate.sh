@@ -27,6 +27,7 @@ need "Debian's binutils" strip
 for program in runc iptables openssl; do need "Debian's $program" $program; done
 [ "$(id -u)" = 0 ] || lacks+=("the rights of root")
 [ -e /sys/fs/cgroup/cpuset/cpuset.cpus ] || lacks+=("version 1 of cgroups")
+[ -d /proc/sys/net/bridge ] || lacks+=("the kernel's module br_netfilter")
 if [ ${#lacks[@]} -gt 0 ]; then
   printf 'the node needs %s\n' "${lacks[@]}" >&2
   exit 1

@@ -61,7 +61,8 @@ make_network() {
 CONFIG
   echo "nameserver $address" >/run/node/resolv.conf
   # A link into /run leads nowhere now.
-  [ -e /etc/resolv.conf ] || install -D /dev/null "$(realpath -m /etc/resolv.conf)"
+  resolv=$(realpath -m /etc/resolv.conf)
+  [[ -e $resolv || $resolv != /run/* ]] || install -D /dev/null "$resolv"
   mount --bind /run/node/resolv.conf /etc/resolv.conf
 }
 
