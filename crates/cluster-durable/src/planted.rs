@@ -70,6 +70,10 @@ pub enum Bug {
     /// An owner keeps no floor, so each read of a key passes all its deleted messages.
     ForgetsFloors,
     /// The simulated store lets floors hold although a commit has added a message before them.
+    #[cfg_attr(
+        not(any(feature = "sim", feature = "planted")),
+        expect(dead_code, reason = "only the simulated store has it")
+    )]
     KeepsFloorAfterLateCommit,
 }
 

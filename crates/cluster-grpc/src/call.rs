@@ -51,7 +51,7 @@ pub(crate) async fn call(
     if poll_fn(|cx| Poll::Ready(sending.as_mut().poll(cx))).await.is_pending() {
         spawner.spawn(Box::pin(send_rest(sending, reading.clone(), answer_dropped)));
     }
-    let status = match poll_fn(|cx| reading.lock().poll_received(cx)).await {
+    let status = match poll_fn(|cx| reading.0.lock().poll_received(cx)).await {
         Ok(Received::Metadata(metadata::HEADERS, headers)) => {
             let mut response = http::Response::new(Body::new(Answer { reading, go_on: Some(go_on) }));
             *response.headers_mut() = headers;
@@ -60,8 +60,8 @@ pub(crate) async fn call(
         Ok(other) => Status::internal(format!("a response begins with {other:?}")),
         Err(status) => status,
     };
-    let refused = reading.lock().receiving.as_ref().is_ok_and(Receiving::was_refused);
-    let outcome = reading.lock().receiving.as_ref().map_or(CallOutcome::Inconclusive, Receiving::failure);
+    let refused = reading.0.lock().receiving.as_ref().is_ok_and(Receiving::was_refused);
+    let outcome = reading.0.lock().receiving.as_ref().map_or(CallOutcome::Inconclusive, Receiving::failure);
     Err(Unanswered { status, refused, outcome })
 }
 
@@ -99,7 +99,7 @@ async fn send_rest(mut sending: Sending, reading: Shared, answer_dropped: onesho
     }
     // Unread replies would fill the window, and stop a service that answers each request.
     let discard = async {
-        while poll_fn(|cx| reading.lock().poll_frame(cx)).await.transpose()?.is_some() {}
+        while poll_fn(|cx| reading.0.lock().poll_frame(cx)).await.transpose()?.is_some() {}
         Ok::<_, Status>(())
     };
     let deliver = async {
@@ -187,7 +187,7 @@ impl http_body::Body for Answer {
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let frame = ready!(self.reading.lock().poll_frame(cx));
+        let frame = ready!(self.reading.0.lock().poll_frame(cx));
         if let Some(Err(_)) = frame {
             self.go_on = None;
         }
@@ -195,6 +195,6 @@ impl http_body::Body for Answer {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.reading.lock().over
+        self.reading.0.lock().over
     }
 }

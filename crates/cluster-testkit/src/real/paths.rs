@@ -308,7 +308,7 @@ mod tests {
         }
         pair.fault(&PathFault::Hold);
         pair.send(b"first").await;
-        assert_eq!(pair.0.paths.lock().held.len(), 1, "it waits");
+        assert_eq!(pair.0.paths.0.lock().held.len(), 1, "it waits");
         pair.0.paths.mend();
         pair.send(b"second").await;
         assert_eq!([pair.next().await, pair.next().await], [b"first".to_vec(), b"second".to_vec()]);

@@ -35,7 +35,7 @@ impl Namespace {
         let mut copy = node::command("cp");
         copy.arg("-rH").arg(deploy).arg(dir.path().join("deploy"));
         output(copy, COMMAND_TIMEOUT).await?;
-        Ok(Self { name: format!("{scenario}-{:.6}", Token::generate()?.fingerprint().to_string()), dir })
+        Ok(Self { name: format!("{scenario}-{:.6}", Token::generate()?.fingerprint()), dir })
     }
 
     /// A second namespace, which is set up from the same directory, and removed with this one.

@@ -254,7 +254,7 @@ mod tests {
     }
 
     fn wrong(counts: &Counts, told: &Scrape) -> Vec<String> {
-        let looked_at = Counts(Arc::new(Mutex::new(Book { runs: counts.lock().runs.clone(), ..Book::default() })));
+        let looked_at = Counts(Arc::new(Mutex::new(Book { runs: counts.0.lock().runs.clone(), ..Book::default() })));
         looked_at.compare(RUN, told, true);
         looked_at.wrong()
     }

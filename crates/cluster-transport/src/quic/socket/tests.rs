@@ -11,7 +11,7 @@ async fn an_address_that_the_system_refuses_is_reported_once_and_ends_nothing() 
     let nowhere: SocketAddr = ([255, 255, 255, 255], 9).into();
     let there = socket.local_addr;
     let packet = |destination| Transmit { destination, ecn: None, contents: b"x", segment_size: None, src_ip: None };
-    let io = socket.io().clone().unwrap();
+    let io = socket.io.read().clone().unwrap();
     io.writable().await.unwrap();
     for _ in 0..3 {
         socket.try_send(&packet(nowhere)).unwrap();
@@ -19,7 +19,7 @@ async fn an_address_that_the_system_refuses_is_reported_once_and_ends_nothing() 
     assert_eq!(socket.stats().send_errors(), 3);
     let told = tokio::time::timeout(Duration::from_secs(5), socket.refused()).await;
     assert_eq!(told, Ok(nowhere));
-    assert!(socket.refused.lock().unwrap().is_empty(), "three refusals of one address are one");
+    assert!(socket.refused.lock().is_empty(), "three refusals of one address are one");
     socket.try_send(&packet(there)).unwrap();
     assert_eq!(socket.stats().send_errors(), 3, "the socket goes on");
     // A task that waits is woken.
@@ -40,7 +40,7 @@ async fn packets_are_sent_while_the_receiving_runtime_is_blocked() {
         let _there = blocked.enter();
         socket.receive_here().unwrap();
     }
-    let io = socket.io().clone().unwrap();
+    let io = socket.io.read().clone().unwrap();
     let full = io.try_io(Interest::WRITABLE, || io::Result::<()>::Err(io::ErrorKind::WouldBlock.into()));
     assert_eq!(full.unwrap_err().kind(), io::ErrorKind::WouldBlock);
     let mut poller = Arc::clone(&socket).create_io_poller();
@@ -75,7 +75,7 @@ async fn addresses_beyond_those_that_may_wait_are_counted() {
 async fn packets_are_sent_one_by_one_where_the_system_cannot_cut_them() {
     let [here, there] = [(); 2].map(|()| NodeSocket::bind(([127, 0, 0, 1], 0).into()).unwrap());
     assert!(here.max_transmit_segments() > 1, "this system can");
-    let [outgoing, incoming] = [&here, &there].map(|socket| socket.io().clone().unwrap());
+    let [outgoing, incoming] = [&here, &there].map(|socket| socket.io.read().clone().unwrap());
     outgoing.writable().await.unwrap();
     // Linux splits a send into at most 128 packets.
     let contents = vec![0; 20_000];
@@ -103,7 +103,7 @@ async fn a_batch_of_jumbo_frames_is_sent_in_calls_that_the_system_accepts() {
     socket
         .try_send(&Transmit { destination, ecn: None, contents: &too_long, segment_size: None, src_ip: None })
         .unwrap();
-    assert!(socket.refused.lock().unwrap().is_empty(), "the address is not to blame");
+    assert!(socket.refused.lock().is_empty(), "the address is not to blame");
 }
 
 #[tokio::test]
@@ -115,7 +115,7 @@ async fn udp_and_tcp_take_turns_and_only_unread_packets_are_neglected() {
         from.send_to(b"u", socket.local_addr).unwrap();
         socket.tunnels.note_arrived(socket.local_addr, b"t".to_vec());
     }
-    let io = socket.io().clone().unwrap();
+    let io = socket.io.read().clone().unwrap();
     io.readable().await.unwrap();
     assert!(socket.is_neglected(&mut seen));
     for expected in b"tutu" {
