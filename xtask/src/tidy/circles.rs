@@ -3,7 +3,7 @@
 //! A module counts together with the files below it. These may use their parent: that is how Rust spreads one type over
 //! several files. Only paths are followed, so a method call on that type, or a name that the parent re-exports, is no
 //! edge. A module that the root imports from its group counts as that of the group. In the layered crates, so
-//! does a type.
+//! does a type, and a glob is an edge too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -30,6 +30,9 @@ pub(super) fn check(sources: &[Source]) -> Vec<String> {
         let Some(module) = place(&source.path) else { continue };
         // Unit tests may use any module.
         for item in used(&module, source.without_tests()) {
+            if item.last().is_some_and(|name| name == "*") && !LAYERED.contains(&module[0].as_str()) {
+                continue;
+            }
             let item = true_path(item, &imported);
             let Some(fork) = module.iter().zip(&item).position(|(a, b)| a != b) else { continue };
             let siblings = parents.entry(module[..fork].join("::")).or_default();
