@@ -9,7 +9,7 @@ unset CLUSTER_TOKEN_FILE
 work=$(mktemp -d)
 forwarder=''
 trap 'rm -r "$work"; [ -z "$forwarder" ] || kill "$forwarder" 2>/dev/null' EXIT
-trap 'exit 1' INT TERM HUP
+trap 'fail "interrupted: run this again to resume"' INT TERM HUP
 mkfifo "$work/forwarded"
 
 fail() { echo "$1" >&2 && exit 1; }
@@ -127,3 +127,4 @@ for tokens in $rounds; do
   finish_round "$@"
 done
 patch_secret null '' "$@"
+echo "the token is rotated"
