@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use serde_json::json;
+
 use super::namespace::Namespace;
 use super::pod::check_no_restart;
 use super::{agents, certificates, node, poll};
@@ -24,13 +26,14 @@ pub(super) async fn one_directory(a: &Namespace) -> Result<(), Failure> {
         namespace.kubectl("scale statefulset cluster --replicas 2").await?;
     }
     add_pod_at(b, freed[0], "statefulset cluster --replicas 3").await?;
-    until_refused(a, "cluster-0", "cluster-2", b).await?;
+    // A missing refusal is reported last, so that its harm shows first.
+    let refused = until_refused(a, "cluster-0", "cluster-2", b).await;
     add_pod_at(a, freed[1], "statefulset cluster --replicas 3").await?;
     for namespace in [a, b] {
         check_apart(namespace, 3).await?;
         namespace.kubectl("exec cluster-0 -- cluster lock demo -- cluster leaders").await?;
     }
-    Ok(())
+    refused
 }
 
 pub(super) async fn copied_token(a: &Namespace) -> Result<(), Failure> {
@@ -49,9 +52,23 @@ pub(super) async fn copied_token(a: &Namespace) -> Result<(), Failure> {
     a.kubectl(&format!("delete pod {} --force --grace-period=0", lost.name)).await?;
     a.until_ready(6).await?;
     add_pod_at(b, lost.address, "deployment cluster --replicas 4").await?;
+    keep_in_name(a, lost.address).await?;
     until_refused(a, "voter-0", &lost.name, b).await?;
     check_apart(a, 6).await?;
     check_apart(b, 7).await
+}
+
+/// Lets the agents' name give this address too, as a cached answer does, or a Service whose pod's machine is lost.
+async fn keep_in_name(namespace: &Namespace, address: IpAddr) -> Result<(), Failure> {
+    let slice = json!({
+        "apiVersion": "discovery.k8s.io/v1",
+        "kind": "EndpointSlice",
+        "metadata": { "name": "stale", "labels": { "kubernetes.io/service-name": "cluster" } },
+        "addressType": "IPv4",
+        "endpoints": [{ "addresses": [address], "conditions": { "ready": true } }],
+        "ports": [{ "name": "cluster", "port": 7946, "protocol": "UDP" }],
+    });
+    namespace.kubectl(&format!("create -f - <<< '{slice}'")).await.map(drop)
 }
 
 async fn add_pod_at(namespace: &Namespace, address: IpAddr, scale: &str) -> Result<(), Failure> {
