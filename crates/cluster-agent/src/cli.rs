@@ -2,6 +2,7 @@
 
 mod admin;
 mod durable;
+pub(crate) mod help;
 mod kv;
 mod locks;
 mod members;
@@ -37,9 +38,14 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// The whole command line. The flags for a client's identity appear only in the long help of the commands that ask
-    /// an agent, because few users need them.
+    /// The whole command line, with its help.
     pub(crate) fn whole() -> clap::Command {
+        help::with_groups(help::with_examples(Self::with_quiet_identity()), None)
+    }
+
+    /// The flags for a client's identity appear only in the long help of the commands that ask an agent, because few
+    /// users need them.
+    fn with_quiet_identity() -> clap::Command {
         let is_of_identity = |arg: &clap::Arg| arg.get_help_heading() == Some("Identity");
         let quiet = |arg: clap::Arg| if is_of_identity(&arg) { arg.hide_short_help(true) } else { arg };
         Self::command().mut_subcommands(|command| match command.get_name() {

@@ -14,7 +14,7 @@ fn the_command_line_is_consistent() {
 fn help_says_everything() {
     // Wrapped for a terminal of this width, wherever the test runs.
     const WIDTH: usize = 100;
-    let mut command = Cli::whole().term_width(WIDTH);
+    let mut command = help::with_groups(Cli::whole(), Some(WIDTH)).term_width(WIDTH);
     let mut help = command.render_long_help().to_string();
     for name in [
         "agent",

@@ -11,6 +11,8 @@ pub(super) fn read(program: &Path, words: &[&str], facts: &mut Facts) {
     let command = words.join(" ");
     facts.insert(command.clone());
     for (heading, entries) in help.split("\n\n").filter_map(|section| section.split_once(":\n")) {
+        // The first page of the help has a heading for each group of commands.
+        let heading = if heading.starts_with("Commands to ") { "Commands" } else { heading };
         for (place, entry) in (1..).zip(entries_of(entries)) {
             match (heading, entry.split(' ').next().expect("a word")) {
                 ("Commands", "help") => {}
