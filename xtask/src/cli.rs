@@ -109,7 +109,7 @@ pub(crate) enum Task {
         #[arg(long)]
         cold: bool,
     },
-    /// Check the dependency rule, file headers, links and snapshots
+    /// Check the dependency rule, file headers, links, paths and snapshots
     Tidy {
         /// Also report the sizes of files and functions, as the gate does
         #[arg(long)]

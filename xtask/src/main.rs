@@ -24,6 +24,7 @@ mod idle;
 mod integration;
 mod interrupt;
 mod kubernetes;
+mod markdown;
 mod mutants;
 mod process_group;
 mod release;

@@ -1,6 +1,6 @@
 //! What the compiler does not check: the dependency rule, imports and cycles among modules, file headers; that
-//! guarantees name tests that run and commands that exist; that every snapshot belongs to a test, and that links and
-//! the code map lead to files.
+//! guarantees name tests that run and commands that exist; that every snapshot belongs to a test, and that links, paths
+//! and the code map lead to files and headings.
 
 mod causes;
 mod circles;
@@ -12,11 +12,13 @@ mod guarantees;
 mod imports;
 mod links;
 mod logs;
+mod paths;
 mod selects;
 mod snapshots;
 mod test_list;
 #[cfg(test)]
 mod tests;
+mod texts;
 mod watches;
 mod workspace;
 
@@ -69,7 +71,9 @@ fn check(root: &Path) -> Result<Vec<String>, String> {
     findings.extend(causes::check(&sources));
     findings.extend(logs::check(&sources));
     findings.extend(snapshots::check(root, &sources)?);
-    findings.extend(links::check(root)?);
+    let texts = texts::read(root)?;
+    findings.extend(links::check(root, &texts));
+    findings.extend(paths::check(root, &texts));
     findings.extend(code_map::check(root)?);
     Ok(findings)
 }

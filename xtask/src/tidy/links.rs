@@ -1,89 +1,70 @@
-//! Checks that links from pages to other files of the workspace lead somewhere.
+//! Checks that the links of pages lead to files of the workspace, and to headings in them.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
-/// A finding for each link to a missing file, and for each link from a page of the guide to a file outside it.
-pub(super) fn check(root: &Path) -> Result<Vec<String>, String> {
-    let mut pages = Vec::new();
-    pages_in(root, &mut pages).map_err(|e| format!("{}: {e}", root.display()))?;
-    pages.sort();
-    let book = book(root)?;
+use super::texts::{self, Texts};
+use crate::markdown::{self, Link};
+
+const CONTENTS: &str = "docs/SUMMARY.md";
+
+/// A finding for each link to a missing file or heading, and for each link from a page of the book to a file outside it.
+pub(super) fn check(root: &Path, texts: &Texts) -> Vec<String> {
+    let book = book(texts);
     let mut findings = Vec::new();
-    for page in pages {
-        let text = fs::read_to_string(&page).map_err(|e| format!("{}: {e}", page.display()))?;
-        let here = page.parent().unwrap_or(root);
-        let is_in_book = book.contains(&plain(&page));
-        for (line, link) in links(&text) {
-            let to = here.join(link);
-            let why = match is_in_book && !book.contains(&plain(&to)) {
-                _ if !to.exists() => "which is not there",
-                true => "which is not in the book: list it in docs/SUMMARY.md, or name it without a link",
-                false => continue,
+    for (page, text) in texts::pages(texts) {
+        for Link { line, file, anchor } in markdown::links(text) {
+            let to = texts::resolve(page, file);
+            let linked = texts.get(&to);
+            let lacks = |anchor: &&str| linked.is_some_and(|text| !markdown::anchors(text).contains(*anchor));
+            let why = if linked.is_none() && !root.join(&to).exists() {
+                format!("{file}, which is not there")
+            } else if book.contains(page) && !book.contains(&to) {
+                format!("{file}, which is not in the book: list it in {CONTENTS}, or name it without a link")
+            } else if let Some(anchor) = anchor.filter(|_| texts::is_page(&to)).filter(lacks) {
+                format!("{file}#{anchor}, which is no heading")
+            } else {
+                continue;
             };
-            let page = page.strip_prefix(root).unwrap_or(&page).display();
-            findings.push(format!("{page}:{line} links to {link}, {why}"));
+            findings.push(format!("{}:{line} links to {why}", page.display()));
         }
     }
-    Ok(findings)
+    findings
 }
 
-/// The pages that the guide is built from.
-fn book(root: &Path) -> Result<BTreeSet<PathBuf>, String> {
-    let contents = root.join("docs/SUMMARY.md");
-    let text = fs::read_to_string(&contents).map_err(|e| format!("{}: {e}", contents.display()))?;
-    Ok(links(&text).map(|(_, page)| plain(&root.join("docs").join(page))).collect())
-}
-
-/// The path without `..`.
-fn plain(path: &Path) -> PathBuf {
-    path.components().fold(PathBuf::new(), |mut plain, part| {
-        if part == Component::ParentDir {
-            plain.pop();
-        } else {
-            plain.push(part);
-        }
-        plain
-    })
-}
-
-/// All Markdown pages except generated ones.
-fn pages_in(dir: &Path, pages: &mut Vec<PathBuf>) -> std::io::Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let (path, name) = entry.map(|entry| (entry.path(), entry.file_name()))?;
-        let is_hidden = name.to_string_lossy().starts_with('.');
-        if path.is_dir() && !is_hidden && name != "target" && name != "book" {
-            pages_in(&path, pages)?;
-        } else if path.extension().is_some_and(|ending| ending == "md") {
-            pages.push(path);
-        }
-    }
-    Ok(())
-}
-
-/// Links to files, with their line numbers; skips external links, links within a page, and code.
-fn links(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let mut in_code = false;
-    let lines = text.lines().enumerate().filter(move |(_, line)| {
-        let is_fence = line.trim_start().starts_with("```");
-        in_code ^= is_fence;
-        !in_code && !is_fence
-    });
-    lines.flat_map(|(number, line)| {
-        let linked = line.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
-        let is_file = |link: &&str| !link.is_empty() && !link.contains([':', ' ', '`']);
-        linked.filter(is_file).map(move |link| (number + 1, link))
-    })
+/// The pages that the book is built from.
+fn book(texts: &Texts) -> BTreeSet<PathBuf> {
+    let contents = Path::new(CONTENTS);
+    let links = texts.get(contents).into_iter().flat_map(|text| markdown::links(text));
+    links.map(|link| texts::resolve(contents, link.file)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn texts(links: &str) -> Texts {
+        texts::of(&[
+            (CONTENTS, "[A](guide/a.md) [B](b.md)"),
+            ("docs/guide/a.md", &format!("# Here\n{links}")),
+            ("docs/b.md", "# B\n## Over there"),
+            ("README.md", "[A](docs/guide/a.md#here)"),
+        ])
+    }
+
     #[test]
-    fn links_are_distinguished_from_what_looks_like_them() {
-        let text = "[a](a.md) and [b](sub/b.md#part), [c](https://example.org/c.md), [d](#here)\n```\n[e](e.md)\n```\n[f](f.md)";
-        assert_eq!(links(text).collect::<Vec<_>>(), [(1, "a.md"), (1, "sub/b.md"), (5, "f.md")]);
+    fn a_link_needs_its_file_its_heading_and_a_place_in_the_book() {
+        let root = tempfile::tempdir().unwrap();
+        assert_eq!(check(root.path(), &texts("[a](#here) [b](../b.md) [c](../b.md#over-there)")), [""; 0]);
+        for (link, why) in [
+            ("#over-there", "is no heading"),
+            ("../b.md#here", "is no heading"),
+            ("b.md", "is not there"),
+            ("../../README.md", "is not in the book"),
+        ] {
+            let found = check(root.path(), &texts(&format!("[a]({link})")));
+            let wanted = format!("docs/guide/a.md:2 links to {link}, which {why}");
+            assert!(matches!(&found[..], [only] if only.starts_with(&wanted)), "{found:?}");
+        }
     }
 }

@@ -199,7 +199,7 @@ async fn what_an_env_file_leaves_in_a_path_is_named_and_creates_nothing_unless_t
         (url("wallet.db\t#store"), "a comment"),
         (url("wallet.db# the store"), "a comment"),
         (url("wallet.db ; the store"), "a comment"),
-        (url("wallet.db # see docs/store.md"), "a comment"),
+        (url("wallet.db # see docs/durable.md"), "a comment"),
         (url("wallet.db # really?"), "a comment"),
         (url("wallet.db?mode=rwc # the store"), "a comment"),
         (format!("\"{}\" # the store", url("wallet.db")), "any comment"),

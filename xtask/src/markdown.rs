@@ -1,0 +1,70 @@
+//! Reads the links and headings of a Markdown page.
+
+use std::collections::BTreeSet;
+
+/// A link to a file of the repository, or to a place in one.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Link<'a> {
+    pub(crate) line: usize,
+    /// Relative to the page, and empty for the page itself.
+    pub(crate) file: &'a str,
+    pub(crate) anchor: Option<&'a str>,
+}
+
+/// The lines outside code blocks, with their numbers.
+pub(crate) fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let mut in_code = false;
+    (1..).zip(text.lines()).filter(move |(_, line)| {
+        let is_fence = line.trim_start().starts_with("```");
+        in_code ^= is_fence;
+        !in_code && !is_fence
+    })
+}
+
+/// Leaves out links to other sites, and rustdoc's links to items.
+pub(crate) fn links(text: &str) -> impl Iterator<Item = Link<'_>> {
+    prose(text).flat_map(|(line, text)| {
+        let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        targets.filter(|target| !target.is_empty() && !target.contains([':', ' ', '`'])).map(move |target| {
+            let (file, anchor) = target.split_once('#').map_or((target, None), |(file, anchor)| (file, Some(anchor)));
+            Link { line, file, anchor }
+        })
+    })
+}
+
+pub(crate) fn headings(text: &str) -> impl Iterator<Item = &str> {
+    prose(text).filter_map(|(_, line)| line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' ').map(str::trim))
+}
+
+/// The anchors that both GitHub and mdBook give to the headings. A repeated one gets a number.
+pub(crate) fn anchors(text: &str) -> BTreeSet<String> {
+    let mut anchors = BTreeSet::new();
+    for heading in headings(text) {
+        let kept = heading.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
+        let plain = String::from_iter(kept).to_lowercase().replace(' ', "-");
+        let (mut anchor, mut number) = (plain.clone(), 0);
+        while !anchors.insert(anchor) {
+            number += 1;
+            anchor = format!("{plain}-{number}");
+        }
+    }
+    anchors
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_are_distinguished_from_what_looks_like_them() {
+        let text = "[a](a.md) and [b](sub/b.md#part), [c](https://example.org/c.md), [d](#here)\n```\n[e](e.md)\n```\n[f](f.md)";
+        let found = Vec::from_iter(links(text).map(|link| (link.line, link.file, link.anchor)));
+        assert_eq!(found, [(1, "a.md", None), (1, "sub/b.md", Some("part")), (1, "", Some("here")), (5, "f.md", None)]);
+    }
+
+    #[test]
+    fn an_anchor_has_no_punctuation_and_is_unique() {
+        let text = "# The agent's `[peers.back_off]`\n## When ...\n```sh\n# Stop.\n```\n## Step-ca\n### Step-ca\n#1";
+        assert_eq!(Vec::from_iter(anchors(text)), ["step-ca", "step-ca-1", "the-agents-peersback_off", "when-"]);
+    }
+}
