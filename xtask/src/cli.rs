@@ -109,7 +109,7 @@ pub(crate) enum Task {
         #[arg(long)]
         cold: bool,
     },
-    /// Check the dependency rule, file headers, links, paths and snapshots
+    /// Check the dependency rule, file headers, snapshots, and the links, paths and excerpts of pages
     Tidy {
         /// Also report the sizes of files and functions, as the gate does
         #[arg(long)]

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::shell::{self, text_of};
-use crate::{Outcome, tidy};
+use crate::{Outcome, markdown, tidy};
 
 /// The file that the manual's `build.rs` compiles.
 const PROTO: &str = r#"syntax = "proto3";
@@ -25,6 +25,10 @@ const WITH_SQLITE: [&str; 3] = [
 /// The crates whose first example must run in a project that has no other crate of ours.
 const USED_ALONE: [&str; 6] =
     ["cluster-types", "cluster-failure", "cluster-gossip", "cluster-pool", "cluster-manager", "cluster-testkit"];
+
+/// The test programs that hold what the pages show excerpts of, and their folders in the new project.
+const PROGRAMS: [(&str, &str); 2] =
+    [("examples/guide/tests/programs", "tests/programs"), ("stable/guide-stable/tests/programs", "tests/stable")];
 
 struct Page {
     path: PathBuf,
@@ -55,9 +59,13 @@ fn follow(root: &Path, project: &Path, pages: &[Page]) -> Outcome {
     }
     use_working_tree(root, project)?;
     write_programs(project, pages)?;
+    fs::create_dir(project.join("tests")).map_err(|e| format!("tests: {e}"))?;
+    for (from, to) in PROGRAMS {
+        shell::run(project, "cp", &["-R", text_of(&root.join(from))?, to])?;
+    }
     shell::run(project, "cargo", &["tree", "--depth=1"])?;
     let target = crate::target(root).join("drift");
-    let test = ["test", "--doc", "--config=profile.dev.debug=false", "--target-dir", text_of(&target)?];
+    let test = ["test", "--no-fail-fast", "--config=profile.dev.debug=false", "--target-dir", text_of(&target)?];
     shell::run(project, "cargo", &test)
 }
 
@@ -163,7 +171,7 @@ fn use_working_tree(root: &Path, project: &Path) -> Outcome {
     fs::write(manifest, text).map_err(|e| format!("Cargo.toml: {e}"))
 }
 
-/// Makes each program a doctest, and the manual's build script that of the project.
+/// Makes each program on a page a doctest, and the manual's build script that of the project.
 fn write_programs(project: &Path, pages: &[Page]) -> Outcome {
     let mut library = String::from("tonic::include_proto!(\"hello\");\n");
     for (number, page) in pages.iter().filter(|page| page.text.contains("```rust")).enumerate() {
@@ -171,14 +179,16 @@ fn write_programs(project: &Path, pages: &[Page]) -> Outcome {
     }
     let script = pages.iter().find_map(|page| build_script(&page.text)).ok_or("the manual shows no build.rs")?;
     fs::create_dir(project.join("proto")).map_err(|e| format!("proto: {e}"))?;
-    for (name, text) in [("src/lib.rs", library.as_str()), ("build.rs", script), ("proto/hello.proto", PROTO)] {
+    for (name, text) in [("src/lib.rs", library.as_str()), ("build.rs", script.as_str()), ("proto/hello.proto", PROTO)]
+    {
         fs::write(project.join(name), text).map_err(|e| format!("{name}: {e}"))?;
     }
     Ok(())
 }
 
-fn build_script(page: &str) -> Option<&str> {
-    page.split_once("`build.rs`")?.1.split_once("```rust,ignore\n")?.1.split("```").next()
+fn build_script(page: &str) -> Option<String> {
+    let block = markdown::blocks(page).into_iter().find(|it| it.has_tag("ignore") && it.lead.contains("`build.rs`"))?;
+    Some(block.code.join("\n"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Reads the links and headings of a Markdown page.
+//! Reads the links, headings and code blocks of a Markdown page.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,44 @@ pub(crate) struct Link<'a> {
     /// Relative to the page, and empty for the page itself.
     pub(crate) file: &'a str,
     pub(crate) anchor: Option<&'a str>,
+}
+
+/// A fenced block of code.
+pub(crate) struct Block<'a> {
+    /// The number of its opening line.
+    pub(crate) line: usize,
+    /// The last line before it that is not empty.
+    pub(crate) lead: &'a str,
+    /// What follows the opening fence, such as `rust,no_run`.
+    pub(crate) tags: &'a str,
+    pub(crate) code: Vec<&'a str>,
+}
+
+impl Block<'_> {
+    pub(crate) fn has_tag(&self, tag: &str) -> bool {
+        self.tags.split(',').any(|it| it == tag)
+    }
+
+    /// The file that it is an excerpt of, as a path from the repository's root.
+    pub(crate) fn source(&self) -> Option<&str> {
+        self.lead.strip_prefix("<!-- from: ")?.strip_suffix(" -->")
+    }
+}
+
+pub(crate) fn blocks(text: &str) -> Vec<Block<'_>> {
+    let (mut blocks, mut lead) = (Vec::new(), "");
+    let mut lines = (1..).zip(text.lines());
+    while let Some((line, text)) = lines.next() {
+        let text = text.trim();
+        if let Some(tags) = text.strip_prefix("```") {
+            let code = lines.by_ref().map(|(_, text)| text).take_while(|text| !text.trim_start().starts_with("```"));
+            blocks.push(Block { line, lead, tags, code: code.collect() });
+        }
+        if !text.is_empty() {
+            lead = text;
+        }
+    }
+    blocks
 }
 
 /// The lines outside code blocks, with their numbers.

@@ -1,12 +1,13 @@
 //! What the compiler does not check: the dependency rule, imports and cycles among modules, file headers; that
 //! guarantees name tests that run and commands that exist; that every snapshot belongs to a test, and that links, paths
-//! and the code map lead to files and headings.
+//! and the code map lead to files and headings, and that excerpts match their programs.
 
 mod causes;
 mod circles;
 mod code;
 mod code_map;
 mod deps;
+mod excerpts;
 mod files;
 mod guarantees;
 mod imports;
@@ -74,6 +75,7 @@ fn check(root: &Path) -> Result<Vec<String>, String> {
     let texts = texts::read(root)?;
     findings.extend(links::check(root, &texts));
     findings.extend(paths::check(root, &texts));
+    findings.extend(excerpts::check(&texts));
     findings.extend(code_map::check(root)?);
     Ok(findings)
 }

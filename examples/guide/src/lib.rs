@@ -1,4 +1,5 @@
-//! Compiles and runs the programs of the guide (`docs/guide`) exactly as printed there, and those of earlier releases.
+//! Compiles and runs the programs that the manual shows whole, and those of earlier releases. `tests/programs` has
+//! those that it shows excerpts of.
 
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/production.md")]

@@ -6,11 +6,18 @@ use std::path::Path;
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
-use crate::shell;
+use crate::{markdown, shell};
 
 /// The examples outside rustdoc, as git's pathspecs.
-const FILES: [&str; 5] =
-    ["README.md", "docs/*.md", "crates/*/examples/*.rs", "examples/*/src/*.rs", "dev/wallet-trials/src/*.rs"];
+const FILES: [&str; 7] = [
+    "README.md",
+    "docs/*.md",
+    "crates/*/examples/*.rs",
+    "examples/*/src/*.rs",
+    "examples/guide/tests/programs/*.rs",
+    "stable/guide-stable/tests/programs/*.rs",
+    "dev/wallet-trials/src/*.rs",
+];
 
 pub(super) struct Example {
     /// The file or item that has it.
@@ -26,7 +33,9 @@ pub(super) fn in_files(root: &Path) -> Result<Vec<Example>, String> {
     for file in files.lines().filter(|file| root.join(file).exists()) {
         let text = fs::read_to_string(root.join(file)).map_err(|e| format!("{file}: {e}"))?;
         if file.ends_with(".md") {
-            examples.extend(in_markdown(file, &text, |tag| tag == "rust"));
+            // The brackets of an excerpt need not match, so its program is read instead.
+            let whole = markdown::blocks(&text).into_iter().filter(|it| it.has_tag("rust") && it.source().is_none());
+            examples.extend(whole.map(|block| Example { place: file.to_owned(), code: block.code.join("\n") }));
         } else {
             examples.push(Example { place: file.to_owned(), code: text });
         }
@@ -36,10 +45,7 @@ pub(super) fn in_files(root: &Path) -> Result<Vec<Example>, String> {
 
 /// The examples in the docs of an item, where code is Rust unless it says otherwise.
 pub(super) fn in_docs(place: &str, text: &str) -> Vec<Example> {
-    in_markdown(place, text, |tag| ["", "rust", "no_run", "ignore", "should_panic", "compile_fail"].contains(&tag))
-}
-
-fn in_markdown(place: &str, text: &str, is_rust: fn(&str) -> bool) -> Vec<Example> {
+    let is_rust = |tag: &str| ["", "rust", "no_run", "ignore", "should_panic", "compile_fail"].contains(&tag);
     let blocks = text.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n'));
     let rust = blocks.filter(|(tags, _)| tags.split(',').any(is_rust));
     rust.map(|(_, code)| Example { place: place.to_owned(), code: code.to_owned() }).collect()

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::check;
 
 /// Everything that the checks read.
-const COPIED: [&str; 16] = [
+const COPIED: [&str; 17] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -24,6 +24,7 @@ const COPIED: [&str; 16] = [
     "docs",
     "examples",
     "fuzz",
+    "stable",
     "xtask",
 ];
 
