@@ -15,7 +15,9 @@ use crate::build::{self, Built};
 use crate::cli::{CiArgs, RandomArgs, Step};
 use crate::shell::{self, has_cargo_command};
 use crate::suites::Suite;
-use crate::{Outcome, api, campaigns, compat, docker, integration, interrupt, kubernetes, stable, tests, tidy, tiers};
+use crate::{
+    Outcome, api, book, campaigns, compat, docker, integration, interrupt, kubernetes, stable, tests, tidy, tiers,
+};
 use background::Background;
 
 /// Seeds of each scenario, enough to cover every site of the simulated worlds; campaigns with thousands of seeds are
@@ -31,9 +33,9 @@ const WAITING: [Step; 2] = [Step::Tests, Step::Integration];
 /// Steps that only compute, and replace no program that a test runs. They run in the background from the first of [`WAITING`] on.
 const COMPUTING: [Step; 10] = [
     Step::Licences,
-    Step::Guide,
     Step::Lints,
     Step::Docs,
+    Step::Guide,
     Step::Api,
     Step::Defaults,
     Step::Bench,
@@ -54,9 +56,9 @@ fn run_step(root: &Path, step: Step, suites: &[Suite]) -> Outcome {
         Step::Tiers => tiers::check(root),
         Step::Guarantees => tidy::guarantees(root),
         Step::Licences => licences(root),
-        Step::Guide => guide(root),
         Step::Lints => lints(root, &build::selection(), true),
         Step::Docs => docs(root),
+        Step::Guide => book::check(root),
         Step::Api => api::run(root, None),
         Step::Defaults => defaults(root),
         Step::Tests => all([tests::plain(root), tests::of_gate(root)]),
@@ -179,7 +181,7 @@ pub(crate) fn lints(root: &Path, selection: &[&str], has_campaigns: bool) -> Out
     if has_campaigns { clippy(build::CAMPAIGNS) } else { Ok(()) }
 }
 
-fn docs(root: &Path) -> Outcome {
+pub(crate) fn docs(root: &Path) -> Outcome {
     // With the examples, cargo reuses what clippy has checked. Other programs share their names with libraries.
     let doc = ["doc", "--no-deps", "--lib", "--examples", "--bin=cluster", "--bin=cluster-sim", "--bin=xtask"];
     shell::run_with(root, &[("RUSTDOCFLAGS", "-Dwarnings")], "cargo", &[&doc[..], &build::selection()].concat())
@@ -213,15 +215,4 @@ fn licences(root: &Path) -> Outcome {
         return Ok(());
     }
     shell::run(root, "cargo", &["deny", "check", "--hide-inclusion-graph", "licenses", "bans", "sources"])
-}
-
-fn guide(root: &Path) -> Outcome {
-    if !shell::has_program("mdbook") {
-        println!(
-            "\n=== mdbook is not installed: the guide is not built here; its programs and links are checked all the same"
-        );
-        return Ok(());
-    }
-    let book = crate::target(root).join("guide");
-    shell::run(root, "mdbook", &["build", "docs", "--dest-dir", shell::text_of(&book)?])
 }

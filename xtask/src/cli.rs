@@ -115,6 +115,8 @@ pub(crate) enum Task {
         #[arg(long)]
         table: bool,
     },
+    /// Build the manual and the API reference into target/book, and check the links between them; needs mdbook
+    Book,
     /// Check that the public API of every release still holds, and that rustdoc hides nothing that users need
     Api {
         /// Write what this tree adds to DIR instead, for a release: compat/VERSION/api
@@ -169,12 +171,12 @@ pub(crate) enum Step {
     Guarantees,
     /// cargo-deny, if it is installed
     Licences,
-    /// mdbook builds the guide, if it is installed
-    Guide,
     /// Clippy, on every target
     Lints,
     /// rustdoc has no warning
     Docs,
+    /// The manual's links to rustdoc lead somewhere; mdbook builds the book, if it is installed
+    Guide,
     /// `cargo xtask api`
     Api,
     /// The agent and durable state type-check with their default features

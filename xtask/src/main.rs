@@ -4,6 +4,7 @@
 
 mod api;
 mod bench;
+mod book;
 mod build;
 mod campaigns;
 mod check;
@@ -64,6 +65,7 @@ fn main() -> ExitCode {
         Task::Crates { cold } => crates::run_all(&root, cold),
         Task::Api { freeze } => api::run(&root, freeze.as_deref()),
         Task::Tidy { table } => tidy::run(&root, table),
+        Task::Book => book::run(&root),
         Task::Release { checks } => release::run_all(&root, &checks),
         Task::Check { since } => check::run(&root, since.as_deref()),
         Task::Compat { filter, keep, random } => compat::run(&root, filter, keep, random),

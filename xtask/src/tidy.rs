@@ -27,6 +27,7 @@ use std::path::Path;
 
 use crate::Outcome;
 use crate::build::Built;
+pub(crate) use links::ApiLink;
 pub(crate) use test_list::{Test, TestList};
 #[cfg(test)]
 pub(crate) use workspace::default_members;
@@ -46,6 +47,11 @@ pub(crate) fn guarantees(root: &Path) -> Outcome {
     let tests = TestList::of(&[Built::campaigns(root)?, Built::workspace(root)?])?;
     let plain = TestList::of(&[Built::plain(root)?])?;
     report("guarantees", &guarantees::check(root, &files::sources(root)?, &tests, &plain)?)
+}
+
+/// The links from the manual to rustdoc, which only a build can check.
+pub(crate) fn api_links(root: &Path) -> Result<Vec<ApiLink>, String> {
+    Ok(links::to_api(&texts::read(root)?))
 }
 
 /// Prints every finding, not only the first.

@@ -1,0 +1,73 @@
+//! Builds the manual and the API reference into one folder, and checks the links from the first to the second.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+
+use crate::tidy::{self, ApiLink};
+use crate::{Outcome, ci, shell};
+
+/// `cargo xtask book`.
+pub(crate) fn run(root: &Path) -> Outcome {
+    if !shell::has_program("mdbook") {
+        return Err("mdbook is not installed: run `cargo install --locked mdbook`".into());
+    }
+    check(root)
+}
+
+/// The gate's step, which checks the links even without mdbook.
+pub(crate) fn check(root: &Path) -> Outcome {
+    // After the gate's step `docs`, cargo finds nothing to do.
+    ci::docs(root)?;
+    let target = crate::target(root);
+    if shell::has_program("mdbook") {
+        build(root, &target.join("book"))?;
+    } else {
+        println!(
+            "\n=== mdbook is not installed: the book is not built here; its programs and links are checked all the same"
+        );
+    }
+    let findings = tidy::api_links(root)?.into_iter().filter_map(|link| finding(&target.join("doc"), &link));
+    tidy::report("book", &Vec::from_iter(findings))
+}
+
+fn build(root: &Path, book: &Path) -> Outcome {
+    let api = book.join("api");
+    // mdbook empties its folder, and must not follow the link of the last build.
+    if api.is_symlink() {
+        fs::remove_file(&api).map_err(|e| format!("{}: {e}", api.display()))?;
+    }
+    shell::run(root, "mdbook", &["build", "docs", "--dest-dir", shell::text_of(book)?])?;
+    symlink("../doc", &api).map_err(|e| format!("{}: {e}", api.display()))?;
+    println!("the book begins at {}", book.join("index.html").display());
+    Ok(())
+}
+
+fn finding(rustdoc: &Path, ApiLink { place, file, anchor }: &ApiLink) -> Option<String> {
+    let name = file.display();
+    let Ok(html) = fs::read_to_string(rustdoc.join(file)) else {
+        return Some(format!("{place} links to {name}, which rustdoc has not written"));
+    };
+    let missing = anchor.as_ref().filter(|anchor| !html.contains(&format!(" id=\"{anchor}\"")));
+    missing.map(|anchor| format!("{place} links to {name}, which has no {anchor}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_to_an_item_needs_its_file_and_its_anchor() {
+        let rustdoc = tempfile::tempdir().unwrap();
+        fs::write(rustdoc.path().join("struct.A.html"), r#"<section id="method.watch">"#).unwrap();
+        let found = |file: &str, anchor: Option<&str>| {
+            finding(rustdoc.path(), &ApiLink { place: "a:1".into(), file: file.into(), anchor: anchor.map(Into::into) })
+        };
+        assert_eq!([found("struct.A.html", None), found("struct.A.html", Some("method.watch"))], [None, None]);
+        assert_eq!(found("enum.A.html", None).unwrap(), "a:1 links to enum.A.html, which rustdoc has not written");
+        assert_eq!(
+            found("struct.A.html", Some("method.w")).unwrap(),
+            "a:1 links to struct.A.html, which has no method.w"
+        );
+    }
+}
