@@ -275,7 +275,7 @@ metrics_exist() {
   for name in $({ expressions; grep -v '^ *#' prometheus/alerts.yml; } | grep -o 'cluster_[a-z_]*' | sed 's/_bucket$//' | sort -u); do
     case $name in
       # No agent serves shards, so these have no series here. Tests compare the manual with the code.
-      cluster_shard* | cluster_durable_*) grep -q "^| .$name. |" ../docs/metrics.md ;;
+      cluster_shard* | cluster_durable_*) grep -q "^| .$name. |" ../docs/reference/metrics.md ;;
       *) grep -q "^# TYPE $name " "$work/metrics" ;;
     esac || { echo "there is no metric $name"; missing=1; }
   done

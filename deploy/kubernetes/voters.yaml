@@ -31,7 +31,7 @@ metadata:
   name: voter
 spec:
   serviceName: voter
-  # Scale the Deployment instead. docs/voters.md says how to change the roster.
+  # Scale the Deployment instead. docs/operations/voters.md says how to change the roster.
   replicas: 3
   # After a power cut a pod waits for the members in its state file, so all must start at once.
   podManagementPolicy: Parallel

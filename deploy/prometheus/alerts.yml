@@ -31,7 +31,7 @@ groups:
           description: No lock is granted and no node leads. Jobs that held a lock have been ended.
           action: >-
             `cluster leaders` on a voter names the missing ones: start them. If they are gone for good, follow "Lose the
-            majority" in docs/voters.md.
+            majority" in docs/operations/voters.md.
 
       - alert: ClusterSplit
         # Fires when some node sees fewer members alive than there are live nodes.
@@ -168,7 +168,7 @@ groups:
           summary: "{{ $labels.job }}: voters that do not answer: {{ $value }}"
           description: Locks stop once half of the voters are missing.
           action: >-
-            `cluster health` on a voter names them. Start them, or follow "Replace a voter" in docs/voters.md.
+            `cluster health` on a voter names them. Start them, or follow "Replace a voter" in docs/operations/voters.md.
 
       - alert: ClusterNodeNotReady
         # Fires when a node is not ready.

@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::{env, fs, io};
 
-const PAGE: &str = "../../docs/guide/durable-recipes.md";
+const PAGE: &str = "../../docs/durable/recipes.md";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed={PAGE}");

@@ -118,7 +118,8 @@ impl FirstExample {
 
 /// Adds durable state as the guide does, to a program that has this library already.
 fn follow_beside(root: &Path, project: &Path, library: &str, pages: &[Page]) -> Outcome {
-    let guide = pages.iter().find(|page| page.path.ends_with("guide/durable-state.md")).ok_or("the guide has moved")?;
+    let guide =
+        pages.iter().find(|page| page.path.ends_with("durable/first-service.md")).ok_or("the guide has moved")?;
     shell::run(root, "cargo", &["new", "--quiet", "--vcs=none", text_of(project)?])?;
     for line in [format!("cargo add {library}")].iter().chain(&additions(&guide.text)) {
         shell::run_with(project, &[("CARGO_TERM_QUIET", "true")], "sh", &["-c", line])?;

@@ -1,7 +1,7 @@
 //! The program `cluster-durable`, which backs up, restores and moves stores, and exports, imports and removes groups.
 //!
-//! This file has the command line, and `docs/durable-data.md` has the runbooks. A command may be killed at any point,
-//! and no node then sees half a group. `roles.rs` says how a store records what is unfinished.
+//! This file has the command line, and `docs/operations/backups.md` has the runbooks. A command may be killed at any
+//! point, and no node then sees half a group. `roles.rs` says how a store records what is unfinished.
 
 mod archive;
 mod backup;

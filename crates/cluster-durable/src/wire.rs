@@ -1,4 +1,4 @@
-//! The protocol between a caller and a shard's owner: one `Call` gets one `Answer`. `docs/wire.md` has the bytes.
+//! The protocol between a caller and a shard's owner: one `Call` gets one `Answer`. `docs/dev/wire.md` has the bytes.
 //!
 //! These types are encoded with postcard, which goes by position. Released nodes read them, so no field or variant can
 //! be added, removed or moved. A new kind of call becomes an `extension`.
@@ -127,7 +127,7 @@ impl Refusal {
 mod tests {
     use super::*;
 
-    /// The values follow from `docs/wire.md`: 300 is the varint `ac 02`.
+    /// The values follow from `docs/dev/wire.md`: 300 is the varint `ac 02`.
     #[test]
     fn calls_and_answers_keep_their_bytes() {
         let attempt = Some(Attempt { token: 5, expires: 6, is_repeat: true });

@@ -1,4 +1,4 @@
-//! A token: one secret from which every node derives the same authority. `docs/wire.md` has the derivation.
+//! A token: one secret from which every node derives the same authority. `docs/dev/wire.md` has the derivation.
 //!
 //! It is never a passphrase: a node shows its certificate to anyone, who could then guess offline.
 

@@ -51,7 +51,7 @@ impl fmt::Display for ProblemKind {
     }
 }
 
-// The table in docs/health.md is generated from these.
+// The table in docs/reference/problems.md is generated from these.
 impl ProblemKind {
     /// The node has stopped.
     pub const STOPPED: Self = Self("stopped");

@@ -1,5 +1,5 @@
 //! The wire format. This file encodes and decodes the frames of data links; when they are sent is decided in the layers
-//! above. `docs/wire.md` is the specification.
+//! above. `docs/dev/wire.md` is the specification.
 //!
 //! | file | what it has |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Requests by key, probes, and the stream on which a shard is handed over. `docs/wire.md` has the bytes.
+//! Requests by key, probes, and the stream on which a shard is handed over. `docs/dev/wire.md` has the bytes.
 
 use std::io;
 use std::time::Duration;
@@ -187,7 +187,7 @@ pub(crate) async fn read_state(stream: &mut LinkStream) -> io::Result<Option<Vec
 mod tests {
     use super::*;
 
-    /// The values follow from `docs/wire.md`: 300 is the varint `ac 02`.
+    /// The values follow from `docs/dev/wire.md`: 300 is the varint `ac 02`.
     #[test]
     fn headers_and_probes_keep_their_bytes() {
         let id = RequestId { unix_ms: 300, unique: 5 };

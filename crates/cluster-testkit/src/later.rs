@@ -1,8 +1,8 @@
 //! A node of a later release: rewrites what today's node sends into what a later version could send.
 //!
 //! Every message, list item and header gets one more field, and there is one more kind of message, frame, stream and
-//! member state. This module reimplements `docs/wire.md` without using the product's codecs, so that it cannot repeat
-//! their mistakes.
+//! member state. This module reimplements `docs/dev/wire.md` without using the product's codecs, so that it cannot
+//! repeat their mistakes.
 
 mod bytes;
 mod connection;

@@ -1,4 +1,5 @@
-//! The figures of `docs/performance.md`. This process calls, three others serve, and PostgreSQL syncs its commits.
+//! The figures of `docs/evaluation/performance.md`. This process calls, three others serve, and PostgreSQL syncs its
+//! commits.
 
 mod bad_days;
 mod builds;

@@ -235,7 +235,7 @@ async fn strangers(database: &Postgres) -> Result<(), Failure> {
 }
 
 async fn arbiters(database: &Postgres) -> Result<(), Failure> {
-    let blocks = include_str!("../../../docs/replicas.md").split("```sql").skip(1);
+    let blocks = include_str!("../../../docs/operations/durable-services.md").split("```sql").skip(1);
     let [to_store, to_voters] = Vec::from_iter(blocks.filter_map(|block| block.split("```").next()))[..] else {
         return Err("the manual should have two statements".into());
     };

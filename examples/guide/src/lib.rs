@@ -10,15 +10,15 @@ struct Production;
 struct FirstPage;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/two-nodes.md")]
+#[doc = include_str!("../../../docs/start/first-cluster.md")]
 struct TwoNodes;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/ask-and-tell.md")]
+#[doc = include_str!("../../../docs/guide/requests.md")]
 struct AskAndTell;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/following-membership.md")]
+#[doc = include_str!("../../../docs/guide/members.md")]
 struct FollowingMembership;
 
 #[cfg(doctest)]
@@ -26,11 +26,11 @@ struct FollowingMembership;
 struct MemberKeys;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/who-keeps-what.md")]
+#[doc = include_str!("../../../docs/guide/placement.md")]
 struct WhoKeepsWhat;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/one-leader.md")]
+#[doc = include_str!("../../../docs/guide/leader-election.md")]
 struct OneLeader;
 
 #[cfg(doctest)]
@@ -38,19 +38,19 @@ struct OneLeader;
 struct Shards;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/durable-state.md")]
+#[doc = include_str!("../../../docs/durable/first-service.md")]
 struct DurableState;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/durable-services.md")]
+#[doc = include_str!("../../../docs/durable/messages.md")]
 struct DurableServices;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/durable-recipes.md")]
+#[doc = include_str!("../../../docs/durable/recipes.md")]
 struct DurableRecipes;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/durable-releases.md")]
+#[doc = include_str!("../../../docs/durable/changing-types.md")]
 struct DurableReleases;
 
 #[cfg(doctest)]
@@ -58,7 +58,7 @@ struct DurableReleases;
 struct Streams;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/tower-and-grpc.md")]
+#[doc = include_str!("../../../docs/guide/grpc.md")]
 struct TowerAndGrpc;
 
 #[cfg(doctest)]
@@ -66,7 +66,7 @@ struct TowerAndGrpc;
 struct Certificates;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/driver.md")]
+#[doc = include_str!("../../../docs/guide/clients.md")]
 struct Driver;
 
 #[cfg(doctest)]
@@ -74,23 +74,23 @@ struct Driver;
 struct TheBadDay;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/rolling-upgrades.md")]
+#[doc = include_str!("../../../docs/guide/versioning.md")]
 struct RollingUpgrades;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/testing.md")]
+#[doc = include_str!("../../../docs/testing/unit-tests.md")]
 struct Testing;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/simulated-world.md")]
+#[doc = include_str!("../../../docs/testing/simulation.md")]
 struct SimulatedWorld;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/metrics.md")]
+#[doc = include_str!("../../../docs/reference/metrics.md")]
 struct Metrics;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/durable.md")]
+#[doc = include_str!("../../../docs/durable/databases.md")]
 struct OperatingDurableState;
 
 #[cfg(doctest)]

@@ -1,4 +1,4 @@
-//! The exporters that `docs/metrics.md` names, installed as a program installs them, and scraped over HTTP.
+//! The exporters that `docs/reference/metrics.md` names, installed as a program installs them, and scraped over HTTP.
 #![cfg(unix)]
 
 use std::error::Error;

@@ -1,4 +1,5 @@
-//! The rules of a wallet: deposits, transfers, holds that expire, and payouts. `docs/guide/durable-state.md` explains them.
+//! The rules of a wallet: deposits, transfers, holds that expire, and payouts. `docs/durable/first-service.md` explains
+//! them.
 
 pub mod payouts;
 mod provider;

@@ -1,7 +1,7 @@
 //! Compiles and runs the pages that teach stable openraft, exactly as printed.
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/raft-store.md")]
+#[doc = include_str!("../../../docs/guide/raft.md")]
 struct RaftStore;
 
 #[cfg(doctest)]

@@ -1,5 +1,5 @@
-//! `docs/guarantees.md`: one row per guarantee. The last cell of a row names something that runs and would fail if the
-//! guarantee were broken.
+//! `docs/evaluation/guarantees.md`: one row per guarantee. The last cell of a row names something that runs and would
+//! fail if the guarantee were broken.
 
 mod commands;
 mod evidence;
@@ -10,7 +10,7 @@ use super::files::Source;
 use super::test_list::TestList;
 use evidence::Evidence;
 
-const PAGE: &str = "docs/guarantees.md";
+const PAGE: &str = "docs/evaluation/guarantees.md";
 
 /// The title of the last column of each table.
 const TESTS: &str = "tests";
@@ -150,29 +150,32 @@ mod tests {
     #[test]
     fn the_last_cell_names_something_that_runs() {
         assert_eq!(found("| `bad` holds. | Not for `bad`. | `good`, see `docs/page.md` |"), [""; 0]);
-        let unheld = ["docs/guarantees.md:3 is held by nothing that runs: name its tests"];
+        let unheld = ["docs/evaluation/guarantees.md:3 is held by nothing that runs: name its tests"];
         assert_eq!(found("| It holds. | | good |"), unheld);
         assert_eq!(found("| It holds. | | `docs/page.md` |"), unheld);
-        assert_eq!(found("| It holds. | | `good` `bad` |"), ["docs/guarantees.md:3 names `bad`, which is bad"]);
+        assert_eq!(
+            found("| It holds. | | `good` `bad` |"),
+            ["docs/evaluation/guarantees.md:3 names `bad`, which is bad"]
+        );
     }
 
     /// A cell too many is not rendered, and would keep the tests before it from being checked.
     #[test]
     fn a_row_has_as_many_cells_as_its_head() {
         let found = found("| It holds. | | `good` |\n| It holds. | | `bad` | `good` |");
-        assert_eq!(found, ["docs/guarantees.md:4 is not a whole row of a table that ends in \"tests\""]);
+        assert_eq!(found, ["docs/evaluation/guarantees.md:4 is not a whole row of a table that ends in \"tests\""]);
     }
 
     #[test]
     fn a_guarantee_of_shards_needs_a_short_test() {
         let page = "| a | `long` |\n## Shards\n| b | `long` `short` |\n| c | `long` |\n## Keys\n| d | `long` |";
         let findings = without_short_test(page, |name| name == "short");
-        assert!(findings[0].starts_with("docs/guarantees.md:4 names no test"), "{findings:?}");
-        assert_eq!(findings[1..], ["docs/guarantees.md has no section \"Durable state\""]);
+        assert!(findings[0].starts_with("docs/evaluation/guarantees.md:4 names no test"), "{findings:?}");
+        assert_eq!(findings[1..], ["docs/evaluation/guarantees.md has no section \"Durable state\""]);
     }
 
     #[test]
     fn a_page_without_rows_does_not_pass() {
-        assert_eq!(found(""), ["docs/guarantees.md states no guarantee"]);
+        assert_eq!(found(""), ["docs/evaluation/guarantees.md states no guarantee"]);
     }
 }

@@ -15,7 +15,7 @@ fn resident_kib() -> f64 {
     pages * 4.0
 }
 
-/// The first frame of a request on the echo channel, as defined in docs/wire.md.
+/// The first frame of a request on the echo channel, as defined in docs/dev/wire.md.
 fn request() -> Vec<u8> {
     // The head has six bytes.
     let mut frame = vec![1, 70, 0, 11, 0, 0, 0, 6];

@@ -276,7 +276,7 @@ fn refusal(error: LayerError) -> Refused {
 mod tests {
     use super::*;
 
-    /// The values follow from `docs/wire.md`.
+    /// The values follow from `docs/dev/wire.md`.
     #[test]
     fn calls_keep_their_bytes() {
         let parameters = Parameters::from([("k".into(), "v".into())]);

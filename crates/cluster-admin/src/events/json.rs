@@ -1,4 +1,4 @@
-//! Events as JSON, one object per line, as documented in `docs/agent.md`.
+//! Events as JSON, one object per line, as documented in `docs/reference/commands.md`.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -1,11 +1,11 @@
-//! The tables of `docs/health.md`.
+//! The tables of `docs/reference/problems.md`.
 
 use super::markdown::{assert_current, table};
 use super::source;
 
 #[test]
 fn the_page_has_every_kind_of_problem_and_every_alert() {
-    assert_current("docs/health.md", &[("problems", problems()), ("alerts", alerts())]);
+    assert_current("docs/reference/problems.md", &[("problems", problems()), ("alerts", alerts())]);
 }
 
 fn problems() -> String {

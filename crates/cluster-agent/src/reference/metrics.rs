@@ -1,4 +1,4 @@
-//! The tables of `docs/metrics.md`.
+//! The tables of `docs/reference/metrics.md`.
 
 use cluster_manager::metrics::{Definition, LIMITS, TABLE};
 
@@ -27,7 +27,7 @@ fn the_page_has_every_metric() {
     let mut parts = Vec::from_iter(groups.map(|group| (group[0].name, table(HEAD, group.iter().map(node_row)))));
     let limits = LIMITS.iter().map(|(limit, meaning)| vec![format!("`{limit}`"), (*meaning).to_owned()]);
     parts.extend([("limits", table("limit | what it counts", limits)), ("agent", agent()), ("raft", raft())]);
-    assert_current("docs/metrics.md", &parts);
+    assert_current("docs/reference/metrics.md", &parts);
 }
 
 fn row(name: &str, kind: &str, label: &str, meaning: &str) -> Vec<String> {

@@ -1,5 +1,5 @@
-//! The tables of `docs/settings.md`. The parser says which keys exist, and the doc comment of each field describes it.
-//! That comment ends in `Default: ... Range: ...`, and both are tried on the parser.
+//! The tables of `docs/reference/settings.md`. The parser says which keys exist, and the doc comment of each field
+//! describes it. That comment ends in `Default: ... Range: ...`, and both are tried on the parser.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ fn the_page_has_every_setting() {
     for section in &sections {
         parts.push((section.name, table("key | default | range | effect", section.settings.iter().map(Setting::row))));
     }
-    assert_current("docs/settings.md", &parts);
+    assert_current("docs/reference/settings.md", &parts);
 }
 
 #[test]

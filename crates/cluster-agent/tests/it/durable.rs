@@ -1,4 +1,4 @@
-//! An operator's work on real wallets. The runbooks of `docs/durable-data.md` are run as they are written.
+//! An operator's work on real wallets. The runbooks of `docs/operations/backups.md` are run as they are written.
 
 mod alerts;
 mod backups;

@@ -75,10 +75,10 @@ fn every_metric_and_kind_of_problem_is_kept() {
     let read = |path: &str| {
         std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)).expect(path)
     };
-    let health = read("docs/health.md");
+    let health = read("docs/reference/problems.md");
     // The tables of durable state's problems are not generated, so a row there does not show that the code has its kind.
     let (generated, _) = health.split_once("## Problems of durable state").expect("a heading");
-    let tables = read("docs/metrics.md") + generated;
+    let tables = read("docs/reference/metrics.md") + generated;
     let durable = ["arbiter/health", "caller/affinity", "owner/health/monitor", "node/opening"]
         .map(|module| read(&format!("crates/cluster-durable/src/{module}.rs")))
         .concat();

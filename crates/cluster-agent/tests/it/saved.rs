@@ -374,7 +374,7 @@ fn control_characters_in_values_and_paths_stay_text() {
 #[test]
 fn the_openssl_recipe_runs_as_written() {
     skip_without!(OPENSSL);
-    let page = include_str!("../../../../docs/identity.md");
+    let page = include_str!("../../../../docs/operations/security.md");
     let recipe = page.split("## openssl").nth(1).and_then(|rest| rest.split("```sh").nth(1)?.split("```").next());
     // Any free port, and no shell left over when the agent is ended.
     let recipe = recipe.expect("a recipe").replace(":7946", ":0").replace("cluster agent", "exec cluster agent");

@@ -5,7 +5,7 @@
 //!
 //! An *obstacle* keeps this node from serving, and makes it unready. Two problems are only warnings: an *outsider* has
 //! a row but cannot reach this node, and a *stranger* is a member that serves without a row. Users' alerts name the
-//! kinds, which `docs/health.md` lists, so they must stay.
+//! kinds, which `docs/reference/problems.md` lists, so they must stay.
 //!
 //! `Registration::obstacle` finds an obstacle, and the heartbeat loop passes it here. A `ProblemSlot` shows one problem
 //! in health until it is cleared or dropped.
@@ -94,7 +94,7 @@ impl Cause {
                 OTHER_ARBITER,
                 format!(
                     "this node stays out of the group {group:?}, because voters are its arbiter: see \"Changing the arbiter\" \
-                     in docs/replicas.md"
+                     in docs/operations/durable-services.md"
                 ),
             ),
         };

@@ -146,7 +146,7 @@ impl Opening {
         let Address { name, count, host, .. } = &*address;
         if opened.group.shards != *count {
             let text = format!(
-                "it has the group {name:?} with {0} shards, not {count}, and that cannot change in place: give {0}, or see \"Moving a store\" in docs/durable-data.md",
+                "it has the group {name:?} with {0} shards, not {count}, and that cannot change in place: give {0}, or see \"Moving a store\" in docs/operations/backups.md",
                 opened.group.shards
             );
             return Err(DurableError::Store(StoreErrorKind::Invalid.with(text).into()));
@@ -218,7 +218,7 @@ impl HealthReport {
     fn show_outdated(&mut self, severity: Severity, stored: u32, own: u32) {
         let problem = format!(
             "the group {:?} has been written in version {stored}, and this program has version {own}: run the later release, or \
-             see \"Going back\" in docs/guide/durable-releases.md",
+             see \"Going back\" in docs/durable/changing-types.md",
             self.group
         );
         self.outdated.set(severity, &*problem);

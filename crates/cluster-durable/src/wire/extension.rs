@@ -1,11 +1,11 @@
-//! The calls that were added after 0.5.0, tunnelled through that version's protocol. `docs/wire.md` has the bytes.
+//! The calls that were added after 0.5.0, tunnelled through that version's protocol. `docs/dev/wire.md` has the bytes.
 //!
 //! An extension travels as the request of an ask for the empty key. An owner that does not know the extension refuses
 //! that key and changes nothing, and every sender must cope with that. Extensions are MessagePack with names, so a
 //! variant can be added, but no released variant or field can be renamed.
 //!
 //! A new variant needs a sender (`Address::ask` or `caller::call_for`), an arm in `Owner::answer`, and its bytes in the
-//! test below and in `docs/wire.md`.
+//! test below and in `docs/dev/wire.md`.
 //!
 //! A *message* is a stored request that a handler has left. A *timer* is one for a given time, and a *plain* message
 //! runs at once. Due times are milliseconds since 1970.

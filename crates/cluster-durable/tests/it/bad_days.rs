@@ -111,7 +111,7 @@ async fn without_its_index_postgres_serves_all_the_same_and_health_has_the_state
 
     let problem = node.problem("durable_store_hindered").await.unwrap();
     let statement = problem.split('`').nth(1).unwrap();
-    assert!(include_str!("../../../../docs/durable.md").contains(statement), "{statement}");
+    assert!(include_str!("../../../../docs/durable/databases.md").contains(statement), "{statement}");
     server.sql(statement).await.unwrap();
     assert_eq!(server.sql("SELECT durable_has_index()").await.unwrap(), "t");
 }

@@ -138,7 +138,7 @@ async fn the_manuals_migrations_and_grants_suffice_for_a_user_who_may_not_create
     let error = refusal(&url).await;
     assert!(error.contains("CREATE SCHEMA \"durable\" AUTHORIZATION"), "{error}");
 
-    let page = include_str!("../../../../docs/durable.md");
+    let page = include_str!("../../../../docs/durable/databases.md");
     let script =
         page.split_once("## Tables and rights").unwrap().1.split("```").nth(1).unwrap().strip_prefix("sh").unwrap();
     // The server's user may not enter this checkout.

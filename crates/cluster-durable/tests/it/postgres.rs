@@ -222,7 +222,7 @@ async fn the_statements_of_the_manual_list_and_delete_failing_messages() {
         commit.sent.push(Message { position, key: key.into(), failures, body: "b".into() });
     }
     store.commit(group, &[Arc::new(commit.clone())]).await.unwrap();
-    let page = include_str!("../../../../docs/durable.md");
+    let page = include_str!("../../../../docs/durable/databases.md");
     let mut statements = page.split_once("```sql\n").unwrap().1.lines();
     let listed = server.sql(statements.next().unwrap()).await.unwrap();
     assert_eq!(BTreeSet::from_iter(listed.lines()), ["accounts|other|4", "accounts|savings|3"].into());

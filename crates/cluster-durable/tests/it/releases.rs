@@ -391,7 +391,7 @@ async fn the_manuals_statement_lets_a_waiting_node_of_the_older_version_begin() 
     (settings.waits_for_store, settings.arbiter) = (true, Some(Arbiter::Store));
     let node = Node::start(store, settings).await;
     assert!(node.problem("durable_program_outdated").await.is_some());
-    let statement = statement_in(include_str!("../../../../docs/guide/durable-releases.md"));
+    let statement = statement_in(include_str!("../../../../docs/durable/changing-types.md"));
     server.sql(&statement.replace("orders", "texts")).await.unwrap();
     assert_eq!((node.ask("k", &[append("x")]).await, node.problem("durable_program_outdated").await), (1, None));
 }

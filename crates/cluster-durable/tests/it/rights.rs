@@ -10,7 +10,7 @@ use crate::postgres::until;
 
 /// Each right that the manual grants on a table, with that table.
 pub(crate) fn manuals_grants() -> Vec<(&'static str, &'static str)> {
-    let lines = include_str!("../../../../docs/durable.md").lines();
+    let lines = include_str!("../../../../docs/durable/databases.md").lines();
     let statements =
         lines.filter_map(|line| line.split_once("-c 'GRANT ")?.1.split_once(" TO app")?.0.split_once(" ON "));
     let mut grants = Vec::new();

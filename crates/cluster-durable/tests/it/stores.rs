@@ -134,7 +134,7 @@ async fn the_statements_of_the_manual_list_and_delete_failing_messages_on_sqlite
         commit.sent.push(Message { position, key: "savings".into(), failures, body: "b".into() });
     }
     store.commit(group, &[Arc::new(commit.clone())]).await.unwrap();
-    let page = include_str!("../../../../docs/durable.md").split_once("```sql\n").unwrap().1;
+    let page = include_str!("../../../../docs/durable/databases.md").split_once("```sql\n").unwrap().1;
     let statements = Vec::from_iter(page.lines().map(|line| line.replace("encode(key, 'escape')", "key")));
     let db = rusqlite::Connection::open(&path).unwrap();
     let listed: (String, String, u32) = db.query_row(&statements[0], [], |row| row.try_into()).unwrap();
@@ -150,7 +150,7 @@ async fn the_statements_of_the_manual_change_the_arbiter_on_sqlite() {
     let path = dir.path().join("a.db");
     let store = store::connect(&format!("sqlite:{}", path.display())).await.unwrap();
     let (group, other) = (store.open("accounts", 2, 0).await.unwrap(), store.open("other", 2, 0).await.unwrap());
-    let blocks = include_str!("../../../../docs/replicas.md").split("```sql").skip(1);
+    let blocks = include_str!("../../../../docs/operations/durable-services.md").split("```sql").skip(1);
     let mut statements = blocks.map(|block| block.split("```").next().unwrap());
     let db = rusqlite::Connection::open(&path).unwrap();
     db.execute_batch(statements.next().unwrap()).unwrap();
@@ -199,7 +199,7 @@ async fn what_an_env_file_leaves_in_a_path_is_named_and_creates_nothing_unless_t
         (url("wallet.db\t#store"), "a comment"),
         (url("wallet.db# the store"), "a comment"),
         (url("wallet.db ; the store"), "a comment"),
-        (url("wallet.db # see docs/durable.md"), "a comment"),
+        (url("wallet.db # see docs/durable/databases.md"), "a comment"),
         (url("wallet.db # really?"), "a comment"),
         (url("wallet.db?mode=rwc # the store"), "a comment"),
         (format!("\"{}\" # the store", url("wallet.db")), "any comment"),

@@ -186,7 +186,7 @@ fn a_slow_watcher_gets_the_last_keys_of_each_life_as_far_as_they_are_kept() {
     }
 }
 
-/// Written out from docs/wire.md.
+/// Written out from docs/dev/wire.md.
 #[test]
 fn the_bytes_of_a_message_are_fixed_and_later_additions_are_skipped() {
     let (node, life) = (|| "a".parse().unwrap(), Life::from_raw(7));

@@ -207,7 +207,7 @@ impl Cluster {
     ///
     /// The caller vouches that the voters in `stopped` do not run: if they are only cut off, there will be two leaders.
     /// New tokens are above this node's wall clock in microseconds, and above `token_floor`, which should be the highest
-    /// token that a store has seen. `docs/voters.md` has the steps.
+    /// token that a store has seen. `docs/operations/voters.md` has the steps.
     ///
     /// # Errors
     /// A majority still answers, a missing voter is not in `stopped`, or a new voter cannot take part.

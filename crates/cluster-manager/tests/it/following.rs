@@ -251,7 +251,7 @@ async fn metrics_count_calls_and_hosts_as_documented() {
     check(&[r#"calls_total{node="app"} 3"#, r#"calls_failed_total{node="app"} 2"#]);
     check(&[r#"retries_total{node="app"} 4"#, r#"retries_denied_total{node="app"} 1"#]);
     for metric in CLIENT_TABLE {
-        let mut rows = include_str!("../../../../docs/metrics.md").lines();
+        let mut rows = include_str!("../../../../docs/reference/metrics.md").lines();
         assert!(rows.any(|row| row.contains(metric.name) && row.contains(metric.meaning)), "{metric:?}");
     }
 }

@@ -195,7 +195,8 @@ fn a_process_that_was_replaced_while_it_was_cut_off_ends_when_it_is_back() {
     }
 }
 
-/// The limit that docs/limitations.md states. The scenario `forged-of-stopped` has the forgeries that fall short of it.
+/// The limit that docs/evaluation/limitations.md states. The scenario `forged-of-stopped` has the forgeries that fall
+/// short of it.
 #[test]
 fn a_stopped_process_is_declared_failed_if_two_observers_get_the_whole_forgery_and_is_back_when_it_resumes() {
     for (deceived, is_declared) in [(vec![0], false), (vec![0, 1], true), (OTHERS.into(), true)] {

@@ -25,7 +25,7 @@ fn told(reports: &[Reported], died: Duration) -> Vec<Duration> {
     reports.iter().filter(ended).map(|reported| reported.at.since_origin() - died).collect()
 }
 
-/// The bound for a killed process in docs/guarantees.md, without the time that a real kernel takes.
+/// The bound for a killed process in docs/evaluation/guarantees.md, without the time that a real kernel takes.
 #[test]
 fn all_know_of_a_killed_process_within_fifty_milliseconds() {
     for (level, nodes) in

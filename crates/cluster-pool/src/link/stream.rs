@@ -175,8 +175,8 @@ impl fmt::Debug for LinkRecv {
 }
 
 /// The purpose of a one-way stream, which the stream begins with. These bytes are released, and listed in
-/// `docs/wire.md`. A new purpose takes the next first byte, and an arm in the pool's `serve_one_way`. Versions that do
-/// not know it stop the stream with the code `UNSUPPORTED`.
+/// `docs/dev/wire.md`. A new purpose takes the next first byte, and an arm in the pool's `serve_one_way`. Versions that
+/// do not know it stop the stream with the code `UNSUPPORTED`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OneWay {
     /// A stream of the application, which owns all that follows.

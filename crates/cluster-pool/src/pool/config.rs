@@ -3,8 +3,8 @@
 //! The reference of the agent's settings is generated from the comments of the fields, so each ends with its default
 //! and its range. A new field also needs a rule in [`PoolConfig::check`], and a key in the `config/file.rs` of
 //! `cluster-manager`, which reads the settings file. A test of `cluster-agent` tries the stated default and range on
-//! that parser, and compares `docs/settings.md` with the comments. The stated defaults are thus those of a node,
-//! which uses [`PoolConfig::new`] with a `max_total` of 1024. With `UPDATE_DOCS=1`, the test rewrites that page.
+//! that parser, and compares `docs/reference/settings.md` with the comments. The stated defaults are thus those of a
+//! node, which uses [`PoolConfig::new`] with a `max_total` of 1024. With `UPDATE_DOCS=1`, the test rewrites that page.
 
 use std::time::Duration;
 

@@ -23,9 +23,9 @@
 //! something else: a process that calls members without being one. A hello's *facts* are the features that its node
 //! supports.
 //!
-//! The bytes are released, and `docs/wire.md` specifies them. Nothing in a hello is believed before its names have been
-//! checked against the peer's certificate, and every wait for the peer has a timeout. A new [`Refusal`] needs a code in
-//! `codec`; older versions read an unknown code as [`Refusal::Other`] with its text.
+//! The bytes are released, and `docs/dev/wire.md` specifies them. Nothing in a hello is believed before its names have
+//! been checked against the peer's certificate, and every wait for the peer has a timeout. A new [`Refusal`] needs a
+//! code in `codec`; older versions read an unknown code as [`Refusal::Other`] with its text.
 //!
 //! The accepting pool only logs a [`HelloError`]. On the dialling side it fails the dial, except that `WrongNode` first
 //! makes the pool try the peer's second address. A `Peer` counts each as a failure for its circuit breaker, except

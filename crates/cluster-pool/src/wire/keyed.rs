@@ -97,7 +97,7 @@ pub(crate) fn read_detail(body: Bytes) -> Result<(u64, CloseCode, Bytes), FrameE
 mod tests {
     use super::*;
 
-    /// The bytes are those of `docs/wire.md`.
+    /// The bytes are those of `docs/dev/wire.md`.
     #[test]
     fn an_item_and_its_detail_have_the_documented_bytes() {
         let request = Item {

@@ -1,5 +1,5 @@
 //! The kinds of frames on data links. Their numbers are released and never change. A new kind takes the number after
-//! the highest, and is added to [`is_known`] and to `docs/wire.md`. Older versions skip it on a lane, and refuse a
+//! the highest, and is added to [`is_known`] and to `docs/dev/wire.md`. Older versions skip it on a lane, and refuse a
 //! stream that begins with it. So a kind that must be understood goes only to peers whose hello says that they know it.
 //!
 //! The kind is a field of each frame's envelope. The comments below list the fields in their order on the wire. The

@@ -75,7 +75,7 @@ impl Scene {
     }
 }
 
-/// Opens the stream at this place of a transfer, with the first frame that docs/wire.md gives it.
+/// Opens the stream at this place of a transfer, with the first frame that docs/dev/wire.md gives it.
 async fn open(link: &Lease, place: u8) -> LinkStream {
     let mut stream = link.open_bi().await.unwrap();
     let (kind, body) = if place == 0 { (73, &[8, 1, 0, 0, 0, 0, 0, 0, 0][..]) } else { (74, &[1, place][..]) };

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::concurrent::Shared;
 use crate::fleet::{self, COUNT, S};
 
-/// A request by key, as `docs/wire.md` describes it.
+/// A request by key, as `docs/dev/wire.md` describes it.
 #[derive(Serialize, Deserialize)]
 struct Ask([u8; 8], u32, bool, fleet::Ask);
 

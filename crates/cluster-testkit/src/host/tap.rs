@@ -25,7 +25,7 @@ use tokio::time::Instant as Moment;
 use crate::naming::{Packet, index_of};
 
 /// Leases, admissions, member keys, announcements and reports of an unreachable address use control links too, but are no signs of
-/// life. `docs/wire.md` has their kinds.
+/// life. `docs/dev/wire.md` has their kinds.
 fn is_of_membership(envelope: &[u8]) -> bool {
     let is_of_others = |header| matches!(parse_header(header, usize::MAX), Ok((47..=54 | 64, _)));
     envelope.first_chunk().is_some_and(|header| !is_of_others(*header))

@@ -1,4 +1,5 @@
-//! What the store costs as the arbiter of many replicas. `docs/performance.md` has the command and the figures.
+//! What the store costs as the arbiter of many replicas. `docs/evaluation/performance.md` has the command and the
+//! figures.
 
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ fn coordination_at_rest_does_not_grow_with_the_cluster() {
 
 #[test]
 #[ignore = "a benchmark"]
-#[expect(clippy::print_stdout, reason = "the figures in docs/performance.md")]
+#[expect(clippy::print_stdout, reason = "the figures in docs/evaluation/performance.md")]
 fn coordination_of_a_hundred_replicas() {
     let (settled, per_second, rows) = coordinate(100, 1_024);
     println!(

@@ -3,7 +3,7 @@
 use crate::tidy::test_list::{Test, TestList};
 use crate::tidy::{files, guarantees};
 
-const PAGE: &str = "docs/guarantees.md";
+const PAGE: &str = "docs/evaluation/guarantees.md";
 
 /// Begins a table for planted rows.
 const HEAD: &str = "\n| guarantee | exception | tests |\n|---|---|---|\n";
@@ -101,7 +101,7 @@ fn a_planted_row_that_is_none_is_found() {
 
 #[test]
 fn a_planted_guarantee_that_a_page_alone_holds_is_found() {
-    let found = found_for(&["`docs/wire.md`", "`docs/wire.md` `planted_well`"]);
+    let found = found_for(&["`docs/dev/wire.md`", "`docs/dev/wire.md` `planted_well`"]);
     assert_eq!(found.len(), 1, "{found:?}");
     assert!(found[0].contains("is held by nothing that runs"), "{found:?}");
 }
@@ -109,7 +109,7 @@ fn a_planted_guarantee_that_a_page_alone_holds_is_found() {
 #[test]
 fn what_runs_and_what_is_there_is_accepted() {
     let found = found_for(&[
-        "`planted_well` `cluster_types::planted_well` `hello::golden_bytes` `docs/wire.md`",
+        "`planted_well` `cluster_types::planted_well` `hello::golden_bytes` `docs/dev/wire.md`",
         "`cargo xtask bench` `cargo xtask bench links lock` `cargo xtask sim halves --seeds 500` `cargo xtask ci`",
         "`cargo xtask integration soak --soak=1h` `cargo xtask check --since HEAD` `cargo xtask mutants -p pool`",
         "`cargo run --release --quiet -- demo --nodes 16 --json`",

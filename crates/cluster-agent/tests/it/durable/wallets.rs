@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::admin::get;
 use crate::agent::{TIMEOUT, has, new_token, text, within};
 
-const PAGE: &str = include_str!("../../../../../docs/durable-data.md");
+const PAGE: &str = include_str!("../../../../../docs/operations/backups.md");
 
 pub(crate) struct Wallets {
     pub(super) processes: Processes,

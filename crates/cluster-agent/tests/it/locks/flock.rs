@@ -1,5 +1,5 @@
-//! Ordinary shell jobs under `cluster lock` and under `flock`: the table of `docs/locks.md`. Each is a line for bash, in
-//! which `$LOCK` stands for either, with the words that it prints.
+//! Ordinary shell jobs under `cluster lock` and under `flock`: the table of `docs/operations/locks.md`. Each is a line
+//! for bash, in which `$LOCK` stands for either, with the words that it prints.
 
 use super::{Voter, admin};
 use crate::agent::{cluster_command_by, text};
@@ -110,7 +110,8 @@ fn ordinary_jobs_run_as_under_flock() {
 
 #[test]
 fn the_differences_from_flock_are_those_of_the_manual() {
-    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/locks.md")).expect("a page");
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/locks.md"))
+        .expect("a page");
     let voter = Voter::start();
     for Difference { row, line, flock, cluster } in DIFFERENCES {
         assert!(manual.contains(&format!("| {row} |")), "{row}");

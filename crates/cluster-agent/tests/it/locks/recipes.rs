@@ -1,4 +1,4 @@
-//! The recipes of `docs/locks.md`.
+//! The recipes of `docs/operations/locks.md`.
 
 use std::path::Path;
 use std::process::Command;
@@ -102,7 +102,8 @@ fn a_cron_job_whose_agent_restarts_warns_and_keeps_the_rest_of_its_time() {
 
 #[test]
 fn a_cron_job_on_every_machine_runs_once() {
-    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/locks.md")).expect("a page");
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/locks.md"))
+        .expect("a page");
     let line = manual.lines().find_map(|line| line.split_once("* root cluster ")).expect("a line of a crontab").1;
     let flags = line.split_once(" -- ").expect("a command").0;
     let site = Site::new("demo");
@@ -136,7 +137,8 @@ fn a_cron_job_on_every_machine_runs_once() {
 #[test]
 fn the_manuals_plain_requests_hold_a_lock() {
     skip_without!(CURL, JQ);
-    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/locks.md")).expect("a page");
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/locks.md"))
+        .expect("a page");
     let script = manual.split("```").find(|block| block.contains("post acquire")).expect("a script");
     let site = Site::new("demo");
     let socket = format!("{}/admin", site.dir.path().display());

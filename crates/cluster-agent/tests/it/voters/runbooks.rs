@@ -1,4 +1,5 @@
-//! The runbooks of `docs/voters.md`, line by line as they are written. Only `systemctl` is played by the test.
+//! The runbooks of `docs/operations/voters.md`, line by line as they are written. Only `systemctl` is played by the
+//! test.
 
 use std::process::Command;
 
@@ -9,7 +10,8 @@ use crate::agent::{checked, rest};
 use crate::locks::P;
 
 fn follow(fleet: &mut Fleet, title: &str) {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/voters.md")).expect("a page");
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/voters.md"))
+        .expect("a page");
     let section = page.split_once(&format!("\n## {title}\n")).expect("a runbook").1;
     for line in section.split("```").nth(1).expect("commands").lines().skip(1) {
         let (command, names) = line.split_once("# on ").expect("machines");

@@ -1,11 +1,11 @@
-//! A group's routes, status and metrics in the admin interface. `docs/durable-data.md` describes the routes.
+//! A group's routes, status and metrics in the admin interface. `docs/operations/backups.md` describes the routes.
 //!
 //! Data is read straight from the store, so it can be seen while its shard has no owner. Nothing here may write to the
 //! store: a change is sent to the key's owner. A new route goes into `answer`.
 //!
 //! A *message* waits in the store, while a *request* has a caller that waits. The *backlog* is the messages that are
-//! due and not applied. A new metric needs a `Definition`, a value in `metrics`, a row in `docs/metrics.md`, and a
-//! place in the test below.
+//! due and not applied. A new metric needs a `Definition`, a value in `metrics`, a row in `docs/reference/metrics.md`,
+//! and a place in the test below.
 
 mod ask;
 mod messages;
@@ -210,7 +210,10 @@ mod tests {
     fn the_manual_has_each_metric() {
         for Definition { name, kind, meaning, .. } in [REQUESTS, RUNS, RUN_TIME, WAITING, FAILING, QUEUE_LAG, BUSIEST] {
             let row = format!("| `{name}` | {} | `group` | {meaning} |", format!("{kind:?}").to_lowercase());
-            assert!(include_str!("../../../../../docs/metrics.md").contains(&row), "docs/metrics.md lacks {row}");
+            assert!(
+                include_str!("../../../../../docs/reference/metrics.md").contains(&row),
+                "docs/reference/metrics.md lacks {row}"
+            );
         }
     }
 }

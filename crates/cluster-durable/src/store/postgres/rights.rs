@@ -9,7 +9,7 @@ use tokio_postgres::error::SqlState;
 use super::schema::{self, Schema, texts};
 use crate::store::{StoreError, StoreErrorKind};
 
-/// "Tables and rights" in `docs/durable.md` must grant these.
+/// "Tables and rights" in `docs/durable/databases.md` must grant these.
 const TABLES: [(&str, &str); 7] = [
     ("durable_groups", "SELECT, INSERT"),
     ("durable_versions", "SELECT, INSERT"),

@@ -103,7 +103,7 @@ pub(super) async fn catalog(client: &Client, schema: &Schema) -> Result<Catalog,
     let mut catalog = Catalog(texts(client, path, OBJECTS).await?.into_iter().collect());
     let query = format!("{CHECK_CATALOG} {}", catalog.query());
     let rows = texts(client, path, &query).await.map_err(|error| match error.kind() {
-        StoreErrorKind::Denied => error.advising("\"Tables and rights\" in docs/durable.md has the grants"),
+        StoreErrorKind::Denied => error.advising("\"Tables and rights\" in docs/durable/databases.md has the grants"),
         _ => error,
     })?;
     catalog.0.extend(rows);

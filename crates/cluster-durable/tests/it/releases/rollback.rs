@@ -1,4 +1,4 @@
-//! A stand-in for a shard that moves between nodes of 0.5.0 and of later releases. Its types follow `docs/wire.md`.
+//! A stand-in for a shard that moves between nodes of 0.5.0 and of later releases. Its types follow `docs/dev/wire.md`.
 
 use cluster_durable::{Channel, Durable, DurableError, Entity as _, HandlerError};
 use cluster_manager::TypedRequest;

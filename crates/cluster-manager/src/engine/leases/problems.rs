@@ -1,4 +1,5 @@
-//! The state of a node's voters, and what is wrong with it in words. `docs/voters.md` has the steps for each advice.
+//! The state of a node's voters, and what is wrong with it in words. `docs/operations/voters.md` has the steps for each
+//! advice.
 
 use std::collections::BTreeSet;
 

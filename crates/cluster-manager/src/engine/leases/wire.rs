@@ -243,7 +243,7 @@ mod tests {
         ))
     }
 
-    /// The bytes follow from the table in `docs/wire.md`.
+    /// The bytes follow from the table in `docs/dev/wire.md`.
     #[test]
     fn a_question_has_these_bytes_and_later_fields_are_skipped() {
         let body = [9, 0xac, 0x02, 1, 7, 5, 1, 0b100, 1, 3, b'j', b'o', b'b', 2, 1, 0];

@@ -9,7 +9,7 @@
 //!
 //! On a stream of its own, a request is one frame, and the answer is one `reply` or `refusal` frame, or the end of the
 //! stream with a code. `stream_code` returns that code, and `None` for any other error, such as the end of the link.
-//! `docs/wire.md` has the layouts and codes, which released versions rely on.
+//! `docs/dev/wire.md` has the layouts and codes, which released versions rely on.
 
 use std::time::Duration;
 

@@ -7,7 +7,7 @@
 //! name, and a client's error shows it as the setting to raise.
 //!
 //! The texts are compared exactly, and must not change. A new limit must also be listed in `of_setting`. A dialler that
-//! does not know a text still sees the refusal as full, without a limit. `docs/wire.md` lists the texts.
+//! does not know a text still sees the refusal as full, without a limit. `docs/dev/wire.md` lists the texts.
 
 use std::sync::OnceLock;
 

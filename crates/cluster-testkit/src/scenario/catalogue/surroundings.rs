@@ -10,7 +10,7 @@ use super::{Entry, ms};
 use crate::net::{Latency, LinkModel};
 
 /// One-way latencies in milliseconds: within a rack, a building, a city and a continent. Paths around the world are
-/// left out, because some operations take longer on them than promised so far (docs/limitations.md).
+/// left out, because some operations take longer on them than promised so far (docs/evaluation/limitations.md).
 const PATHS: [(u64, u64); 4] = [(0, 1), (1, 2), (5, 10), (40, 60)];
 
 /// Longer scenarios run without traffic, which would take up almost all of the run.
@@ -37,7 +37,7 @@ pub(super) fn draw(entry: &Entry, scenario: &mut Scenario, seed: Seed) {
     // Production has them, and detection by silence alone is the harder case.
     scenario.lifelines |= seed.below(3, 2) == 0;
     // A node that answers late while its end is forged to all observers cannot be told from a dead one
-    // (docs/limitations.md).
+    // (docs/evaluation/limitations.md).
     let forged = scenario.steps.iter().any(|step| matches!(step.act, Act::Forge { .. }));
     scenario.storm = short && !entry.large && !costs && !forged && seed.below(1, 2) == 0;
 }
