@@ -1,5 +1,5 @@
 //! Benchmarks by the layer that they measure, and the parts that can be run alone. Commands named in
-//! docs/evaluation/guarantees.md are checked against the same table.
+//! the guarantees and the invariants are checked against the same table.
 
 use std::path::Path;
 

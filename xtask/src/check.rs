@@ -20,7 +20,7 @@ const READ_BY: [(&str, &[&str]); 16] = [
     ("docs/durable/", &["cluster-durable", "guide"]),
     ("docs/evaluation/", &["guide"]),
     ("docs/guide/", &["guide"]),
-    ("docs/guide/from-tonic.md", &["cluster-grpc"]),
+    ("docs/guide/grpc.md", &["cluster-grpc"]),
     ("docs/operations/", &["cluster-agent", "guide"]),
     ("docs/operations/durable-services.md", &["cluster-durable", "wallet"]),
     ("docs/reference/", &["cluster-agent", "guide"]),

@@ -42,7 +42,7 @@ pub(crate) fn run(root: &Path, table: bool) -> Outcome {
     report("tidy", &check(root)?)
 }
 
-/// Checks `docs/evaluation/guarantees.md` against the tests that were built.
+/// Checks the guarantees and the invariants against the tests that were built.
 pub(crate) fn guarantees(root: &Path) -> Outcome {
     let tests = TestList::of(&[Built::campaigns(root)?, Built::workspace(root)?])?;
     let plain = TestList::of(&[Built::plain(root)?])?;

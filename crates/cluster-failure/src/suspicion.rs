@@ -269,7 +269,7 @@ mod tests {
         }
     }
 
-    /// The table of docs/membership.md: votes for P, 2P and 6P by cluster size.
+    /// The table of docs/dev/membership.md: votes for P, 2P and 6P by cluster size.
     #[test]
     fn votes_by_cluster_size() {
         let rows = [2usize, 3, 5, 7, 11, 22, 100].map(|n| {

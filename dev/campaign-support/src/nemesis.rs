@@ -1,4 +1,4 @@
-//! Rounds of overlapping faults, with an operator who does all that `docs/leases.md` allows.
+//! Rounds of overlapping faults, with an operator who does all that `docs/dev/leases.md` allows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;

@@ -1,5 +1,5 @@
-//! `docs/evaluation/guarantees.md`: one row per guarantee. The last cell of a row names something that runs and would
-//! fail if the guarantee were broken.
+//! The pages of guarantees and invariants have one row for each. The last cell of a row names something that runs and
+//! would fail if the guarantee were broken.
 
 mod commands;
 mod evidence;
@@ -10,7 +10,11 @@ use super::files::Source;
 use super::test_list::TestList;
 use evidence::Evidence;
 
-const PAGE: &str = "docs/evaluation/guarantees.md";
+/// The guarantees that decide a user's design.
+const GUARANTEES: &str = "docs/evaluation/guarantees.md";
+
+/// All others.
+const INVARIANTS: &str = "docs/dev/invariants.md";
 
 /// The title of the last column of each table.
 const TESTS: &str = "tests";
@@ -18,47 +22,55 @@ const TESTS: &str = "tests";
 /// The headings below which each guarantee needs a test in plain `cargo test`, since most tests of these layers are long.
 const WITH_SHORT_TESTS: [&str; 2] = ["Shards", "Durable state"];
 
-/// Findings about the page. `plain` has the tests of plain `cargo test`.
+/// Findings about both pages. `plain` has the tests of plain `cargo test`.
 pub(super) fn check(
     root: &Path,
     sources: &[Source],
     tests: &TestList,
     plain: &TestList,
 ) -> Result<Vec<String>, String> {
-    let path = root.join(PAGE);
-    let page = std::fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
+    let text = |path: &str| std::fs::read_to_string(root.join(path)).map_err(|e| format!("{path}: {e}"));
+    let (guarantees, invariants) = (text(GUARANTEES)?, text(INVARIANTS)?);
+    let pages = [(GUARANTEES, guarantees.as_str()), (INVARIANTS, invariants.as_str())];
     let is_short = |name: &str| plain.named(name).iter().any(|test| !test.is_ignored);
-    Ok([check_page(&page, root, sources, tests), without_short_test(&page, is_short)].concat())
+    let of_rows = pages.iter().flat_map(|(path, page)| check_page(path, page, root, sources, tests));
+    Ok(of_rows.chain(without_short_test(&pages, is_short)).collect())
 }
 
-fn without_short_test(page: &str, is_short: impl Fn(&str) -> bool) -> Vec<String> {
+/// `pages` has the path and the text of each.
+fn without_short_test(pages: &[(&str, &str)], is_short: impl Fn(&str) -> bool) -> Vec<String> {
     let mut findings = Vec::new();
     for heading in WITH_SHORT_TESTS {
-        let mut lines = (1..).zip(page.lines()).skip_while(|(_, line)| line.strip_prefix("## ") != Some(heading));
-        if lines.next().is_none() {
-            findings.push(format!("{PAGE} has no section {heading:?}"));
-        }
-        for (number, line) in lines.take_while(|(_, line)| !line.starts_with("## ")) {
-            if matches!(read(line), Line::Row { evidence, .. } if !names(evidence).any(&is_short)) {
-                findings.push(format!("{PAGE}:{number} names no test that plain `cargo test` runs: keep one short"));
+        let mut has_section = false;
+        for (path, page) in pages {
+            let mut lines = (1..).zip(page.lines()).skip_while(|(_, line)| line.strip_prefix("## ") != Some(heading));
+            has_section |= lines.next().is_some();
+            for (number, line) in lines.take_while(|(_, line)| !line.starts_with("## ")) {
+                if matches!(read(line), Line::Row { evidence, .. } if !names(evidence).any(&is_short)) {
+                    findings
+                        .push(format!("{path}:{number} names no test that plain `cargo test` runs: keep one short"));
+                }
             }
+        }
+        if !has_section {
+            findings.push(format!("no page of guarantees has a section {heading:?}"));
         }
     }
     findings
 }
 
-pub(super) fn check_page(page: &str, root: &Path, sources: &[Source], tests: &TestList) -> Vec<String> {
+pub(super) fn check_page(path: &str, page: &str, root: &Path, sources: &[Source], tests: &TestList) -> Vec<String> {
     let evidence = Evidence { root, sources, tests };
-    findings(page, |name| evidence.judge(name))
+    findings(path, page, |name| evidence.judge(name))
 }
 
 /// Findings about the text of a page. `judge` returns why a name does not count as evidence, if so.
-fn findings(page: &str, judge: impl Fn(&str) -> Option<String>) -> Vec<String> {
+fn findings(path: &str, page: &str, judge: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let mut findings = Vec::new();
     let mut columns = 0;
     let mut has_rows = false;
     for (number, line) in (1..).zip(page.lines()) {
-        let mut found = |finding: &str| findings.push(format!("{PAGE}:{number} {finding}"));
+        let mut found = |finding: &str| findings.push(format!("{path}:{number} {finding}"));
         match read(line) {
             Line::Text => {}
             Line::Head { cells } => columns = cells,
@@ -75,8 +87,8 @@ fn findings(page: &str, judge: impl Fn(&str) -> Option<String>) -> Vec<String> {
             Line::Row { .. } | Line::Broken => found(&format!("is not a whole row of a table that ends in {TESTS:?}")),
         }
     }
-    if !has_rows {
-        findings.push(format!("{PAGE} states no guarantee"));
+    if !has_rows && path == GUARANTEES {
+        findings.push(format!("{path} states no guarantee"));
     }
     findings
 }
@@ -130,7 +142,7 @@ mod tests {
 
     fn found(rows: &str) -> Vec<String> {
         let judge = |name: &str| (name == "bad").then(|| "is bad".to_owned());
-        findings(&format!("| guarantee | exception | tests |\n|---|---|---|\n{rows}"), judge)
+        findings(GUARANTEES, &format!("| guarantee | exception | tests |\n|---|---|---|\n{rows}"), judge)
     }
 
     #[test]
@@ -169,9 +181,12 @@ mod tests {
     #[test]
     fn a_guarantee_of_shards_needs_a_short_test() {
         let page = "| a | `long` |\n## Shards\n| b | `long` `short` |\n| c | `long` |\n## Keys\n| d | `long` |";
-        let findings = without_short_test(page, |name| name == "short");
+        let findings = without_short_test(&[(GUARANTEES, page), (INVARIANTS, "## Shards\n| e | `long` |")], |name| {
+            name == "short"
+        });
         assert!(findings[0].starts_with("docs/evaluation/guarantees.md:4 names no test"), "{findings:?}");
-        assert_eq!(findings[1..], ["docs/evaluation/guarantees.md has no section \"Durable state\""]);
+        assert!(findings[1].starts_with("docs/dev/invariants.md:2 names no test"), "{findings:?}");
+        assert_eq!(findings[2..], ["no page of guarantees has a section \"Durable state\""]);
     }
 
     #[test]

@@ -124,7 +124,7 @@ fn a_planted_snapshot_of_nobody_or_without_a_review_is_found() {
 
 #[test]
 fn a_planted_link_to_nowhere_is_found() {
-    let found = findings(|at| append(&at("docs/links.md"), "\nSee [there](nowhere.md#part).\n"));
+    let found = findings(|at| append(&at("docs/dev/links.md"), "\nSee [there](nowhere.md#part).\n"));
     assert_eq!(found.len(), 1, "{found:?}");
     assert!(found[0].contains("links to nowhere.md, which is not there"), "{found:?}");
 }

@@ -90,7 +90,7 @@ fn a_seed_that_is_gone_is_missed_by_nobody() {
     checked(7, "newcomers came through others before and after the verdict; the seed came back and was found");
 }
 
-/// The three rounds of docs/operations/deployment.md, on a running cluster: no link is lost, no member is suspected,
+/// The three rounds of docs/operations/security.md, on a running cluster: no link is lost, no member is suspected,
 /// and in the end certificates of the old authority are rejected.
 #[test]
 fn certificates_and_the_authority_itself_are_replaced_while_it_runs() {

@@ -1,4 +1,5 @@
-//! An operator's work on real wallets. The runbooks of `docs/operations/backups.md` are run as they are written.
+//! An operator's work on real wallets. The runbooks of `docs/operations/troubleshooting.md` and
+//! `docs/operations/backups.md` are run as they are written.
 
 mod alerts;
 mod backups;

@@ -8,7 +8,7 @@ pub(crate) mod service;
 use crate::waits::in_time;
 use rig::{Rig, Transport};
 
-const GUIDE: &str = include_str!("../../../../docs/guide/from-tonic.md");
+const GUIDE: &str = include_str!("../../../../docs/guide/grpc.md");
 
 /// What a case observes over tonic's transport, and over links, where members and clients must see the same.
 async fn observe(case: impl AsyncFn(Rig) -> String) -> (String, String) {

@@ -49,7 +49,7 @@ impl Cluster {
     /// has not run for P, because it blocks or its runtime hangs. A job that awaits keeps its term however long it takes.
     ///
     /// The first election needs every voter, and a voter grants nothing in its first P. [`health`](Self::health) says
-    /// which voters are missing, too old or have another roster. `docs/leases.md` lists the assumptions.
+    /// which voters are missing, too old or have another roster. `docs/dev/leases.md` lists the assumptions.
     ///
     /// ```
     /// use cluster_manager::{Cluster, LeadError, Leader, LeaderWatch, Roster, RosterError, Term};

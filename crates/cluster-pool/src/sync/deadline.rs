@@ -17,7 +17,7 @@ pub(crate) fn after(now: Instant, timeout: Duration) -> Instant {
 /// Whether a request that began to wait at `since` has used more than four fifths of the time that it had then. It is
 /// refused as overloaded in that case: behind a queue that long, every reply would come too late.
 ///
-/// The two sides need not agree on the fraction. `docs/links.md` promises it, and `router/keyed_lane/reporter.rs`
+/// The two sides need not agree on the fraction. `docs/dev/links.md` promises it, and `router/keyed_lane/reporter.rs`
 /// computes the same one for replies by itself.
 pub(crate) fn is_stale(since: Instant, now: Instant, deadline: Instant) -> bool {
     4 * deadline.saturating_duration_since(now) < now.saturating_duration_since(since)

@@ -9,7 +9,7 @@ use crate::world::{Undelivered, World};
 
 const CHECK: &str = "what is sent between living processes is delivered";
 
-/// A link whose path has failed or whose peer has stood still may look usable for this long: see `docs/links.md`.
+/// A link whose path has failed or whose peer has stood still may look usable for this long: see `docs/dev/links.md`.
 const NOTICED_WITHIN_MS: u64 = 10_000;
 
 /// Paths with this allowance lose more than 2 % of the packets or take a quarter of a second: they keep no deadline.

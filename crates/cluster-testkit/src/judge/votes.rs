@@ -1,4 +1,4 @@
-//! The voting rule, restated from docs/membership.md and not taken from the implementation: how many
+//! The voting rule, restated from docs/dev/membership.md and not taken from the implementation: how many
 //! nodes must have heard nothing of a member, and for how long, before silence alone allows declaring it failed.
 
 /// The most observers that a member has.

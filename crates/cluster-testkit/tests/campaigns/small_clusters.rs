@@ -1,5 +1,5 @@
 //! Two to five nodes, with every choice of members that are killed, paused or cut off at one moment: how soon each node
-//! that still runs is right. The bounds are those of docs/membership.md.
+//! that still runs is right. The bounds are those of docs/dev/membership.md.
 
 use std::time::Duration;
 

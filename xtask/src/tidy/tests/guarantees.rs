@@ -25,7 +25,7 @@ fn findings(rows: &str) -> Vec<String> {
     ]);
     let root = crate::root();
     let page = format!("{HEAD}| It holds. | | `planted_well` |\n{rows}");
-    guarantees::check_page(&page, &root, &files::sources(&root).unwrap(), &tests)
+    guarantees::check_page(PAGE, &page, &root, &files::sources(&root).unwrap(), &tests)
 }
 
 /// The findings for a page with one additional row for each piece of evidence.

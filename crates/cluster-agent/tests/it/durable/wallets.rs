@@ -14,7 +14,10 @@ use serde_json::Value;
 use crate::admin::get;
 use crate::agent::{TIMEOUT, has, new_token, text, within};
 
-const PAGE: &str = include_str!("../../../../../docs/operations/backups.md");
+const PAGES: &str = concat!(
+    include_str!("../../../../../docs/operations/troubleshooting.md"),
+    include_str!("../../../../../docs/operations/backups.md")
+);
 
 pub(crate) struct Wallets {
     pub(super) processes: Processes,
@@ -162,7 +165,7 @@ impl Wallets {
 
     /// Runs one block of a section, up to the first line that fails. The test plays the comments.
     pub(super) async fn follow(&mut self, title: &str, block: usize) -> Result<String, String> {
-        let section = PAGE.split_once(&format!("## {title}\n")).unwrap().1;
+        let section = PAGES.split_once(&format!("## {title}\n")).unwrap().1;
         let mut said = String::new();
         for line in section.split("```").nth(2 * block + 1).unwrap().lines().skip(1) {
             match line {

@@ -2,7 +2,7 @@
 //!
 //! No two terms or commands may overlap, and tokens must rise. Wherever an intact majority is connected, a lock must be
 //! granted in time, and health must not miss a majority; where none can be reached, it must. Nothing is excused: the
-//! acts just stay within the assumptions of `docs/leases.md`. A seed repeats the acts, but not their timing.
+//! acts just stay within the assumptions of `docs/dev/leases.md`. A seed repeats the acts, but not their timing.
 
 mod acts;
 mod contenders;

@@ -1,4 +1,4 @@
-//! A group's routes, status and metrics in the admin interface. `docs/operations/backups.md` describes the routes.
+//! A group's routes, status and metrics in the admin interface. `docs/reference/commands.md` describes the routes.
 //!
 //! Data is read straight from the store, so it can be seen while its shard has no owner. Nothing here may write to the
 //! store: a change is sent to the key's owner. A new route goes into `answer`.

@@ -1,5 +1,5 @@
 //! Operators as a fault. stateright plays every sequence of three acts, and seeded walks play long ones with any
-//! timing. [`Site::damage`] keeps to the assumptions of `docs/leases.md`; nothing else is excused.
+//! timing. [`Site::damage`] keeps to the assumptions of `docs/dev/leases.md`; nothing else is excused.
 
 use std::time::Duration;
 
