@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use crate::tidy::{self, ApiLink};
-use crate::{Outcome, ci, shell};
+use crate::{Outcome, build, shell};
 
 /// `cargo xtask book`.
 pub(crate) fn run(root: &Path) -> Outcome {
@@ -18,10 +18,10 @@ pub(crate) fn run(root: &Path) -> Outcome {
 /// The gate's step, which checks the links even without mdbook.
 pub(crate) fn check(root: &Path) -> Outcome {
     // After the gate's step `docs`, cargo finds nothing to do.
-    ci::docs(root)?;
+    rustdoc(root)?;
     let target = crate::target(root);
     if shell::has_program("mdbook") {
-        build(root, &target.join("book"))?;
+        mdbook(root, &target.join("book"))?;
     } else {
         println!(
             "\n=== mdbook is not installed: the book is not built here; its programs and links are checked all the same"
@@ -31,7 +31,14 @@ pub(crate) fn check(root: &Path) -> Outcome {
     tidy::report("book", &Vec::from_iter(findings))
 }
 
-fn build(root: &Path, book: &Path) -> Outcome {
+/// The gate's step `docs`.
+pub(crate) fn rustdoc(root: &Path) -> Outcome {
+    // With the examples, cargo reuses what clippy has checked. Other programs share their names with libraries.
+    let doc = ["doc", "--no-deps", "--lib", "--examples", "--bin=cluster", "--bin=cluster-sim", "--bin=xtask"];
+    shell::run_with(root, &[("RUSTDOCFLAGS", "-Dwarnings")], "cargo", &[&doc[..], &build::selection()].concat())
+}
+
+fn mdbook(root: &Path, book: &Path) -> Outcome {
     let api = book.join("api");
     // mdbook empties its folder, and must not follow the link of the last build.
     if api.is_symlink() {

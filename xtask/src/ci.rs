@@ -57,7 +57,7 @@ fn run_step(root: &Path, step: Step, suites: &[Suite]) -> Outcome {
         Step::Guarantees => tidy::guarantees(root),
         Step::Licences => licences(root),
         Step::Lints => lints(root, &build::selection(), true),
-        Step::Docs => docs(root),
+        Step::Docs => book::rustdoc(root),
         Step::Guide => book::check(root),
         Step::Api => api::run(root, None),
         Step::Defaults => defaults(root),
@@ -179,12 +179,6 @@ pub(crate) fn lints(root: &Path, selection: &[&str], has_campaigns: bool) -> Out
     // This leaves out tests that plain `cargo test` does not run.
     clippy("--all-targets")?;
     if has_campaigns { clippy(build::CAMPAIGNS) } else { Ok(()) }
-}
-
-pub(crate) fn docs(root: &Path) -> Outcome {
-    // With the examples, cargo reuses what clippy has checked. Other programs share their names with libraries.
-    let doc = ["doc", "--no-deps", "--lib", "--examples", "--bin=cluster", "--bin=cluster-sim", "--bin=xtask"];
-    shell::run_with(root, &[("RUSTDOCFLAGS", "-Dwarnings")], "cargo", &[&doc[..], &build::selection()].concat())
 }
 
 /// Runs clippy on one package alone, without the features that the workspace's tests turn on.
