@@ -326,8 +326,10 @@ impl Cluster {
         crate::services::shards::set_drained(&self.0.leading, is_drained);
     }
 
-    /// Broadcasts a small message, of at most 200 bytes, to every member by gossip. Best effort: each member receives
-    /// it at most once, as the event `broadcast`, and there is no acknowledgement.
+    /// Broadcasts a small message, of at most 200 bytes, to every other member by gossip.
+    ///
+    /// Delivery is best effort: each of them receives it at most once, as the event `broadcast`, and there is no
+    /// acknowledgement. This node gets no event for its own broadcast.
     ///
     /// # Errors
     /// The message is too long, too many are in flight, or this node is leaving or has stopped.

@@ -295,7 +295,7 @@ impl Engine {
         self.drain_swim(now);
     }
 
-    /// Broadcasts a small message to all members by gossip.
+    /// Broadcasts a small message to every other member by gossip.
     ///
     /// # Errors
     /// See [`Swim::broadcast`].

@@ -182,6 +182,9 @@ impl Cluster {
 
     /// As [`watch`](Self::watch), for the members that match `filter`, for example by their metadata. A member that
     /// begins to match comes up; one that no longer matches goes down.
+    ///
+    /// For a moment, a restarted member has the metadata of its former process. So a filter that reads metadata should
+    /// also require [`MemberInfo::metadata_arrived`].
     pub fn watch_where(&self, filter: impl Fn(&MemberInfo) -> bool + Send + Sync + 'static) -> Watch {
         Watch::new(self.subscribe(), Box::new(filter))
     }

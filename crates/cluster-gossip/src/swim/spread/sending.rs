@@ -73,8 +73,8 @@ impl Swim {
         writer.reserving_for_broadcasts().reserving_for(self.user_broadcasts.longest_proof())
     }
 
-    /// Sends a small message to all members by gossip. Delivery is best effort: each member receives it at most once,
-    /// as [`Output::Broadcast`].
+    /// Sends a small message to every other member by gossip. Delivery is best effort: each of them receives it at most
+    /// once, as [`Output::Broadcast`].
     ///
     /// # Errors
     /// Fails if the message is too long, if too many broadcasts are in flight, or if this node is leaving.
