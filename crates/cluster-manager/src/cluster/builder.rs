@@ -173,6 +173,10 @@ impl ClusterBuilder {
 
     /// Queries a discovery for as long as the node lives, and joins through every new address. May be called more than
     /// once.
+    ///
+    /// The node keeps dialling each address at which it knows no live member, and backs off to once a minute. A node
+    /// that is alone queries sooner than usual. In its first two minutes it does so at least every 3 s, until the name
+    /// has resolved.
     #[must_use]
     pub fn discover(mut self, discovery: impl Discovery + 'static) -> Self {
         self.discoveries.push(Arc::new(discovery));
@@ -183,6 +187,14 @@ impl ClusterBuilder {
     /// [`Cluster::join_retrying`] does. Each is an address or a name, with the [default port](Seed::DEFAULT_PORT) unless
     /// it has one. This node may be among them, so all nodes can share one list. The start does not wait for the
     /// join: [`Cluster::ready`] does.
+    ///
+    /// The node retries at least every 2 s, or less often if a seed is overloaded. Until it has joined, it reads and
+    /// writes its own keys, but no watch reports `CaughtUp`. Calls that reach a restarted node wait for up to 2 s, so
+    /// that its handlers do not run before it knows the members.
+    ///
+    /// After the join, the node polls its seeds about every 12 s. Polling a load balancer costs a TLS handshake, so
+    /// clusters of eight or more members do it less often. When the only seed of a small cluster leaves, the others poll
+    /// faster for a while. The system's resolver looks up names, and its answer is used even if it takes a minute.
     #[must_use]
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
         self.seeds = Some(seeds.into_iter().map(|seed| Seed::with_default_port(&seed.to_string())).collect());
@@ -193,6 +205,14 @@ impl ClusterBuilder {
     /// route to a [seed](Self::seeds) or to one of these, or else the machine's only address, not counting
     /// bridges for containers. No packet is sent to them. It avoids floating and temporary addresses, and advertises
     /// one of each family if the seeds have both.
+    ///
+    /// - With both families, IPv4 comes first. A private IPv4 address is left out if the seed's is public.
+    /// - On Linux, a stable IPv6 address takes the place of a temporary one.
+    /// - If the machine has the seed's own address, that may move between machines. The node then takes its primary
+    ///   address on that network or interface.
+    /// - Under IPVS, every machine has the addresses of all Kubernetes services. The node advertises none of them, and
+    ///   treats such a seed as itself.
+    /// - Without a route to a seed, IPv4 is preferred. The bridges of Docker, Podman, libvirt and LXC are ignored.
     #[must_use]
     pub fn find_address(mut self, towards: impl IntoIterator<Item = Seed>) -> Self {
         self.towards.get_or_insert_default().extend(towards);

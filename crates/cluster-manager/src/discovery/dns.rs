@@ -31,6 +31,8 @@ enum Asked {
 /// Queries name servers: those of the system, unless another one is set. Answers are cached for their TTL, for at most
 /// a minute.
 ///
+/// It asks all of the system's name servers, and uses the first one, in their configured order, that has records.
+///
 /// ```no_run
 /// use cluster_manager::{Cluster, Credentials, DnsDiscovery, Profile, StartError};
 ///
