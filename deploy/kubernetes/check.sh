@@ -89,6 +89,6 @@ echo "ok    if the new pods get ready, it replaces all three, also when two were
 kubectl create namespace upgrade
 kubectl config set-context check --namespace upgrade
 grep -v updateStrategy "$manifests/voters.yaml" | kubectl apply --server-side -f -
-grep '^kubectl patch statefulset voter' "$manifests/../../docs/operations/upgrades.md" | sh
+grep '^kubectl patch statefulset voter' "$manifests/../../docs/reference/older-versions.md" | sh
 kubectl apply --server-side -f "$manifests/voters.yaml"
 echo "ok    after the manual's patch, voters with rolling updates accept the manifest"

@@ -3,7 +3,7 @@
 # The authority is in the directory, ./keys by default. If there is none, it makes one for the cluster, `prod` by default.
 # Installations that share an authority are one cluster, so give each its own directory.
 # Run it again to renew them, or for more pods. Running agents pick them up. Every pod can read every key in this secret:
-# docs/operations/security.md shows how cert-manager gives each pod its own.
+# deploy/certificates.md shows how cert-manager gives each pod its own.
 set -eu
 pods=${1:?usage: secret.sh N [DIRECTORY [CLUSTER]]} dir=${2:-keys} name=${3:-}
 [ -e "$dir/ca.key" ] || cluster pki init "$dir" --cluster "${name:-prod}" >&2
