@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::print_stdout, reason = "the figure in docs/evaluation/performance.md")]
+    #[expect(clippy::print_stdout, reason = "the figure in docs/dev/benchmarks.md")]
     fn no_member_has_over_a_quarter_more_than_its_share_and_a_join_moves_little() {
         let mut moved = 0;
         for group in (0..100).map(|n| format!("group {n}")) {

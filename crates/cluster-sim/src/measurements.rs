@@ -1,4 +1,4 @@
-//! Produces the tables of membership measurements that docs/evaluation/performance.md lists under "Measure more".
+//! Produces the tables of membership measurements that docs/dev/benchmarks.md lists under "Measure more".
 
 mod batch;
 mod decide;

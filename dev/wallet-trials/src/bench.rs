@@ -1,4 +1,4 @@
-//! The figures of `docs/evaluation/performance.md`. This process calls, three others serve, and PostgreSQL syncs its
+//! The figures of `docs/dev/benchmarks.md`. This process calls, three others serve, and PostgreSQL syncs its
 //! commits.
 
 mod bad_days;

@@ -1,4 +1,4 @@
-//! What the store costs as the arbiter of many replicas. `docs/evaluation/performance.md` has the command and the
+//! What the store costs as the arbiter of many replicas. `docs/dev/benchmarks.md` has the command and the
 //! figures.
 
 use std::sync::Arc;
@@ -64,7 +64,7 @@ fn coordination_at_rest_does_not_grow_with_the_cluster() {
 
 #[test]
 #[ignore = "a benchmark"]
-#[expect(clippy::print_stdout, reason = "the figures in docs/evaluation/performance.md")]
+#[expect(clippy::print_stdout, reason = "the figures in docs/dev/benchmarks.md")]
 fn coordination_of_a_hundred_replicas() {
     let (settled, per_second, rows) = coordinate(100, 1_024);
     println!(

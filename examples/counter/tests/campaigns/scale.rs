@@ -1,4 +1,4 @@
-//! What shards cost in a large simulated cluster. `docs/evaluation/performance.md` has the command and the figures.
+//! What shards cost in a large simulated cluster. `docs/dev/benchmarks.md` has the command and the figures.
 
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ fn idle_traffic_does_not_grow_with_the_shards() {
 
 #[test]
 #[ignore = "a benchmark"]
-#[expect(clippy::print_stdout, reason = "the figures in docs/evaluation/performance.md")]
+#[expect(clippy::print_stdout, reason = "the figures in docs/dev/benchmarks.md")]
 fn at_full_size() {
     let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect(name));
     let (settled, idle) = settle_and_idle(setting("MEMBERS", 300) as usize, setting("SHARDS", 16_384));
