@@ -37,7 +37,7 @@ impl Simulation {
     ///
     /// Every act but a node's first start counts as a fault, and so does the end of a swarm or nemesis. If the faults
     /// leave a breaker between members open, the 10 s begin when it closes or its default cool-down ends. A seed fails
-    /// if its load ends before anything can be compared.
+    /// if its load ends before anything can be compared, so keep it up for more than 15 s after the last fault.
     ///
     /// ```
     /// use cluster_manager::{Channel, Router, request_fn};
