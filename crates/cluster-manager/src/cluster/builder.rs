@@ -253,6 +253,8 @@ impl ClusterBuilder {
 
     /// Saves the addresses of all members in this file; see [`Cluster::remembered`]. A file that is damaged or belongs
     /// to another node is set aside and reported.
+    ///
+    /// The node rejoins the saved members only if you also call [`seeds`](Self::seeds). An empty list is enough.
     #[must_use]
     pub fn state(mut self, path: impl Into<PathBuf>) -> Self {
         self.state = Some(path.into());
