@@ -106,7 +106,7 @@ pub(super) struct TextBody {
     text: String,
 }
 
-/// Sends a text to every member. There are no replies.
+/// Sends a text to every other member. There are no replies.
 pub(super) async fn broadcast(
     State(shared): State<Shared>,
     words: Result<Json<TextBody>, JsonRejection>,
