@@ -32,6 +32,9 @@ const UPLOAD_COUNTED_MAX: Duration = Duration::from_millis(250);
 type Response = http::Response<Body>;
 
 /// Sends each call of a generated client to the host that a [`ConnectionManager`] chooses. Cheap to clone, and always ready.
+///
+/// A stream that fails after its response has begun does not count against its server. Nor does one that fails after an
+/// upload of more than 250 ms. Streamed requests are never retried, and are not in the client's metrics.
 #[derive(Debug, Clone)]
 pub struct ClientChannel {
     client: ConnectionManager,

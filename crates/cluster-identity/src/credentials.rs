@@ -90,6 +90,8 @@ impl Credentials {
     /// crypto provider. The key signs handshakes and, now and then, the node's statements about itself. These calls
     /// block, so it should answer within milliseconds.
     ///
+    /// Signing runs on the thread that handles membership, so do not keep a node's key in a remote HSM.
+    ///
     /// # Errors
     /// The same as those of [`from_pem`](Self::from_pem).
     pub fn from_rustls(

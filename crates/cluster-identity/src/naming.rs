@@ -12,6 +12,9 @@ use super::{Identity, IdentityError, Role};
 
 /// How certificates name the members of a cluster. All members must use the same naming.
 ///
+/// An authority's name constraints on URIs and directory names are not supported. Use a separate authority for the
+/// cluster instead.
+///
 /// By default, a certificate contains the URI `cluster://CLUSTER/NODE`, or `cluster://CLUSTER/client/NAME` for a
 /// client. For an authority with other names, set patterns in which a `*` stands for the name:
 ///

@@ -107,6 +107,8 @@ const LISTS_MIB_MAX: u64 = 64;
 /// `sha256:` with 64 hexadecimal digits revokes one certificate, and `key-sha256:` all certificates with [that
 /// key](Fingerprint::of_key). Text after a `#` is a comment.
 ///
+/// A misspelt name is accepted. A serial number or a SHA-1 fingerprint without colons is taken for a node's name.
+///
 /// ```
 /// use cluster_identity::Revocations;
 ///

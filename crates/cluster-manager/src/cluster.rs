@@ -347,6 +347,15 @@ impl Cluster {
     /// longer unready because of it, no longer looks for it, and no longer lists it. The other members follow within
     /// about half a minute; those that are away, when they are back. A new process of that name may join.
     ///
+    /// Failed members are otherwise dialled for 72 hours, so many of them multiply the idle traffic of a small cluster.
+    /// Each also delays the healing of a long partition by a quarter of a second. The setting `reap_after` shortens
+    /// that time. Give all nodes the same value, because the shortest one applies to the whole cluster.
+    ///
+    /// A removed member leaves about 1.3 KiB on each node: its certificate while that is among the last 4,096, and a
+    /// tombstone for a week. The record that detects its duplicate messages stays for an hour after the last one, or
+    /// for `queue_age_max` if the member has left. That record is freed when the next member is removed after that
+    /// time.
+    ///
     /// # Errors
     /// The member is not known here, not even from the state file, or it takes part or is expected back.
     ///
@@ -361,6 +370,9 @@ impl Cluster {
     }
 
     /// Leases the data link to a member; dials it if there is none.
+    ///
+    /// A new link discovers its path's MTU. That sends about 70 kB each way with jumbo frames, and 145 kB on loopback.
+    /// Lower the setting `mtu_max` if links are short-lived.
     ///
     /// # Errors
     /// See [`PoolError`]; a node that is not a live member is not dialled.

@@ -196,6 +196,10 @@ struct Table {
 }
 
 /// Serves what peers send. Cheap to clone; clones are the same router.
+///
+/// Move blocking work into `spawn_blocking`. Code that blocks all threads of its runtime holds up the data links, and
+/// peers close those after 7 s. A handler that blocks only rarely may share a task with its sender's other calls, and
+/// then delays them.
 #[derive(Debug, Clone, Default)]
 pub struct Router(
     Arc<Table>,

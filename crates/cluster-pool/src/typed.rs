@@ -382,6 +382,8 @@ impl Router {
 
     /// Like [`answer`](Self::answer), with up to `at_once` requests at a time. More wait, and so do their requesters.
     ///
+    /// Prefer this to a queue inside your handler, such as a semaphore. The node cannot shed load from such a queue.
+    ///
     /// Work in `spawn_blocking` outlives a request that times out, and then no longer counts. To limit that work, move
     /// a semaphore's permit into its closure.
     ///

@@ -64,6 +64,9 @@ pub trait Service: Send + Sync + 'static {
     /// `passed` is what the last owner's [`save`](Self::save) returned, if it is certain that no other came between.
     /// It spares reading the store, but any load must work without it.
     ///
+    /// Give the calls to your store a timeout. If the first load of a new server hangs, that shard is out of service
+    /// for [`TIMEOUT`](Self::TIMEOUT).
+    ///
     /// # Errors
     /// A shard that was handed over goes back, with `passed`. Otherwise the load is repeated under a new token, after
     /// a pause. Health shows the error. After up to ten failures, `passed` is dropped.
@@ -76,6 +79,9 @@ pub trait Service: Send + Sync + 'static {
     /// Answers a request. Unlike other handlers, it runs to its end even if its caller gives up, and so do the
     /// requests that it makes. The shard takes no other request meanwhile, so a request to the own shard, or one that
     /// closes a cycle of waiting handlers, fails as not sent.
+    ///
+    /// A cycle is found only if `handle` itself makes the requests. One that passes through a spawned task or another
+    /// kind of handler ends only by a timeout.
     ///
     /// # Errors
     /// [`HandlerError::rejected`] says that nothing was done. After [`HandlerError::failed`] or a panic, the state may

@@ -69,6 +69,9 @@ impl<R: TypedRequest + Sync> Shards<R> {
     /// All members must give the same `count`, and your store depends on it, so choose about ten for each member that
     /// you expect ever to have. One member serves at most 10,000 shards.
     ///
+    /// The count is fixed, and at most 65,536. The limit of 10,000 covers all leases that a member holds or waits for,
+    /// which includes its locks and its shards of every group.
+    ///
     /// # Errors
     /// The name or the count is invalid.
     pub fn new(cluster: &Cluster, name: &str, count: u32) -> Result<Self, ShardError> {
@@ -112,6 +115,9 @@ impl<R: TypedRequest + Sync> Shards<R> {
 
     /// Serves this node's share of the shards from now on, in proportion to `weight`. [`Cluster::shutdown`] first moves
     /// them to the other members. If the node has shards to load, it is not ready until it has loaded one.
+    ///
+    /// Shards are spread by weight, and not by load or zone. A rolling restart moves most shards twice or more, even if
+    /// it is announced, so keep loading and saving cheap.
     ///
     /// # Errors
     /// The channel of `R` has a handler already, or the node has stopped.
@@ -176,6 +182,8 @@ impl<R: TypedRequest + Sync> Shards<R> {
     /// if it was certainly not handled. The key itself is not sent, and concurrent requests have no order.
     /// An owner that could not answer in time refuses it as [overloaded](ShardError::is_overloaded). For a while, it does the
     /// same if requests of this key and variant have just made its handler fail twice in a row.
+    ///
+    /// Requests are not forwarded, so the caller must reach the owner itself.
     ///
     /// # Errors
     /// See [`ShardError::fate`] before you repeat a request.

@@ -109,6 +109,9 @@ impl End {
 ///
 /// Besides the invariants you give it, it checks the cluster's own promises, as every scenario does: no verdict without
 /// a cause, all nodes agree at the end, and stopped nodes leave nothing behind.
+///
+/// It verifies each valid signature once for all its nodes, so it uses less CPU time than a real cluster. Measure CPU
+/// time on real processes.
 #[derive(Clone)]
 pub struct Simulation {
     scenario: Scenario,

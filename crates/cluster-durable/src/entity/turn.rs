@@ -132,6 +132,8 @@ impl<E: Entity> Turn<E> {
     /// Leaves a message for any key of the group. It is applied once, and its reply is dropped. The messages from one key to
     /// another keep their order, except that later ones pass one that has failed.
     ///
+    /// Messages of different senders have no order.
+    ///
     /// A message may take 64 KiB unless its receiver [allows more](Entity::MESSAGE_LEN_MAX), and those of one run 4
     /// MiB, each counted as its size plus 1 KiB. Past that, the run fails.
     pub fn send(&mut self, key: impl Into<String>, request: E::Request) {

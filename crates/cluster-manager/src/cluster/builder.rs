@@ -195,6 +195,12 @@ impl ClusterBuilder {
     /// After the join, the node polls its seeds about every 12 s. Polling a load balancer costs a TLS handshake, so
     /// clusters of eight or more members do it less often. When the only seed of a small cluster leaves, the others poll
     /// faster for a while. The system's resolver looks up names, and its answer is used even if it takes a minute.
+    ///
+    /// A node whose only seed is a load balancer that always leads back to the node itself stays alone, and is ready
+    /// after ten seconds. Give it a second seed, and set `expect` to 2 or more.
+    ///
+    /// A start costs each node at least one TLS handshake for each neighbour. If hundreds of nodes start together on a
+    /// few cores, that takes many seconds. Meanwhile a crash is noticed late, and the seed may be suspected.
     #[must_use]
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
         self.seeds = Some(seeds.into_iter().map(|seed| Seed::with_default_port(&seed.to_string())).collect());
@@ -213,6 +219,11 @@ impl ClusterBuilder {
     /// - Under IPVS, every machine has the addresses of all Kubernetes services. The node advertises none of them, and
     ///   treats such a seed as itself.
     /// - Without a route to a seed, IPv4 is preferred. The bridges of Docker, Podman, libvirt and LXC are ignored.
+    ///
+    /// Set the advertised address yourself on machines where this can go wrong. If the seed is a name, the node can
+    /// choose the address of a VPN or of an unusual container bridge while that is the only interface up. Health
+    /// reports this once the node has met a member. The node recognises a floating IPv6 address only if that is a
+    /// seed's address and a /128. Outside Linux, it can also advertise a temporary IPv6 address.
     #[must_use]
     pub fn find_address(mut self, towards: impl IntoIterator<Item = Seed>) -> Self {
         self.towards.get_or_insert_default().extend(towards);

@@ -33,6 +33,11 @@ impl Cluster {
     /// clean. Queued messages go out first, and running handlers may call other members until they end.
     /// A stream that should not take so long can follow [`Context::winding_down`](cluster_pool::Context::winding_down).
     ///
+    /// The shutdown waits until its timeout for a stream that the other end keeps open, or that has unread bytes. It
+    /// also waits that long for a handler that goes on after its stream was finished and not cancelled.
+    ///
+    /// Call this before `std::process::exit`. Otherwise the others report the node as failed, and not as having left.
+    ///
     /// First, this node's shards get up to half of `timeout` to move, a few at a time. In half of the rest, all
     /// remaining shards move at once, and the jobs that it [leads](Self::lead) end and hand their names over. So do not
     /// call this within such a job. Then the [keys](Self::keys) that it has just written get up to a second to spread.

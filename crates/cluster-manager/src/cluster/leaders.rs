@@ -51,6 +51,9 @@ impl Cluster {
     /// The first election needs every voter, and a voter grants nothing in its first P. [`health`](Self::health) says
     /// which voters are missing, too old or have another roster. `docs/dev/leases.md` lists the assumptions.
     ///
+    /// After all voters have restarted without state files, the next election needs every voter too. A change of roster
+    /// ends all terms that the voters have granted, and so does raising the voters' `pause`.
+    ///
     /// ```
     /// use cluster_manager::{Cluster, LeadError, Leader, LeaderWatch, Roster, RosterError, Term};
     ///

@@ -10,6 +10,9 @@ use serde::Deserialize;
 ///
 /// This is for load balancers. To act alone on behalf of the cluster, use [`standing`](crate::Cluster::standing).
 ///
+/// Without a roster, `Majority` is only advice. If more nodes run than `expect` says, both sides of a partition can
+/// count a majority.
+///
 /// ```
 /// use cluster_manager::{ClusterConfig, Profile, Readiness};
 ///

@@ -33,6 +33,8 @@ enum Asked {
 ///
 /// It asks all of the system's name servers, and uses the first one, in their configured order, that has records.
 ///
+/// A node may notice a change two minutes after the resolver begins to return it. An explicit join acts at once.
+///
 /// ```no_run
 /// use cluster_manager::{Cluster, Credentials, DnsDiscovery, Profile, StartError};
 ///

@@ -36,6 +36,17 @@ pub(crate) const KEYS_AWAITED: &str = "a watch of member keys cannot catch up wh
 /// A member's keys last as long as its process takes part: they go when it fails, leaves or restarts. Readers see each
 /// batch whole or not at all, and never an earlier version after a later one. They may skip versions.
 ///
+/// Every node holds the keys of all members, in more memory than the limits count. So keep large data elsewhere.
+///
+/// Give all nodes the same limits, and watch the metric `cluster_keys_lacking` on each. A node forwards only the keys
+/// that it has room for. Among more than 11 nodes, a node misses the keys for which all its neighbours lack room, and
+/// its own health does not say so.
+///
+/// A shutdown gives the last change one second to spread, and a node that joins later never sees it. Put a final state
+/// that must not be lost into your database.
+///
+/// An application that blocks its runtime delays the sending, forwarding and expiry of keys. Use `spawn_blocking`.
+///
 /// ```
 /// use cluster_manager::{Cluster, KeyBatch, KeyChange, KeyEntry, KeyError, KeyEvent, KeyWatch, Keys};
 /// use std::time::Duration;

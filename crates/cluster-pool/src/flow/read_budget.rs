@@ -49,6 +49,9 @@ const UNIT: usize = 1024;
 
 /// Limits for data that has been read but not handled yet.
 ///
+/// Bodies above 4 KiB share one budget. Once it is nearly full, the senders that fill it wait on all their channels. A
+/// large request also takes more memory than its size, so send large data as a stream.
+///
 /// ```
 /// use cluster_pool::{Channel, MESSAGE_LEN_MAX, Own, PeerError, ReadLimits, Request, Router};
 /// use cluster_pool::types::Life;

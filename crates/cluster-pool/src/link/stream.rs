@@ -98,6 +98,10 @@ impl Link {
 }
 
 /// A stream of a link. Dropping it unfinished tells the peer that it was cancelled. The halves can be used separately.
+///
+/// The limit on the unread streams of a link takes about two seconds to act, and is never below 256 MiB. It does not
+/// count streams that are being read, which hold up to 2 MiB each. If memory is scarce, lower the setting
+/// `open_streams_max` or `stream_window`.
 pub struct LinkStream {
     /// The sending half.
     pub send: Box<dyn SendHalf>,

@@ -48,6 +48,9 @@ pub enum Encoding {
     /// [postcard](https://docs.rs/postcard): short and fast, without names. Both sides need the same fields in the same
     /// order. It cannot carry `serde_json::Value`, nor types with `tag`, `untagged`, `flatten` or
     /// `skip_serializing_if`.
+    ///
+    /// It can decode another version of a type to wrong values, without an error. Use `MessagePack` for types that may
+    /// change.
     #[default]
     Postcard,
     /// [MessagePack](https://docs.rs/rmp-serde) with the names of fields and variants. Unknown fields are ignored, and

@@ -13,6 +13,9 @@ use std::num::NonZeroU64;
 /// requests and whatever their channels and priorities. They do not wait for items with another key, or with none.
 /// A receiver before version 0.4 refuses them.
 ///
+/// All items with keys that go to one member share a stream. So on their way, they wait behind a large item or a burst.
+/// Send large data without a key.
+///
 /// ```
 /// use cluster_pool::{Channel, Message, OrderKey, Request};
 /// use std::time::Duration;

@@ -67,6 +67,9 @@ impl fmt::Display for Unknown {
 }
 
 /// The outcome of a message.
+///
+/// When a member is declared failed, even by mistake, the messages that are queued for it end as `NotSent`. Those that
+/// were already in flight end as `MaybeDelivered`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[doc(alias = "delivery status")]
 pub enum Outcome {

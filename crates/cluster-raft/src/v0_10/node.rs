@@ -81,6 +81,9 @@ impl RaftBuilder {
 
     /// Whether this node stands for election as soon as the cluster reports that the leader has ended or left, which is
     /// the default. Turn it off on all nodes if you use `ReadPolicy::LeaseRead`: such a report can be wrong.
+    ///
+    /// With the alpha of openraft, a delayed handover can also override a newer leader's lease, in a rare race. So
+    /// avoid `ReadPolicy::LeaseRead` there if a read must never be stale. Nothing else relies on that lease.
     pub fn early_elections(self, enabled: bool) -> Self {
         Self { settings: Settings { early_elections: enabled, ..self.settings }, ..self }
     }
@@ -157,6 +160,8 @@ pub fn config() -> Config {
 /// Cheap to clone.
 ///
 /// You decide who votes: a member that fails is not removed, and a member that joins is not added.
+///
+/// The conflict hints of stable openraft are not sent, so a leader finds the end of a follower's log by bisection.
 pub struct RaftNode<C: RaftTypeConfig, M: RaftStateMachine<C>> {
     raft: Raft<C, M>,
     network: Network<C, M::SnapshotData>,

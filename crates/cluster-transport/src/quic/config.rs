@@ -54,6 +54,11 @@ pub(crate) const fn uni_streams(streams: u32) -> u32 {
 }
 
 /// The congestion control of data connections: how they react to losses and delays.
+///
+/// Neither choice keeps small requests from waiting behind a transfer in deep buffers. On such a path, limit the rate
+/// at which you write. Do the same with `Cubic` behind a policer, which drops packets without a queue.
+///
+/// With `Cubic`, a transfer speeds up slowly on a lossy path, and collapses above 5 % loss. Use `Bbr` there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash)]
 #[non_exhaustive]
 pub enum Congestion {

@@ -27,6 +27,8 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 /// Lets a client use the live members that `filter` admits, until the client is closed or dropped. One configured address
 /// is enough to find them. The filter sees a member once its metadata has arrived, and again when that changes.
 ///
+/// The client sees the members as one node sees them, and that node cannot report its own crash.
+///
 /// Returns when the client has the first list, or after 5 s without one. Following goes on in both cases, and calls go to
 /// the configured hosts until a node answers.
 ///

@@ -85,6 +85,9 @@ pub(crate) async fn send_changes(
 /// When its node ends or is isolated, it continues with another one and reports the differences. If that node has an earlier version
 /// of a member's keys, the observer keeps the later one.
 ///
+/// It trusts the node that it reads from, and checks no signatures. After it has switched nodes, it reports a member's
+/// keys as gone if they have not arrived at the new node yet. If that matters, read the keys on a member.
+///
 /// ```no_run
 /// use cluster_manager::pool::{ConnectionConfig, ConnectionManager};
 /// use cluster_manager::{Credentials, KeyObserver};

@@ -20,6 +20,9 @@ pub enum KeyEvent {
     /// It does not come while a node with seeds, a discovery or [expected](crate::ClusterConfig::expect) members has yet
     /// to join, nor while it is [out of touch](crate::Cluster::contact_epoch). A node that was told of no others is the
     /// first of its cluster, and has caught up at once. While a watch waits, the node's health says why.
+    ///
+    /// Keep following the watch afterwards, because keys may still be missing. The neighbour may have only just joined
+    /// itself. The event also does not wait for keys that the node cannot verify or has no room for.
     CaughtUp,
 }
 

@@ -10,7 +10,7 @@ use super::{Entry, ms};
 use crate::net::{Latency, LinkModel};
 
 /// One-way latencies in milliseconds: within a rack, a building, a city and a continent. Paths around the world are
-/// left out, because some operations take longer on them than promised so far (docs/evaluation/limitations.md).
+/// left out, because some operations take longer on them than promised so far (docs/dev/corner-cases.md).
 const PATHS: [(u64, u64); 4] = [(0, 1), (1, 2), (5, 10), (40, 60)];
 
 /// Longer scenarios run without traffic, which would take up almost all of the run.
