@@ -256,6 +256,12 @@ impl Cluster {
     /// A snapshot of the members, then every later event, numbered. A slow subscriber is told how many events it missed
     /// and gets a new snapshot; it slows nothing down. Earlier events are only reflected in the snapshot: to receive
     /// those from the start on, use [`start_subscribed`](ClusterBuilder::start_subscribed).
+    ///
+    /// Act on a failure, and not on a suspicion. Packet loss, a dead path or a healed partition can cause suspicions,
+    /// which are then refuted.
+    ///
+    /// A node that loses most packets stays a member as long as one of the nodes that monitor it hears it. A node whose
+    /// network comes and goes fails and returns each time. So give requests a timeout, and try another member.
     #[must_use]
     pub fn subscribe(&self) -> Events {
         self.0.registry.subscribe()
