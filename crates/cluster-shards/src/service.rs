@@ -40,7 +40,41 @@ use crate::tasks::Tasks;
 /// }
 /// ```
 ///
-/// [`Shards`](crate::Shards) shows how it is served.
+/// [`Shards`](crate::Shards) shows how it is served. The times below are for the default pause budget of 6.3 s, and
+/// scale with it.
+///
+/// # Overload
+///
+/// An owner refuses a request that it could no longer answer in time, before the handler begins. The request may have
+/// waited for most of its timeout by then. If many handlers miss their deadlines, as with an overloaded database, the
+/// owner runs fewer at a time.
+///
+/// A member begins four loads at a time, and more for as long as they do not slow each other down. Shards with waiting
+/// callers go first. While new servers keep joining less than 0.8 s apart, the other loads are put off, for at most
+/// 6.3 s. On a server, `Health::shard_stats` has the queues, refusals, load times and failed loads.
+///
+/// # Requests that keep failing
+///
+/// A request that keeps failing must not keep its shard down. Two requests match if they have the same key and the same
+/// variant of your enum. With `ask_shard`, they match if they have the same length and the same first 256 bytes.
+///
+/// Suppose that a request fails or times out, and the next matching one fails or hangs in its handler. The owner then
+/// refuses matching requests as overloaded, for 8 times the downtime that they caused. After further failures that
+/// grows to 32 times, and to at most 7 minutes. Health names the shard. [`Shard::reload`] causes no such refusals.
+///
+/// # New servers
+///
+/// A new server first gets a single shard as a trial, unless it has called `set_healthy(false)`. If it loads that
+/// shard, it takes the rest of its share within a few seconds.
+///
+/// If the load fails, the shard returns to its last owner with its saved state, and the others keep serving the new
+/// server's share. The next trial follows after a pause that grows to 13 s. The pause is also at least four times as
+/// long as the trial took. The shard is out of service during each trial.
+///
+/// After two or more crashes in a row, a member must stay up for 13 s to 100 s before it is offered any shard. The
+/// others report `shards_crash_loop`. Meanwhile the member is not ready, and gets a shard only if another server goes
+/// too. A supervisor may give each start a new name, so the next new server after a crash inherits the count of
+/// crashes.
 pub trait Service: Send + Sync + 'static {
     /// What callers ask; an enum, if there are several things. The group takes its channel, for requests and streams.
     type Request: TypedRequest + Sync;
@@ -55,14 +89,14 @@ pub trait Service: Send + Sync + 'static {
     /// Whether a killed owner's shards move as soon as its kernel reports that the process has ended, instead of after
     /// the pause budget. A false report can give a shard two owners for that long, so set this only if your store
     /// checks the [token](Shard::token) of each write, and of each read that must not be stale. It affects no other
-    /// group and no lock.
+    /// group and no lock. It does not help if the owner's whole machine is lost.
     const FAST_FAILOVER: bool = false;
 
     /// Makes a shard ready. First tell your store to refuse tokens below [`Shard::token`], and only then read from it:
     /// a former owner may still have a write on its way.
     ///
     /// `passed` is what the last owner's [`save`](Self::save) returned, if it is certain that no other came between.
-    /// It spares reading the store, but any load must work without it.
+    /// It spares reading the store, but any load must work without it. Ignore bytes that you cannot decode.
     ///
     /// Give the calls to your store a timeout. If the first load of a new server hangs, that shard is out of service
     /// for [`TIMEOUT`](Self::TIMEOUT).
@@ -174,6 +208,7 @@ impl Shard {
     /// the state is dropped or the lease ends; after that, this does nothing. If it panics, the shard is loaded anew.
     ///
     /// A task reaches the state with [`Shards::ask_shard`](crate::Shards::ask_shard). It must not block its thread.
+    /// Its requests queue with those of callers, and the shortest timeouts are refused first, so give them long ones.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(Box::pin(task));
     }
@@ -190,6 +225,9 @@ impl Shard {
     }
 
     /// The lease, for work of your own that must end with the ownership.
+    ///
+    /// End such work when [`Term::stopping`] completes, which is before [`Service::save`]. To let it finish first, wait
+    /// for it in [`Service::wind_down`].
     #[must_use]
     pub const fn term(&self) -> &Term {
         &self.term

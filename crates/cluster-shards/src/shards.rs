@@ -116,6 +116,21 @@ impl<R: TypedRequest + Sync> Shards<R> {
     /// Serves this node's share of the shards from now on, in proportion to `weight`. [`Cluster::shutdown`] first moves
     /// them to the other members. If the node has shards to load, it is not ready until it has loaded one.
     ///
+    /// No member gets more than 125 % of its share. With few shards, one may get much less: four members can divide 32
+    /// shards into 10, 4, 10 and 8.
+    ///
+    /// # Readiness
+    /// `Cluster::ready` does not wait for the first load, so [`Service::load`] may depend on it. A node that has served
+    /// stays ready when its database or the voters are down, and so does one that waits for the voters. To take the
+    /// minority of a partition out of service, set `Readiness::Majority`.
+    ///
+    /// # Shutdown
+    /// An owner serves a shard until its successor can begin the load, and moves up to 16 shards at a time. A shutdown
+    /// does that for half of its timeout, and moves all remaining shards at once in the next quarter.
+    ///
+    /// If a shard was not saved in time, or no member took its state, the report is not clean, and `shards_dropped`
+    /// counts the shard. That also happens to the last server of a group, if its `save` returns state.
+    ///
     /// Shards are spread by weight, and not by load or zone. A rolling restart moves most shards twice or more, even if
     /// it is announced, so keep loading and saving cheap.
     ///
@@ -182,6 +197,9 @@ impl<R: TypedRequest + Sync> Shards<R> {
     /// if it was certainly not handled. The key itself is not sent, and concurrent requests have no order.
     /// An owner that could not answer in time refuses it as [overloaded](ShardError::is_overloaded). For a while, it does the
     /// same if requests of this key and variant have just made its handler fail twice in a row.
+    ///
+    /// Nothing checks that `key` is the key in the request, so take both from one value. The wait for an owner ends an
+    /// eighth of `timeout` early, and at most an eighth of the pause budget, so that the request's fate is known.
     ///
     /// Requests are not forwarded, so the caller must reach the owner itself.
     ///
