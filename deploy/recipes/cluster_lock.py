@@ -6,6 +6,10 @@
 
 `check` renews the lock, so a program that hangs loses it, and learns so at its next step. Threads and child processes
 may call `check` too. Only the process that acquired the lock releases it.
+
+Child processes may be forked or spawned. The end of the block waits until the time that the workers' checks have
+promised is over, and their later checks raise `LockError`. It does not wait for work on the thread that entered the
+block, so finish your asyncio tasks within it.
 """
 
 import contextlib
@@ -70,7 +74,8 @@ def hold(admin: str, name: str, *, ttl: float | None = None, timeout: float | No
     """Waits for the lock at the agent's socket. A block that ends without an error has held it throughout.
 
     The lock is lost after `ttl` seconds without a `check`; the default is the agent's pause budget. `timeout` limits
-    the wait, and 0 makes one attempt.
+    the wait, and 0 makes one attempt; by default there is no limit. `ttl` must be longer than the time that you pass
+    to `check`.
     """
     secret = secrets.token_hex(16)
     process = os.getpid()

@@ -1,4 +1,8 @@
 //! Runs the statements of `docs/guide/fencing-sql.md` on real databases.
+//!
+//! Each test starts its server in a temporary directory. `cargo test -p counter --test fencing_sql` needs Debian's
+//! `postgresql`. With `-- --ignored` it needs `mariadb-server-core` and `mariadb-client-core`, on which the settings
+//! for `MySQL` are tested too.
 
 #![cfg(unix)]
 

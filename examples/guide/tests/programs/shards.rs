@@ -68,7 +68,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         servers.push(server);
     }
 
-    // A member that only asks does not call `serve`. The first request waits for the voters' start, which takes P.
+    // A member that only asks does not call `serve`. The first request waits until the voters have started.
     let counters = Shards::new(&voter, "counters", 64)?;
     let timeout = Duration::from_secs(20);
     for (server, expected) in servers.iter().zip(1..) {

@@ -70,7 +70,7 @@ fn main() {
         .at_least(3)
         .sharing(Mutex::<World>::default)
         .system(system)
-        .pause(10 * S..20 * S, 0) // the first leases take P, so begin after that
+        .pause(10 * S..20 * S, 0) // the first leases take 6.3 s, so begin after that
         .split(25 * S..35 * S, [1], [0, 2])
         .restart(40 * S..42 * S, 2) // a crash and a new start; `.at(40 * S, Act::Crash(2))` would leave it down
         .then_quiet(20 * S)
