@@ -47,6 +47,26 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 ///     node.run_with(server).await
 /// }
 /// ```
+///
+/// # Differences from the agent
+/// - `CLUSTER_LOG`, `cluster log` and the log in `cluster debug` need `init_logging`.
+/// - The node refuses a text from `cluster send`, unless `CLUSTER_EVENTS` is set or `cluster events` is reading.
+/// - Discovery with `srv:` needs the Cargo feature `srv`.
+///
+/// No command runs one of your handlers, whatever channels you use, unless it comes from version 0.4 or earlier. You do
+/// see what commands change: member keys, metadata, locks, and the event of a `cluster broadcast`.
+///
+/// # Exit codes and restarts
+/// A restart does not cure an invalid setting, so the shipped systemd unit does not restart a process that exits with
+/// 2. To use that, return `ExitCode::from(error.exit_code())` from `main` when [`from_env`](Self::from_env) fails.
+///
+/// A successor with the same name may start as soon as this node has received its signal. The successor keeps trying to
+/// join until this node has left.
+///
+/// # While the application hangs
+/// Calls between members and `--remote` hang with your runtime, unless `[links] threads` is set. Without that setting,
+/// `cluster doctor`, `cluster shards` and `cluster kv get` fail and say why, and `cluster leaders` may be out of date.
+/// Ask another member instead.
 #[derive(Debug)]
 #[must_use = "the node is not ready until it is run"]
 pub struct Node {
@@ -68,6 +88,7 @@ impl Node {
     ///
     /// On Unix, a SIGTERM or SIGINT that comes before [`run`](Self::run) still ends the process, but the node leaves first.
     /// If `run` is called within two seconds, it stops in order instead. A handler of your own takes precedence.
+    /// All this holds for process 1 of a container too.
     ///
     /// Unlike the agent, it has no default socket, and prints events only if `CLUSTER_EVENTS` says so.
     ///

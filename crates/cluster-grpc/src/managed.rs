@@ -45,6 +45,18 @@ pub struct ClientChannel {
 ///
 /// A request that consists of one message when the call begins is retried as with [`Retry::WhenUnsent`]: only if no
 /// service has seen it. Any other request is a stream, and is sent once.
+///
+/// | | the request is one message | the request is a stream |
+/// |---|---|---|
+/// | `Request::set_timeout` covers | the whole call | the whole call |
+/// | the client's deadline covers | everything until the response begins | connecting |
+/// | it counts in `ConnectionManager::metrics` | yes | no |
+///
+/// A call counts towards its server's load and health until the response begins, or for only 250 ms if its requests are
+/// still streaming then. So a long stream keeps no calls away from its server, and its later failure does not count.
+///
+/// `UNKNOWN`, `INTERNAL`, `UNAVAILABLE`, `UNIMPLEMENTED`, `RESOURCE_EXHAUSTED`, `DEADLINE_EXCEEDED` and `DATA_LOSS` from a
+/// service count as errors of its server. Any other status, such as `NOT_FOUND`, counts as a served call.
 #[must_use]
 pub fn client_channel(client: &ConnectionManager) -> ClientChannel {
     ClientChannel { client: client.clone() }

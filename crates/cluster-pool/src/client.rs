@@ -137,6 +137,31 @@ struct Inner {
 ///     .await?;
 /// # Ok(()) }
 /// ```
+///
+/// # Choosing a host
+/// A *host* is one address, and all calls to it share one connection. Each call narrows the hosts in these steps, and
+/// skips a step that would leave none. The [`Policy`] chooses among the rest.
+///
+/// 1. It keeps the hosts that are not avoided for a failure. If all are avoided, all share the load.
+/// 2. It prefers followed members, then configured hosts, and then departed members.
+/// 3. It keeps the hosts that it has not tried. On the second and later retries, and on the last one, it prefers such a
+///    host even if that is avoided.
+/// 4. It keeps the hosts that do not look stuck. A host with five unanswered calls and 250 ms of silence gets one call
+///    a second.
+/// 5. It prefers the node that [`get_connection_preferring`](Self::get_connection_preferring) names, and then hosts
+///    whose node is unknown.
+///
+/// Calls start all dials and look-ups, and these go on if the caller gives up. A host whose dial has failed is dialled
+/// again with a back-off, while calls go elsewhere. With no usable host, calls wait for one shared dial of each.
+///
+/// # Avoided hosts
+/// [`AvoidReason`] lists why a host is avoided. A successful trial call restores the host. So does a new process at its
+/// address, unless the application has marked the host. The caller's mistakes and the client's own limits never count
+/// against a host. A stream counts only through [`ManagedConnection::track`], or inside
+/// [`execute_with_retry`](Self::execute_with_retry).
+///
+/// In [`hosts`](Self::hosts), a configured host keeps its text, such as `a:7946`. Use the field `node` to find a server
+/// by its name.
 #[derive(Debug, Clone)]
 pub struct ConnectionManager(Handle);
 

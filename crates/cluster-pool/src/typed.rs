@@ -153,6 +153,8 @@ impl Message {
     /// A message with a value in [postcard](Encoding::Postcard), which may be of a type of another crate, for the
     /// [handler](typed_message_fn) of a channel.
     ///
+    /// This ignores the encoding and the order key of a [`TypedMessage`]. For such a type, use `Message::of`.
+    ///
     /// # Errors
     /// The value cannot be encoded.
     pub fn encode<T: Serialize>(channel: Channel, value: &T) -> Result<Self, TypedError> {

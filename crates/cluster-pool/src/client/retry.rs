@@ -16,7 +16,7 @@ use crate::peer::{Fate, PeerError};
 pub enum Retry {
     /// Only those that certainly had no effect on the other side.
     WhenUnsent,
-    /// All of them: the operation is idempotent.
+    /// All of them, unless the request itself is invalid: the operation is idempotent.
     Always,
 }
 

@@ -10,7 +10,7 @@ use cluster_types::Instant;
 use super::report::ClientMetrics;
 
 /// How many retries a client may make, so that they do not multiply the load on servers that are overloaded. Only the
-/// retry of an attempt that had a connection counts.
+/// retry of an attempt that had a connection counts. When the budget is used up, a call returns its last error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RetryBudget {

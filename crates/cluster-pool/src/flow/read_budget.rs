@@ -49,6 +49,12 @@ const UNIT: usize = 1024;
 
 /// Limits for data that has been read but not handled yet.
 ///
+/// Bodies above 4 KiB wait unread while their budget is full. Bodies that were sent compressed have a second budget
+/// with the same limits for their decompressed form.
+///
+/// One further limit is fixed. No handler starts for a link and channel whose unsent replies take 64 MiB, or up to
+/// 256 MiB if each reply is above 1 MiB.
+///
 /// Bodies above 4 KiB share one budget. Once it is nearly full, the senders that fill it wait on all their channels. A
 /// large request also takes more memory than its size, so send large data as a stream.
 ///

@@ -13,6 +13,13 @@ use std::num::NonZeroU64;
 /// requests and whatever their channels and priorities. They do not wait for items with another key, or with none.
 /// A receiver before version 0.4 refuses them.
 ///
+/// All items with keys share one stream, whatever their priority. So a slow handler delays only its own key, but a lost
+/// packet or a large body delays all keys while it is on the path. One key may have 4 MiB outstanding, and all keys
+/// together 32 MiB in flight. Each item counts as its size plus 1 KiB.
+///
+/// A request with a key goes through the message queue, and also counts in the metrics of messages. Only its deadline
+/// cancels it; dropping its future does not.
+///
 /// All items with keys that go to one member share a stream. So on their way, they wait behind a large item or a burst.
 /// Send large data without a key.
 ///

@@ -35,6 +35,12 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 /// The list is one node's view. So configured hosts and departed members remain the last resort, even if the filter does
 /// not admit them, and only calls with [`Retry::Always`](crate::Retry::Always) are taken from a member that has gone.
 ///
+/// A filter that admits no member is not an error. A member that is away for a restart stays listed, but gets no calls
+/// while there is no link to it. If a member's address cannot be dialled, the client uses its second address.
+///
+/// When the client avoids the node that it observes, it observes a better one, if one is connected. A second later, the
+/// members that the new node has not named count as departed.
+///
 /// ```no_run
 /// use cluster_manager::{ConnectionConfig, ConnectionManager, Credentials, follow_members};
 ///
