@@ -39,9 +39,9 @@ pub struct MemberChannel {
 
 /// A channel to a member, by name: `GreeterClient::new(channel(&cluster, &node))`.
 ///
-/// As with tonic's transport, dropping a response does not cancel a call whose requests are still streaming. The call ends
-/// with its requests, and the replies are discarded. To cancel at once, use `Request::cancellation_handle`. That acts only
-/// while requests can be sent: not after their end, and not while the service has no room for more.
+/// As with tonic's transport, dropping a response does not cancel a call whose requests are still streaming. The call
+/// ends with its requests, and the replies are discarded. To cancel at once, use `Request::cancellation_handle`. That
+/// acts only while requests can be sent: not after their end, and not while the service has no room for more.
 #[must_use]
 pub fn channel(cluster: &Cluster, node: &NodeId) -> MemberChannel {
     MemberChannel { cluster: cluster.clone(), to: To::One(node.clone()) }

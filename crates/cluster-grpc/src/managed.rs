@@ -55,8 +55,8 @@ pub struct ClientChannel {
 /// A call counts towards its server's load and health until the response begins, or for only 250 ms if its requests are
 /// still streaming then. So a long stream keeps no calls away from its server, and its later failure does not count.
 ///
-/// `UNKNOWN`, `INTERNAL`, `UNAVAILABLE`, `UNIMPLEMENTED`, `RESOURCE_EXHAUSTED`, `DEADLINE_EXCEEDED` and `DATA_LOSS` from a
-/// service count as errors of its server. Any other status, such as `NOT_FOUND`, counts as a served call.
+/// `UNKNOWN`, `INTERNAL`, `UNAVAILABLE`, `UNIMPLEMENTED`, `RESOURCE_EXHAUSTED`, `DEADLINE_EXCEEDED` and `DATA_LOSS`
+/// from a service count as errors of its server. Any other status, such as `NOT_FOUND`, counts as a served call.
 #[must_use]
 pub fn client_channel(client: &ConnectionManager) -> ClientChannel {
     ClientChannel { client: client.clone() }

@@ -253,8 +253,9 @@ struct Table {
 ///
 /// # Messages without a handler
 /// A message on a channel without a handler is refused with a warning in the log, unless the application reads it with
-/// [`Peer::receive`](crate::Peer::receive). Before the first call of `receive`, the message waits for one second. If the
-/// application has already taken that sender's `Peer`, or has no message handlers, it waits as long as `receive` says.
+/// [`Peer::receive`](crate::Peer::receive). Before the first call of `receive`, the message waits for one second. If
+/// the application has already taken that sender's `Peer`, or has no message handlers, it waits as long as `receive`
+/// says.
 ///
 /// Move blocking work into `spawn_blocking`. Code that blocks all threads of its runtime holds up the data links, and
 /// peers close those after 7 s. A handler that blocks only rarely may share a task with its sender's other calls, and

@@ -46,8 +46,8 @@ pub enum AvoidReason {
     Unreachable,
     /// Its link ended under a call.
     LinkLost,
-    /// Calls have timed out or were given up, while it served no other call. That takes one timeout of a second or more,
-    /// or five calls that were given up after 250 ms of silence.
+    /// Calls have timed out or were given up, while it served no other call. That takes one timeout of a second or
+    /// more, or five calls that were given up after 250 ms of silence.
     NoAnswer,
     /// It has failed or refused five calls in a row.
     Errors,

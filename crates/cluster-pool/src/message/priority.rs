@@ -12,8 +12,8 @@ use cluster_transport::transport::StreamPriority;
 
 /// Which messages go first. Messages of the same priority are sent in order.
 ///
-/// When the network is the bottleneck, a link sends high-priority messages first. Then come requests and replies, normal
-/// messages, low-priority messages and finally streams.
+/// When the network is the bottleneck, a link sends high-priority messages first. Then come requests and replies,
+/// normal messages, low-priority messages and finally streams.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Priority {
     /// The smallest share: while all priorities have messages waiting, one in ten is low.
