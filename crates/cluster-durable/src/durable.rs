@@ -111,6 +111,9 @@ impl<E: Entity> Durable<E> {
     /// moves and outages of the store until the timeout, for which the store also keeps its id. Concurrent requests have
     /// no order.
     ///
+    /// A key's next request begins as soon as the handler returns, and only the reply waits for the commit. All keys of a
+    /// node share commits, so one key can take many writes in each.
+    ///
     /// # Errors
     /// After [`DurableError::Unknown`] the request may have been applied. After any other error it was not.
     ///
@@ -148,6 +151,10 @@ impl<E: Entity> Durable<E> {
     /// Returns the latest state of a key. With `unless`, it waits while the key has that [revision](Snapshot::revision),
     /// also across moves, and returns the unchanged state shortly before the timeout. Changes in between may be skipped.
     /// Once this node is stopping, it waits for a change for at most a quarter of a second.
+    ///
+    /// A read waits for a commit, with which the store confirms that the key's owner is still its owner. So does a request
+    /// that changes nothing. Concurrent reads share commits, also for different keys. For state that changes many times a
+    /// second and may be lost, use `cluster-shards` instead.
     ///
     /// # Errors
     /// No owner answered in time, or the state cannot be decoded. A handle and its clones let 1,024 readers wait for one key.

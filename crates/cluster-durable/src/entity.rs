@@ -67,6 +67,9 @@ pub trait Entity: Send + Sync + Sized + 'static {
     /// Raise it only to shut older programs out for good, as when you remove a field or change its meaning. Their handlers
     /// never get what a higher version has stored. Once it has stored anything, they report that after a start, and stay
     /// unready if they [wait for their store](crate::Settings::waits_for_store).
+    ///
+    /// An older program that does not wait for its store only warns, until it is restarted. It becomes ready, and serves
+    /// the keys that it can read. Older nodes that are running already go on.
     const VERSION: u32 = 1;
 
     /// How long a handler may take. An owner that has not answered four seconds after that is asked again.

@@ -12,6 +12,38 @@ use crate::planted::Bug;
 use crate::store::Arbiter;
 
 /// How a node serves a group.
+///
+/// # Overload
+///
+/// A node admits only as many requests as its store commits in about a second, and finishes those. The rest wait for
+/// two seconds, and are then refused as `Overloaded`. While a shard's commits fail, its new requests are refused as
+/// `Unavailable`.
+///
+/// # Backlogs
+///
+/// A key runs one message at a time. After each message, it runs all of its waiting requests. A node has
+/// `messages_at_once` slots for the messages of a group. Half of the slots serve waiting keys round robin. The rest are
+/// reserved for the newest messages, and never run retries.
+///
+/// So a key with little work has the bounds below, however large other keys' states and backlogs are, and however their
+/// handlers fail. The bounds do not hold if a handler blocks its thread. `R` is the time of four calls to the store,
+/// each of which takes at most three times the store's latency plus 0.6 s.
+///
+/// - A request takes at most `R`, plus the time of one message's handler if its key has messages.
+/// - A new message takes at most `R + (1 + N / half the slots) * (MESSAGE_TIMEOUT + R)`, where `N` keys are ready with
+///   a newer message.
+///
+/// With the default settings and a latency of 2 ms, `R` is 2.4 s. A new message for a quiet key is then applied within
+/// 10 s, even if another key has a million older ones. If 2,048 further keys get a message just after it, the bound is
+/// 18 s. These are worst cases, in which every handler uses its whole timeout.
+///
+/// | Case | How the bound grows |
+/// |---|---|
+/// | The message is sent during a burst of others. | `N` also counts the ready keys of the burst. |
+/// | The message is a retry, or was left by an outage. | `N` counts all ready keys. |
+/// | A row first turns out to be unreadable. | The requests that were read with it wait for up to three more calls each time that their batch is halved. |
+/// | A message is unreadable. | Messages of its shard can wait for about 40 calls while it is looked for. |
+/// | The key's shard is about to move. | Its messages wait for up to `message_drain_time`. |
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Settings {
@@ -30,10 +62,25 @@ pub struct Settings {
     /// For how long a shard's running messages may go on before a planned move. One that takes longer is cut short, and run
     /// again by the next owner. Meanwhile the shard serves requests, and its other messages and timers wait. A shutdown gives
     /// them at most half of its own timeout. Default: 15 s.
+    ///
+    /// Give long calls a group of their own, so that they delay no other messages. Calls of 40 s need these values:
+    ///
+    /// | Setting | Value | Why |
+    /// |---|---|---|
+    /// | `Entity::MESSAGE_TIMEOUT` and `message_drain_time` | 45 s | Both must cover a call. |
+    /// | `Node::with_shutdown_timeout` | 90 s | Messages get half of it. |
+    /// | Your platform's grace period | 100 s | It must also cover the 8 s that your own work has to end. |
+    ///
+    /// A new node is unready until it has its first shard. That can take this long if every shard has a running call.
+    /// The alert `ClusterStoredMessagesStuck` ignores the time for which a call has run, but not the time for which
+    /// other messages wait behind it.
     pub message_drain_time: Duration,
     /// Whether `serve` returns although the store is down or starting. The node is then unready, says why, and begins to
     /// serve when the store answers. Open the store [lazily](crate::store::Options::lazy) for that. Default: false.
     /// It also waits for a missing grant on PostgreSQL. A node from `start` always waits.
+    ///
+    /// If the database is up and refuses the password, `serve` still fails. If it refuses only later, the node stays
+    /// unready and keeps trying.
     pub waits_for_store: bool,
     /// What decides which node serves each shard. It must be the same on all nodes, and the store records it. Default: `None`,
     /// which means the store on a node from `start`, and the voters on any other.

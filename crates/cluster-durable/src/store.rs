@@ -60,6 +60,57 @@ pub use simulated::Tables;
 ///   must come from one of the system's authorities, or from one in the file that `?sslrootcert=PATH` names. With
 ///   `uselibpqcompat=true`, `sslmode` and variables such as `PGHOST` mean what they mean to `psql`.
 ///
+/// # TLS and libpq's variables
+///
+/// | In the string | By default | With `uselibpqcompat=true` |
+/// |---|---|---|
+/// | no `sslmode` | A host on this machine is reached without TLS, unless there is an `sslrootcert` or an `sslcert`. Any other is reached as with `verify-full`. | It means `prefer`. |
+/// | `sslmode=verify-full` | The certificate must have the host's name, and come from a trusted authority. | The same. |
+/// | `sslmode=verify-ca` | It means `verify-full`. | The name is not checked. |
+/// | `sslmode=require` | It means `verify-full`. | **Nothing is checked**, unless there is an `sslrootcert`. |
+/// | `sslmode=prefer` or `allow` | It is refused. | TLS is optional. |
+/// | `sslmode=disable` | There is no TLS. | The same. |
+/// | a URL with both a host and `?host=` | Both are dialled, with a warning. | The last one counts. |
+///
+/// TLS 1.2 and 1.3 work. A self-signed certificate can be its own `sslrootcert`.
+///
+/// By default, the files in `~/.postgresql` and variables such as `PGHOST` are not read, and such a variable causes a
+/// warning. If the variable would choose the server, the database, the user or `options`, the string is refused unless
+/// it is a URL with a host. With `uselibpqcompat=true`, those files and variables supply what the string lacks.
+///
+/// # Other options of PostgreSQL
+///
+/// - With several hosts, the one that accepts writes is used, whatever `target_session_attrs` says. If several accept
+///   writes, the one that was promoted last is used.
+/// - `hostaddr=IP` is the address to dial. The host is then only the name that its certificate must have.
+/// - `schema=NAME` creates that schema if it is missing and the user may create it. It is not an option of libpq, and
+///   neither is `password_file`.
+/// - The options for service files, revocation lists, Kerberos, OAuth and replication are refused. So are
+///   `require_auth`, `requirepeer`, and any `sslcertmode` but `allow`. Most other options of libpq are accepted.
+///
+/// # Passwords
+///
+/// The password comes from the first of these that is given: [`Options::password`], the string, `password_file`,
+/// `PGPASSWORD`, or libpq's password file. That file is `passfile`, `PGPASSFILE` or `~/.pgpass`. Unlike libpq, a node
+/// also reads a password file that others may read. A password that was refused is tried again after a pause that grows
+/// to 8 s. A new password is tried within half a second.
+///
+/// # Slow connections
+///
+/// One connection is enough if the server refuses the others. Opening one may take a minute, although a call waits for
+/// at most five seconds. After a slow look-up or login, the node goes on with the first connection that opens, and
+/// health names the slowest step. Up to four slow attempts run beside newer ones, and so add to the four connections.
+/// Only TCP's handshake has a shorter limit, which is the string's `connect_timeout`, 2 s by default.
+///
+/// # Files of SQLite
+///
+/// A `%` in the path is not decoded. The `-wal` file grows for as long as a reader such as a backup stays open, and the
+/// next commits cut it back to 8 MiB.
+///
+/// A file is not created if its name has what an env file can leave behind. That is a comment, an unexpanded variable,
+/// an invisible character, a quote or a space at either end, or a final separator. If you mean such a name, add
+/// `?mode=rwc`. A file that exists is used whatever its name. A `schema` of PostgreSQL with such a name must exist too.
+///
 /// # Errors
 /// The URL is wrong, its store's feature is off, the database cannot be reached, or its tables are incomplete or have a
 /// newer format. [`StoreError::find`] tells which. No error shows the password.
@@ -151,12 +202,22 @@ fn has_keywords(url: &str) -> bool {
 /// numbers are below 2<sup>63</sup>.
 ///
 /// A [`Head`] and the rows of its commit must become visible together, also after a call that has failed. Two-phase commit
-/// without a snapshot across servers does not ensure that, and a new owner would overwrite acknowledged changes.
+/// without a snapshot across servers does not ensure that, and a new owner would overwrite acknowledged changes. The checks
+/// inject no faults, so a store can pass them and still break this rule.
 ///
 /// Implement the provided methods too if you can, and test them with [`check_proofs`], [`check_arbitration`] and
 /// [`check_services`]. A store that wraps another should pass them on. Without them, its groups need voters, each answer is taken
 /// to be current although a replica or a former primary may have given it, and large states and backlogs delay other keys more.
 /// Messages for other groups, named timers, erasures, and lists of keys and messages then fail.
+///
+/// A store without the provided methods also has these limits:
+///
+/// - It records no `Entity::VERSION`.
+/// - Messages keep their order only while their owner keeps up with them.
+/// - A group that allows long messages reads as few as 32 messages in a call, however short they are. Its polls read
+///   one whole message from each shard that has one due.
+/// - Each group polls by itself.
+/// - A message whose sender's clock is ahead is delayed if its sender cannot reach the receiver's node.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
     /// Creates a group, with the default [`Head`] for each shard, unless it exists. Returns it as it is stored.

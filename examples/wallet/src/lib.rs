@@ -1,5 +1,13 @@
-//! The rules of a wallet: deposits, transfers, holds that expire, and payouts. `docs/durable/first-service.md` explains
-//! them.
+//! The rules of a wallet: deposits, transfers, holds that expire, and payouts. `docs/durable/first-service.md` shows how
+//! to run it. `routes.rs` has its HTTP routes, and `server.rs` its start.
+//!
+//! `POST /accounts/NAME` takes a request such as `{"transfer": {"to": "rent", "amount": 50}}` or
+//! `{"hold": {"amount": 200, "seconds": 10}}`. `GET /accounts/NAME` shows the account, and with `?unless=REVISION` it
+//! waits for a change. For several nodes on one machine, give each its own `--http ADDRESS`.
+//!
+//! With `--provider URL`, the request `{"payout": {"reference": "rent", "amount": 100}}` posts an `idempotency_key` and
+//! the `amount` there. The answer 200 means paid, and 402 gives the money back. After about twelve minutes without
+//! either, the payout is in doubt, and an operator must settle it.
 
 pub mod payouts;
 mod provider;

@@ -54,6 +54,13 @@ use crate::encoding::unknown_fields;
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # Tracing
+///
+/// With the feature `opentelemetry`, and a subscriber that has the layer of `tracing-opentelemetry` 0.34, a trace
+/// follows a request into its messages and timers. Each run of a message is a span `message` at the level `info`, with
+/// the fields `group` and `attempt`. It is a child of the run that has sent the message, so a timer that repeats makes
+/// one long trace. A retry in another trace is still the same request. `tracestate` and baggage are not kept.
 pub struct Turn<E: Entity> {
     pub(crate) key: String,
     pub(crate) group: Arc<str>,
@@ -124,6 +131,22 @@ impl<E: Entity> Turn<E> {
 
     /// Counts the runs for a message from 1, so that its handler can give up. A run that a crash or a move has cut short may
     /// go uncounted, and the tries of a node that cannot read the message do not count, unless it has 0.5.0. For a request it is always 1.
+    ///
+    /// An outage of the store uses no attempts. The messages that had run without being committed can then run again, so
+    /// attempt 1 need not be the first run. If the store does not return a key's state, that key's messages wait in order.
+    ///
+    /// A message that ends its process, as by a stack overflow, backs off:
+    ///
+    /// | Crashes in a row | The message |
+    /// |---|---|
+    /// | one | is usually not suspected yet, and runs again |
+    /// | two | waits for 10 to 15 s, and so do its key's later messages |
+    /// | three | counts as failed, and waits for 30 to 45 s |
+    /// | each further one | waits three times as long, up to 15 minutes |
+    ///
+    /// A node that loses a shard without crashing tells the others, so its running messages are not suspected. Neither
+    /// are those that an orderly shutdown cuts short. After a kill or in a partition, the next owner counts a crash
+    /// against each message that was running.
     #[must_use]
     pub const fn attempt(&self) -> u32 {
         self.attempt
@@ -148,6 +171,9 @@ impl<E: Entity> Turn<E> {
 
     /// Like [`send`](Self::send), for a key of the group of `F`. This node must have a [`Durable<F>`](crate::Durable), though it need
     /// not serve that group, and both groups must be in the same store. Otherwise the run fails.
+    ///
+    /// The run also fails if this node has two groups of `F`. If no node has ever served the group, the run is retried
+    /// until one does, or until the caller's time is up. None of these mistakes loses a message.
     pub fn send_to<F: Entity>(&mut self, key: impl Into<String>, request: F::Request) {
         self.leave::<F>(key.into(), &request, None, None);
     }
@@ -174,7 +200,7 @@ impl<E: Entity> Turn<E> {
     }
 
     /// Removes the state from the store, so that the next request finds the default. The key's ids and the messages for
-    /// it remain, unless you [erase](Self::erase) it.
+    /// it remain, unless you [erase](Self::erase) it. A state that merely returns to its default keeps its row.
     pub const fn delete(&mut self) {
         if self.actions.removal.is_none() {
             self.actions.removal = Some(Removal::State);
@@ -186,6 +212,14 @@ impl<E: Entity> Turn<E> {
     ///
     /// This run's own reply and messages remain, and so do the messages that the key has sent to others. Replies under automatic
     /// ids, and those that 0.5.0 has stored, expire as usual. A later request or message brings the key back.
+    ///
+    /// If a message does the erasing, the messages behind it are removed too. So erase a key only when nothing of value
+    /// is on its way to it. This data also remains:
+    ///
+    /// - What other keys know of this one. Send them messages in the same run.
+    /// - Hashes of the key and of its ids, until those ids expire.
+    /// - What the database keeps by itself: dead rows until its vacuum, its log, and backups.
+    /// - The old rows that `cluster-durable move` has left, until you prune them.
     pub const fn erase(&mut self) {
         self.actions.removal = Some(Removal::All);
     }

@@ -30,6 +30,8 @@ const LOCAL_URL: &str = "sqlite:durable.db";
 /// With neither variable, it uses the file `durable.db`, and keeps a token beside it. It then listens only on loopback, and
 /// answers `cluster` commands at the default socket. The same goes for any SQLite URL without a token.
 ///
+/// If you give several processes of one machine their own `CLUSTER_BIND`, give each a `CLUSTER_NAME` too.
+///
 /// ```no_run
 /// # use cluster_durable::{Durable, Entity, Settings};
 /// # async fn run(entity: impl Entity) -> Result<(), Box<dyn std::error::Error>> {
@@ -40,6 +42,70 @@ const LOCAL_URL: &str = "sqlite:durable.db";
 /// # Ok(())
 /// # }
 /// ```
+///
+/// Each such process is an *instance* of the service. The times below hold at the default settings. A member that only
+/// sends requests needs no database, and joins through `CLUSTER_JOIN`. A program that starts with [`Node::from_env`] or a
+/// builder keeps its voters, unless it sets `Settings::arbiter`.
+///
+/// # Addresses
+/// An instance advertises the address from which it reaches the database, or else one of its machine's, preferably a
+/// private one. Unless it has seed nodes, it also advertises an address on one other network. For that it prefers a private
+/// address, then another interface, then IPv6. The others use the address that answers, which can delay a connection by
+/// 250 ms. They never dial a second address that they advertise themselves. The loss of the first address fails the
+/// liveness probe with `address_gone`, because the second network may lead to no other instance.
+///
+/// `CLUSTER_ADVERTISE` replaces this choice:
+///
+/// - A network, such as `10.0.0.0/16` or `fd12::/64`, stands for the machine's first address in it. Bridges for
+///   containers, such as `docker0`, do not count.
+/// - An interface, such as `eth1`, stands for its first IPv4 address and its first IPv6 address.
+/// - An address may have a port, as in `[fd12::7]:7000`. One that only seems to end with a port, such as `fd12::7:7000`,
+///   needs brackets unless the machine has it.
+///
+/// The program exits with 2 if the machine lacks that network or interface, so start it once the network is up.
+///
+/// If another process has port 7946, and neither `CLUSTER_BIND` nor `CLUSTER_ADVERTISE` gives an address, the instance
+/// takes a free port. Addresses that you set, such as `CLUSTER_ADMIN`, must differ between the processes of a machine.
+/// Without a token, only the first process answers at the default socket.
+///
+/// # Names
+/// An instance takes its host's name, and adds its process id if it has had to take a free port. If a running instance has
+/// that name, it adds a random suffix, as in `app-5f0c93e1`. It keeps the name if the other instance misses three
+/// heartbeats, and waits that long to find out. A name gets no suffix if you have set `CLUSTER_NAME`, a certificate, a
+/// roster or a state file.
+///
+/// The database settles the name. If it does not answer, the start is delayed by 5 s, or by 10 s if the default port is
+/// taken. Instances that start meanwhile all keep their host's name. When they meet, all but one exit with 1, and get a
+/// suffix at their next start. If every login to the database takes over 5 s, give each instance its own `CLUSTER_NAME`.
+///
+/// # Restarts and rare failures
+/// `docs/operations/durable-services.md` has the common failures.
+///
+/// - The successor of a killed instance waits for three missed heartbeats if it has the same name and address. It serves
+///   at once if it also has the same network namespace, or if both use loopback.
+/// - After two crashes within some minutes, the next new instance gets no shards for a while. Being cut off counts as a
+///   crash.
+/// - Of two equal sides of a partition, the one with the youngest instance gives up its shards. The losing side serves
+///   nothing, even if it grows, until it reaches all serving instances or those have ended.
+/// - A new instance stays unready while it cannot reach every serving instance, even if it is its group's only server. The
+///   same holds while the others cannot dial it, as behind a NAT.
+/// - An instance that loses 70 % of its packets gives up its shards as in a partition. If its paths have broken
+///   repeatedly, it serves again only after they have worked for 13 s. Milder loss takes longer to notice.
+/// - If one instance's large packets to the database are lost, as with a wrong MTU, the others have its shards within 20 s
+///   of its first lost commit. Nothing moves if the database is equally slow or lossy for all instances.
+/// - An instance keeps its shards while the database answers its polls and one large look-up. That holds even if its
+///   commits hang, or if the database's large answers are lost.
+/// - An instance that starts while the database is down forwards no request until the database has answered, even if it
+///   has joined through a seed node.
+/// - If the database is restored by its own tools while instances run, they divide the shards again within about 6 s.
+/// - The instances of a second cluster do not serve a group of the first, even while the first restarts. Restart them once
+///   the first cluster is gone for good. But an instance that starts while none of the first cluster runs takes the group.
+///   Clusters with certificates are told apart only by their names.
+/// - A node that only calls a group, and has met both the original's servers and those of a copy, fails its requests. Once
+///   the two sides have warned of each other, that lasts until you restart the node. Before that, it uses whichever side
+///   remains.
+///
+/// Wall clocks decide none of these outcomes. A new instance whose clock is over 1.6 s off only joins about 0.5 s later.
 ///
 /// # Errors
 /// There is a token but no URL, or a URL of PostgreSQL but no token. The URL is wrong, or the node cannot start.

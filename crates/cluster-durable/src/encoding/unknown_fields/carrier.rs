@@ -44,6 +44,75 @@ use super::shape::EXTENSION;
 /// - Serde's `flatten` works neither with `deny_unknown_fields` nor in postcard.
 /// - It carries every field that the struct does not read: one that you have removed, and one that a client has made
 ///   up, if you decode the struct from a client's JSON. Assign the default to discard them.
+///
+/// It carries no unknown variant. The carried fields also appear in any JSON that you make from the struct.
+///
+/// # States without `UnknownFields`
+///
+/// A node also keeps the unknown fields of other structs, at any depth, when it changes the rest of a state. It cannot
+/// update them, so they may be out of date when the newer release returns. It sees only the state before and after the
+/// handler, and applies these rules. A *path* consists of the names, keys and indexes that lead to a struct.
+///
+/// 1. What the handler has not changed keeps its fields. That also holds in sets, in a map's keys, below
+///    `skip_serializing_if`, and at another index of the same list.
+/// 2. A struct that is found unchanged at another place has its fields there. Equal structs are paired by their keys
+///    if they keep those, and otherwise in order. But if its old and its new path both held such a struct before, and
+///    both hold one now, that counts as two changes in place.
+/// 3. A changed element of a list is recognised by its *ids*. Those are the fields that have no value twice in the
+///    list, before or after the handler. The element has stayed if one of its ids is still at its index. Otherwise it
+///    has moved to the index where all its remaining ids are.
+/// 4. Otherwise fields stay at their path, if that still holds a struct of the same type.
+/// 5. A variant's own fields do not pass to another variant. A struct that a variant wraps keeps its fields, as from
+///    `Open(order)` to `Paid(order)`.
+///
+/// So fields stay with their struct if the handler changes it in place, or moves it unchanged. But **a replaced struct
+/// looks like a changed one**:
+///
+/// | The handler | The unknown fields |
+/// |---|---|
+/// | builds a struct in the place of another, as `*state = State::default()` does | pass to the new struct |
+/// | removes or changes a struct, and builds one with its former value elsewhere | pass to the new struct |
+/// | moves and changes a struct, other than within a list whose elements have an id | are dropped, or **pass to the struct that is now at their path** |
+/// | swaps two fields, or two values of a map | stay at their paths |
+/// | reorders or changes the elements of a list that have no id | can be swapped |
+/// | reorders a list, and changes a field that has no value twice, such as a score | **can be swapped or dropped**, because that field counts as an id |
+/// | moves some of several equal structs, and removes the others | are dropped |
+/// | moves a struct, and also adds a copy of it | go to the first of the two |
+/// | changes a struct so that `skip_serializing_if` omits it | are dropped |
+/// | puts a struct into a message or a reply | are not in that copy |
+///
+/// Some types hide their structure from the node:
+///
+/// | The state has | Consequence |
+/// |---|---|
+/// | an `untagged` enum | Its variants look like one struct. |
+/// | structs that flatten a field | They all look like one type. Unknown fields below an omitted `skip_serializing_if` are dropped. |
+/// | an enum with `tag` that is flattened, has its own `rename`, or is inside a `transparent` or `untagged` type | The fields beside the tag pass to the next variant. |
+/// | an enum with `tag` whose old and new variant both flatten a field | The fields beside the tag pass to the next variant. |
+/// | a set whose type's name does not end in `Set` | It looks like a list. |
+/// | a flattened enum without `tag` | Sets inside it look like lists, and nested tags and omitted fields are hidden. |
+/// | `deny_unknown_fields` | A state with an unknown field cannot be decoded at all. |
+///
+/// When a state loses a field that has a value, health and the log report `durable_field_dropped`, with the key and the
+/// field's name. They do so even if the handler has removed the struct on purpose. They do not report a field that
+/// passes to another struct, a field that only a copy lacks, or a state that is deleted without leaving a message.
+///
+/// # Requests and messages without `UnknownFields`
+///
+/// A node does not run a request or a message that uses an unknown field. It waits for a newer owner, and health names
+/// the field. These cases differ:
+///
+/// | Case | What the older node does |
+/// |---|---|
+/// | The field is `None`, false, zero or empty, also inside a `Some`. | It takes the field as unused, and runs the handler. |
+/// | A variant is unknown. | A request gets `Failed`, and a message waits. |
+/// | The request's sender only calls the group, or has opened its store just a moment ago. | It ignores the field, unless the type has `deny_unknown_fields`. |
+/// | The sender's program writes the field but never reads it, and `skip_serializing_if` omits its default. | It runs the handler. A stored message does not have that field. |
+/// | The request's sender only carries the field. | It runs the handler. |
+/// | Either of the last two cases, with a request from a higher `VERSION`. | The request waits. |
+///
+/// A message that waits uses up no attempts, and later messages overtake it. It backs off, and health and `--failing`
+/// count its waits as failures. `cluster durable retry --ignore-unknown-fields` runs it without the unknown fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(transparent)]
 pub struct UnknownFields(BTreeMap<Value, Value>);

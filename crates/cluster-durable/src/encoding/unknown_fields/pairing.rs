@@ -7,7 +7,7 @@
 //!    the same type and variant. An *id* is a field that has no value twice in the old list, nor in the new one.
 //!
 //! Values are equal or they are not. Add no measure of similarity: two values cannot tell which struct is which, and
-//! users rely on these rules as `docs/durable/changing-types.md` states them.
+//! users rely on these rules as the documentation of `UnknownFields` states them.
 //!
 //! A node's `digest` hashes its types and contents, and its `label` names its Rust type and variant. Ids are in
 //! pre-order, so a node's id is lower than those inside it. A *member* is `[key, value]` in a map and `[element]` in a

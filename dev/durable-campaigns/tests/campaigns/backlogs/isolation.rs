@@ -1,4 +1,4 @@
-//! Whatever other keys do, a light key's requests and messages keep to the bounds of `docs/durable/databases.md`.
+//! Whatever other keys do, a light key's requests and messages keep to the bounds that `Settings` documents.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
