@@ -49,7 +49,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let accounts = Durable::<Bank>::new(node.cluster(), "accounts", 32)?;
     accounts.serve(Bank, store, Settings::default()).await?;
 
-    // It fails if the database is down, which should not end a replica.
+    // It fails if the database is down, which should not end the process.
     let balance = accounts.ask("savings", Command::Deposit(5), Duration::from_secs(30)).await;
     println!("{balance:?}");
     Ok(node.run().await?)
