@@ -13,6 +13,10 @@
 //! `reservation` settles a replica's name before its node starts, and leaves what it has learnt in `startup`.
 //!
 //! An arbiter decides which node owns each shard. The other kind of arbiter is a quorum of members, the *voters*.
+//!
+//! One statement renews the row for all groups that share a store. It uses no session state, so it works behind a pooler
+//! in transaction mode. One of a node's four connections is kept free for it, unless the server grants fewer. The others
+//! delete the row of a process that has ended, and forget it as a member ten pause budgets later.
 
 mod admission;
 mod allowlist;

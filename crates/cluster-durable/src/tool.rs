@@ -2,6 +2,23 @@
 //!
 //! This file has the command line, and `docs/operations/backups.md` has the runbooks. A command may be killed at any
 //! point, and no node then sees half a group. `roles.rs` says how a store records what is unfinished.
+//!
+//! These rules hold for all commands that open a store:
+//!
+//! - Each first names its store. It warns and changes nothing if `psql` could take the URL for another store, as with
+//!   `PGPORT` set.
+//! - A program that is older than the store's last migration warns, because its copies may lack that migration's data.
+//! - `groups`, `backup` and `export` only read, as do `remove` and `prune` without `--yes`. They accept a read-only
+//!   primary if all other hosts of the URL answer as standbys.
+//! - On SQLite, a command that only reads needs no right to write, and leaves no file behind. Another user than the
+//!   service's reads a stopped store without locks, so that command fails if a node starts meanwhile.
+//! - PostgreSQL's timeouts for statements, locks and transactions do not apply. If the server ends an idle session, the
+//!   command connects again, unless the server has restarted or failed over.
+//! - A command that needs stopped nodes begins at once after their orderly stop, if the store assigns the shards.
+//!   Otherwise it first watches the store, for five seconds for each group and two more.
+//!
+//! A node that finds its group closed waits unready if it has `Settings::waits_for_store` or was started by `start`.
+//! Otherwise `serve` returns the reason as an error.
 
 mod archive;
 mod backup;

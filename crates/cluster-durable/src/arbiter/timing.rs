@@ -2,7 +2,7 @@
 //!
 //! A *heartbeat* renews a process's *row* in the store's membership table, and its *terms* as the owner of shards.
 //!
-//! `docs/operations/durable-services.md` calls that budget P, and promises times that follow from these shares.
+//! `docs/operations/durable-services.md` and the rustdoc of `start` promise times that follow from these shares.
 
 use std::time::Duration;
 

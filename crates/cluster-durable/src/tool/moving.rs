@@ -13,6 +13,11 @@
 //! The plan precedes the fence for two reasons. A node with the new URL never finds a free name while the source is
 //! down. And only one target ever knows the id in a fenced source, so a repeat cannot publish a second copy elsewhere.
 //! In a move within one store, the two sides are two connections to it.
+//!
+//! A move leaves out the names that an earlier move has closed, and warns of each. An unfinished import must first be
+//! repeated or removed. If the move is refused because the source is served, the names at the target stay closed until the
+//! next move or a `remove`. Each group keeps its arbiter, and each request id its remaining time. A move that has run out
+//! of room on SQLite can still be undone.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;

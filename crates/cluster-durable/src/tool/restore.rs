@@ -2,6 +2,10 @@
 //!
 //! Both close the names that are new to the store, fill staged groups, and publish all of those in one step once the
 //! file has proved whole. After a failure the names stay closed, or a node that waits would serve them empty.
+//!
+//! A restore deletes the old groups in the transaction that publishes the new ones. The old groups stay open during the
+//! load, so a node that starts then serves them, and the restore fails. A node that was only paused can commit nothing
+//! afterwards, and is unready with `durable_group_replaced` until it is restarted.
 
 use std::io;
 use std::path::Path;

@@ -2,6 +2,10 @@
 //!
 //! A new file is private, and gets its name only once it is whole and on the disk. On Linux it has no name at all until
 //! then, so even a kill leaves nothing behind.
+//!
+//! A file behind standard output must be empty. If standard error leads into the output, as after `2>&1`, a command says
+//! nothing unless it fails, and it fails where it would have warned. If that file already has bytes, the command exits
+//! with 1 without a word, because its message would damage an earlier backup.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, IsTerminal as _, Read, Write};

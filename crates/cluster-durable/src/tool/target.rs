@@ -1,4 +1,12 @@
 //! Checks a move's target, before a command reports success or deletes the source's old rows.
+//!
+//! The target must have the groups that the move has published. A group that no node has served there must also have at
+//! least as many states, request ids and messages as were copied. If a moved group was removed or replaced, the source may
+//! hold the only copy, so `move`, `undo-move` and `prune` fail. The operator then removes the target's other groups,
+//! reopens the source with `undo-move --target-is-lost`, and moves again.
+//!
+//! The check also fails if the program of 0.7.0 has changed the shards at the target and pruned there, because nothing then
+//! shows that the group stems from the moved one.
 
 use std::io;
 

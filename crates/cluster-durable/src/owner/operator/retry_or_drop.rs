@@ -7,6 +7,8 @@
 //! A *turn* holds the key's lock, and *stages* its `Effects` for the next commit. `inspector::messages` sends the
 //! `Mend`, which names the message and the `Remedy`, and words the answer. After `Refusal::Again` nothing has changed,
 //! and after `Refusal::Unknown` the change may have been made.
+//!
+//! Both wait for a running handler of the key. A retry fails if that handler and its own take over 45 s in all.
 
 use std::sync::Arc;
 

@@ -2,6 +2,10 @@
 //!
 //! This node checks the request, logs it, and then calls the key's owner like any other caller with an id of its own.
 //! So the owner needs to know nothing of operators, and a repeat gets the first reply.
+//!
+//! A request is refused if it has a field that its type does not read. The log has a warning before and after the call,
+//! with the group, the key, the id and the operator, but without the request's content. The operator is the name in the
+//! client's certificate, or else the local socket or address that was used.
 
 use cluster_manager::layers::LayerError;
 use cluster_manager::pool::in_words;

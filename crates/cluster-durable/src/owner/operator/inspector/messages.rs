@@ -7,6 +7,9 @@
 //! A change goes to the key's owner as a `Mend`, and `retry_or_drop` makes it there. A *position* is a message's shard,
 //! due time and id. Timers and other messages are due by different clocks: `Now::of` picks a message's own, and
 //! `Now::latest` the later one.
+//!
+//! Without a key, a listing scans the group's messages to count them or to find those that fail, and gives up after five
+//! seconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

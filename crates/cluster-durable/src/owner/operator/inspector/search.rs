@@ -3,6 +3,8 @@
 //! An empty answer must not stem from a misspelt state. But the type alone cannot refuse a value: another release may
 //! have stored it, and bytes are shown in a form that the type need not read. So an answer only names the misfit, and
 //! the command fails once its whole search has found no key.
+//!
+//! States have no index, so a search reads the group's states until it has found a page of keys.
 
 use cluster_manager::layers::LayerError;
 use serde_json::Value;

@@ -2,6 +2,9 @@
 //!
 //! Every reader may see them. Released commands need each released field with its type, so a figure that is not known
 //! stays a number, and a flag beside it says so.
+//!
+//! A key counts among the busiest from two requests a second. A request counts as an error if its owner has failed or shed
+//! it. The page plots five minutes, and its times are those of the slowest server.
 
 use std::time::Duration;
 
