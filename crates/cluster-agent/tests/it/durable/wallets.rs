@@ -163,11 +163,12 @@ impl Wallets {
         assert!(done.status.success(), "{done:?}");
     }
 
-    /// Runs one block of a section, up to the first line that fails. The test plays the comments.
+    /// Runs one `sh` block of a section, up to the first line that fails. The test plays the comments.
     pub(super) async fn follow(&mut self, title: &str, block: usize) -> Result<String, String> {
         let section = PAGES.split_once(&format!("## {title}\n")).unwrap().1;
+        let (commands, _) = section.split("```sh\n").nth(block + 1).unwrap().split_once("```").unwrap();
         let mut said = String::new();
-        for line in section.split("```").nth(2 * block + 1).unwrap().lines().skip(1) {
+        for line in commands.lines() {
             match line {
                 "# Stop all nodes." => self.stop().await,
                 _ if line.starts_with("export ") => {
