@@ -104,7 +104,7 @@ pub(crate) enum Command {
     Owner(OwnerArgs),
     /// Print the members as targets for Prometheus' service discovery.
     Targets(TargetsArgs),
-    /// Send a short text to every member, which prints it among its events. There are no replies.
+    /// Send a short text to every other member, which prints it among its events. There are no replies.
     Broadcast(BroadcastArgs),
     /// Acquire a cluster-wide lock, and run a command while holding it. Exits with the command's code.
     Lock(LockArgs),

@@ -77,6 +77,7 @@ pub use simulated::Tables;
 /// By default, the files in `~/.postgresql` and variables such as `PGHOST` are not read, and such a variable causes a
 /// warning. If the variable would choose the server, the database, the user or `options`, the string is refused unless
 /// it is a URL with a host. With `uselibpqcompat=true`, those files and variables supply what the string lacks.
+/// The options below mean the same with and without it.
 ///
 /// # Other options of PostgreSQL
 ///

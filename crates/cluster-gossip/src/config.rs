@@ -17,7 +17,7 @@ pub const OBSERVERS: usize = 10;
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct SwimConfig {
-    /// The pause budget: how long a member may be silent before it is declared failed, and how often it is probed. A
+    /// The failure timeout: how long a member may be silent before it is declared failed, and how often it is probed. A
     /// settings file gives its parts as `pause`, `period` and `wake`.
     pub budget: PauseBudget,
     /// The longest wait for the ack of a direct probe, which must be above zero. A short measured round trip lowers the
@@ -38,14 +38,14 @@ pub struct SwimConfig {
     /// Default: `30s`. Range: `10ms` to `3650d`.
     pub sync_interval: Duration,
     /// Whether to hold idle TCP connections, through which a member's kernel reports its crash within milliseconds.
-    /// Without them, detection takes the pause budget, and the node does not accept the TCP fallback either.
+    /// Without them, detection takes the failure timeout, and the node does not accept the TCP fallback either.
     /// Default: `true`. Range: `true` or `false`.
     pub lifelines: bool,
     /// How long a member has to answer after observers on two machines have learnt from its kernel that it has crashed.
     /// It gets at least four round trips. Raise this if a proxy or firewall closes the connections of stalled machines.
     /// Default: `10ms`; wan `150ms`. Range: `0s` to `3650d`.
     pub death_grace: Duration,
-    /// Whether a node that hears no member declares them all failed after one pause budget instead of six. The last
+    /// Whether a node that hears no member declares them all failed after one failure timeout instead of six. The last
     /// survivor then takes over sooner, but so does a node that is only cut off.
     /// Default: `false`. Range: `true` or `false`.
     pub go_on_alone: bool,
@@ -58,7 +58,7 @@ pub struct SwimConfig {
     /// How long a failed member is remembered and dialled. One that has left is remembered for at most an hour. A
     /// partition that lasts longer heals only through a seed. Lower this if failed nodes never return under their
     /// names.
-    /// Default: `72h`. Range: `10P` to `3650d`.
+    /// Default: `72h`. Range: `10 failure timeouts` to `3650d`.
     pub reap_after: Duration,
     /// How long to ignore a member that keeps sending malformed or impossible claims. Default 60 s. Its signs of life,
     /// and what it says about itself, always count.

@@ -92,9 +92,9 @@ impl Section {
         Self { name, settings, rust_only }
     }
 
-    /// The end of a range may name another key, or the pause budget.
+    /// The end of a range may name another key, or a multiple of the failure timeout.
     fn resolve(&self, end: &str) -> String {
-        if let Some(Ok(times)) = end.strip_suffix('P').map(str::parse::<u32>) {
+        if let Some(Ok(times)) = end.strip_suffix(" failure timeouts").map(str::parse::<u32>) {
             return format!("{}ns", (ClusterConfig::new(Profile::Lan).swim.budget.total() * times).as_nanos());
         }
         let other = self.settings.iter().find(|setting| setting.key == end);

@@ -67,7 +67,7 @@ pub struct PeerConfig {
     /// idle.
     /// Default: `10s`. Range: above `0s`, up to `365d`.
     pub rest_after: Duration,
-    /// Seeds the jitter of the delays, together with this process's life and the peer's name.
+    /// Seeds the jitter of the delays, together with this process's boot id and the peer's name.
     pub seed: u64,
 }
 
