@@ -7,8 +7,18 @@ const MASK: &str = "#";
 /// The unit of a time or a size depends on its value.
 const UNITS: [&str; 13] = ["ns", "µs", "us", "ms", "s", "min", "h", "B", "kB", "KiB", "MB", "MiB", "bytes"];
 
+/// Numbers and ids may differ.
 pub(crate) fn matches(expected: &str, actual: &str) -> bool {
-    let lines = |text: &str| Vec::from_iter(text.lines().map(words).filter(|line| !line.is_empty()));
+    matches_by(masked_words, expected, actual)
+}
+
+/// Numbers and ids must be equal too.
+pub(crate) fn matches_exactly(expected: &str, actual: &str) -> bool {
+    matches_by(words, expected, actual)
+}
+
+fn matches_by(split: fn(&str) -> Vec<String>, expected: &str, actual: &str) -> bool {
+    let lines = |text: &str| Vec::from_iter(text.lines().map(split).filter(|line| !line.is_empty()));
     let same_line = |expected: &Vec<String>, actual: &Vec<String>| {
         fits(expected, actual, &|word| word == OMITTED, &|expected, actual| expected == actual)
     };
@@ -26,9 +36,9 @@ fn fits<T>(pattern: &[T], items: &[T], is_gap: &dyn Fn(&T) -> bool, same: &dyn F
     }
 }
 
-/// The words and punctuation marks of a line. A time, a date or an address becomes one mask, with its unit.
+/// The words and punctuation marks of a line.
 fn words(line: &str) -> Vec<String> {
-    let mut words: Vec<&str> = Vec::new();
+    let mut words = Vec::new();
     let mut rest = line.trim();
     while let Some(first) = rest.chars().next() {
         let len = match rest.find(|c: char| !c.is_alphanumeric()).unwrap_or(rest.len()) {
@@ -36,8 +46,17 @@ fn words(line: &str) -> Vec<String> {
             0 => first.len_utf8(),
             len => len,
         };
-        let word = &rest[..len];
+        words.push(rest[..len].to_owned());
         rest = rest[len..].trim_start();
+    }
+    words
+}
+
+/// Like `words`, but a number, a time, a date or an address becomes one mask, with its unit.
+fn masked_words(line: &str) -> Vec<String> {
+    let unmasked = words(line);
+    let mut words: Vec<&str> = Vec::new();
+    for word in unmasked.iter().map(String::as_str) {
         match words[..] {
             [.., MASK] if varies(word) || UNITS.contains(&word) => {}
             [.., MASK, "." | "," | ":" | "-"] if varies(word) => words.truncate(words.len() - 1),
@@ -56,6 +75,15 @@ fn varies(word: &str) -> bool {
 fn numbers_ids_and_padding_may_differ() {
     assert!(matches("  0.067  n3   joined from 127.0.0.1:7948", "12.5 n3 joined from 127.0.0.3:80\n\n"));
     assert!(matches("boot 0a1b2c3d, up 59s, rtt 850 µs", "boot fe12dcba, up 1m 2s, rtt 1.2 ms"));
+}
+
+#[test]
+fn in_an_exact_comparison_only_spacing_and_omitted_parts_may_differ() {
+    assert!(matches_exactly("readyz  503 after ...\n...", "readyz 503 after 12 ms\n\nmore"));
+    for actual in ["readyz 200", "readyz 503 ms", "readyz 503.1", "readyz 5030"] {
+        assert!(matches("readyz 503", actual), "{actual}");
+        assert!(!matches_exactly("readyz 503", actual), "{actual}");
+    }
 }
 
 #[test]

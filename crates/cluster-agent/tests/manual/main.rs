@@ -71,9 +71,10 @@ fn failures(name: &str, blocks: &[Block], shows_output: bool) -> Vec<String> {
         if shows_output && let Ok(actual) = &outcome {
             println!("--- {place} printed:\n{actual}");
         }
+        let is_same = if block.exact { compare::matches_exactly } else { compare::matches };
         match (outcome, &block.expected) {
             (Err(why), _) => failures.push(format!("{place}: {why}")),
-            (Ok(actual), Some(expected)) if !compare::matches(expected, &actual) => {
+            (Ok(actual), Some(expected)) if !is_same(expected, &actual) => {
                 failures.push(format!("{place}: the output differs\n--- expected:\n{expected}--- actual:\n{actual}"));
             }
             (Ok(_), _) => {}
@@ -97,6 +98,15 @@ fn the_right_output_passes_and_a_wrong_word_fails() {
     assert_eq!(right, [""; 0]);
     let wrong = "page:3: the output differs\n--- expected:\nn1 is dead\n--- actual:\nn1 is alive\n";
     assert_eq!(failures_of(&page("dead")).unwrap(), [wrong]);
+}
+
+#[test]
+fn a_wrong_number_fails_only_in_a_block_that_is_marked_exact() {
+    for (mark, shown, count) in [("run", 200, 0), ("run exact", 503, 0), ("run exact", 200, 1)] {
+        let page = format!("<!-- {mark} -->\n```sh\necho readyz 503\n```\n```text\nreadyz {shown}\n```");
+        let Some(failures) = failures_of(&page) else { return };
+        assert_eq!(failures.len(), count, "{mark}, {shown}: {failures:?}");
+    }
 }
 
 #[test]

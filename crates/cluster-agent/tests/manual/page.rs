@@ -7,6 +7,8 @@ pub(crate) struct Block {
     pub(crate) script: String,
     /// Whether its last command must fail.
     pub(crate) fails: bool,
+    /// Whether the numbers in its output are compared too.
+    pub(crate) exact: bool,
     /// What it prints, if the page shows that.
     pub(crate) expected: Option<String>,
 }
@@ -21,13 +23,16 @@ pub(crate) fn blocks(page: &str) -> Result<Vec<Block>, String> {
         let text = text.trim();
         if let Some(mark) = text.strip_prefix("<!-- run") {
             let fails = mark == " fails -->";
-            if !fails && mark != " -->" {
-                return Err(format!("{line}: the marks are `<!-- run -->` and `<!-- run fails -->`"));
+            let exact = mark == " exact -->";
+            if !fails && !exact && mark != " -->" {
+                return Err(format!(
+                    "{line}: the marks are `<!-- run -->`, `<!-- run exact -->` and `<!-- run fails -->`"
+                ));
             }
             let opening = lines.find(|(_, text)| !text.trim().is_empty()).filter(|(_, text)| text.trim() == "```sh");
             let (line, _) = opening.ok_or_else(|| format!("{line}: no `sh` block follows the mark"))?;
             shown = Some(blocks.len());
-            blocks.push(Block { line, script: take_until(&mut lines, "```", line)?, fails, expected: None });
+            blocks.push(Block { line, script: take_until(&mut lines, "```", line)?, fails, exact, expected: None });
         } else if let Some(rest) = text.strip_prefix("<!-- setup") {
             let script = match rest.strip_suffix("-->") {
                 Some(script) => script.to_owned(),
