@@ -12,20 +12,22 @@ use crate::tests::Doctests;
 use crate::{Outcome, build, ci, tests, tidy};
 
 /// Files that tests read from outside their package, and those packages.
-const READ_BY: [(&str, &[&str]); 16] = [
-    ("README.md", &["guide"]),
+const READ_BY: [(&str, &[&str]); 18] = [
+    ("README.md", &["cluster-agent", "guide"]),
     ("compat/", &["cluster-agent", "cluster-manager", "guide", "raft_kv", "wallet", "xtask"]),
     ("deploy/grafana/", &["cluster-agent"]),
     ("deploy/prometheus/alerts.yml", &["cluster-agent"]),
     ("docs/durable/", &["cluster-durable", "guide"]),
+    ("docs/durable/first-service.md", &["cluster-agent"]),
     ("docs/evaluation/", &["guide"]),
     ("docs/guide/", &["guide"]),
+    ("docs/guide/fencing-sql.md", &["counter"]),
     ("docs/guide/grpc.md", &["cluster-grpc"]),
     ("docs/operations/", &["cluster-agent", "guide"]),
     ("docs/operations/durable-services.md", &["cluster-durable", "wallet"]),
     ("docs/reference/", &["cluster-agent", "guide"]),
     ("docs/reference/metrics.md", &["cluster-durable", "cluster-manager"]),
-    ("docs/start/", &["guide"]),
+    ("docs/start/", &["cluster-agent", "guide"]),
     ("docs/testing/", &["guide"]),
     ("examples/services/", &["cluster-grpc"]),
     ("fuzz/corpus/", &["cluster-gossip", "cluster-pool"]),
@@ -129,6 +131,8 @@ mod choice {
         assert_eq!(of("crates/cluster-sim/src/main.rs"), ["cluster-sim"]);
         assert_eq!(of("crates/cluster-sites/README.md"), ["cluster-sites"]);
         assert_eq!(of("docs/guide/streams.md"), ["guide"]);
+        assert_eq!(of("docs/guide/fencing-sql.md"), ["counter", "guide"]);
+        assert_eq!(of("README.md"), ["cluster-agent", "guide"]);
         assert_eq!(of("CHANGELOG.md"), [""; 0]);
     }
 
