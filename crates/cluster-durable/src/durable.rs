@@ -83,6 +83,12 @@ impl<E: Entity> Durable<E> {
     ///
     /// Choose about ten `shards` for each member that you expect ever to have, since each shard in a commit costs one row.
     /// The store keeps their number, and `cluster-durable move` changes it while the store is stopped.
+    /// Fewer shards spread unevenly over the members.
+    ///
+    /// Another `name` is another group, which starts empty while the old group stays in the store. To rename a group,
+    /// serve both groups, stop the writes to the old one, and let its messages finish. Then list the old group's keys,
+    /// read each state, and send it to the new group in a request that you define for this purpose. That copies neither
+    /// timers nor request ids.
     ///
     /// # Errors
     /// The name or the number of shards is invalid.
@@ -185,6 +191,11 @@ impl<E: Entity> Durable<E> {
     /// pass the last key as `after`. A page with fewer than `limit` is the last.
     ///
     /// Each page shows all changes that were committed before its call. Different pages are no snapshot.
+    ///
+    /// To list only some entities, such as the open orders, add a second group as an index. Each order sends a message
+    /// to its own key in the index when it opens, and another when it closes. The index's handler stores a state on
+    /// opening, and calls `Turn::delete` on closing. The index's keys are then the open orders, usually some
+    /// milliseconds behind.
     ///
     /// # Errors
     /// The limit is not 1 to 1,000, `prefix` or `after` has over 1,024 bytes, the store cannot list keys, or no owner answered

@@ -19,6 +19,7 @@ pub use turn::Turn;
 
 /// One kind of state by key, and its rules. All three types are written as MessagePack, with the names of their fields
 /// and variants, and may take up to 1 MiB. `Some(())` and `Some(None)` come back as `None`, so use an enum for those.
+/// The same holds for `Some(serde_json::Value::Null)`.
 ///
 /// ```
 /// use cluster_durable::{Channel, Entity, HandlerError, Turn, testing};
@@ -63,6 +64,9 @@ pub trait Entity: Send + Sync + Sized + 'static {
     /// **Leave it alone when you add a field or a variant.** Give a new field `#[serde(default)]`. Release a field or a
     /// variant before the release that first uses it, unless the field's struct has
     /// [`UnknownFields`](crate::UnknownFields).
+    ///
+    /// To rename a field or a variant, keep its stored name with `#[serde(rename)]`. With `#[serde(alias)]`, the older
+    /// release cannot read the new name, and a state that has both names cannot be decoded.
     ///
     /// Raise it only to shut older programs out for good, as when you remove a field or change its meaning. Their handlers
     /// never get what a higher version has stored. Once it has stored anything, they report that after a start, and stay
@@ -117,6 +121,9 @@ pub trait Entity: Send + Sync + Sized + 'static {
 
     /// Whether an operator may send this request with `cluster durable ask`. By default, none is allowed. Allow those
     /// that mend a key, such as one that settles a payment in doubt. They pass none of the checks in your own routes.
+    ///
+    /// The operator writes the request as `serde_json` would, with up to 64 KiB and 256 fields. The node's log records
+    /// which operator has sent it.
     fn operator_may_ask(_request: &Self::Request) -> bool {
         false
     }

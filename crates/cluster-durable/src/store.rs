@@ -85,7 +85,7 @@ pub use simulated::Tables;
 ///   writes, the one that was promoted last is used.
 /// - `hostaddr=IP` is the address to dial. The host is then only the name that its certificate must have.
 /// - `schema=NAME` creates that schema if it is missing and the user may create it. It is not an option of libpq, and
-///   neither is `password_file`.
+///   neither are `password_file` and `uselibpqcompat`, so leave all three out of a URL for `pg_dump`.
 /// - The options for service files, revocation lists, Kerberos, OAuth and replication are refused. So are
 ///   `require_auth`, `requirepeer`, and any `sslcertmode` but `allow`. Most other options of libpq are accepted.
 ///
@@ -103,10 +103,34 @@ pub use simulated::Tables;
 /// health names the slowest step. Up to four slow attempts run beside newer ones, and so add to the four connections.
 /// Only TCP's handshake has a shorter limit, which is the string's `connect_timeout`, 2 s by default.
 ///
+/// If new connections fail, as with a wrong password, a node keeps using its open ones, and health reports
+/// `durable_store_hindered`. Fix the cause soon. Once a call times out, the node closes all its connections, and cannot
+/// serve until it can connect again. A running node outlasts an outage of the database, however it was started.
+///
+/// A node's commits are synchronous even if `synchronous_commit` is `off` or `local`.
+///
+/// # Row-level security
+///
+/// On each table with row security, the user needs a permissive policy that admits all rows. The policy must cover each
+/// command that the user is granted, and `SELECT` on `durable_migrations`. A table's owner needs a policy only under
+/// `FORCE ROW LEVEL SECURITY`.
+///
+/// If no permissive policy applies to the user, a starting node refuses to serve, and names the table. A running node's
+/// calls fail instead. **A node may not notice a policy that hides only some rows**, such as a restrictive one.
+///
+/// The view `durable_json_states` reads the tables with its owner's rights unless it has `security_invoker`. A starting
+/// node warns if that bypasses row security.
+///
 /// # Files of SQLite
 ///
 /// A `%` in the path is not decoded. The `-wal` file grows for as long as a reader such as a backup stays open, and the
 /// next commits cut it back to 8 MiB.
+///
+/// If the file or its `-wal` file is deleted or replaced, no write succeeds until you restart the nodes. Before you put
+/// a copy of the file under the same name, remove the old `-wal` and `-shm` files.
+///
+/// Do not run `ANALYZE` or `PRAGMA optimize`, whose statistics can make statements scan whole tables. If you have run
+/// either, run `DELETE FROM sqlite_stat1 WHERE tbl LIKE 'durable%'` and restart the nodes.
 ///
 /// A file is not created if its name has what an env file can leave behind. That is a comment, an unexpanded variable,
 /// an invisible character, a quote or a space at either end, or a final separator. If you mean such a name, add

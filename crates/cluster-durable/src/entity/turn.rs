@@ -220,6 +220,9 @@ impl<E: Entity> Turn<E> {
     /// - Hashes of the key and of its ids, until those ids expire.
     /// - What the database keeps by itself: dead rows until its vacuum, its log, and backups.
     /// - The old rows that `cluster-durable move` has left, until you prune them.
+    ///
+    /// Do not reuse an erased key that another system knows as an idempotency key. Put a random part into such keys, or
+    /// mark the state as closed instead of erasing it.
     pub const fn erase(&mut self) {
         self.actions.removal = Some(Removal::All);
     }

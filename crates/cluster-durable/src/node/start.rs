@@ -54,7 +54,8 @@ const LOCAL_URL: &str = "sqlite:durable.db";
 /// 250 ms. They never dial a second address that they advertise themselves. The loss of the first address fails the
 /// liveness probe with `address_gone`, because the second network may lead to no other instance.
 ///
-/// `CLUSTER_ADVERTISE` replaces this choice:
+/// `CLUSTER_ADVERTISE` replaces this choice. You must set it if the machines are on more than two networks, or if they
+/// all reach the database from the same local address. It has these forms:
 ///
 /// - A network, such as `10.0.0.0/16` or `fd12::/64`, stands for the machine's first address in it. Bridges for
 ///   containers, such as `docker0`, do not count.
@@ -78,11 +79,27 @@ const LOCAL_URL: &str = "sqlite:durable.db";
 /// taken. Instances that start meanwhile all keep their host's name. When they meet, all but one exit with 1, and get a
 /// suffix at their next start. If every login to the database takes over 5 s, give each instance its own `CLUSTER_NAME`.
 ///
+/// # Copies of the database
+/// Give instances on a copy of the database another token. With the same token, such an instance joins the original
+/// cluster if it has a seed node there, or if it starts within 1.6 s after the copy was taken. `cluster shards` then
+/// lists the owners of both databases. For a group that it serves, an instance still forwards requests only to
+/// instances of its own database. A node that only calls a group cannot tell the two sides apart, so it can write to
+/// the wrong database.
+///
+/// With another token, the first instance on a copy waits 6.3 s before it serves, and never connects to the original's.
+///
+/// A database that is fed by PostgreSQL's logical replication also counts as a copy. When you switch to it, requests
+/// fail for about five seconds, even if replication has caught up. Let callers retry with the same idempotency keys.
+///
 /// # Restarts and rare failures
 /// `docs/operations/durable-services.md` has the common failures.
 ///
-/// - The successor of a killed instance waits for three missed heartbeats if it has the same name and address. It serves
-///   at once if it also has the same network namespace, or if both use loopback.
+/// - The successor of a killed instance waits for three missed heartbeats if it has the same name and address. That
+///   takes at most 1.6 s. It serves at once if it also has the same network namespace, or if both use loopback.
+/// - If two instances cannot reach each other, the younger one gives up its shards. If the younger one is a group's
+///   last server and the older one is not, the older one gives up its shards instead.
+/// - An instance keeps its shards while its calls to the database take just under 1.6 s, although its requests can then
+///   time out. Drain an instance if it is the only one that reports `durable_store_slow`.
 /// - After two crashes within some minutes, the next new instance gets no shards for a while. Being cut off counts as a
 ///   crash.
 /// - Of two equal sides of a partition, the one with the youngest instance gives up its shards. The losing side serves
