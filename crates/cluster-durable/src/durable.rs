@@ -120,6 +120,9 @@ impl<E: Entity> Durable<E> {
     /// A key's next request begins as soon as the handler returns, and only the reply waits for the commit. All keys of a
     /// node share commits, so one key can take many writes in each.
     ///
+    /// A request waits at most 2 s for a busy key or for memory. It is then retried if `Entity::TIMEOUT` plus 4 s of
+    /// its timeout remain, which is 9 s by default. Otherwise it fails with `DurableError::Overloaded`.
+    ///
     /// # Errors
     /// After [`DurableError::Unknown`] the request may have been applied. After any other error it was not.
     ///

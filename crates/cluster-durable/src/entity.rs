@@ -68,7 +68,7 @@ pub trait Entity: Send + Sync + Sized + 'static {
     /// To rename a field or a variant, keep its stored name with `#[serde(rename)]`. With `#[serde(alias)]`, the older
     /// release cannot read the new name, and a state that has both names cannot be decoded.
     ///
-    /// Raise it only to shut older programs out for good, as when you remove a field or change its meaning. Their handlers
+    /// Raise it only to shut older programs out, as when you remove a field or change its meaning. Their handlers
     /// never get what a higher version has stored. Once it has stored anything, they report that after a start, and stay
     /// unready if they [wait for their store](crate::Settings::waits_for_store).
     ///
@@ -85,6 +85,7 @@ pub trait Entity: Send + Sync + Sized + 'static {
 
     /// How many bytes a message or a timer for this group may take: 64 KiB by default, and at most 1 MiB, like a request.
     /// A higher value does not compile. A run that leaves a longer message fails, in whichever group it is.
+    /// The sending program checks against the value that it was compiled with, also in unit tests with `testing`.
     ///
     /// Raise it only for a group that no node of 0.6.0 or earlier will serve. Such a node reads hundreds of messages at a
     /// time whatever their length, and may run out of memory.

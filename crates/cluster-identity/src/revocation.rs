@@ -107,6 +107,9 @@ const LISTS_MIB_MAX: u64 = 64;
 /// `sha256:` with 64 hexadecimal digits revokes one certificate, and `key-sha256:` all certificates with [that
 /// key](Fingerprint::of_key). Text after a `#` is a comment.
 ///
+/// Revoking an authority's certificate also revokes all that it has issued. Fingerprints may also be written as openssl
+/// prints them.
+///
 /// A misspelt name is accepted. A serial number or a SHA-1 fingerprint without colons is taken for a node's name.
 ///
 /// ```

@@ -146,6 +146,9 @@ impl Cluster {
     }
 
     /// Builds a node from credentials and the settings of a profile.
+    ///
+    /// These credentials are never renewed. Health warns when their certificate has a week or a quarter of its lifetime
+    /// left, whichever is shorter.
     #[must_use]
     pub fn builder(credentials: Credentials, profile: Profile) -> ClusterBuilder {
         ClusterBuilder::new(Ok(credentials), profile)
@@ -155,6 +158,9 @@ impl Cluster {
     /// another program replaces, a [directory](cluster_pool::Pki::source) with an authority, or your own
     /// implementation. The node reads the source again for as long as it lives, every 30 s or twelve times in the life
     /// of a certificate. New credentials and revocations take effect at once; a renewal closes no link.
+    ///
+    /// Health warns when the certificate has a week or a twentieth of its lifetime left, whichever is shorter. Once it
+    /// has expired, the other nodes report `breaker_open` for this node, until it has a valid certificate again.
     ///
     /// # Errors
     /// The credentials or revocations cannot be read, or a revocation list cannot be verified.

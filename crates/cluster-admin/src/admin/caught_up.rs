@@ -1,5 +1,11 @@
 //! Whether the agent can speak for the other members. Before it has joined and heard them, while it is isolated, and
 //! after it has stopped, "there is nothing" would be a guess, and a caller would act on it.
+//!
+//! `/kv`, `/owners`, `/prometheus/targets` and `/members?complete=true` therefore wait up to 2 s for a join, and then
+//! answer 503. `/kv/watch` holds back its event `caught_up`. Plain `/members` and the agent's own keys need no join.
+//!
+//! An isolated agent answers 503 at those routes and at `/shards`, unless it has the setting `go_on_alone`. It is not
+//! isolated if the others have left, or if it knows that their processes have crashed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

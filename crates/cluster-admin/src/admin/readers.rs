@@ -2,6 +2,9 @@
 //!
 //! One thread answers all requests, also those that keep a lock alive, so long answers are built on another. Each
 //! address or socket has its own places and builds one answer at a time: its readers delay only each other.
+//!
+//! A reader is an open stream of `/events` or `/kv/watch`, or a request to `/kv` with an answer above 128 KiB, in which
+//! each key counts as 256 bytes more than its size. Health probes, locks and smaller reads never wait for a reader.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};

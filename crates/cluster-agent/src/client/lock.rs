@@ -1,5 +1,14 @@
 //! `cluster lock`, which runs a command while the agent leads a name for it. The name is released only after the
 //! command and all that it has started have ended.
+//!
+//! `docs/operations/locks.md` lists the differences from `flock`. These are their reasons:
+//!
+//! - The lock needs constant renewal, so a daemon cannot inherit it.
+//! - Stopping or killing `cluster lock` should free the lock for other machines, so it ends the job too.
+//! - The job has its own process group, so that one signal ends it. No signal is blocked, so that it gets SIGTERM.
+//! - The exit code 69 is taken: it says that the agent or the voters do not answer.
+//! - A closed standard input is replaced, because the connection to the agent could otherwise take its place.
+//! - Rust's runtime overwrites how SIGPIPE is handled, so the caller's choice is lost.
 
 mod exit;
 #[cfg_attr(not(target_os = "linux"), path = "lock/job/elsewhere.rs")]

@@ -2,6 +2,9 @@
 //!
 //! The agent's stream only says when to look. The command always gets a whole answer, which the agent refuses while it
 //! cannot speak for the other members. So an agent that restarts never shows the command an empty cluster.
+//!
+//! Changes during a run lead to one more run. A background process that the command starts can read the list from its
+//! standard input until the next run begins. If the command cannot be started, `cluster watch` exits with 1.
 
 use std::convert::Infallible;
 use std::io;

@@ -221,6 +221,9 @@ impl<E: Entity> Turn<E> {
     /// - What the database keeps by itself: dead rows until its vacuum, its log, and backups.
     /// - The old rows that `cluster-durable move` has left, until you prune them.
     ///
+    /// On PostgreSQL, the commit deletes at most 2,000 kept replies, and the rest follow within seconds. Until then, a
+    /// retried request may still get its old reply. All waiting messages must be deleted within one call to the store.
+    ///
     /// Do not reuse an erased key that another system knows as an idempotency key. Put a random part into such keys, or
     /// mark the state as closed instead of erasing it.
     pub const fn erase(&mut self) {

@@ -201,6 +201,8 @@ impl ClusterBuilder {
     ///
     /// A start costs each node at least one TLS handshake for each neighbour. If hundreds of nodes start together on a
     /// few cores, that takes many seconds. Meanwhile a crash is noticed late, and the seed may be suspected.
+    /// For such a start, give each node a state file, and let it join through a DNS name that lists many members. Do
+    /// not throttle the CPU of the seeds. A larger cluster needs no higher limit on open files.
     #[must_use]
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
         self.seeds = Some(seeds.into_iter().map(|seed| Seed::with_default_port(&seed.to_string())).collect());
@@ -219,6 +221,9 @@ impl ClusterBuilder {
     /// - Under IPVS, every machine has the addresses of all Kubernetes services. The node advertises none of them, and
     ///   treats such a seed as itself.
     /// - Without a route to a seed, IPv4 is preferred. The bridges of Docker, Podman, libvirt and LXC are ignored.
+    ///
+    /// The start waits while the machine has no address, or no route to any seed. On a machine with several addresses,
+    /// it also waits while a seed's name cannot be resolved. It fails there if the node has no seed other than itself.
     ///
     /// Set the advertised address yourself on machines where this can go wrong. If the seed is a name, the node can
     /// choose the address of a VPN or of an unusual container bridge while that is the only interface up. Health

@@ -329,6 +329,10 @@ impl ClusterConfig {
     /// Reads settings from the text of a TOML file: a profile, and the differences from it. The result has been
     /// checked.
     ///
+    /// Besides the sections of the agent's settings file, it takes the keys `profile`, `bind`, `advertise`,
+    /// `advertise_also`, `expect`, `readiness`, `roster`, `trust_kernel` and `meta`, spelt with underscores. Every
+    /// address must include a port, and `bind` defaults to a free port of 127.0.0.1.
+    ///
     /// ```
     /// let config = cluster_manager::ClusterConfig::from_toml(
     ///     r#"

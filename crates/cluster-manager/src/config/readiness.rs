@@ -13,6 +13,9 @@ use serde::Deserialize;
 /// Without a roster, `Majority` is only advice. If more nodes run than `expect` says, both sides of a partition can
 /// count a majority.
 ///
+/// In a cluster of more than 11 nodes, the last survivor may not hear of every crash if all other processes crash at
+/// the same moment. It can then turn unready.
+///
 /// ```
 /// use cluster_manager::{ClusterConfig, Profile, Readiness};
 ///

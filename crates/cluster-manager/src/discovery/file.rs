@@ -15,6 +15,8 @@ const FILE_MIB_MAX: u64 = 1;
 /// Reads a file every two seconds. This notices every change, even a symbolic link with a new target, or a change on a
 /// network disk. Each line is an address or a name, with the [default port](Seed::DEFAULT_PORT) unless it has one;
 /// `#` starts a comment. If any line is invalid, the whole file is rejected, because it may be half written.
+/// To keep a node from reading a half-written file, write a new file and rename it over the old one. The file may have
+/// up to 1 MiB.
 ///
 /// ```no_run
 /// use cluster_manager::{Cluster, Credentials, FileDiscovery, Profile};

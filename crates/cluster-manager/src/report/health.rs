@@ -178,6 +178,13 @@ pub struct Health {
 
 impl Health {
     /// Whether the process works at all. If not, restart it.
+    ///
+    /// The node is not live in these cases:
+    ///
+    /// - The task that runs the membership protocol no longer responds.
+    /// - The program or a library has reported a problem with `Severity::Fatal`. With `cluster-admin`, that includes an
+    ///   async runtime that has hung for 30 s.
+    /// - Another process has taken the node's name, or the machine no longer has the node's address.
     #[must_use]
     pub const fn is_live(&self) -> bool {
         self.loop_answers
@@ -187,6 +194,20 @@ impl Health {
     }
 
     /// Whether it takes part in its cluster, so that it can be sent work.
+    ///
+    /// The node is not ready in these cases:
+    ///
+    /// - It is not live, it is leaving, or its certificate is not valid.
+    /// - No seed node or discovered address has accepted it yet. A node with `expect` set to 1 is ready anyway. So is a
+    ///   node that has no seed nodes and discovers no addresses, because it starts a new cluster.
+    /// - It has not yet seen as many members at once as `expect` says, itself included.
+    /// - It reaches fewer members than its `Readiness` requires.
+    /// - It is a voter that started less than one failure timeout ago, or that cannot write its state file.
+    /// - It reaches the voters and should serve shards, but has not loaded its first shard yet.
+    /// - The program has called `set_healthy(false)`.
+    /// - The program or a library has reported a problem with `Severity::Unready`. With `cluster-admin`, that includes
+    ///   a program that has not called `Node::run` yet, hangs, or has a failing readiness check. With durable state, it
+    ///   includes a database that cannot be used, an outdated `Entity::VERSION`, and an instance that may not serve.
     #[must_use]
     pub const fn is_ready(&self) -> bool {
         let expired = matches!(self.certificate_left, Some(Duration::ZERO));
