@@ -29,6 +29,9 @@ use thread::ServerThread;
 /// Its listeners run on a thread of their own. If the runtime in which it was started runs no task for 2 s, they say so
 /// and the node is not ready; after 30 s it is not live either.
 ///
+/// The interface does not notice one stuck task, or one blocked worker thread among several. Unlike
+/// [`Node`](crate::Node), it reads no settings and handles no signals.
+///
 /// ```
 /// use cluster_admin::{Admin, Role};
 /// use cluster_manager::Cluster;
@@ -75,7 +78,8 @@ impl Admin {
         self.metrics.as_ref()?.place().parse().ok()
     }
 
-    /// The probes and metrics as a tower service, for your own HTTP server.
+    /// The probes and metrics as a tower service, for your own HTTP server. They do not answer there while your runtime
+    /// hangs, unlike at the interface's own listeners.
     #[must_use]
     pub fn probes(&self) -> Probes {
         Probes::new(self.cluster.clone())
@@ -83,6 +87,8 @@ impl Admin {
 
     /// Runs `check` on the application's runtime, with a second between two runs. The node is ready only while the last
     /// run has succeeded. One that panics or takes more than 5 s has failed. Probes never wait for it.
+    ///
+    /// The node keeps its shards while the check fails.
     pub fn add_readiness_check<F, E>(&self, name: &str, check: impl FnMut() -> F + Send + 'static)
     where
         F: Future<Output = Result<(), E>> + Send + 'static,

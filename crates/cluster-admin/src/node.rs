@@ -190,6 +190,8 @@ impl Node {
     /// [`stopping`](Self::stopping), and the node keeps serving until it has. If it ends earlier, the node leaves too.
     /// Returns its output.
     ///
+    /// Never block the thread in `work`, because the node cannot react to SIGTERM meanwhile.
+    ///
     /// # Errors
     /// As for [`run`](Self::run), or the work was dropped at the [drain timeout](Self::with_drain_timeout). The node
     /// has then left all the same.

@@ -286,6 +286,8 @@ impl Cluster {
     /// removed by `None`. Other keys stay as they are, even if they are changed concurrently. When this returns, this
     /// node's own member list shows the change.
     ///
+    /// Each change sends all of this node's metadata again, so keep it small.
+    ///
     /// # Errors
     /// A key is empty, or the metadata would exceed 64 KiB in total. Then nothing has changed.
     ///

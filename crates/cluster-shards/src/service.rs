@@ -98,6 +98,8 @@ pub trait Service: Send + Sync + 'static {
     /// `passed` is what the last owner's [`save`](Self::save) returned, if it is certain that no other came between.
     /// It spares reading the store, but any load must work without it. Ignore bytes that you cannot decode.
     ///
+    /// All requests to the shard wait until it is loaded, even those that only read.
+    ///
     /// Give the calls to your store a timeout. If the first load of a new server hangs, that shard is out of service
     /// for [`TIMEOUT`](Self::TIMEOUT).
     ///
@@ -209,6 +211,9 @@ impl Shard {
     ///
     /// A task reaches the state with [`Shards::ask_shard`](crate::Shards::ask_shard). It must not block its thread.
     /// Its requests queue with those of callers, and the shortest timeouts are refused first, so give them long ones.
+    ///
+    /// If the task drains an outbox, let the handler refuse new entries while many are pending. The outbox can
+    /// otherwise grow without bound.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(Box::pin(task));
     }

@@ -124,12 +124,17 @@ impl<R: TypedRequest + Sync> Shards<R> {
     /// stays ready when its database or the voters are down, and so does one that waits for the voters. To take the
     /// minority of a partition out of service, set `Readiness::Majority`.
     ///
+    /// In a rollout, poll a new member's readiness only after it has called this method. Abort the rollout if the
+    /// member is not ready within a time that you choose.
+    ///
     /// # Shutdown
     /// An owner serves a shard until its successor can begin the load, and moves up to 16 shards at a time. A shutdown
     /// does that for half of its timeout, and moves all remaining shards at once in the next quarter.
+    /// So measure how long a member takes to save all its shards, and give the shutdown at least four times that.
     ///
     /// If a shard was not saved in time, or no member took its state, the report is not clean, and `shards_dropped`
     /// counts the shard. That also happens to the last server of a group, if its `save` returns state.
+    /// Only state in memory is dropped, and the data in your database is not affected.
     ///
     /// Shards are spread by weight, and not by load or zone. A rolling restart moves most shards twice or more, even if
     /// it is announced, so keep loading and saving cheap.

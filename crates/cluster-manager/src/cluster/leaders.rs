@@ -99,6 +99,10 @@ impl Cluster {
     /// As [`lead`](Self::lead), on any member. It needs no roster of its own: it finds the members that were given one,
     /// and they grant the lease. While there are none, it waits, and [`health`](Self::health) says so.
     ///
+    /// A change of the roster ends every lease. This call then drops the job, and starts it again when this node is
+    /// next elected. If the job instead returns when [`Term::stopping`] completes, this call returns too. Call it again
+    /// if [`Term::stop_reason`] was `RosterChange`.
+    ///
     /// # Errors
     /// The name is invalid, or the node shuts down.
     ///

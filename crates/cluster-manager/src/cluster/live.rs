@@ -222,6 +222,8 @@ impl Cluster {
     /// Keep weights small: a lookup takes time in proportion to their sum.
     ///
     /// A node that has yet to join knows only itself, and so owns every key: wait until it is [`ready`](Self::ready).
+    ///
+    /// If `weight` checks [`MemberInfo::metadata_arrived`], a member has weight 0 for a moment after its restart.
     #[must_use]
     pub fn placement(&self, weight: impl Fn(&MemberInfo) -> u32) -> Placement {
         let place = |(place, member): (String, MemberInfo)| {

@@ -38,6 +38,15 @@ impl Cluster {
     /// Sends a message to a member. Returns as soon as the message is in the member's queue; the ticket resolves to its
     /// outcome.
     ///
+    /// If a message is rejected or expires in the queue, the later ones are still delivered.
+    ///
+    /// | the receiver | messages that are still queued | messages in flight |
+    /// |---|---|---|
+    /// | is declared failed | end as `NotSent` | end as `MaybeDelivered` |
+    /// | leaves the cluster | end as `NotSent` | get their outcome from the handlers that it still runs |
+    /// | has announced a restart | wait for its new process | get their outcome from the handlers that it still runs |
+    /// | is killed, and is back before it is declared failed | go to its new process | end as `MaybeDelivered` |
+    ///
     /// # Errors
     /// There is no such live member, or the message was not accepted: [`MessageError::Rejected`] returns it.
     ///
@@ -53,6 +62,9 @@ impl Cluster {
 
     /// Sends a request to a member and waits for the reply, for at most `timeout`. A request that is given up is
     /// cancelled at the member, too.
+    ///
+    /// A request may overtake an earlier message, unless you have awaited that message's ticket. A request to a member
+    /// that has announced a restart waits until the member is back, or until `timeout`.
     ///
     /// # Errors
     /// There is no such live member, or the request failed: [`MessageError::fate`] says whether it may have been
@@ -136,6 +148,9 @@ impl Cluster {
     /// Opens a stream to the handler of a channel at a member, which may be this node. It shares the link with messages
     /// and requests, which take priority; for large transfers, use [`open_bulk`](Self::open_bulk).
     ///
+    /// Call `shutdown` on the stream when its data is complete. If you drop the stream without that, the reader gets an
+    /// error, and may not get bytes that you have already flushed.
+    ///
     /// # Errors
     /// There is no such live member, or no link to it within `timeout`.
     ///
@@ -194,7 +209,10 @@ impl Cluster {
     }
 
     /// Opens a stream with a connection of its own, for large transfers: a snapshot, a backup, a shard that moves. It
-    /// delays nothing else, and it fills long paths; see [`Peer::open_bulk`].
+    /// does not hold up the shared link, and it fills long paths; see [`Peer::open_bulk`].
+    ///
+    /// A large transfer can still fill the buffers of the network's routers, which delays small requests too
+    /// (bufferbloat). If you see such delays, limit the rate at which you write.
     ///
     /// # Errors
     /// As for [`open_stream`](Self::open_stream).

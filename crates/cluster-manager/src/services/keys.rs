@@ -173,6 +173,22 @@ impl Keys {
 
     /// Follows the keys of all members that begin with `prefix`: first those that are there, then
     /// [`CaughtUp`](KeyEvent::CaughtUp), then every change.
+    ///
+    /// The watch reports the values that a member has set just before its shutdown, and then the member's departure. So
+    /// does `cluster kv watch`, but `cluster watch` may skip these values.
+    ///
+    /// # When a member fails and returns
+    /// If you keep a copy of a failed member's keys, replace that copy with [`of`](Self::of) when the member returns.
+    /// The watch does not report the keys that the member has removed meanwhile.
+    ///
+    /// # When this node is cut off
+    /// A node that is cut off loses the others' keys when it declares those members failed. To go on using the keys
+    /// that you last saw, ignore the watch's events while [`contact_epoch`](crate::Cluster::contact_epoch) returns
+    /// `None`. Begin a new watch when it returns `Some` again. A `KeyObserver` keeps the last keys without this step.
+    ///
+    /// If one machine of a two-node cluster vanishes, the surviving node assumes that it is cut off. A new watch there
+    /// does not report `CaughtUp`, and health shows `keys_awaited`. To end the wait, remove the lost member with
+    /// [`forget`](crate::Cluster::forget). To prevent the wait, enable the setting `go_on_alone`.
     pub fn watch(&self, prefix: &str) -> KeyWatch {
         let watch = KeyWatch::new(Arc::clone(&self.0), prefix);
         task::wake(&self.0);

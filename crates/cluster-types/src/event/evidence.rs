@@ -49,7 +49,8 @@ impl fmt::Display for Accusation {
 pub enum Finding {
     /// The process has ended: the kernel closed its connections and refuses new ones.
     ProcessEnded,
-    /// The kernel answers but the process does not: it is stopped, or it hangs.
+    /// The kernel answers but the process does not: it is stopped, or it hangs. Check whether a debugger, swapping or a
+    /// signal has frozen it.
     ProcessHangs,
     /// Not even the kernel answers: the machine or the path to it is down.
     MachineSilent,
