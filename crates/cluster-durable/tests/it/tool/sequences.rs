@@ -266,15 +266,27 @@ async fn holdings_of(stores: &Stores, url: &str) -> Holdings {
     Holdings { open: keys("open "), kept: keys("kept ") }
 }
 
-#[tokio::test]
-#[cfg_attr(not(long_tests), ignore = "long")]
-async fn no_sequence_of_acts_loses_data_or_lets_both_sides_be_served() {
-    skip_without!(POSTGRES);
+/// The two lowest bits of a seed choose the kinds of the two stores.
+async fn play_all(seeds: impl Iterator<Item = u64>) {
     let stores = Stores::new().await;
-    for seed in 0..sized(4, 64) {
+    for seed in seeds {
         let kinds = [seed % 2, seed / 2 % 2].map(|index| KINDS[index as usize]);
         play(&stores, seed, kinds, false).await.unwrap_or_else(|broken| panic!("{broken}"));
     }
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn no_sequence_of_acts_on_one_kind_of_store_loses_data_or_lets_both_sides_be_served() {
+    skip_without!(POSTGRES);
+    play_all((0..sized(4, 64)).filter(|seed| matches!(seed % 4, 0 | 3))).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn no_sequence_of_acts_on_two_kinds_of_store_loses_data_or_lets_both_sides_be_served() {
+    skip_without!(POSTGRES);
+    play_all((0..sized(4, 64)).filter(|seed| matches!(seed % 4, 1 | 2))).await;
 }
 
 #[tokio::test]
