@@ -43,6 +43,9 @@ impl Outcome {
 }
 
 /// Plays a scenario at a level and runs all checks.
+///
+/// An act that the level does not support is no finding, so that one scenario can run at all levels. If the test
+/// depends on each act, assert that [`Outcome::left_out`] is zero.
 #[must_use]
 pub fn run(scenario: &Scenario, level: Level, seed: u64) -> Outcome {
     run_traced(scenario, level, seed, Trace::default())

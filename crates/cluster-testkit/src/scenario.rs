@@ -9,6 +9,7 @@ mod act;
 mod catalogue;
 mod limits;
 mod outline;
+mod phase;
 mod saved;
 mod swarm;
 mod valid;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 pub use catalogue::{CATALOGUE, Entry, entry};
 pub use limits::Limits;
 pub(crate) use outline::Effect;
+pub(crate) use phase::Phase;
 pub use saved::Saved;
 
 use crate::bounds::NODES_MAX;

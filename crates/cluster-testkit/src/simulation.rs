@@ -10,6 +10,7 @@ mod recovery;
 mod run;
 mod seed_run;
 mod verify;
+mod written;
 
 use std::any::Any;
 use std::fmt;
@@ -112,6 +113,25 @@ impl End {
 ///
 /// It verifies each valid signature once for all its nodes, so it uses less CPU time than a real cluster. Measure CPU
 /// time on real processes.
+///
+/// # Making simulations faster
+///
+/// Cryptography and packet handling dominate the run time. These settings in your `Cargo.toml` optimise them:
+///
+/// ```toml
+/// [profile.dev.package]
+/// ring.opt-level = 2
+/// rustls.opt-level = 1
+/// quinn.opt-level = 1
+/// tokio.opt-level = 1
+/// cluster-identity.opt-level = 1
+/// cluster-transport.opt-level = 1
+/// cluster-pool.opt-level = 1
+/// cluster-gossip.opt-level = 1
+/// cluster-testkit.opt-level = 1
+/// # One of its debug assertions may fail when an address changes. That failure is harmless.
+/// quinn-proto = { opt-level = 1, debug-assertions = false }
+/// ```
 #[derive(Clone)]
 pub struct Simulation {
     scenario: Scenario,
@@ -123,6 +143,8 @@ pub struct Simulation {
     nemesis: Option<(Range<Duration>, NemesisProgram)>,
     /// When the random faults of each seed happen.
     swarm: Option<Range<Duration>>,
+    /// What was set twice although there can be only one: "swarm" or "nemesis".
+    repeated: Option<&'static str>,
     /// Whether the swarm's faults include lying and lost disks.
     lying_disks: bool,
     shares: Vec<Share>,
@@ -162,6 +184,7 @@ impl Simulation {
             clients: Vec::new(),
             nemesis: None,
             swarm: None,
+            repeated: None,
             lying_disks: false,
             shares: Vec::new(),
             nodes_min: 1,
@@ -317,8 +340,9 @@ impl Simulation {
         self
     }
 
-    /// A program that observes the nodes and injects faults during this time span. There is at most one. At the end of
-    /// the span it is dropped, every path is healed, and the nodes that it paused or crashed resume or boot again.
+    /// A program that observes the nodes and injects faults during this time span. At the end of the span it is dropped,
+    /// every path is healed, and the nodes that it paused or crashed resume or boot again. There is at most one: the
+    /// simulation fails if it is given a second.
     #[must_use]
     pub fn nemesis<F, E>(
         mut self,
@@ -335,7 +359,9 @@ impl Simulation {
             let nemesis = Arc::clone(&nemesis);
             ending(move || nemesis(hands))
         });
-        self.nemesis = Some((during, program));
+        if self.nemesis.replace((during, program)).is_some() {
+            self.repeated = Some("nemesis");
+        }
         self
     }
 

@@ -74,7 +74,7 @@ pub enum Act {
     },
     /// A process dies without warning.
     Crash(usize),
-    /// A process is told to leave the cluster and stop.
+    /// A process is told to leave the cluster and stop, with a timeout of 8 s.
     Leave(usize),
     /// A process is told to stop for a planned restart: it keeps its place for so long.
     GoAway {
@@ -147,7 +147,7 @@ pub enum Act {
         /// The fault.
         fault: PathFault,
     },
-    /// Removes the fault with this number and no other.
+    /// Removes the faults with this number and no others.
     Mend(u32),
     /// A device in the network impersonates a machine: it ends the machine's lifelines at these observers.
     Forge {
@@ -320,9 +320,9 @@ impl Act {
         self.clone().row().into()
     }
 
-    /// Whether the act needs handlers or metadata that only the testkit's own nodes have.
-    pub(crate) fn needs_our_handlers(&self) -> bool {
-        self.outline().effect == Effect::Sends
+    /// Whether the act needs handlers that only the testkit's own nodes have.
+    pub(crate) const fn needs_our_handlers(&self) -> bool {
+        matches!(self, Self::Transfer { .. } | Self::Burst { .. } | Self::Saturate { .. } | Self::PingPong { .. })
     }
 
     /// Whether both are the same variant, aimed at the same nodes: the later one replaces what the earlier one set.

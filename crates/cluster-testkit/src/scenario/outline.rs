@@ -19,7 +19,7 @@ pub(crate) enum Effect {
     Once,
     /// The same, and it ends the links of its node, or those between its two nodes.
     Unlinks,
-    /// It happens at one moment, and needs the handlers of the testkit's own nodes.
+    /// It happens at one moment, and makes a node send what is otherwise up to its system.
     Sends,
 }
 

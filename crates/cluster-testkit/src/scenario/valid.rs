@@ -19,10 +19,15 @@ impl Scenario {
     /// # Errors
     /// The first impossible step, and the reason.
     pub fn check(&self) -> Result<(), String> {
+        self.check_as_beginning(0)
+    }
+
+    /// Like [`check`](Self::check), for the first steps of a schedule that starts `size` nodes in all.
+    pub(crate) fn check_as_beginning(&self, size: usize) -> Result<(), String> {
         links(&self.links)?;
         self.limits.check()?;
         let mut nodes: Vec<bool> = Vec::new();
-        let (mut before, all) = (0, self.nodes());
+        let (mut before, all) = (0, self.nodes().max(size));
         for (n, step) in self.steps.iter().enumerate() {
             let failed = |why: String| Err(format!("step {n}, {:?} at {} ms: {why}", step.act, step.at_ms));
             if step.at_ms < before {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::environment::{Environment, SCHEDULE_VARIABLE, SEED_VARIABLE};
-use super::seed_run::Plan;
+use super::seed_run::{Plan, Skipped};
 use super::{BROKEN_AT, Simulation};
 use crate::judge::Finding;
 use crate::picture;
@@ -33,13 +33,37 @@ pub struct Failure {
     played: bool,
     /// The file of the replayed schedule, if there was one.
     schedule: Option<PathBuf>,
+    /// The steps that are missing from `scenario` because they were impossible.
+    skipped: Vec<Skipped>,
     /// Further lines for the report.
     notes: Vec<String>,
 }
 
 impl Failure {
     pub(super) const fn new(seed: u64, findings: Vec<Finding>, scenario: Scenario) -> Self {
-        Self { seed, findings, scenario, bundle: None, played: true, schedule: None, notes: Vec::new() }
+        Self {
+            seed,
+            findings,
+            scenario,
+            bundle: None,
+            played: true,
+            schedule: None,
+            skipped: Vec::new(),
+            notes: Vec::new(),
+        }
+    }
+
+    pub(super) fn with_skipped(self, skipped: Vec<Skipped>) -> Self {
+        Self { skipped, ..self }
+    }
+
+    /// The schedule with the skipped steps in their places, so that a replay writes them to its trace.
+    fn attempted(&self) -> Scenario {
+        let mut attempted = self.scenario.clone();
+        for Skipped { place, step } in self.skipped.iter().rev() {
+            attempted.steps.insert(*place, step.clone());
+        }
+        attempted
     }
 
     /// Records the file of the schedule if this was a replay.
@@ -146,7 +170,7 @@ impl Simulation {
             return Ok(false);
         }
         let trace = Trace::with_everything();
-        let plan = Plan { seed: failure.seed, schedule: failure.scenario.clone(), with_nemesis: false };
+        let plan = Plan { seed: failure.seed, schedule: failure.attempted(), with_nemesis: false };
         let again = self.run_apart(&plan, trace.clone());
         let title = format!("{} seed {}", failure.scenario.name, failure.seed);
         fs::write(dir.join("picture.html"), picture::page(&again.played, &again.outcome, &trace, &title, &command))?;

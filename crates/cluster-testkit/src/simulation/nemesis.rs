@@ -99,7 +99,8 @@ impl Nemesis {
         tokio::time::sleep(span).await;
     }
 
-    /// Applies an act to the world and returns when it is done. No virtual time passes.
+    /// Applies an act to the world and returns when it is done. No virtual time passes. Other acts than those below
+    /// are skipped if the node that they need is not running, and the trace says so.
     ///
     /// # Errors
     /// The act starts a node that is running, or crashes, pauses or shuts down one that is not, or names a node that

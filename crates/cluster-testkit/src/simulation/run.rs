@@ -1,6 +1,5 @@
 //! Runs many seeds of a simulation in parallel, each on a thread of its own, until all have run or one has failed.
 
-use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -9,13 +8,11 @@ use cluster_types::sync::Mutex;
 
 use super::environment::Environment;
 use super::failure::{Failure, LIVELOCKED};
-use super::seed_run::{Plan, Ran};
+use super::seed_run::{PLAYABLE, Plan, Ran};
 use super::{Simulation, verify};
 use crate::assertions::{Seen, catalogue};
-use crate::bounds::SPAN_MAX;
 use crate::judge::Finding;
 use crate::panics::words;
-use crate::play::Outcome;
 use crate::scenario::{Level, Saved, Scenario};
 use crate::trace::Trace;
 
@@ -63,7 +60,8 @@ impl Simulation {
     }
 
     /// Like [`try_run`](Self::try_run), but runs each seed twice. If the traces differ, the system does something that
-    /// is not drawn from the seed.
+    /// is not drawn from the seed. A trace has the recorded events, and the time, sender, receiver and size of each
+    /// packet, but not its contents.
     ///
     /// # Errors
     /// Like [`try_run`](Self::try_run), or two runs of one seed differ; the error names the first event that differs.
@@ -104,24 +102,15 @@ impl Simulation {
 
     fn try_run_in(&self, environment: &Environment) -> Result<(), Box<Failure>> {
         let cannot = |what| {
-            let findings = vec![Finding::new("the schedule can be played", what)];
+            let findings = vec![Finding::new(PLAYABLE, what)];
             Box::new(Failure::unplayable(findings, self.scenario.clone()))
         };
-        let spans =
-            [("the nemesis", self.nemesis.as_ref().map(|(during, _)| during)), ("the swarm", self.swarm.as_ref())];
-        for (who, during) in spans {
-            if let Some(Range { start, end }) = during.filter(|during| during.is_empty()) {
-                return Err(cannot(format!("{who} has an empty time span, {start:?} to {end:?}")));
-            }
-            if let Some(Range { end, .. }) = during.filter(|during| during.end > SPAN_MAX) {
-                return Err(cannot(format!("{who} ends at {end:?}: the limit is thirty years")));
-            }
-        }
         let Some(wanted) = self.wanted(environment).map_err(cannot)? else { return Ok(()) };
+        let distinct = if self.draw.is_some() { wanted.len() } else { 1 };
+        wanted.iter().take(distinct).try_for_each(|wanted| self.check(wanted)).map_err(cannot)?;
         let first = self.plan(wanted.first().ok_or_else(|| cannot("there are no seeds".into()))?);
-        first.schedule.check().map_err(cannot)?;
-        if let Some((seed, Ran { outcome, played, .. })) = self.first_failure(&wanted, environment) {
-            let failure = Failure::new(seed, outcome.findings, played);
+        if let Some((seed, Ran { outcome, played, skipped, .. })) = self.first_failure(&wanted, environment) {
+            let failure = Failure::new(seed, outcome.findings, played).with_skipped(skipped);
             return Err(Box::new(failure.of_schedule(environment.schedule.as_deref())));
         }
         let all = environment.seeds.is_none() && environment.schedule.is_none();
@@ -145,6 +134,13 @@ impl Simulation {
         }
         let seeds = environment.seeds.as_ref().unwrap_or(&self.seeds);
         Ok(Some(seeds.iter().copied().map(Wanted::Seed).collect()))
+    }
+
+    fn check(&self, wanted: &Wanted) -> Result<(), String> {
+        match wanted {
+            Wanted::Seed(seed) => self.of_seed(*seed).check_written(),
+            Wanted::Schedule(_, schedule) => schedule.check(),
+        }
     }
 
     fn plan(&self, wanted: &Wanted) -> Plan {
@@ -223,16 +219,12 @@ impl Simulation {
             if still >= self.watchdog {
                 let what = format!("virtual time stuck for {still:?} at {now:?}: a task spins or blocks its thread");
                 let findings = vec![Finding::new(LIVELOCKED, what)];
-                return Ran {
-                    outcome: Outcome::broken(findings, &watched),
-                    played: plan.schedule.clone(),
-                    successes: None,
-                };
+                return Ran::broken(findings, plan, &watched);
             }
         }
         running.join().unwrap_or_else(|panic| {
             let findings = vec![Finding::new("the world", words(&*panic))];
-            Ran { outcome: Outcome::broken(findings, &watched), played: plan.schedule.clone(), successes: None }
+            Ran::broken(findings, plan, &watched)
         })
     }
 }

@@ -21,12 +21,16 @@ use crate::world::stack::{StackConfig, StackWorld};
 /// How often invariants are checked, in virtual time.
 const LOOK_EVERY_MS: u64 = 100;
 
+/// The name of the check that the schedule is possible.
+pub(super) const PLAYABLE: &str = "the schedule can be played";
+
 /// What to run: the schedule drawn from a seed, or a saved one.
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
     pub(super) seed: u64,
     pub(super) schedule: Scenario,
-    /// Whether to run the nemesis. A saved schedule already contains its acts.
+    /// Whether to run the nemesis, and to hold the schedule to what the test has written. A saved or shrunk schedule
+    /// already contains the nemesis's acts.
     pub(super) with_nemesis: bool,
 }
 
@@ -36,8 +40,25 @@ pub(super) struct Ran {
     pub(super) outcome: Outcome,
     /// All acts, including those of the nemesis.
     pub(super) played: Scenario,
+    pub(super) skipped: Vec<Skipped>,
     /// When operations succeeded, if goodput must recover and the run reached its end.
     pub(super) successes: Option<Vec<Duration>>,
+}
+
+impl Ran {
+    /// A run that did not reach its end.
+    pub(super) fn broken(findings: Vec<Finding>, plan: &Plan, trace: &Trace) -> Self {
+        let outcome = Outcome::broken(findings, trace);
+        Self { outcome, played: plan.schedule.clone(), skipped: Vec::new(), successes: None }
+    }
+}
+
+/// A step of the schedule that was impossible when its time came.
+#[derive(Debug, Clone)]
+pub(super) struct Skipped {
+    /// How many steps had been played before it.
+    pub(super) place: usize,
+    pub(super) step: Step,
 }
 
 /// A run in progress.
@@ -45,7 +66,12 @@ struct Run<'a> {
     checks: &'a Checks,
     world: StackWorld,
     nemesis: Option<NemesisRun>,
+    /// The number of nodes that the whole schedule starts.
+    size: usize,
     played: Scenario,
+    skipped: Vec<Skipped>,
+    /// The steps that the written schedule makes impossible by itself. Skipping one is a finding.
+    doomed: Vec<Step>,
     /// Nodes that the nemesis has paused or crashed and that the schedule has not touched since.
     nemesis_nodes: BTreeSet<usize>,
     findings: Vec<Finding>,
@@ -74,7 +100,10 @@ impl Simulation {
             checks: &self.checks,
             world,
             nemesis: None,
+            size: schedule.nodes(),
             played,
+            skipped: Vec::new(),
+            doomed: if with_nemesis { self.doomed_steps() } else { Vec::new() },
             nemesis_nodes: BTreeSet::new(),
             findings: Vec::new(),
         };
@@ -87,10 +116,10 @@ impl Simulation {
                 run.nemesis = Some(NemesisRun::new(hands.clone(), program(hands)));
             }
             run.pass_until(step.at_ms);
-            run.do_as_scheduled(&step.act);
+            run.do_as_scheduled(step);
             // The schedule contains an act at the end of the nemesis's span, which heals every path.
             if self.nemesis.as_ref().is_some_and(|(during, _)| millis(during.end) <= step.at_ms) {
-                run.end_nemesis(schedule.nodes());
+                run.end_nemesis();
             }
         }
         run.pass_until(schedule.until_ms);
@@ -109,18 +138,29 @@ impl Run<'_> {
         self.world.act(act);
     }
 
-    /// Applies a scheduled act unless it no longer makes sense, for instance because the nemesis has already started
-    /// the node.
-    fn do_as_scheduled(&mut self, act: &Act) {
-        if self.can(act).is_ok() {
-            self.nemesis_nodes.retain(|node| !touches(act, *node));
-            self.act(act);
+    /// Applies a scheduled act unless it is impossible, for instance because the nemesis has already started the node.
+    fn do_as_scheduled(&mut self, step: &Step) {
+        let act = &step.act;
+        match self.check_as_next(act).and_then(|()| act.check_phases(|node| self.world.phase(node))) {
+            Ok(()) => {
+                self.nemesis_nodes.retain(|node| !touches(act, *node));
+                self.act(act);
+            }
+            Err(why) => self.skip(step, &why),
+        }
+    }
+
+    fn skip(&mut self, step: &Step, why: &str) {
+        self.world.note_skipped(&step.act, why);
+        self.skipped.push(Skipped { place: self.played.steps.len(), step: step.clone() });
+        if self.doomed.contains(step) {
+            self.findings.push(Finding::new(PLAYABLE, format!("{:?} at {} ms: {why}", step.act, step.at_ms)));
         }
     }
 
     /// Applies an act that the nemesis requested, if it is possible.
     fn grant(&mut self, Request { act, answer }: Request) {
-        let granted = self.can(&act);
+        let granted = self.check_request(&act);
         if granted.is_ok() {
             self.nemesis_nodes.extend((0..self.played.nodes()).filter(|node| touches(&act, *node)));
             self.act(&act);
@@ -129,12 +169,19 @@ impl Run<'_> {
         let _ = answer.send(granted);
     }
 
-    fn can(&self, act: &Act) -> Result<(), String> {
+    /// Checks that the act can follow those that were played.
+    fn check_as_next(&self, act: &Act) -> Result<(), String> {
         let mut tried = self.played.clone();
         tried.until_ms = millis(crate::bounds::SPAN_MAX);
         tried.steps.push(Step { at_ms: millis(self.world.now().since_origin()), act: act.clone() });
         // The step's number means nothing to the nemesis.
-        tried.check().map_err(|why| why.split_once(" ms: ").map_or(why.clone(), |(_, why)| why.to_owned()))?;
+        let without_step = |why: String| why.split_once(" ms: ").map_or(why.clone(), |(_, why)| why.to_owned());
+        tried.check_as_beginning(self.size).map_err(without_step)
+    }
+
+    /// The errors of [`Nemesis::act`].
+    fn check_request(&self, act: &Act) -> Result<(), String> {
+        self.check_as_next(act)?;
         let outline = act.outline();
         let needs_a_process = matches!(outline.effect, Effect::Ends | Effect::Stops(_));
         match outline.process().filter(|_| needs_a_process && !matches!(act, Act::BlockApplication(_))) {
@@ -144,7 +191,7 @@ impl Run<'_> {
     }
 
     /// Undoes what the nemesis left behind: resumes paused processes and boots crashed machines.
-    fn end_nemesis(&mut self, nodes: usize) {
+    fn end_nemesis(&mut self) {
         let Some(mut nemesis) = self.nemesis.take() else { return };
         if let Some(error) = nemesis.take_error() {
             self.findings.push(Finding::new("the nemesis", error));
@@ -153,7 +200,7 @@ impl Run<'_> {
         for node in std::mem::take(&mut self.nemesis_nodes) {
             let last = self.played.steps.iter().rev().find(|step| touches(&step.act, node));
             match last.map(|step| &step.act) {
-                Some(Act::Crash(_)) => self.act(&start_again(node, nodes)),
+                Some(Act::Crash(_)) => self.act(&start_again(node, self.size)),
                 Some(act) if matches!(act.outline().effect, Effect::Stops(_)) => self.act(&Act::Resume(node)),
                 _ => {}
             }
@@ -209,7 +256,7 @@ impl Run<'_> {
 
     /// Ends the world and runs the final checks.
     fn end(self, budget: Duration) -> Ran {
-        let Self { checks, mut world, nemesis, played, mut findings, .. } = self;
+        let Self { checks, mut world, nemesis, played, skipped, mut findings, .. } = self;
         drop(nemesis);
         let unstarted = world.unstarted();
         world.end_workloads();
@@ -261,7 +308,8 @@ impl Run<'_> {
         });
         let findings = errors.chain(findings).collect();
         let (hash, events) = world.trace_hash();
-        Ran { outcome: Outcome { findings, hash, events, reports, peers, span, left_out: 0 }, played, successes }
+        let outcome = Outcome { findings, hash, events, reports, peers, span, left_out: 0 };
+        Ran { outcome, played, skipped, successes }
     }
 }
 

@@ -43,6 +43,7 @@ use crate::host::{SimHost, Values};
 use crate::net::{Guard, LinkModel, SimNet};
 use crate::panics::ProblemLog;
 use crate::program::{Live, System};
+use crate::scenario::Act;
 use crate::trace::Trace;
 use crate::world::{ORIGIN_UNIX_MS, cluster_name};
 use game::Games;
@@ -120,10 +121,13 @@ const ESCAPED: &str = "a blocking thread was used: `spawn_blocking`, `tokio::fs`
      where nothing repeats; a node's files are on its `disk()`";
 
 /// How long a node may take to shut down.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A cluster of complete nodes in virtual time. It belongs to the thread that created it, which must not be in another
 /// runtime.
+///
+/// A method that works on a process does nothing if there is none. [`World::act`](crate::World::act) then writes the
+/// reason to the trace.
 ///
 /// # Panics
 /// A method that takes the number of a node may panic if that node was never started.
@@ -135,7 +139,7 @@ pub struct StackWorld {
     hosts: Vec<SimHost>,
     net: SimNet,
     /// The faults that are removed one by one.
-    faults: BTreeMap<u32, Guard>,
+    faults: BTreeMap<u32, Vec<Guard>>,
     trace: Trace,
     reports: Reports,
     recorded: Option<Packets>,
@@ -250,6 +254,11 @@ impl StackWorld {
 
     fn note(&self, text: &str) {
         self.trace.note_text(self.origin_elapsed(), text);
+    }
+
+    /// Writes to the trace that an act did not happen.
+    pub(crate) fn note_skipped(&self, act: &Act, why: &str) {
+        self.note(&format!("skipped {act:?}: {why}"));
     }
 
     /// Runs `look` inside the world's runtime, so that it reads virtual time.

@@ -1,5 +1,6 @@
 //! Tests of the testkit itself.
 
+mod asked_faults;
 mod extremes;
 mod mocks;
 mod recovery;

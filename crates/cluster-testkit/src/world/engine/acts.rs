@@ -113,7 +113,7 @@ impl EngineWorld {
         self.paths.fault(id, from, to, Effect::from(fault));
     }
 
-    /// Removes one fault.
+    /// Removes the faults with this `id`.
     pub fn mend(&mut self, id: u32) {
         self.paths.mend(id);
         self.unclog();

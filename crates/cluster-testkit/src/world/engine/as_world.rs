@@ -34,11 +34,9 @@ impl World for EngineWorld {
             // A node that is leaving rejects broadcasts.
             Act::Broadcast { node, bytes } => drop(self.try_broadcast(*node, &vec![7; *bytes])),
             Act::Wipe(node) => self.nodes[*node].is_wiped = true,
-            // The engine has no disk.
-            Act::Disk { .. } | Act::DiskFault { .. } => {}
             // Here, a node has no transport that could continue without its loop.
             Act::HalfStop(node) => self.pause(*node),
-            // All other acts need clocks, certificates or links, which this world does not have.
+            // All other acts need disks, clocks, certificates or links, which this world does not have.
             _ => return false,
         }
         true

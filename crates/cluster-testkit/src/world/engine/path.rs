@@ -26,8 +26,8 @@ pub(super) struct Paths {
     seed: Seed,
     model: LinkModel,
     rules: Rules,
-    /// The rule that each fault created.
-    faults: BTreeMap<u32, u64>,
+    /// The rules that the faults with each number created.
+    faults: BTreeMap<u32, Vec<u64>>,
     states: OwnKeys<(usize, usize), PathState>,
 }
 
@@ -46,11 +46,11 @@ impl Paths {
 
     pub(super) fn fault(&mut self, id: u32, from: &[usize], to: &[usize], effect: Effect) {
         let rule = self.rules.add(Group::of(from.iter().copied()), Group::of(to.iter().copied()), effect);
-        self.faults.insert(id, rule);
+        self.faults.entry(id).or_default().push(rule);
     }
 
     pub(super) fn mend(&mut self, id: u32) {
-        if let Some(rule) = self.faults.remove(&id) {
+        for rule in self.faults.remove(&id).unwrap_or_default() {
             self.rules.remove(rule);
         }
     }

@@ -14,7 +14,7 @@ use crate::host::Process;
 use crate::host::gate::Gate;
 use crate::net::LinkModel;
 use crate::panics::ProblemLog;
-use crate::scenario::DiskFault;
+use crate::scenario::{DiskFault, Phase};
 use crate::sometimes;
 use crate::world::ORIGIN_UNIX_MS;
 
@@ -220,6 +220,19 @@ impl StackWorld {
     pub(super) fn started(&self, i: usize) -> Option<(&Process, &Cluster)> {
         let process = self.hosts[i].process.as_ref()?;
         Some((process, process.cluster()?))
+    }
+
+    /// How far the process of a node is.
+    pub(crate) fn phase(&self, i: usize) -> Phase {
+        let Some(process) = self.hosts.get(i).and_then(|host| host.process.as_ref()) else { return Phase::Down };
+        if self.hosts[i].stopping {
+            // The end of the shutdown kills the user's tasks.
+            if process.workload.is_dead() { Phase::Down } else { Phase::Leaving }
+        } else if process.cluster().is_some() {
+            Phase::Running
+        } else {
+            Phase::Booting
+        }
     }
 
     /// Resumes a stopped process: its overdue timers fire, and it reads what has arrived.

@@ -11,6 +11,10 @@ use crate::world::{Packet, Reported, Undelivered, View, World, metadata};
 
 impl World for StackWorld {
     fn act(&mut self, act: &Act) -> bool {
+        if let Err(why) = act.check_phases(|node| self.phase(node)) {
+            self.note_skipped(act, &why);
+            return true;
+        }
         match act {
             Act::Start { node, seeds } => self.start(*node, seeds),
             Act::StartAt { node, place, seeds } => self.start_in_place_of(*node, *place, seeds),

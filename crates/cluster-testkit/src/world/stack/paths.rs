@@ -41,10 +41,10 @@ impl StackWorld {
     pub fn fault(&mut self, id: u32, from: &[usize], to: &[usize], fault: &PathFault) {
         self.note(&format!("fault {id}: {fault:?} {from:?} -> {to:?}"));
         let (from, to) = (Group::of(from.iter().copied()), Group::of(to.iter().copied()));
-        self.faults.insert(id, self.net.rule(from, to, Effect::from(fault)));
+        self.faults.entry(id).or_default().push(self.net.rule(from, to, Effect::from(fault)));
     }
 
-    /// Removes one fault.
+    /// Removes the faults with this `id`.
     pub fn mend(&mut self, id: u32) {
         self.note(&format!("mend {id}"));
         let _entered = self.runtime.enter();
