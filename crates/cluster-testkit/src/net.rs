@@ -13,7 +13,7 @@ mod nat;
 mod rules;
 mod socket;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -99,6 +99,8 @@ struct Net {
     rules: Rules,
     nat: nat::Translations,
     forged: kernels::Forged,
+    /// The hosts whose kernels say nothing until they bind a socket again.
+    powered_off: BTreeSet<usize>,
     /// The last packets that each host sent.
     recent: HashMap<usize, VecDeque<Packet>>,
     /// Packets waiting on clogged paths, with their senders, in order.
@@ -139,6 +141,7 @@ impl SimNet {
             rules: Rules::default(),
             nat: nat::Translations::default(),
             forged: kernels::Forged::default(),
+            powered_off: BTreeSet::new(),
             recent: HashMap::new(),
             held: Vec::new(),
             in_flight: BTreeMap::new(),
@@ -154,11 +157,17 @@ impl SimNet {
     pub fn bind(&self, host: usize, addr: SocketAddr) -> SimSocket {
         let mut net = self.net.lock();
         net.hosts.insert(addr, host);
+        net.powered_off.remove(&host);
         let life = net.ports.get(&addr).map_or(0, |port| port.life) + 1;
         net.ports.insert(addr, Port { life, bound: true, ..Port::default() });
         drop(net);
         self.note_ends();
         SimSocket::new(self.clone(), host, addr, life)
+    }
+
+    /// The host that has bound this address last.
+    pub(crate) fn host_at(&self, addr: SocketAddr) -> Option<usize> {
+        self.net.lock().hosts.get(&addr).copied()
     }
 
     /// Removes the machine at this address, so that not even a kernel answers there.

@@ -55,7 +55,8 @@ impl Net {
     }
 
     fn way(&self, from: usize, to: usize) -> Option<Duration> {
-        let is_open = !self.rules.is_cut(from, to) && !self.rules.is_held(from, to);
+        let have_power = !self.powered_off.contains(&from) && !self.powered_off.contains(&to);
+        let is_open = have_power && !self.rules.is_cut(from, to) && !self.rules.is_held(from, to);
         is_open.then(|| self.rules.model(from, to).unwrap_or(&self.model).latency.highest())
     }
 }
@@ -64,6 +65,11 @@ impl SimNet {
     /// The kernels as a host sees them.
     pub(crate) fn lifelines(&self, host: usize) -> SimLifelines {
         SimLifelines { net: self.clone(), host }
+    }
+
+    /// Silences the kernel of a host until it binds a socket again. Returns `false` if it was silent already.
+    pub(crate) fn power_off(&self, host: usize) -> bool {
+        self.net.lock().powered_off.insert(host)
     }
 
     /// Forges the end of a machine's lifelines at these hosts. If `refused`, new connections are refused, too, until

@@ -124,7 +124,7 @@ impl Guard {
         Self { net, id: Some(id) }
     }
 
-    /// Keeps the fault in place until the network is healed.
+    /// Keeps the fault in place until [`SimNet::heal`]. On a `TestNet`, that is `net().heal()`.
     pub fn keep(mut self) {
         self.id = None;
     }

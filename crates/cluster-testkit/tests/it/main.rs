@@ -6,8 +6,10 @@ mod mocks;
 mod recovery;
 mod restarts;
 mod simulation;
+mod successors;
 mod systems;
 mod test_net;
+mod test_net_faults;
 mod values;
 
 /// Simulated worlds run faster with it.

@@ -27,7 +27,9 @@ impl StackWorld {
     /// departure.
     pub fn crash(&mut self, i: usize) {
         self.note(&format!("crash {i}"));
-        self.net.unbind(self.hosts[i].addr);
+        if let Some(addr) = self.own_addr(i) {
+            self.net.unbind(addr);
+        }
         self.hosts[i].disk.go_down();
         self.compare_numbers(i);
         self.live.remove(i);
@@ -88,8 +90,16 @@ impl StackWorld {
 
     /// Moves the machine of a node whose process has ended to another address, at which the next process will start.
     pub fn readdress(&mut self, i: usize, addr: SocketAddr) {
-        self.net.vacate(self.hosts[i].addr);
+        if let Some(former) = self.own_addr(i) {
+            self.net.vacate(former);
+        }
         self.hosts[i].addr = addr;
+    }
+
+    /// The address of a node's machine, unless another machine has taken it.
+    pub(super) fn own_addr(&self, i: usize) -> Option<SocketAddr> {
+        let addr = self.hosts[i].addr;
+        self.net.host_at(addr).is_none_or(|host| host == i).then_some(addr)
     }
 
     /// Moves it to an address that no machine has had.
@@ -185,7 +195,9 @@ impl StackWorld {
         if left > 0 {
             self.note_origins(i, &node);
         }
-        self.net.unbind(self.hosts[i].addr);
+        if let Some(addr) = self.own_addr(i) {
+            self.net.unbind(addr);
+        }
         observer.kill();
         Some((node, left))
     }

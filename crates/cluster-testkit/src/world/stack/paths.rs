@@ -16,13 +16,17 @@ impl StackWorld {
     /// Changes the address that others see a node send from; see [`Act::Rebind`](crate::Act::Rebind).
     pub fn rebind(&mut self, i: usize) {
         self.note(&format!("rebind {i}"));
-        self.net.rebind(self.hosts[i].addr);
+        if let Some(addr) = self.own_addr(i) {
+            self.net.rebind(addr);
+        }
     }
 
     /// A NAT forgets the links to a node: its answers come from another port, until the peer dials it again.
     pub fn forget_flows(&mut self, i: usize) {
         self.note(&format!("forget the flows of {i}"));
-        self.net.forget_flows(self.hosts[i].addr);
+        if let Some(addr) = self.own_addr(i) {
+            self.net.forget_flows(addr);
+        }
     }
 
     /// Cuts every path between the two groups, in both directions.
