@@ -1,7 +1,7 @@
 //! Real sockets on this machine with faulty paths between them: real quinn, real time, real packets, and the rules of
 //! the simulated network. One of two nodes may not hear the other, or hear it late or only in part.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
@@ -63,6 +63,8 @@ pub struct Paths(Arc<Mutex<Inner>>);
 struct Inner {
     /// The number of each address, in the order in which they were first used.
     numbers: HashMap<SocketAddr, usize>,
+    /// The addresses of the sockets that send through these paths.
+    bound: HashSet<SocketAddr>,
     rules: Rules,
     states: HashMap<(usize, usize), PathState>,
     held: Vec<Packet>,
@@ -116,24 +118,37 @@ impl Paths {
         let bound = std::net::UdpSocket::bind(SocketAddr::from(([127, 0, 0, 1], 0)))
             .and_then(|socket| TokioRuntime.wrap_udp_socket(socket))
             .and_then(|inner| Ok(FaultySocket { own: inner.local_addr()?, inner, paths: self.clone() }));
-        self.0.lock().origin.get_or_insert_with(Instant::now);
-        bound.unwrap_or_else(|e| panic!("a test needs a port: {e}"))
+        let socket = bound.unwrap_or_else(|e| panic!("a test needs a port: {e}"));
+        let mut inner = self.0.lock();
+        inner.origin.get_or_insert_with(Instant::now);
+        inner.bound.insert(socket.own);
+        socket
     }
 
     /// Drops all packets from `from` to `to` from now on. The other direction is not affected.
+    ///
+    /// # Panics
+    /// Like [`fault`](Self::fault).
     pub fn cut_one_way(&self, from: SocketAddr, to: SocketAddr) {
         self.fault(from, to, &PathFault::Cut);
     }
 
     /// Drops all packets between the two addresses from now on.
+    ///
+    /// # Panics
+    /// One of them is not the address of a [`transport`](Self::transport) of these paths.
     pub fn cut(&self, a: SocketAddr, b: SocketAddr) {
         self.cut_one_way(a, b);
         self.cut_one_way(b, a);
     }
 
     /// Adds a fault to the path from `from` to `to`, as in a simulated world. The other direction is not affected.
+    ///
+    /// # Panics
+    /// `from` is not the address of a [`transport`](Self::transport) of these paths, so its packets are out of reach.
     pub fn fault(&self, from: SocketAddr, to: SocketAddr, fault: &PathFault) {
         let mut inner = self.0.lock();
+        assert!(inner.bound.contains(&from), "packets from {from} get no faults: start it on `Paths::transport`");
         let [from, to] = [from, to].map(|addr| Group::of([inner.number(addr)]));
         inner.rules.add(from, to, Effect::from(fault));
     }

@@ -2,6 +2,7 @@
 
 mod asked_faults;
 mod extremes;
+mod fault_table;
 mod kills;
 mod mocks;
 mod recovery;
