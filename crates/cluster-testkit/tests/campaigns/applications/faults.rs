@@ -39,5 +39,13 @@ pub(super) fn draw(draws: &mut Draws, nodes: usize, start: Duration) -> Vec<(Dur
         acts.push((at + SECOND / 2 + up_to(draws, span_max), last));
     }
     acts.sort_by_key(|(at, _)| *at);
+    // A node that another fault has crashed cannot close its links.
+    let mut is_down = vec![false; nodes];
+    acts.retain(|(_, act)| {
+        if let Act::Crash(node) | Act::Start { node, .. } = act {
+            is_down[*node] = matches!(act, Act::Crash(_));
+        }
+        !matches!(act, Act::CloseLinks { node, .. } if is_down[*node])
+    });
     acts
 }
