@@ -142,9 +142,8 @@ pub struct Simulation {
     clients: Vec<ClientProgram>,
     nemesis: Option<(Range<Duration>, NemesisProgram)>,
     /// When the random faults of each seed happen.
-    swarm: Option<Range<Duration>>,
-    /// What was set twice although there can be only one: "swarm" or "nemesis".
-    repeated: Option<&'static str>,
+    swarms: Vec<Range<Duration>>,
+    has_second_nemesis: bool,
     /// Whether the swarm's faults include lying and lost disks.
     lying_disks: bool,
     shares: Vec<Share>,
@@ -183,8 +182,8 @@ impl Simulation {
             system: None,
             clients: Vec::new(),
             nemesis: None,
-            swarm: None,
-            repeated: None,
+            swarms: Vec::new(),
+            has_second_nemesis: false,
             lying_disks: false,
             shares: Vec::new(),
             nodes_min: 1,
@@ -359,9 +358,7 @@ impl Simulation {
             let nemesis = Arc::clone(&nemesis);
             ending(move || nemesis(hands))
         });
-        if self.nemesis.replace((during, program)).is_some() {
-            self.repeated = Some("nemesis");
-        }
+        self.has_second_nemesis |= self.nemesis.replace((during, program)).is_some();
         self
     }
 

@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use cluster_types::Seed;
+
 use super::{Simulation, nemesis};
 use crate::scenario::{Act, Effect, Scenario, Step};
 
@@ -11,13 +13,11 @@ impl Simulation {
     /// (swarm testing). At the end of the span everything is healed, and the quiet time of
     /// [`then_quiet`](Self::then_quiet) begins.
     ///
-    /// The simulation fails if it has only one node, or is given a second swarm.
+    /// Each call adds a time span. The simulation fails if it has only one node.
     #[must_use]
     pub fn swarm(mut self, during: Range<Duration>) -> Self {
         self = self.until_after(during.end);
-        if self.swarm.replace(during).is_some() {
-            self.repeated = Some("swarm");
-        }
+        self.swarms.push(during);
         self
     }
 
@@ -76,16 +76,24 @@ impl Simulation {
 
     /// The schedule of a seed, without the nemesis's acts.
     pub(super) fn schedule(&self, seed: u64) -> Scenario {
-        let mut scenario = self.scenario.clone();
-        let Some(during) = &self.swarm else { return scenario };
+        let (mut scenario, mut seed) = (self.scenario.clone(), seed);
+        for during in &self.swarms {
+            scenario = self.add_swarm(scenario, seed, during.clone());
+            // Each swarm draws other faults.
+            seed = Seed::new(seed).derive("next swarm", 0).draw(0);
+        }
+        scenario
+    }
+
+    fn add_swarm(&self, mut scenario: Scenario, seed: u64, during: Range<Duration>) -> Scenario {
         let nodes = scenario.nodes();
-        let mut swarm = Scenario::new("swarm").cluster(nodes).with_swarm(seed, during.clone());
+        let mut swarm = Scenario::new("swarm").cluster(nodes).with_swarm(seed, during);
         swarm.steps.dedup();
         scenario.names |= swarm.names;
-        let last_id = self.last_fault_id();
+        let last_id = last_fault_id(&scenario);
         // The first steps start the nodes.
         for Step { at_ms, mut act } in swarm.steps.into_iter().skip(nodes).filter(|step| self.may_draw(&step.act)) {
-            // The swarm must not mend a fault of the written schedule.
+            // The swarm must mend only its own faults.
             if let Act::Fault { id, .. } | Act::Mend(id) = &mut act {
                 *id = id.wrapping_add(last_id);
             }
@@ -96,20 +104,20 @@ impl Simulation {
         scenario
     }
 
-    /// The highest number of a written fault, or zero. A swarm numbers its faults from one.
-    fn last_fault_id(&self) -> u32 {
-        let ids = self.scenario.steps.iter().filter_map(|step| match step.act {
-            Act::Fault { id, .. } => Some(id),
-            _ => None,
-        });
-        ids.max().unwrap_or(0)
-    }
-
     /// Whether a swarm may use an act. A system decides itself what its node sends, and need not survive a lying disk.
     fn may_draw(&self, act: &Act) -> bool {
         let is_unfair = act.outline().effect == Effect::Sends || (act.breaks_a_disk() && !self.lying_disks);
         self.system.is_none() || !is_unfair
     }
+}
+
+/// The highest number of a fault, or zero. A swarm numbers its faults from one.
+fn last_fault_id(scenario: &Scenario) -> u32 {
+    let ids = scenario.steps.iter().filter_map(|step| match step.act {
+        Act::Fault { id, .. } => Some(id),
+        _ => None,
+    });
+    ids.max().unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -138,7 +138,10 @@ impl Simulation {
 
     fn check(&self, wanted: &Wanted) -> Result<(), String> {
         match wanted {
-            Wanted::Seed(seed) => self.of_seed(*seed).check_written(),
+            Wanted::Seed(seed) if self.draw.is_some() => {
+                self.of_seed(*seed).check_written().map_err(|why| format!("seed {seed}: {why}"))
+            }
+            Wanted::Seed(_) => self.check_written(),
             Wanted::Schedule(_, schedule) => schedule.check(),
         }
     }

@@ -16,22 +16,21 @@ impl Simulation {
     /// # Errors
     /// The first mistake, in words.
     pub(super) fn check_written(&self) -> Result<(), String> {
-        if let Some(what) = self.repeated {
-            return Err(format!("a simulation has at most one {what}: give one of them the whole time span"));
+        if self.has_second_nemesis {
+            return Err("a simulation has at most one nemesis: give one of them the whole time span".into());
         }
-        let spans =
-            [("the nemesis", self.nemesis.as_ref().map(|(during, _)| during)), ("the swarm", self.swarm.as_ref())];
-        for (who, during) in spans {
-            if let Some(Range { start, end }) = during.filter(|during| during.is_empty()) {
+        let nemesis = self.nemesis.iter().map(|(during, _)| ("the nemesis", during));
+        for (who, Range { start, end }) in nemesis.chain(self.swarms.iter().map(|during| ("the swarm", during))) {
+            if start >= end {
                 return Err(format!("{who} has an empty time span, {start:?} to {end:?}"));
             }
-            if let Some(Range { end, .. }) = during.filter(|during| during.end > SPAN_MAX) {
+            if *end > SPAN_MAX {
                 return Err(format!("{who} ends at {end:?}: the limit is thirty years"));
             }
         }
         self.scenario.check()?;
         let nodes = self.scenario.nodes();
-        if self.swarm.is_some() && nodes < 2 {
+        if !self.swarms.is_empty() && nodes < 2 {
             return Err("a swarm needs two nodes: inject the faults of a single node with `at` or a nemesis".into());
         }
         for Step { at_ms, act } in &self.scenario.steps {

@@ -90,7 +90,6 @@ fn a_schedule_that_is_impossible_by_itself_fails() {
         (nodes(2).at(S, burst(1)), "needs the testkit's own handlers"),
         (nodes(2).at(S, forge), "node 9 is never started"),
         (nodes(1).swarm(S..2 * S), "a swarm needs two nodes"),
-        (nodes(2).swarm(S..2 * S).swarm(3 * S..4 * S), "at most one swarm"),
         (nodes(2).nemesis(S..2 * S, idle).nemesis(3 * S..4 * S, idle), "at most one nemesis"),
         (Simulation::drawn(|seed| nodes(1).at(S, Act::Wipe(seed as usize))).seeds(0..2), "node 1 was never started"),
     ];
@@ -138,6 +137,15 @@ fn a_swarm_that_collides_with_the_schedule_fails_no_seed() {
     let told = trace(swarm().restart(during, 1).seeds([seed]));
     assert!(told.contains("skipped Crash(1): node 1 is not running"), "{told}");
     assert!(told.contains("skipped Start { node: 1, seeds: [0] }: node 1 is already running"), "{told}");
+}
+
+#[test]
+fn each_of_two_swarms_injects_faults() {
+    let has_both = |seed| {
+        let acts = played(nodes(2).swarm(S..12 * S).swarm(13 * S..24 * S).seeds([seed]));
+        [1_000..12_000, 13_000..24_000].iter().all(|span| acts.iter().any(|(at_ms, _)| span.contains(at_ms)))
+    };
+    assert!((0..10).any(has_both));
 }
 
 #[test]
