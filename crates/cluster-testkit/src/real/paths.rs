@@ -128,7 +128,7 @@ impl Paths {
     /// Drops all packets from `from` to `to` from now on. The other direction is not affected.
     ///
     /// # Panics
-    /// Like [`fault`](Self::fault).
+    /// Neither address is that of a [`transport`](Self::transport) of these paths.
     pub fn cut_one_way(&self, from: SocketAddr, to: SocketAddr) {
         self.fault(from, to, &PathFault::Cut);
     }
@@ -136,7 +136,7 @@ impl Paths {
     /// Drops all packets between the two addresses from now on.
     ///
     /// # Panics
-    /// One of them is not the address of a [`transport`](Self::transport) of these paths.
+    /// Neither address is that of a [`transport`](Self::transport) of these paths.
     pub fn cut(&self, a: SocketAddr, b: SocketAddr) {
         self.cut_one_way(a, b);
         self.cut_one_way(b, a);
@@ -146,9 +146,11 @@ impl Paths {
     ///
     /// # Panics
     /// `from` is not the address of a [`transport`](Self::transport) of these paths, so its packets are out of reach.
+    /// For a cut, it is enough that `to` is one.
     pub fn fault(&self, from: SocketAddr, to: SocketAddr, fault: &PathFault) {
         let mut inner = self.0.lock();
-        assert!(inner.bound.contains(&from), "packets from {from} get no faults: start it on `Paths::transport`");
+        let is_in_reach = inner.bound.contains(&from) || (matches!(fault, PathFault::Cut) && inner.bound.contains(&to));
+        assert!(is_in_reach, "packets from {from} get no faults: start it on `Paths::transport`");
         let [from, to] = [from, to].map(|addr| Group::of([inner.number(addr)]));
         inner.rules.add(from, to, Effect::from(fault));
     }
@@ -160,6 +162,13 @@ impl Paths {
         let held = std::mem::take(&mut inner.held);
         drop(inner);
         held.iter().for_each(Packet::send);
+    }
+
+    /// Whether a packet has come over a cut path from a sender that does not use these paths.
+    fn is_cut_on_arrival(&self, from: SocketAddr, to: SocketAddr) -> bool {
+        let inner = self.0.lock();
+        let numbers = inner.numbers.get(&from).zip(inner.numbers.get(&to));
+        !inner.bound.contains(&from) && numbers.is_some_and(|(from, to)| inner.rules.is_cut(*from, *to))
     }
 
     /// Handles a packet if its path has a fault. Returns `false` if it has none, so that the caller sends the packet
@@ -246,7 +255,11 @@ impl AsyncUdpSocket for FaultySocket {
         bufs: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        self.inner.poll_recv(cx, bufs, meta)
+        let count = std::task::ready!(self.inner.poll_recv(cx, bufs, meta))?;
+        for packet in meta[..count].iter_mut().filter(|packet| self.paths.is_cut_on_arrival(packet.addr, self.own)) {
+            packet.len = 0;
+        }
+        Poll::Ready(Ok(count))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

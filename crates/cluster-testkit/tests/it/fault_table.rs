@@ -198,11 +198,28 @@ async fn real_members_have_faulty_paths_close_their_links_and_shut_down() {
 
 #[tokio::test]
 #[should_panic(expected = "get no faults")]
-async fn paths_refuse_to_cut_off_a_node_that_does_not_send_through_them() {
+async fn paths_refuse_to_hold_the_packets_of_a_node_that_does_not_send_through_them() {
     let (paths, mut cluster) = (Paths::new(), TestCluster::new(Wire::Loopback));
     let inside = paths.transport(&cluster.credentials("inside"));
     let outside = cluster.node("outside", Router::new(), PoolConfig::new());
-    paths.cut(inside.local_addr(), outside.addr);
+    paths.fault(outside.addr, inside.local_addr(), &PathFault::Hold);
+}
+
+#[tokio::test]
+async fn paths_cut_off_a_node_that_does_not_send_through_them() {
+    let (paths, authority) = (Paths::new(), TestCluster::new(Wire::Loopback));
+    let [inside, outside] = [("inside", &paths), ("outside", &Paths::new())].map(|(name, paths)| {
+        let credentials = authority.credentials(name);
+        let host = Host::system(Arc::new(paths.transport(&credentials))).unwrap();
+        Cluster::builder(credentials, Profile::Lan).router(echo()).start_on(host).unwrap()
+    });
+    outside.join([inside.local_addr()]).await.unwrap();
+    outside.request(inside.node(), ECHO, "", 10 * S).await.unwrap();
+    paths.cut(inside.local_addr(), outside.local_addr());
+    assert!(outside.request(inside.node(), ECHO, "", 100 * MS).await.is_err());
+    assert_eq!(inside.router().stats().requests, 1);
+    paths.mend();
+    outside.request(inside.node(), ECHO, "", 10 * S).await.unwrap();
 }
 
 #[tokio::test]
