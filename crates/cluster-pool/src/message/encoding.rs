@@ -51,6 +51,9 @@ pub enum Encoding {
     ///
     /// It can decode another version of a type to wrong values, without an error. Use `MessagePack` for types that may
     /// change.
+    ///
+    /// It does not limit nesting, so a deeply nested value of a recursive type overflows the receiver's stack, which
+    /// ends the process. Use `MessagePack` for such types: it refuses more than 128 levels.
     #[default]
     Postcard,
     /// [MessagePack](https://docs.rs/rmp-serde) with the names of fields and variants. Unknown fields are ignored, and

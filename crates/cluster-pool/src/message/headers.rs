@@ -194,7 +194,8 @@ fn first(bytes: &[u8]) -> Option<(&str, &[u8], &[u8])> {
     Some((std::str::from_utf8(name).ok()?, value, rest))
 }
 
-/// Only for headers that are known to fit.
+/// Only for headers that are known to fit, such as some of another `Headers`. It checks nothing: a name above 255 bytes
+/// or a value above 65,535 corrupts the result. [`Headers::append`] returns an error instead.
 impl<'a> FromIterator<(&'a str, &'a [u8])> for Headers {
     fn from_iter<I: IntoIterator<Item = (&'a str, &'a [u8])>>(headers: I) -> Self {
         let mut bytes = BytesMut::new();
