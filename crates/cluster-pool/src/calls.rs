@@ -92,27 +92,40 @@ struct CallSend(
 
 struct SendState {
     half: Box<dyn SendHalf>,
-    /// Set while a frame is being written. If that write is cancelled or fails, no further frame could be read, and
-    /// this stays set until another write completes. Only the handler's outcome checks it; `send` does not.
-    is_torn: bool,
+    last_frame: LastFrame,
+}
+
+/// How far the write of the last frame has got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LastFrame {
+    Complete,
+    /// None of it was written, or the stream has failed. Another frame may be tried.
+    Unsent,
+    /// A part of it was written. The reader would take further bytes for the rest.
+    Torn,
 }
 
 impl CallSend {
     fn new(half: Box<dyn SendHalf>) -> Self {
-        Self(Arc::new(Mutex::new(SendState { half, is_torn: false })))
+        Self(Arc::new(Mutex::new(SendState { half, last_frame: LastFrame::Complete })))
     }
 
     async fn write(&self, frame: &[u8]) -> io::Result<()> {
+        if self.0.lock().last_frame == LastFrame::Torn {
+            return Err(io::Error::other("an earlier `send` was cancelled in the middle of its item"));
+        }
         let mut rest = frame;
         while !rest.is_empty() {
             let written = poll_fn(|cx| {
                 let mut state = self.0.lock();
-                state.is_torn = true;
-                Pin::new(&mut *state.half).poll_write(cx, rest)
+                let written = Pin::new(&mut *state.half).poll_write(cx, rest);
+                let is_torn = written.is_pending() && rest.len() < frame.len();
+                state.last_frame = if is_torn { LastFrame::Torn } else { LastFrame::Unsent };
+                written
             });
             rest = &rest[written.await?..];
         }
-        self.0.lock().is_torn = false;
+        self.0.lock().last_frame = LastFrame::Complete;
         Ok(())
     }
 
@@ -150,7 +163,7 @@ impl<T: Serialize> ItemSender<T> {
     /// The other side no longer reads, or the item cannot be sent.
     ///
     /// # Cancel safety
-    /// Not cancel safe: the item may have been sent in part, and the call cannot be used after that.
+    /// Not cancel safe: the item may have been sent in part, and then every later `send` fails.
     pub async fn send(&mut self, item: &T) -> Result<(), CallError> {
         // The body begins with two bytes derived from the call's name, which `decode_named` checks.
         let body = encode_named(self.name, self.encoding, item)?;
@@ -401,8 +414,8 @@ where
                 Ok(()) => wire::refusal(CloseCode::DONE, ""),
                 Err(error) => wire::refusal(error.code(), error.words()),
             };
-            if half.0.lock().is_torn {
-                // The outcome would follow a torn frame and could not be read.
+            if half.0.lock().last_frame != LastFrame::Complete {
+                // The outcome would hide that the last item is missing, or be taken for the rest of it.
                 return half.0.lock().half.reset(CloseCode::FAILED);
             }
             if half.write(&outcome).await.is_ok() {

@@ -14,6 +14,7 @@ mod greeting;
 mod hostile;
 mod hosts;
 mod interleaved;
+mod interrupted;
 mod lanes;
 mod limits;
 mod links;

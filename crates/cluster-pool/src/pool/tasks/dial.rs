@@ -163,14 +163,14 @@ async fn greet(
     Ok(Link::new(id, connection, greeted?, class, true, shared.link_options(true)))
 }
 
-/// Like [`run`], when it is not yet known which node will answer. Unlike there, a failed attempt frees its permit only
-/// after the callers have been told. One that tries again at once on another thread may find it still taken, and in a
-/// full pool evict an idle link or fail with `PoolError::PoolFull`.
+/// Like [`run`], when it is not yet known which node will answer.
 pub(crate) async fn run_at(shared: Arc<Shared>, addr: SocketAddr, dial: Arc<Dial>, permit: Permit) {
     let waiters = DialWaiters(dial);
     let outcome = match attempt(&shared, LinkClass::Data, &DialTarget { addr, node: None }).await {
         Ok(link) => adopt(&shared, link, permit).await,
         Err(error) => {
+            // The permit must be free before any caller learns of the failure, and perhaps asks for another.
+            drop(permit);
             shared.counters.note_failed_addr();
             Err(error)
         }
