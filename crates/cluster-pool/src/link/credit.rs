@@ -11,13 +11,13 @@
 //!
 //! [`Credit`] also holds the other counts that the router keeps for each link. A stream of the peer is *served* from
 //! when the pool accepts it ([`Link::begin_serving`]) until its task ends. Once its first frame is read, the router may
-//! call [`Link::begin_handling`] or [`Link::begin_request`]. Their guards must be dropped before the [`Served`],
-//! because [`Credit::wait_to_serve`] subtracts their counts from that of the served streams.
+//! call [`Link::begin_lane`], [`Link::begin_handling`] or [`Link::begin_request`]. Their guards must be dropped before
+//! the [`Served`], because [`Credit::wait_to_serve`] subtracts their counts from that of the served streams.
 //!
 //! QUIC's limit starts at [`STREAMS_AT_FIRST`] (64) and only rises. Once 48 are in use, it is the *reserve* of
-//! [`STREAMS_RESERVED`] (100), plus room for the streams of handlers and of counted requests. A client gets only the
-//! reserve, so its streams to handlers can use that up, and its requests then wait for a stream. Its unread bytes are
-//! bounded separately, by one stream window for its whole connection.
+//! [`STREAMS_RESERVED`] (100), plus room for the streams of handlers and of counted requests. A client gets room for
+//! [`CLIENT_STREAMS_MAX`] (100) streams to handlers, which makes at most 225 in all. Its unread bytes are bounded
+//! separately, by one stream window for its whole connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -90,6 +90,8 @@ pub(crate) struct Credit {
     served: AtomicUsize,
     /// How many of those have reached a handler.
     handled: AtomicUsize,
+    /// How many are lanes.
+    lanes: Gauge,
     /// Notified when a served stream stops counting.
     freed: Notify,
     /// The limit that the transport was given last.
@@ -125,6 +127,7 @@ impl Credit {
             unreceived_replies: Semaphore::new(MEMBER_WINDOW.total),
             served: AtomicUsize::new(0),
             handled: AtomicUsize::new(0),
+            lanes: Gauge::default(),
             freed: Notify::new(),
             granted: AtomicUsize::new(STREAMS_AT_FIRST as usize),
             buffers: WeakBufferPool::default(),
@@ -156,11 +159,13 @@ impl Credit {
         self.streams_max - self.streams.available_permits()
     }
 
-    /// Waits until fewer than `max` of the peer's streams are served, not counting those of handlers and of counted
-    /// requests. Only the link's task waits here, so `notify_one` suffices.
+    /// Waits until fewer than `max` of the peer's streams are served, not counting lanes and those of handlers and of
+    /// counted requests. Only the link's task waits here, so `notify_one` suffices.
     pub(crate) async fn wait_to_serve(&self, max: usize) {
-        let handled = || self.handled.load(Ordering::Acquire) + self.request_streams.get();
-        while self.served.load(Ordering::Acquire).saturating_sub(handled()) >= max {
+        // Lanes belong in the reserve. Any beyond it count, so that a peer cannot have a task for each that it opens.
+        let lanes = || self.lanes.get().min(STREAMS_RESERVED as usize);
+        let exempt = || lanes() + self.handled.load(Ordering::Acquire) + self.request_streams.get();
+        while self.served.load(Ordering::Acquire).saturating_sub(exempt()) >= max {
             self.freed.notified().await;
         }
     }
@@ -247,6 +252,13 @@ impl Link {
         self.credit().served.fetch_add(1, Ordering::AcqRel);
         self.grant(0);
         Served(self.clone())
+    }
+
+    /// Counts a served stream as a lane. A lane stays open while it is in use, so no stream may wait for its end.
+    pub(crate) fn begin_lane(&self) -> GaugeGuard<'_> {
+        let counted = self.credit().lanes.raise(1);
+        self.credit().freed.notify_one();
+        counted
     }
 
     /// Counts a served stream as a handler's. `open` is how many of them the peer says it has: this side does not see

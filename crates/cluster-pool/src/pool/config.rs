@@ -27,7 +27,7 @@ pub struct PoolConfig {
     /// Default: `256`. Range: `1` to `1048576`.
     pub handshakes_max: usize,
     /// How many incoming streams of one data link are served at once. Further ones wait in the transport. Streams that
-    /// a router has passed to a handler do not count.
+    /// a router has passed to a handler do not count, nor do those that messages or small requests share.
     /// Default: `128`. Range: `1` to `1048576`.
     pub streams_served_max: usize,
     /// How many streams, streaming calls and gRPC calls one side of a link may have open. Further ones wait. Give all

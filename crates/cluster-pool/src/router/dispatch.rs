@@ -9,8 +9,8 @@
 //! the request is then shed.
 //!
 //! The pool serves at most `streams_served_max` streams of a link at once, and further ones wait in the transport. A
-//! stream does not count while it holds the guard of `begin_request` or `begin_handling`, so a new kind that lasts
-//! takes up that limit unless it holds one. Only a member is granted further QUIC streams for those that do.
+//! stream does not count while it holds the guard of `begin_lane`, `begin_request` or `begin_handling`, so a new kind
+//! that lasts takes up that limit unless it holds one.
 
 use std::sync::atomic::Ordering;
 
@@ -150,6 +150,8 @@ impl StreamServer for Router {
         // The link's pool of free buffers lives as long as someone holds it. A plain request holds it until it is
         // answered, so that others can reuse its buffer. Any other stream lets go here, because it may last.
         let _buffers = reader.take_buffers().filter(|_| kind == wire::KIND_REQUEST);
+        let is_lane = matches!(kind, wire::KIND_LANE | wire::KIND_KEYED_LANE | wire::KIND_REQUESTS);
+        let _lane = is_lane.then(|| link.begin_lane());
         // Each arm returns, unless the frame is malformed.
         let problem = match kind {
             wire::KIND_REQUEST => match wire::read_request(body) {

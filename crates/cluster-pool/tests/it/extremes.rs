@@ -155,9 +155,7 @@ impl Settings {
 
 fn nearest_valid_counts(Settings { pool, peer, .. }: &mut Settings, x: Extreme) {
     let count = x.usize.clamp(1, 1 << 20);
-    [pool.dials_max, pool.handshakes_max, pool.open_streams_max] = [count; 3];
-    // Each lane of messages counts as a served stream while it is open, so a limit of 1 starves the other lanes.
-    pool.streams_served_max = count.max(8);
+    [pool.dials_max, pool.handshakes_max, pool.streams_served_max, pool.open_streams_max] = [count; 4];
     [pool.event_queue_len, pool.max_total, pool.max_per_peer, pool.max_bulk_per_peer] = [count; 4];
     [peer.queue_len_max, peer.in_flight_len_max, peer.requests_max] = [count; 3];
     [peer.message_len_max, peer.request_bytes_max] = [x.usize.clamp(1, 1 << 30); 2];

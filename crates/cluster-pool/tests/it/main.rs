@@ -32,6 +32,7 @@ mod refusals;
 mod seam;
 mod services;
 mod silence;
+mod small_limits;
 mod speakers;
 mod storm;
 mod strangers;
