@@ -44,7 +44,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::client::{ConnectionManager, ManagedConnection, Retry, RetryError};
+use crate::client::{ConnectionManager, ManagedConnection, Need, Retry, RetryError};
 use crate::handler::context::Context;
 use crate::handler::traits::{HandlerError, StreamHandler, stream_fn};
 use crate::link::LinkStream;
@@ -384,7 +384,7 @@ impl ConnectionManager {
         timeout: Duration,
     ) -> Result<R::Reply, RetryError<CallError>> {
         let body = request_body(request).map_err(|e| RetryError::Operation { attempts: 1, source: e.into() })?;
-        let asked = self.execute_with_retry(retry, |node| {
+        let asked = self.execute_needing(Need::Requests, retry, |node| {
             let body = body.clone();
             async move { Ok(node.request(R::CHANNEL, body, timeout).await?.read::<R>()?) }
         });

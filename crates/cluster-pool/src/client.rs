@@ -87,6 +87,7 @@ use crate::resolver::{Resolver, SystemResolver};
 use crate::sync::deadline::after;
 use crate::wire::hello::Hello;
 use attempts::Attempts;
+pub(crate) use driver::Need;
 use driver::{Driver, sleep_until_some};
 use retry_budget::RetryAccount;
 use table::HostId;
@@ -150,6 +151,7 @@ struct Inner {
 ///    a second.
 /// 5. It prefers the node that [`get_connection_preferring`](Self::get_connection_preferring) names, and then hosts
 ///    whose node is unknown.
+/// 6. It keeps the hosts whose connection has room for another stream. `ask` needs none, and skips this step.
 ///
 /// Calls start all dials and look-ups, and these go on if the caller gives up. A host whose dial has failed is dialled
 /// again with a back-off, while calls go elsewhere. With no usable host, calls wait for one shared dial of each.
@@ -267,7 +269,7 @@ impl ConnectionManager {
     /// # Cancel safety
     /// Safe.
     pub async fn get_connection(&self) -> Result<ManagedConnection, ClientError> {
-        self.0.inner.connect(None, &[], self.0.inner.deadline()).await
+        self.0.inner.connect(None, &[], Need::Stream, self.0.inner.deadline()).await
     }
 
     /// Like [`get_connection`](Self::get_connection), but prefers this node if it answers: for requests that every
@@ -280,7 +282,7 @@ impl ConnectionManager {
     /// # Cancel safety
     /// Safe.
     pub async fn get_connection_preferring(&self, node: &NodeId) -> Result<ManagedConnection, ClientError> {
-        self.0.inner.connect(Some(node), &[], self.0.inner.deadline()).await
+        self.0.inner.connect(Some(node), &[], Need::Stream, self.0.inner.deadline()).await
     }
 
     /// Takes the hosts from a stream, each item of which lists all servers that calls should go to. `cluster-manager`
@@ -336,7 +338,17 @@ impl ConnectionManager {
     where
         D: Future<Output = Result<T, E>>,
     {
-        Attempts::new(&self.0.inner, retry)
+        self.execute_needing(Need::Stream, retry, operation).await
+    }
+
+    /// The same for an operation whose need is known.
+    pub(crate) async fn execute_needing<T, E: MaybeUnsent, D: Future<Output = Result<T, E>>>(
+        &self,
+        need: Need,
+        retry: Retry,
+        operation: impl FnMut(Arc<ManagedConnection>) -> D,
+    ) -> Result<T, RetryError<E>> {
+        Attempts::new(&self.0.inner, retry, need)
             .run(operation)
             .await
             .inspect_err(|_| self.0.inner.account.lock().metrics.failed += 1)
@@ -400,11 +412,12 @@ impl Inner {
         &self,
         preferred: Option<&NodeId>,
         tried: &[HostId],
+        need: Need,
         deadline: Option<Instant>,
     ) -> Result<ManagedConnection, ClientError> {
         tokio::select! {
             biased;
-            connected = self.driver.connect(&self.pool, preferred, tried) => {
+            connected = self.driver.connect(&self.pool, preferred, tried, need) => {
                 connected.map(|(lease, chosen)| ManagedConnection::new(lease, &chosen, Arc::clone(&self.driver)))
             }
             () = sleep_until_some(deadline) => Err(ClientError::Deadline { failures: self.driver.update(|table, _| table.failures()) }),

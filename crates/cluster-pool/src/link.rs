@@ -44,13 +44,14 @@
 //! | file | what it does |
 //! |---|---|
 //! | `open`, `stream` | opens and accepts streams, and counts them while they exist |
-//! | `credit` | limits streams and bytes in flight |
+//! | `credit`, `client_streams` | limits streams and bytes in flight |
 //! | `request_lane` | multiplexes small requests |
 //! | `stripes`, `stripe_assembler` | spreads a large transfer over streams, and collects them |
 //! | `clock` | estimates how long a request was delayed |
 //! | `unread` | bounds the memory of streams that nobody reads |
 //! | `drain`, `ended_streams`, `unacknowledged` | ends the link without losing data |
 
+mod client_streams;
 mod clock;
 pub(crate) mod credit;
 pub(crate) mod drain;

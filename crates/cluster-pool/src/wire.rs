@@ -97,7 +97,7 @@ pub(crate) struct StreamHeader {
     /// Until the caller stops waiting for the stream's end, or 0.
     pub(crate) deadline_ms: u32,
     /// The streams to handlers that the caller has on this link or waits to open, or 0 if it does not say. The receiver
-    /// grants a member that many, up to `open_streams_max`.
+    /// grants that many, up to `open_streams_max` for a member and 100 for a client.
     pub(crate) open: u32,
 }
 

@@ -16,7 +16,7 @@ use cluster_types::Instant;
 
 use super::Inner;
 use super::connection::ManagedConnection;
-use super::driver::sleep_until_some;
+use super::driver::{Need, sleep_until_some};
 use super::error::{ClientError, RetryError};
 use super::health::CallOutcome;
 use super::retry::{MaybeUnsent, Retry};
@@ -29,6 +29,7 @@ const TRIED_MAX: usize = 64;
 pub(super) struct Attempts<'a> {
     client: &'a Inner,
     retry: Retry,
+    need: Need,
     deadline: Option<tokio::time::Instant>,
     delays: Backoff,
     /// The attempts begun so far.
@@ -39,10 +40,10 @@ pub(super) struct Attempts<'a> {
 }
 
 impl<'a> Attempts<'a> {
-    pub(super) fn new(client: &'a Inner, retry: Retry) -> Self {
+    pub(super) fn new(client: &'a Inner, retry: Retry, need: Need) -> Self {
         let number = client.account.lock().begin_call();
         let delays = client.config.delays(client.seed.derive("retries", number));
-        Self { client, retry, deadline: client.deadline(), delays, count: 0, tried: Vec::new() }
+        Self { client, retry, need, deadline: client.deadline(), delays, count: 0, tried: Vec::new() }
     }
 
     pub(super) async fn run<T, E: MaybeUnsent, D: Future<Output = Result<T, E>>>(
@@ -52,7 +53,7 @@ impl<'a> Attempts<'a> {
         loop {
             self.count = self.count.saturating_add(1);
             let attempts = self.count;
-            let retry_at = match self.client.connect(None, &self.tried, self.deadline).await {
+            let retry_at = match self.client.connect(None, &self.tried, self.need, self.deadline).await {
                 Ok(connection) => match self.attempt(connection, &mut operation).await? {
                     ControlFlow::Break(done) => return Ok(done),
                     ControlFlow::Continue(retry_at) => retry_at,

@@ -51,6 +51,15 @@ pub(super) struct Driver {
     pub(super) closed: CancellationToken,
 }
 
+/// What a call may need of its host's link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// It makes only requests, for which a link always has room.
+    Requests,
+    /// It may open a stream to a handler, as each gRPC call does, and so prefers a link that has one free.
+    Stream,
+}
+
 /// Returns a host to the table when it is dropped. The table counts a caller as a user of each host that its `Choice`
 /// names, also of one that the caller only waits for.
 struct HostUse<'a> {
@@ -128,6 +137,7 @@ impl Driver {
         pool: &ConnectionPool,
         preferred: Option<&NodeId>,
         tried: &[HostId],
+        need: Need,
     ) -> Result<(Lease, Chosen), ClientError> {
         // A caller that asks in a loop must let the dials run.
         tokio::task::coop::consume_budget().await;
@@ -143,6 +153,11 @@ impl Driver {
             match choice {
                 Choice::Use(chosen) => {
                     if let Some(lease) = pool.lease(&chosen.node) {
+                        let is_full = need == Need::Stream && lease.is_at_stream_limit();
+                        if is_full && search.as_mut().is_some_and(|search| search.note_full(chosen.host)) {
+                            drop(used(chosen.host));
+                            continue;
+                        }
                         return Ok((lease, chosen));
                     }
                     // The link has ended or is draining, and the table does not know it yet. `host` returns the use

@@ -2,11 +2,12 @@
 //! may be in flight.
 //!
 //! - *Outbound streams.* Lanes, requests and streams to handlers share QUIC's limit on two-way streams. The side that
-//!   opens them bounds the last two with a semaphore each, so that a member's lane finds a stream. One-way streams,
-//!   which carry long answers, have a separate limit in QUIC.
-//! - *Inbound streams.* The pool serves `streams_served_max` at once. Those of handlers and of counted requests do not
-//!   count against that, and [`Link::grant`] raises QUIC's limit for them. A request is *counted* if its stream begins
-//!   with a stamp of its sending time, which happens only on a link that `counts_bytes`, and so never for a client.
+//!   opens them bounds the last two with a semaphore each, so that a lane finds a stream. `client_streams` has a
+//!   client's tighter bound. One-way streams, which carry long answers, have a separate limit in QUIC.
+//! - *Inbound streams.* The pool serves `streams_served_max` at once. Lanes do not count against that. Nor do the
+//!   streams of handlers and of counted requests, for which [`Link::grant`] raises QUIC's limit. A request is *counted*
+//!   if its stream begins with a stamp of its sending time, which happens only on a link that `counts_bytes`, and so
+//!   never for a client.
 //! - *Long bodies.* A [`SendWindow`] lets only some be sent at once, so that the first ones arrive early.
 //!
 //! [`Credit`] also holds the other counts that the router keeps for each link. A stream of the peer is *served* from
@@ -27,6 +28,7 @@ use cluster_transport::transport::LinkClass;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::Link;
+use super::client_streams::{CLIENT_STREAMS_MAX, ClientStreams};
 use crate::flow::buffer_pool::{BufferPool, WeakBufferPool};
 use crate::flow::read_budget::SHORT_LEN_MAX;
 use crate::flow::reply_backlog::ReplyBacklog;
@@ -79,6 +81,8 @@ pub(crate) struct Credit {
     streams_max: usize,
     /// For the streams that this side opens to handlers.
     streams: Arc<Semaphore>,
+    /// The further limit on those, if this side is a client.
+    pub(super) client_streams: Option<ClientStreams>,
     requests: Semaphore,
     /// The send window for this side's requests. Replies always use `MEMBER_WINDOW`.
     window: SendWindow,
@@ -121,6 +125,7 @@ impl Credit {
             is_client,
             streams_max,
             streams: Arc::new(Semaphore::new(streams_max)),
+            client_streams: is_client.then(ClientStreams::new),
             requests: Semaphore::new(REQUEST_STREAMS),
             window,
             unreceived: Semaphore::new(window.total),
@@ -199,6 +204,27 @@ impl Drop for Handled<'_> {
 impl Link {
     pub(crate) fn credit(&self) -> &Credit {
         &self.0.credit
+    }
+
+    /// Whether a further stream to a handler would wait for one of this side's limits.
+    pub(crate) fn is_at_stream_limit(&self) -> bool {
+        let credit = self.credit();
+        credit.streams.available_permits() == 0 || credit.client_streams.as_ref().is_some_and(ClientStreams::is_full)
+    }
+
+    /// Names the limit for which a further stream to a handler would wait on this side, for an error message.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stream_limit_reached(&self) -> Option<String> {
+        self.is_at_stream_limit().then(|| match self.credit().client_streams.as_ref() {
+            Some(streams) if streams.is_full() => format!(
+                "{CLIENT_STREAMS_MAX} streams are open to it, the limit for one connection of a client: end some, or \
+                 add servers"
+            ),
+            _ => {
+                format!("{} streams are open to it, the limit of `[pool] open_streams_max`", self.credit().streams_max)
+            }
+        })
     }
 
     pub(crate) fn buffers(&self) -> Arc<BufferPool> {
@@ -283,8 +309,8 @@ impl Link {
     /// streams to handlers that are known to be open, or 0 if the caller has no news of them.
     ///
     /// The transport derives two more limits from this one: the peer's one-way streams, and the bytes that this side
-    /// may have unacknowledged. The second must grow with the streams that this side opens, too, or full streams would
-    /// keep the others from writing.
+    /// may have unacknowledged by a member. The second must grow with the streams that this side opens, too, or full
+    /// streams would keep the others from writing.
     pub(crate) fn grant(&self, streams: usize) {
         let credit = self.credit();
         let peak = credit.streams_peak.fetch_max(streams, Ordering::AcqRel).max(streams);
@@ -297,7 +323,8 @@ impl Link {
         }
         let requests = credit.request_streams.get().min(REQUEST_STREAMS_GRANTED);
         // There may be many clients, and they are trusted less.
-        let streams = if self.remote().client { 0 } else { peak.min(credit.streams_max) + requests };
+        let streams_max = if self.remote().client { CLIENT_STREAMS_MAX } else { credit.streams_max };
+        let streams = peak.min(streams_max) + requests;
         // A quarter more, because quinn announces freed streams only once they exceed an eighth of the limit.
         let mut limit = STREAMS_RESERVED as usize + streams + streams / 4;
         if credit.granted.fetch_max(limit, Ordering::AcqRel) >= limit {

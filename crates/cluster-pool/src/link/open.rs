@@ -39,17 +39,28 @@ impl Link {
     /// # Cancel safety
     /// Safe.
     pub async fn open_bi(&self) -> Result<LinkStream, ConnectionError> {
-        let LinkStream { send, recv } = self.open_with_guard(None).await?;
+        let LinkStream { send, recv } = self.open_internal().await?;
         Ok(LinkStream { send: self.follow_finish(send), recv })
     }
 
-    /// Opens a stream for this crate's own use. The guard is dropped when the stream closes.
-    pub(crate) async fn open_with_guard(&self, guard: Option<AnyGuard>) -> Result<LinkStream, ConnectionError> {
+    /// Opens a stream for this crate's own use.
+    pub(crate) async fn open_internal(&self) -> Result<LinkStream, ConnectionError> {
         let opening = self.begin_stream()?;
-        let counted = OpenStream::count(self, guard);
+        let counted = self.count_stream();
         let stream = self.0.connection.open_bi().await.map_err(|e| self.note_dead(e))?;
         opening.done();
-        Ok(LinkStream::new(stream, &counted))
+        Ok(LinkStream::new(stream, &counted, None))
+    }
+
+    /// The same for a stream to a handler, whose guard is dropped when it closes. A client's stream waits for a permit,
+    /// and counts as open meanwhile, so that a drain lets it begin.
+    pub(crate) async fn open_to_handler(&self, guard: AnyGuard) -> Result<LinkStream, ConnectionError> {
+        let opening = self.begin_stream()?;
+        let counted = OpenStream::count(self, Some(guard));
+        let permit = self.stream_permit().await?;
+        let stream = self.0.connection.open_bi().await.map_err(|e| self.note_dead(e))?;
+        opening.done();
+        Ok(LinkStream::new(stream, &counted, permit))
     }
 
     /// Opens a stream on which only this side sends; otherwise like [`open_bi`](Self::open_bi).
@@ -80,7 +91,7 @@ impl Link {
         let counted = self.count_stream();
         let send = self.0.connection.open_uni().await.map_err(|e| self.note_dead(e))?;
         opening.done();
-        let mut stream = LinkSend { half: counted.watch_send(send) };
+        let mut stream = LinkSend { half: counted.watch_send(send, None) };
         // An error of the connection or of the peer will show again at the next write.
         let _ = stream.half.write_all(&what.encode()).await;
         Ok(stream)
@@ -91,7 +102,7 @@ impl Link {
         let half = self.0.connection.accept_uni().await.map_err(|e| self.note_dead(e))?;
         let counted = self.count_stream();
         self.0.drain.note_seen();
-        Ok(LinkRecv { half: counted.watch_recv(half) })
+        Ok(LinkRecv { half: counted.watch_recv(half, None) })
     }
 
     /// The next stream from the peer.
@@ -99,7 +110,7 @@ impl Link {
         let stream = self.0.connection.accept_bi().await.map_err(|e| self.note_dead(e))?;
         let counted = self.count_stream();
         self.0.drain.note_seen();
-        Ok(LinkStream::new(stream, &counted))
+        Ok(LinkStream::new(stream, &counted, None))
     }
 
     /// Sends one frame and waits for one in return, on a stream of its own.
@@ -117,7 +128,7 @@ impl Link {
         timeout: Duration,
     ) -> Result<Frame, RequestError> {
         let exchange = async {
-            let mut stream = self.open_with_guard(None).await?;
+            let mut stream = self.open_internal().await?;
             write_frame(&mut *stream.send, kind, body).await.map_err(FrameError::from)?;
             stream.send.finish();
             let answer = read_frame(&mut *stream.recv, answer_max).await?;

@@ -20,6 +20,7 @@ use cluster_transport::transport::{
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::Link;
+use super::client_streams::StreamPermit;
 use crate::planted::Bug;
 
 /// Any RAII guard, such as a permit or a lease, that is dropped with a link or a stream. Its type is erased, because it
@@ -51,12 +52,20 @@ impl OpenStream {
         Arc::new(Self { link: link.clone(), _guard: guard })
     }
 
-    pub(super) fn watch_send(self: &Arc<Self>, half: Box<dyn SendHalf>) -> Box<dyn SendHalf> {
-        Box::new(WatchedSend { stream: Arc::clone(self), half })
+    pub(super) fn watch_send(
+        self: &Arc<Self>,
+        half: Box<dyn SendHalf>,
+        permit: Option<StreamPermit>,
+    ) -> Box<dyn SendHalf> {
+        Box::new(WatchedSend { stream: Arc::clone(self), half, permit })
     }
 
-    pub(super) fn watch_recv(self: &Arc<Self>, half: Box<dyn RecvHalf>) -> Box<dyn RecvHalf> {
-        Box::new(WatchedRecv { stream: Arc::clone(self), half })
+    pub(super) fn watch_recv(
+        self: &Arc<Self>,
+        half: Box<dyn RecvHalf>,
+        permit: Option<StreamPermit>,
+    ) -> Box<dyn RecvHalf> {
+        Box::new(WatchedRecv { stream: Arc::clone(self), half, permit })
     }
 }
 
@@ -110,8 +119,8 @@ pub struct LinkStream {
 }
 
 impl LinkStream {
-    pub(super) fn new((send, recv): BiStream, counted: &Arc<OpenStream>) -> Self {
-        Self { send: counted.watch_send(send), recv: counted.watch_recv(recv) }
+    pub(super) fn new((send, recv): BiStream, counted: &Arc<OpenStream>, permit: Option<StreamPermit>) -> Self {
+        Self { send: counted.watch_send(send, permit.clone()), recv: counted.watch_recv(recv, permit) }
     }
 
     /// Ends both directions with this code.
@@ -212,12 +221,15 @@ impl OneWay {
 struct WatchedSend {
     stream: Arc<OpenStream>,
     half: Box<dyn SendHalf>,
+    /// The permit of a client's stream to a handler, until this half has ended.
+    permit: Option<StreamPermit>,
 }
 
 /// The same for a receiving half.
 struct WatchedRecv {
     stream: Arc<OpenStream>,
     half: Box<dyn RecvHalf>,
+    permit: Option<StreamPermit>,
 }
 
 /// Passes a result on, and marks the link as dead if it is an error of the whole connection.
@@ -255,6 +267,7 @@ impl AsyncWrite for WatchedSend {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.permit = None;
         // There is no error to note: in the QUIC and in-memory transports, this only calls `finish` and cannot fail.
         Pin::new(&mut *self.half).poll_shutdown(cx)
     }
@@ -263,10 +276,12 @@ impl AsyncWrite for WatchedSend {
 impl SendHalf for WatchedSend {
     fn finish(&mut self) {
         self.half.finish();
+        self.permit = None;
     }
 
     fn reset(&mut self, code: CloseCode) {
         self.half.reset(code);
+        self.permit = None;
     }
 
     fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>> {
@@ -290,7 +305,12 @@ impl SendHalf for WatchedSend {
 
 impl AsyncRead for WatchedRecv {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let room = buf.remaining();
         let read = Pin::new(&mut *self.half).poll_read(cx, buf);
+        // A read that fills none of its room has met the end of the stream, or an error.
+        if read.is_ready() && room > 0 && buf.remaining() == room {
+            self.permit = None;
+        }
         note_if_dead(&self.stream.link, read)
     }
 }
@@ -298,5 +318,6 @@ impl AsyncRead for WatchedRecv {
 impl RecvHalf for WatchedRecv {
     fn stop(&mut self, code: CloseCode) {
         self.half.stop(code);
+        self.permit = None;
     }
 }

@@ -43,6 +43,8 @@ const BOUND_MIN: usize = 256 << 20;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// A sweep lets other tasks run after it has looked at so many streams.
 const BATCH: usize = 64;
+/// Reading ahead to the ends of streams does so after it has copied more bytes than this from one.
+const LONG_COPY_LEN: usize = 64 << 10;
 
 /// The receiving halves that the application has of one link.
 #[derive(Debug, Default)]
@@ -75,6 +77,19 @@ impl Link {
         let all: Vec<_> = self.0.unread.streams.lock().values().filter_map(Weak::upgrade).collect();
         for stream in all {
             stream.lock().release_if_ended();
+        }
+    }
+
+    /// Reads ahead on every stream, so that one whose peer has sent all of it reaches its end. No more than a window
+    /// can have arrived unread.
+    pub(super) async fn read_ahead_to_ends(&self) {
+        let all: Vec<_> = self.0.unread.streams.lock().values().cloned().collect();
+        let len_max = self.connection().stream_window().saturating_add(1);
+        for stream in &all {
+            // Reading ahead copies, and must not keep the link's other work waiting.
+            if stream.upgrade().is_some_and(|stream| stream.lock().read_ahead(len_max) > LONG_COPY_LEN) {
+                yield_now().await;
+            }
         }
     }
 

@@ -200,7 +200,7 @@ impl StreamServer for Router {
                     drop(reservation);
                     // A handler may keep its stream for long, so this one stops counting against the limit of served
                     // streams. `open` is how many such streams the sender says it has, including those that it still
-                    // waits to open. The link grants a member that many, up to `open_streams_max`.
+                    // waits to open. The link grants that many, up to the limit for a member or a client.
                     let _handled = link.begin_handling(open as usize);
                     // Zero stands for no deadline.
                     let deadline = (deadline_ms > 0).then(|| after_ms(Instant::now(), deadline_ms));

@@ -5,6 +5,7 @@ mod balancing;
 mod bystanders;
 mod calls;
 mod client_servers;
+mod client_streams;
 mod clients;
 mod compressed;
 mod contexts;

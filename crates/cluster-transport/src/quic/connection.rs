@@ -264,7 +264,10 @@ impl Connection for QuicConnection {
     fn set_stream_limit(&self, limit: u32) {
         self.connection.set_max_concurrent_bi_streams(VarInt::from_u32(limit));
         self.connection.set_max_concurrent_uni_streams(VarInt::from_u32(uni_streams(limit)));
-        self.connection.set_send_window(self.common.config.send_window(limit));
+        // There may be many clients, so the memory that one can fill by not acknowledging does not grow.
+        if !matches!(self.shown.identity().role, Role::Client(_)) {
+            self.connection.set_send_window(self.common.config.send_window(limit));
+        }
     }
 
     fn set_class(&self, class: LinkClass) {

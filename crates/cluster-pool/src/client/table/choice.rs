@@ -51,6 +51,8 @@ pub(crate) struct Search<'a> {
     awaits_look_up: bool,
     /// The host whose dial the call has waited for.
     awaited: Option<HostId>,
+    /// The chosen hosts whose links had no free stream for the call.
+    full: Vec<HostId>,
 }
 
 /// What a call does next. A host that is named here must be [returned](HostTable::handle_returned).
@@ -91,6 +93,7 @@ struct Rank {
     is_outside_subset: bool,
     /// Whether its link is `Down`, or is being dialled after it was.
     is_reconnecting: bool,
+    is_full: bool,
     /// Only for a retry. If most hosts reject a request, as followers do, this finds the one that does not.
     has_errors: bool,
 }
@@ -105,6 +108,14 @@ enum Preference {
 }
 
 impl Search<'_> {
+    /// Notes that the chosen host has no free stream, and returns whether the call should choose again. It should not
+    /// if that was known, because then no host is better.
+    pub(crate) fn note_full(&mut self, host: HostId) -> bool {
+        let is_news = !self.full.contains(&host);
+        self.full.extend(is_news.then_some(host));
+        is_news
+    }
+
     /// `None` if the call cannot use the host now.
     fn rank(&self, now: Instant, host: &Host) -> Option<Rank> {
         // A call has had its try at a host once a dial has failed during its search, or two have ended.
@@ -126,6 +137,7 @@ impl Search<'_> {
             },
             is_outside_subset: !host.is_in_subset,
             is_reconnecting: host.is_reconnecting(),
+            is_full: self.full.contains(&host.id),
             has_errors: !self.tried.is_empty() && host.health.errors_in_a_row() > 0,
         })
     }
@@ -161,6 +173,7 @@ impl HostTable {
             has_begun_look_up,
             awaits_look_up: has_begun_look_up && !has_look_up_failed && self.members.is_none(),
             awaited: None,
+            full: Vec::new(),
         }
     }
 
@@ -202,7 +215,8 @@ impl HostTable {
         let best = Vec::from_iter((0..hosts.len()).filter(|index| search.rank(now, &hosts[*index]) == Some(rank)));
         let count = best.len() as u64;
         let turn = self.choices;
-        self.choices += 1;
+        // A call that passes over a full host has had its turn. A second one would skew round robin.
+        self.choices += u64::from(search.full.is_empty());
         let nth = |number: u64| best[(number % count) as usize];
         if rank.is_avoided && self.rules.has(Loss::ClientLoadsOneHost) {
             return best.iter().copied().min_by_key(|index| hosts[*index].health.avoided_for(now));

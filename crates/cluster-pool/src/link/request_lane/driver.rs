@@ -33,8 +33,8 @@ impl Link {
 
     pub(crate) async fn run_request_lane(&self) {
         let requests = &self.0.requests;
-        // The stream holds no permit or lease, hence `None`. Opening fails if the link has ended or is winding down.
-        let Ok(stream) = self.open_with_guard(None).await else { return requests.end_all(0, None) };
+        // Opening fails if the link has ended or is winding down.
+        let Ok(stream) = self.open_internal().await else { return requests.end_all(0, None) };
         let reader = FrameBuffer::default();
         let mut lane = Lane { link: self, stream, reader, writing: Bytes::new(), written: 0, code: None };
         // A link with an open stream is never idle, so this guard takes the lane out of that count. Dropping the stream

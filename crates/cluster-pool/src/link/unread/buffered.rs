@@ -162,14 +162,16 @@ impl Buffered {
         self.len > 0 && self.sweeps > 1
     }
 
-    /// Moves what has arrived into `chunks`, until they hold `len_max` bytes. It never waits.
-    fn read_ahead(&mut self, len_max: usize) {
+    /// Moves what has arrived into `chunks`, until they hold `len_max` bytes. It never waits, and returns how many
+    /// bytes it has moved.
+    pub(super) fn read_ahead(&mut self, len_max: usize) -> usize {
+        let before = self.len;
         let mut space = [MaybeUninit::uninit(); CHUNK_LEN];
         let reader = self.reader.clone();
         while self.len < len_max && matches!(self.rest, Rest::Open) {
             let mut buf = ReadBuf::uninit(&mut space[..CHUNK_LEN.min(len_max - self.len)]);
             match self.poll_half(&mut Context::from_waker(&reader), &mut buf) {
-                Poll::Pending => return,
+                Poll::Pending => break,
                 Poll::Ready(Ok(())) if !buf.filled().is_empty() => {
                     self.len += buf.filled().len();
                     self.chunks.push_back(Bytes::copy_from_slice(buf.filled()));
@@ -177,5 +179,6 @@ impl Buffered {
                 Poll::Ready(end) => self.rest = Rest::Ended(end.err()),
             }
         }
+        self.len - before
     }
 }

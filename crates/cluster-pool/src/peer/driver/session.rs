@@ -203,8 +203,7 @@ impl<'a> Session<'a> {
         let link = self.lease.link().clone();
         // No timeout is needed: the messages expire by themselves, and `run_loop` notices when the link ends. `None`
         // means that the stream holds no permit: the link's limit on streams leaves room for the lanes.
-        self.opening =
-            Some((index, Box::pin(async move { link.open_with_guard(None).await.map_err(|e| e.to_string()) })));
+        self.opening = Some((index, Box::pin(async move { link.open_internal().await.map_err(|e| e.to_string()) })));
     }
 
     fn note_opened(&mut self, (index, opened): (usize, Result<LinkStream, String>)) -> Result<(), End> {

@@ -117,7 +117,7 @@ async fn send_on_own_stream(
         if is_stale(began, Instant::now(), deadline) {
             return Err(refused(link.node(), CloseCode::OVERLOADED, WINDOW_FULL.to_owned()));
         }
-        let stream = opened.insert(link.open_with_guard(None).await.map_err(|e| open_error(link, &e))?);
+        let stream = opened.insert(link.open_internal().await.map_err(|e| open_error(link, &e))?);
         // A member that counts bytes grants a further stream for this request, so the permit is returned at once.
         let _permit = (!link.counts_bytes()).then_some(permit);
         let sent_at = Instant::now();

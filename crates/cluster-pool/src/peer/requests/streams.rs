@@ -54,11 +54,7 @@ impl StreamRequest {
     /// Opens it on a link that others use, too.
     pub(crate) async fn open(&self, link: &Link) -> Result<LinkStream, PeerError> {
         let credit = link.credit();
-        let Ok(permit) = timeout_at(self.deadline, credit.stream()).await else {
-            let open = credit.streams_open();
-            let why = format!("{open} streams are open to it, the limit of `[pool] open_streams_max`");
-            return Err(wait_error(link, self.timeout, &why));
-        };
+        let permit = timeout_at(self.deadline, credit.stream()).await.map_err(|_elapsed| self.no_stream(link))?;
         // Raises the transport's limit on the streams that the other side may open, in step with those that are in use.
         // `head` asks the other side to do the same.
         link.grant(credit.streams_open());
@@ -80,6 +76,11 @@ impl StreamRequest {
         Ok(own.link().wrap_for_application(join(stripes), StreamRole::Opener))
     }
 
+    /// The deadline has passed in the wait for a limit on streams: this side's if that is reached, or else the peer's.
+    fn no_stream(&self, link: &Link) -> PeerError {
+        wait_error(link, self.timeout, link.stream_limit_reached().as_deref().unwrap_or(NO_STREAM))
+    }
+
     /// The first frame. `open` is the number of streams to handlers on this link, by which the receiver raises its
     /// limit.
     fn head(&self, open: usize) -> Bytes {
@@ -93,8 +94,8 @@ impl StreamRequest {
     /// Opens one stream and writes its first frame. The guard, a permit or a lease, is dropped when the stream closes.
     /// `head` is called only once the stream is open, so the time left that it states does not include that wait.
     async fn begin(&self, link: &Link, guard: AnyGuard, head: impl FnOnce() -> Bytes) -> Result<LinkStream, PeerError> {
-        let opened = timeout_at(self.deadline, link.open_with_guard(Some(guard))).await;
-        let opened = opened.map_err(|_elapsed| wait_error(link, self.timeout, NO_STREAM))?;
+        let opened = timeout_at(self.deadline, link.open_to_handler(guard)).await;
+        let opened = opened.map_err(|_elapsed| self.no_stream(link))?;
         let mut stream = opened.map_err(|e| open_error(link, &e))?;
         let written = timeout_at(self.deadline, stream.send.write_all(&head())).await;
         let late = |_elapsed| PeerError::Timeout { node: link.node().clone(), timeout: self.timeout };
