@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_manager::pool::client::{CallOutcome, MaybeUnsent, RetryError};
 use cluster_manager::pool::{ClientError, ManagedConnection};
+use cluster_manager::types::sync::Mutex;
 use cluster_manager::{ConnectionManager, Headers, LinkStream, MessageError, Retry};
 use http_body_util::{BodyExt, Full};
 use tokio::time::Instant;
@@ -55,6 +56,9 @@ pub struct ClientChannel {
 /// A call counts towards its server's load and health until the response begins, or for only 250 ms if its requests are
 /// still streaming then. So a long stream keeps no calls away from its server, and its later failure does not count.
 ///
+/// Each call takes one of the 100 streams of a connection until it ends, also a unary one. It goes to a server that has
+/// one free, or else waits for one.
+///
 /// `UNKNOWN`, `INTERNAL`, `UNAVAILABLE`, `UNIMPLEMENTED`, `RESOURCE_EXHAUSTED`, `DEADLINE_EXCEEDED` and `DATA_LOSS`
 /// from a service count as errors of its server. Any other status, such as `NOT_FOUND`, counts as a served call.
 #[must_use]
@@ -77,10 +81,15 @@ impl Service<http::Request<Body>> for ClientChannel {
             let (parts, body) = request.into_parts();
             let timeout = timeout(&parts.headers)?;
             let ends = timeout.map(|span| Instant::now() + span);
-            let call = Call { client, headers: head(&parts)?, timeout, ends };
+            let call = Call { client, headers: head(&parts)?, timeout, ends, stream_wait: Mutex::default() };
             let answered = call.send(body);
-            let Some(ends) = ends else { return answered.await };
-            tokio::time::timeout_at(ends, answered).await.unwrap_or_else(|_elapsed| Err(status::late()))
+            let result = match ends {
+                Some(ends) => {
+                    tokio::time::timeout_at(ends, answered).await.unwrap_or_else(|_elapsed| Err(status::late()))
+                }
+                None => answered.await,
+            };
+            result.map_err(|status| call.explain(status))
         })
     }
 }
@@ -90,6 +99,8 @@ struct Call {
     headers: Headers,
     timeout: Option<Duration>,
     ends: Option<Instant>,
+    /// The server and the limit on streams that the last attempt has waited for, unless it then got its stream.
+    stream_wait: Mutex<Option<String>>,
 }
 
 /// How one attempt has ended, for its caller and for its host.
@@ -166,7 +177,10 @@ impl Call {
 
     async fn open(&self, connection: &ManagedConnection) -> Result<LinkStream, Box<Attempt>> {
         let timeout = self.time_left().unwrap_or(CONNECT_TIMEOUT);
-        connection.open_stream(CHANNEL, self.headers.clone(), self.ends, timeout).await.map_err(|error| {
+        let wait = connection.stream_limit_reached().map(|limit| format!("{}: {limit}", connection.node()));
+        *self.stream_wait.lock() = wait;
+        let opened = connection.open_stream(CHANNEL, self.headers.clone(), self.ends, timeout).await;
+        opened.inspect(|_| *self.stream_wait.lock() = None).map_err(|error| {
             let (outcome, is_unsent) = (CallOutcome::of_error(&error), error.is_unsent());
             let status = match self.time_left() {
                 Some(Duration::ZERO) => Status::deadline_exceeded(error.to_string()),
@@ -195,6 +209,16 @@ impl Call {
                 };
                 Attempt { result: Err(status), outcome, is_unsent: refused }
             }
+        }
+    }
+
+    /// Names the limit if a deadline has ended the wait for a stream. The timers of deadlines do not know the cause.
+    fn explain(&self, status: Status) -> Status {
+        match self.stream_wait.lock().take() {
+            Some(wait) if status.code() == Code::DeadlineExceeded => {
+                Status::deadline_exceeded(format!("the deadline passed while the call waited for a stream to {wait}"))
+            }
+            _ => status,
         }
     }
 

@@ -9,6 +9,7 @@ mod many;
 mod shutdowns;
 mod simulated;
 mod waits;
+mod watches;
 
 use cluster_grpc::Services;
 use cluster_manager::{Authority, Cluster};
