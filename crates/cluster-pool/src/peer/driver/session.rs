@@ -201,8 +201,8 @@ impl<'a> Session<'a> {
 
     fn open(&mut self, index: usize) {
         let link = self.lease.link().clone();
-        // No timeout is needed: the messages expire by themselves, and `run_loop` notices when the link ends. `None`
-        // means that the stream holds no permit: the link's limit on streams leaves room for the lanes.
+        // No timeout is needed: the messages expire by themselves, and `run_loop` notices when the link ends. The
+        // stream needs no permit: the link's limit on streams leaves room for the lanes.
         self.opening = Some((index, Box::pin(async move { link.open_internal().await.map_err(|e| e.to_string()) })));
     }
 
