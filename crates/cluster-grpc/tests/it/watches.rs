@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_grpc::{ClientChannel, Services, client_channel, serve};
 use cluster_manager::pool::{Channel, request_fn};
-use cluster_manager::{Cluster, ConnectionConfig, ConnectionManager, Retry};
+use cluster_manager::{Cluster, ConnectionConfig, ConnectionManager, Headers, Retry};
 use cluster_testkit::TestNet;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
@@ -129,6 +129,43 @@ async fn a_call_waits_for_one_stream_to_end_and_a_later_timeout_does_not_blame_t
     });
     waited.unwrap();
     assert!((S..S + S / 10).contains(&began.elapsed()), "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_for_a_stream_does_not_count_against_the_server() {
+    let mut avoided = Vec::new();
+    for case in ["deadline", "dropped upload", "failed operation", "silence after the wait"] {
+        let net = TestNet::new();
+        let _server = server(&net, "a");
+        let client = client(&net, &["a"], Some(3 * S)).await;
+        let mut open = watches(&client, 100).await;
+        for _ in 0..5 {
+            let mut channel = grpc(&client);
+            match case {
+                "deadline" => assert_eq!(channel.empty(Nothing {}).await.unwrap_err().code(), Code::DeadlineExceeded),
+                "dropped upload" => {
+                    let upload = channel.converse(stream::pending::<Order>());
+                    assert!(tokio::time::timeout(S, upload).await.is_err());
+                }
+                "failed operation" => {
+                    let opened = client.execute_with_retry(Retry::WhenUnsent, |node| async move {
+                        node.open_stream(ECHO, Headers::new(), None, S).await
+                    });
+                    opened.await.unwrap_err();
+                }
+                _ => {
+                    let unanswered = channel.unary(Order { then: Then::Hang.into(), ..Order::default() });
+                    let (result, ()) = tokio::join!(unanswered, async {
+                        sleep(S).await;
+                        open.truncate(99);
+                    });
+                    result.unwrap_err();
+                }
+            }
+        }
+        avoided.extend(client.hosts()[0].avoided_because.map(|_| case));
+    }
+    assert_eq!(avoided, ["silence after the wait"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,6 +39,8 @@ pub struct ManagedConnection {
     addr: SocketAddr,
     driver: Arc<Driver>,
     pub(super) host: HostId,
+    /// Whether the latest call waits at this side's limit on streams. It stays set if that wait is cancelled.
+    waits_for_stream: Arc<AtomicBool>,
     /// Whether the host's process had already left the followed members when it was chosen. The retry loop
     /// abandons an attempt for a departure only if this is `false`, because such a host was already the last resort.
     pub(super) had_departed: bool,
@@ -57,6 +60,7 @@ impl ManagedConnection {
             addr: chosen.addr,
             driver,
             host: chosen.host,
+            waits_for_stream: Arc::default(),
             had_departed: chosen.had_departed,
             operation: Mutex::new(None),
         }
@@ -120,7 +124,10 @@ impl ManagedConnection {
     /// Lets a call over a [stream](Self::open_stream) count towards the host's load and health. Requests do so by
     /// themselves, and so does an operation of [`execute_with_retry`](super::ConnectionManager::execute_with_retry).
     pub fn track(&self) -> TrackedCall {
-        TrackedCall::begin(Arc::clone(&self.driver), self.host)
+        self.waits_for_stream.store(false, Ordering::Relaxed);
+        let mut tracked = TrackedCall::begin(Arc::clone(&self.driver), self.host);
+        tracked.waits_for_stream = Some(Arc::clone(&self.waits_for_stream));
+        tracked
     }
 
     /// Until the result is dropped, all that happens on this connection counts as one call. Operations do not nest:
@@ -141,7 +148,8 @@ impl ManagedConnection {
 
     /// Opens a stream to the handler of a channel; see [`Peer::open_stream_with`](crate::Peer::open_stream_with).
     /// `timeout` limits the opening, and `ends` is the deadline of the whole stream. The stream counts as a call on its
-    /// host only if it is [tracked](Self::track).
+    /// host only if it is [tracked](Self::track). A call that ends while it waits for one of the connection's 100
+    /// streams does not count against the host.
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -155,7 +163,14 @@ impl ManagedConnection {
         ends: Option<Instant>,
         timeout: Duration,
     ) -> Result<LinkStream, PeerError> {
-        StreamRequest::new(channel, headers, ends, timeout).open(&self.lease).await
+        let must_wait = self.lease.is_at_stream_limit();
+        self.waits_for_stream.store(must_wait, Ordering::Relaxed);
+        let opened = StreamRequest::new(channel, headers, ends, timeout).open(&self.lease).await;
+        self.waits_for_stream.store(false, Ordering::Relaxed);
+        if must_wait && let Err(error) = &opened {
+            self.note_outcome(CallOutcome::of_error(error));
+        }
+        opened
     }
 }
 
@@ -182,6 +197,8 @@ pub struct TrackedCall {
     host: HostId,
     /// The host's state when the call began. `None` if the host had left the table, so that nothing is reported.
     start: Option<CallStart>,
+    /// The flag of its connection, if it has one.
+    waits_for_stream: Option<Arc<AtomicBool>>,
     /// What is reported when this is dropped.
     outcome: CallOutcome,
 }
@@ -202,12 +219,17 @@ impl TrackedCall {
 
     fn begin(driver: Arc<Driver>, host: HostId) -> Self {
         let start = driver.update(|table, now| table.begin_call(now, host));
-        Self { driver, host, start, outcome: CallOutcome::Abandoned }
+        Self { driver, host, start, waits_for_stream: None, outcome: CallOutcome::Abandoned }
     }
 }
 
 impl Drop for TrackedCall {
     fn drop(&mut self) {
+        let is_waiting = self.waits_for_stream.as_ref().is_some_and(|waits| waits.load(Ordering::Relaxed));
+        if is_waiting && self.outcome == CallOutcome::Abandoned {
+            // The host has not seen the call, and so owes no answer.
+            self.outcome = CallOutcome::Inconclusive;
+        }
         if let Some(start) = self.start {
             self.driver.update(|table, now| table.handle_outcome(now, self.host, start, self.outcome));
         }
