@@ -9,6 +9,7 @@
 //! - A [`Seal`] signs and verifies gossip. Without one, the core believes every member.
 //! - A [`ProbePlan`] chooses who probes whom, and a [`SharedNodeRegistry`] shares the members with other threads.
 //! - A [`HealthChecker`] monitors the members of a registry by your own heartbeats, without a [`Swim`].
+//! - [`traits`] has the registry and the health checker as traits, for code that is tested with mocks.
 //! - The re-exports `types` and `failure` have the other types that these signatures name.
 //!
 #![doc = include_str!("../README.md")]
@@ -39,6 +40,7 @@ pub mod sites;
 mod slots;
 #[doc(hidden)]
 pub mod swim;
+pub mod traits;
 #[doc(hidden)]
 pub mod user_broadcasts;
 #[doc(hidden)]
