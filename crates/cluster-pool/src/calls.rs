@@ -27,6 +27,7 @@
 //!   whose fault it is: the caller's, the peer's or the environment's.
 
 mod error;
+pub mod traits;
 mod unary;
 
 use std::future::{Future, poll_fn};

@@ -7,6 +7,7 @@
 //! - A [`Router`] passes what arrives to handlers. [`TypedMessage`], [`TypedRequest`] and [`StreamingCall`] give a
 //!   [`Channel`] its types.
 //! - [`ConnectionManager`] connects a client that is not a member.
+//! - [`calls::traits`] has the pool, peers and clients as traits, for code that is tested with mocks.
 //!
 //! # A map of the source
 //!
@@ -15,7 +16,7 @@
 //!
 //! | module | what it does | technique |
 //! |---|---|---|
-//! | [`typed`], [`calls`], [`service`] | gives bodies types, and adapts peers and handlers to tower | serde, streaming RPC |
+//! | [`typed`], [`calls`], [`service`] | gives bodies types, and puts the layers below behind traits, ours and tower's | serde, streaming RPC |
 //! | [`client`], [`resolver`] | spreads the calls of a non-member over hosts | load balancing, outlier detection, retry budget |
 //! | [`peer`] | sends to one node, across reconnects | send queue, retransmission, circuit breaker |
 //! | [`router`] | reads inbound streams, and answers them | dispatch by channel |

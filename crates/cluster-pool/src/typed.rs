@@ -169,6 +169,14 @@ impl Message {
         let body = encode_named(M::name(), M::ENCODING, message)?;
         Ok(Self { order_key: message.order_key(), ..Self::new(M::CHANNEL, body) })
     }
+
+    /// Decodes a message that was made with [`Message::of`], for a mock that is given one.
+    ///
+    /// # Errors
+    /// The body is not of this type.
+    pub fn read<M: TypedMessage>(&self) -> Result<M, TypedError> {
+        decode_named(M::name(), M::ENCODING, &self.body)
+    }
 }
 
 impl Received {
@@ -188,6 +196,14 @@ impl Request {
     /// The value cannot be encoded.
     pub fn of<R: TypedRequest>(request: &R, timeout: Duration) -> Result<Self, TypedError> {
         Ok(Self { order_key: request.order_key(), ..Self::new(R::CHANNEL, request_body(request)?, timeout) })
+    }
+
+    /// Decodes a request that was made with [`Request::of`], for a mock that is given one.
+    ///
+    /// # Errors
+    /// The body is not of this type.
+    pub fn read<R: TypedRequest>(&self) -> Result<R, TypedError> {
+        decode_named(R::name(), R::ENCODING, &self.body)
     }
 
     /// A request with a value in [postcard](Encoding::Postcard), which may be of a type of another crate, for the

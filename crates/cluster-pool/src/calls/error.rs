@@ -11,7 +11,7 @@ use cluster_transport::transport::{CloseCode, stream_code};
 use cluster_types::{Blame, Blamed};
 
 use super::ITEM_LEN_MAX;
-use crate::client::MaybeUnsent;
+use crate::client::{ClientError, MaybeUnsent};
 use crate::handler::traits::HandlerError;
 use crate::peer::{Fate, PeerError, Rejected};
 use crate::typed::TypedError;
@@ -49,6 +49,9 @@ pub enum CallError {
     /// A message was not queued, and is handed back.
     #[error(transparent)]
     NotQueued(Box<Rejected>),
+    /// A client that is called as a [`Requester`](crate::calls::traits::Requester) has no connection to any host.
+    #[error(transparent)]
+    NoConnection(Box<ClientError>),
 }
 
 impl CallError {
@@ -57,7 +60,7 @@ impl CallError {
     pub const fn fate(&self) -> Fate {
         match self {
             Self::Peer(error) => error.fate(),
-            Self::Refused(_) | Self::NotQueued(_) => Fate::NotSent,
+            Self::Refused(_) | Self::NotQueued(_) | Self::NoConnection(_) => Fate::NotSent,
             // This includes `TooLong` and `Typed`: they may follow items that were sent, or be about the reply.
             _ => Fate::MaybeDelivered,
         }
@@ -70,6 +73,7 @@ impl Blamed for CallError {
             Self::Peer(error) => error.blame(),
             Self::Typed(error) => error.blame(),
             Self::NotQueued(rejected) => rejected.blame(),
+            Self::NoConnection(error) => error.blame(),
             Self::TooLong { .. } => Blame::CallerMisused,
             Self::Failed(_) => Blame::PeerMisbehaved,
             Self::Refused(_) | Self::CutShort(_) | Self::Late => Blame::EnvironmentFailed,

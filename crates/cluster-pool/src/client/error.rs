@@ -31,6 +31,11 @@ pub struct HostFailure {
 }
 
 impl HostFailure {
+    /// A host's failure, for a mock to return in a [`ClientError`].
+    pub fn new(host: impl Into<String>, addr: SocketAddr, source: PoolError) -> Self {
+        Self { host: host.into(), addr, source, limit: None }
+    }
+
     /// The cause as text. If the server was full, it names the setting to raise there. `chain` is an error with all its
     /// causes in one line, and `setting` a name such as `[pool] max_total`.
     pub(super) fn words(&self) -> String {

@@ -176,6 +176,25 @@ impl Ticket {
         (OutcomeSender { ticket, detail: None }, Self(Unresolved { outcome, on_wait: None }))
     }
 
+    /// A ticket that has its outcome already, for a mock to return.
+    pub fn ready(outcome: Outcome) -> Self {
+        let (sender, ticket) = Self::new();
+        sender.resolve(outcome);
+        ticket
+    }
+
+    /// A ticket for a mock to return, and the function with which the test resolves it later. If that function is
+    /// dropped, the outcome is that of a lost link.
+    pub fn pending() -> (Self, impl FnOnce(Receipt) + Send + 'static) {
+        let (mut sender, ticket) = Self::new();
+        let resolve = move |receipt: Receipt| {
+            // Only a request with an order key reads the code, and such a ticket belongs to none.
+            sender.detail = receipt.reason.map(|reason| Box::new((CloseCode::FAILED, Bytes::from(reason))));
+            sender.resolve(receipt.outcome);
+        };
+        (ticket, resolve)
+    }
+
     /// Calls `on_wait` in each poll of the ticket.
     pub(crate) fn on_wait(&mut self, on_wait: impl Fn() + Send + Sync + 'static) {
         self.0.on_wait = Some(Box::new(on_wait));

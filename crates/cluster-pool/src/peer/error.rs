@@ -284,6 +284,14 @@ pub struct Rejected {
     pub message: Message,
 }
 
+impl Rejected {
+    /// A message that is handed back, for a mock to return.
+    #[must_use]
+    pub const fn new(node: NodeId, reason: RejectReason, message: Message) -> Self {
+        Self { node, reason, message }
+    }
+}
+
 /// Why a message was not queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
