@@ -15,6 +15,7 @@ mod seats;
 mod service;
 #[doc(hidden)]
 pub mod shutdown;
+pub mod traits;
 mod views;
 mod weak;
 
@@ -119,7 +120,7 @@ impl std::ops::Deref for Inner {
 /// of the tokio runtime waits for it, for at most a second, so returning from `main` is enough; outside a runtime, the
 /// drop itself waits. `std::process::exit` does not.
 ///
-/// Its methods may be awaited on any executor.
+/// Its methods may be awaited on any executor. Code that is tested with mocks takes its [`traits`] instead.
 #[derive(Debug, Clone)]
 pub struct Cluster(Arc<Inner>);
 

@@ -9,6 +9,7 @@
 //! - [`Cluster::hold`] elects a leader, [`Keys`] gossips small values, and [`Placement`] assigns keys to members.
 //! - [`ConnectionManager`] is a client that is no member, and [`follow_members`] keeps its hosts up to date.
 //! - The crate `cluster-shards` builds on this one, and gives each shard of your state exactly one owner.
+//! - [`cluster::traits`] has a trait for each layer, for code that is tested with mocks.
 //! - [`prelude`] has the imports that most programs need.
 //!
 #![doc = include_str!("../README.md")]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 
 use cluster_gossip::MemberTable;
-use cluster_types::{Delivery, Event, EventKind, Member, NodeId};
+use cluster_types::{Delivery, Event, EventBus, EventKind, Member, NodeId};
 use futures_util::stream::{self, Stream};
 
 use super::seats::by_place;
@@ -101,6 +101,26 @@ impl std::fmt::Debug for Watch {
 impl Watch {
     fn new(events: Events, filter: Filter) -> Self {
         Self { events, filter, set: LiveSet::default() }
+    }
+
+    /// A watch for a test, which returns these changes and then ends. From the start, its [`members`](Self::members)
+    /// are those that all the changes leave.
+    pub fn from_changes(changes: impl IntoIterator<Item = Change>) -> Self {
+        let bus = EventBus::new(MemberTable::default(), 1);
+        let mut watch = Self::new(bus.subscribe(), Box::new(|_| true));
+        bus.close();
+        // The subscription begins with an empty snapshot, which would take all members down.
+        let _ = watch.events.try_recv();
+        for change in changes {
+            match &change {
+                Change::Up(member) | Change::Updated(member) => {
+                    watch.set.there.insert(member.node.clone(), member.clone())
+                }
+                Change::Down(member) => watch.set.there.remove(&member.node),
+            };
+            watch.set.pending.push_back(change);
+        }
+        watch
     }
 
     /// The next change; `None` once the node has ended.

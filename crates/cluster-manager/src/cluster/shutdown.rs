@@ -128,6 +128,14 @@ impl cluster_types::Blamed for ShutdownError {
 }
 
 impl ShutdownReport {
+    /// A report in which these phases were cut short, for a mock to return. No phase has taken any time. Assign to the
+    /// other fields that the test is about.
+    #[must_use]
+    pub fn for_test(cut_short: &[Phase]) -> Self {
+        let report = |phase| PhaseReport { phase, took: Duration::ZERO, ok: !cut_short.contains(&phase), acks: None };
+        Self { phases: Phase::ALL.map(report).into(), shards_dropped: 0 }
+    }
+
     /// Returns the report if it is [clean](Self::is_clean).
     ///
     /// # Errors
