@@ -12,6 +12,7 @@ mod successors;
 mod systems;
 mod test_net;
 mod test_net_faults;
+mod traits;
 mod values;
 
 /// Simulated worlds run faster with it.

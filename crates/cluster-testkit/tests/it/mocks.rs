@@ -19,6 +19,7 @@ fn every_mock_has_a_unit_that_is_tried_with_it() {
         include_str!("../../../cluster-gossip/tests/it/mocked_gossip.rs"),
         include_str!("../../../cluster-manager/tests/it/mocked_lifelines.rs"),
         include_str!("../../../cluster-manager/tests/it/mocked_manager.rs"),
+        include_str!("traits/mocked.rs"),
     ];
     let unused: Vec<&&str> =
         names.iter().filter(|name| !tests.iter().any(|test| test.contains(&format!("{name}::new()")))).collect();
