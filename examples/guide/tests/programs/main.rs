@@ -23,7 +23,6 @@ mod durable_job;
 mod durable_orders;
 mod durable_service;
 mod durable_simulation;
-mod event_snapshot;
 mod member_keys;
 mod placement;
 mod recipe_history;
