@@ -12,6 +12,7 @@ mod successors;
 mod systems;
 mod test_net;
 mod test_net_faults;
+#[cfg(feature = "mocks")]
 mod traits;
 mod values;
 
