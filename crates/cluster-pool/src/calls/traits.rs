@@ -112,7 +112,8 @@ impl Requester for Own {
 }
 
 /// Retries as [`execute_with_retry`](ConnectionManager::execute_with_retry) does with [`Retry::WhenUnsent`]. The
-/// request's timeout applies to each attempt, and the client's deadline ends the call with [`CallError::Late`].
+/// request's timeout applies to each attempt. The error is [`CallError::Late`] if the client's deadline cancels an
+/// attempt, and [`CallError::NoConnection`] if the last attempt has reached no host.
 #[async_trait]
 impl Requester for ConnectionManager {
     async fn call(&self, request: Request) -> Result<Reply, CallError> {

@@ -131,7 +131,7 @@ async fn a_client_tells_a_request_that_was_not_sent_from_one_that_its_deadline_h
 
     let client = net.client("app", config()).await.unwrap();
     let cut = Requester::call(&client, order("stall")).await.unwrap_err();
-    assert!(matches!(cut, CallError::Late | CallError::Peer(PeerError::Timeout { .. })), "{cut:?}");
+    assert!(matches!(cut, CallError::Late), "{cut:?}");
     assert_eq!((cut.fate(), server.take_handled()), (Fate::MaybeDelivered, 1));
 
     let client = net.client("cut-off", config()).await.unwrap();
