@@ -3,6 +3,8 @@
 //! The thread that does this has its own file descriptor table, and another thread exits after it: see `descriptors`.
 //! It must therefore not use anything of another thread except memory: no logging, no runtime.
 
+mod room;
+
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -12,15 +14,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token};
-use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::descriptors::{self, leave_table};
 use crate::keepalive;
 use crate::visitors::{Forwarder, Magic, Visitors, Way};
 use crate::wire::{Ends, Keys, QUESTION_LEN};
-
-/// Maximum number of connections: some hundred observers, plus unidentified peers.
-const KEPT_MAX: usize = 1_024;
+use room::Limits;
 
 /// Time limit for a new connection to identify itself.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,14 +31,26 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
 
+/// Who holds a lifeline.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Holder {
+    Member,
+    Client,
+}
+
+/// For each question, its answer and who may ask it.
+type Admitted = BTreeMap<[u8; 32], ([u8; 32], Holder)>;
+
 /// The peers that may hold lifelines.
 #[derive(Default)]
 struct Known {
-    /// The answer to each question.
-    keys: Mutex<BTreeMap<[u8; 32], [u8; 32]>>,
+    keys: Mutex<Admitted>,
     over: AtomicBool,
+    resets_clients: AtomicBool,
     kept: AtomicUsize,
     refused: AtomicU64,
+    clients_kept: AtomicUsize,
+    clients_refused: AtomicU64,
 }
 
 impl std::fmt::Debug for Known {
@@ -49,7 +61,7 @@ impl std::fmt::Debug for Known {
 }
 
 impl Known {
-    fn keys(&self) -> std::sync::MutexGuard<'_, BTreeMap<[u8; 32], [u8; 32]>> {
+    fn keys(&self) -> std::sync::MutexGuard<'_, Admitted> {
         self.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -71,7 +83,7 @@ impl Acceptor {
     /// # Errors
     /// If the port is taken, or a thread cannot be started.
     pub fn listen(addr: SocketAddr) -> io::Result<Self> {
-        Self::begin(addr, None, KEPT_MAX)
+        Self::begin(addr, None, Limits::DEFAULT)
     }
 
     /// Like [`listen`](Self::listen), but passes connections that begin with `word` on to another part of this process.
@@ -104,10 +116,10 @@ impl Acceptor {
     /// As for [`listen`](Self::listen), or if no file descriptor is free.
     pub fn listen_with_visitors(addr: SocketAddr, word: Magic) -> io::Result<(Self, Visitors)> {
         let (visitors, way) = Visitors::new(word)?;
-        Ok((Self::begin(addr, Some(way), KEPT_MAX)?, visitors))
+        Ok((Self::begin(addr, Some(way), Limits::DEFAULT)?, visitors))
     }
 
-    fn begin(addr: SocketAddr, way: Option<Way>, kept_max: usize) -> io::Result<Self> {
+    fn begin(addr: SocketAddr, way: Option<Way>, limits: Limits) -> io::Result<Self> {
         let (known, (bound, is_bound)) = (Arc::<Known>::default(), mpsc::sync_channel(1));
         let its_way = way.as_ref().map(Way::shared);
         let is_shared = descriptors::must_be_shared();
@@ -118,7 +130,7 @@ impl Acceptor {
             // closes the descriptor, which must happen in the table of all other threads.
             let forwarder = its_way.map(Way::enter).transpose();
             table.into_iter().for_each(descriptors::OwnTable::close_inherited);
-            match forwarder.and_then(|forwarder| Worker::listen(addr, forwarder, kept_max)) {
+            match forwarder.and_then(|forwarder| Worker::listen(addr, forwarder, limits)) {
                 Ok((kept, addrs)) => {
                     // The starting thread waits for this.
                     let _ = bound.send(Ok(addrs));
@@ -147,7 +159,7 @@ impl Acceptor {
         self.addr
     }
 
-    /// The number of lifelines that others hold to this process.
+    /// The number of lifelines that others hold to this process, without those of [clients](Self::admit_client).
     #[must_use]
     pub fn kept(&self) -> usize {
         self.known.kept.load(Ordering::Relaxed)
@@ -161,7 +173,31 @@ impl Acceptor {
 
     /// Allows a peer with these keys to hold a lifeline.
     pub fn admit(&self, keys: &Keys) {
-        self.known.keys().insert(keys.question, keys.answer);
+        self.known.keys().insert(keys.question, (keys.answer, Holder::Member));
+    }
+
+    /// Like [`admit`](Self::admit), for a peer of lower priority. Such clients hold at most 256 lifelines, and one for
+    /// each pair of keys. When the acceptor is full, it resets a client's lifeline to make room for a new connection.
+    pub fn admit_client(&self, keys: &Keys) {
+        self.known.keys().insert(keys.question, (keys.answer, Holder::Client));
+    }
+
+    /// The number of lifelines that clients hold to this process.
+    #[must_use]
+    pub fn clients_kept(&self) -> usize {
+        self.known.clients_kept.load(Ordering::Relaxed)
+    }
+
+    /// How many lifelines were refused since the start because clients had used up their quota.
+    #[must_use]
+    pub fn clients_refused(&self) -> u64 {
+        self.known.clients_refused.load(Ordering::Relaxed)
+    }
+
+    /// Says that the process will still serve its clients after this is dropped. Their lifelines then end with a reset,
+    /// which does not look like the end of the process.
+    pub fn reset_clients_on_drop(&self) {
+        self.known.resets_clients.store(true, Ordering::Relaxed);
     }
 
     /// Rejects new lifelines with these keys. Existing ones stay open, until their room is needed.
@@ -174,7 +210,7 @@ impl Drop for Acceptor {
     /// Closes all lifelines. To their holders this looks like the end of the process, unless they hear from it
     /// otherwise.
     fn drop(&mut self) {
-        self.known.over.store(true, Ordering::Relaxed);
+        self.known.over.store(true, Ordering::Release);
         // If this fails, the thread notices by itself within a second.
         drop(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|from| from.send_to(&[0], self.waker)));
         for thread in self.threads.drain(..) {
@@ -209,12 +245,21 @@ fn listener(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// A connection, and the deadline for the peer to identify itself.
+/// A connection, and what its peer has sent.
 struct Line {
     stream: mio::net::TcpStream,
     ends: Ends,
     question: Vec<u8>,
-    asks_until: Option<Instant>,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The peer must identify itself by this time.
+    Asking {
+        until: Instant,
+    },
+    Kept(Holder),
 }
 
 /// The state of the lifeline thread.
@@ -224,7 +269,7 @@ struct Worker {
     waker: mio::net::UdpSocket,
     lines: BTreeMap<usize, Line>,
     next: usize,
-    kept_max: usize,
+    limits: Limits,
     /// Passes on connections for another part of the process.
     forwarder: Option<Forwarder>,
 }
@@ -234,7 +279,7 @@ impl Worker {
     fn listen(
         addr: SocketAddr,
         forwarder: Option<Forwarder>,
-        kept_max: usize,
+        limits: Limits,
     ) -> io::Result<(Self, (SocketAddr, SocketAddr))> {
         let mut listener = mio::net::TcpListener::from_std(listener(addr)?);
         let waker = UdpSocket::from(mio::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into())?);
@@ -242,12 +287,12 @@ impl Worker {
         let (poll, addrs) = (Poll::new()?, (listener.local_addr()?, waker.local_addr()?));
         poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
         poll.registry().register(&mut waker, WAKER, Interest::READABLE)?;
-        Ok((Self { poll, listener, waker, lines: BTreeMap::new(), next: 0, kept_max, forwarder }, addrs))
+        Ok((Self { poll, listener, waker, lines: BTreeMap::new(), next: 0, limits, forwarder }, addrs))
     }
 
     fn run(mut self, known: &Known) {
         let mut events = Events::with_capacity(64);
-        while !known.over.load(Ordering::Relaxed) {
+        while !known.over.load(Ordering::Acquire) {
             if self.poll.poll(&mut events, Some(LOOK_EVERY)).is_err_and(|e| e.kind() != io::ErrorKind::Interrupted) {
                 return;
             }
@@ -262,21 +307,49 @@ impl Worker {
                     if is_known {
                         self.lines.remove(&token.0);
                     }
-                } else if self.lines.get_mut(&token.0).is_some_and(|line| line.turn(known).is_none()) {
+                } else if self.turn(token.0, known).is_none() {
                     self.lines.remove(&token.0);
                 }
             }
             let now = now();
-            self.lines.retain(|_, line| line.asks_until.is_none_or(|until| now < until));
-            known.kept.store(self.lines.values().filter(|line| line.asks_until.is_none()).count(), Ordering::Relaxed);
+            self.lines.retain(|_, line| !matches!(line.phase, Phase::Asking { until } if now >= until));
+            known.kept.store(self.kept_for(Holder::Member).count(), Ordering::Relaxed);
+            known.clients_kept.store(self.kept_for(Holder::Client).count(), Ordering::Relaxed);
         }
+        if known.resets_clients.load(Ordering::Relaxed) {
+            self.reset_clients();
+        }
+    }
+
+    /// The lifelines of one kind with their tokens, the oldest first.
+    fn kept_for(&self, holder: Holder) -> impl Iterator<Item = (&usize, &Line)> {
+        self.lines.iter().filter(move |(_, line)| line.phase == Phase::Kept(holder))
+    }
+
+    /// Reads from a connection, and answers its question once that is complete. Returns `None` if the connection must be
+    /// closed.
+    fn turn(&mut self, token: usize, known: &Known) -> Option<()> {
+        let line = self.lines.get_mut(&token)?;
+        line.read()?;
+        if matches!(line.phase, Phase::Kept(_)) || line.question.len() < QUESTION_LEN {
+            return Some(());
+        }
+        let question = line.asked()?;
+        let (answer, holder) = *known.keys().get(&question)?;
+        if holder == Holder::Client && !self.make_room_for_client(known, question) {
+            return None;
+        }
+        let line = self.lines.get_mut(&token)?;
+        line.phase = Phase::Kept(holder);
+        // The send buffer of a new connection has room for it.
+        line.stream.write_all(&Keys::write_answer(&answer, line.ends)).ok()
     }
 
     /// Passes on a connection for another part of the process. Returns `true` if it was passed on, `false` if its word
     /// is still incomplete, and `None` if it is not such a connection.
     fn forward(&mut self, line: usize) -> Option<bool> {
         let (forwarder, line) = (self.forwarder.as_ref()?, self.lines.get_mut(&line)?);
-        if line.asks_until.is_none() || !line.question.is_empty() {
+        if !line.question.is_empty() {
             return None;
         }
         let mut word = Magic::default();
@@ -300,7 +373,7 @@ impl Worker {
                 Err(error) if error.kind() != io::ErrorKind::WouldBlock && self.make_room(known) => continue,
                 Err(_) => return,
             };
-            if self.lines.len() >= self.kept_max && !self.make_room(known) {
+            if self.lines.len() >= self.limits.total && !self.make_room(known) {
                 continue;
             }
             let stream = descriptors::raised(std::net::TcpStream::from(stream).into());
@@ -309,46 +382,35 @@ impl Worker {
             let token = self.next;
             if self.poll.registry().register(&mut stream, Token(token), Interest::READABLE).is_ok() {
                 self.next += 1;
-                let (ends, asks_until) = (Ends { observer, kept }, Some(now() + QUESTION_TIMEOUT));
-                self.lines.insert(token, Line { stream, ends, question: Vec::new(), asks_until });
+                let (ends, phase) = (Ends { observer, kept }, Phase::Asking { until: now() + QUESTION_TIMEOUT });
+                self.lines.insert(token, Line { stream, ends, question: Vec::new(), phase });
             }
         }
-    }
-
-    /// Ends the oldest lifeline whose link is gone. Returns whether there was one.
-    fn make_room(&mut self, known: &Known) -> bool {
-        known.refused.fetch_add(1, Ordering::Relaxed);
-        let keys = known.keys();
-        let question = |line: &Line| Keys::read_question(line.question.as_slice().try_into().ok()?);
-        let oldest = self.lines.iter().find(|(_, line)| question(line).is_some_and(|asked| !keys.contains_key(&asked)));
-        // With a reset: its holder may be alive, and an orderly end would say that this process is not.
-        let reset = oldest.filter(|(_, line)| SockRef::from(&line.stream).set_linger(Some(Duration::ZERO)).is_ok());
-        reset.map(|(token, _)| *token).and_then(|token| self.lines.remove(&token)).is_some()
     }
 }
 
 impl Line {
     /// Reads the available data. Returns `None` if the connection must be closed.
-    fn turn(&mut self, known: &Known) -> Option<()> {
+    fn read(&mut self) -> Option<()> {
         let mut piece = [0; QUESTION_LEN];
         loop {
             match self.stream.read(&mut piece) {
                 Ok(0) => return None,
-                Ok(read) if self.asks_until.is_some() => self.question.extend_from_slice(&piece[..read]),
-                // No data is ever sent on a lifeline.
+                Ok(read) if self.question.len() + read <= QUESTION_LEN => {
+                    self.question.extend_from_slice(&piece[..read]);
+                }
+                // Nothing is ever sent after the question.
                 Ok(_) => return None,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Some(()),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(_) => return None,
             }
-            if self.question.len() >= QUESTION_LEN {
-                let question = Keys::read_question(self.question.as_slice().try_into().ok()?)?;
-                let answer = *known.keys().get(&question)?;
-                // The send buffer of a new connection has room for it.
-                self.stream.write_all(&Keys::write_answer(&answer, self.ends)).ok()?;
-                self.asks_until = None;
-            }
         }
+    }
+
+    /// The peer's question, if it is complete and well-formed.
+    fn asked(&self) -> Option<[u8; 32]> {
+        Keys::read_question(self.question.as_slice().try_into().ok()?)
     }
 }
 

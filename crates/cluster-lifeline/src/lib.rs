@@ -4,7 +4,7 @@
 //!
 //! - The watched process listens with an [`Acceptor`], and admits the [`Keys`] of each observer.
 //! - An observer connects with [`Lifeline::hold`], and waits in [`Lifeline::ended`].
-//! - [`port_probe`] then checks that nothing listens at the address any more.
+//! - [`port_probe`] then checks that nothing listens at the address any more. [`Lifeline::wait_for_exit`] does both.
 //!
 #![doc = include_str!("../README.md")]
 
@@ -37,6 +37,9 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// seconds before it reports the refusal.
 const PORT_PROBE_TIMEOUT: Duration = Duration::from_millis(if cfg!(windows) { 3_000 } else { 500 });
 
+/// How long a kernel may go on accepting connections for a process whose lifelines it has closed.
+const EXIT_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// Lets the system choose the address that a connection leaves from.
 const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
@@ -65,6 +68,9 @@ pub enum HoldError {
 pub struct Lifeline {
     stream: TcpStream,
     is_direct: bool,
+    /// The addresses that it was set up from and to.
+    own: IpAddr,
+    addr: SocketAddr,
 }
 
 impl Lifeline {
@@ -99,7 +105,7 @@ impl Lifeline {
             Ok((stream, keys.read_answer(&answer).map(|seen_there| seen_there.observer.port() == port)))
         };
         match timeout(SETUP_TIMEOUT, set_up).await.unwrap_or_else(|_elapsed| Err(late())).map_err(io)? {
-            (stream, Some(is_direct)) => Ok(Self { stream, is_direct }),
+            (stream, Some(is_direct)) => Ok(Self { stream, is_direct, own, addr }),
             (_, None) => Err(HoldError::WrongProcess { addr }),
         }
     }
@@ -123,6 +129,27 @@ impl Lifeline {
             // No data is ever sent on a lifeline, so any data comes from something else.
             Ok(_) | Err(_) => LifelineEnd::Broken,
         }
+    }
+
+    /// Waits until the lifeline ends, and returns whether its process has exited: the lifeline was
+    /// [closed](LifelineEnd::Closed) in order, and its port then refuses a new connection. A firewall can cause both
+    /// for a live process, so take the result as a hint.
+    ///
+    /// # Cancel safety
+    /// Safe: if the future is dropped, the connection is closed.
+    pub async fn wait_for_exit(mut self) -> bool {
+        if self.ended().await != LifelineEnd::Closed {
+            return false;
+        }
+        let refused = async {
+            // A kernel closes one socket after the other, so the port may still be open at first.
+            let mut pause = Duration::from_millis(1);
+            while port_probe_from(self.own, self.addr).await != PortProbe::Refused {
+                tokio::time::sleep(pause).await;
+                pause *= 2;
+            }
+        };
+        timeout(EXIT_TIME_MAX + PORT_PROBE_TIMEOUT, refused).await.is_ok()
     }
 }
 
