@@ -24,6 +24,7 @@
 //! |---|---|
 //! | `table`, `health` | makes all decisions, without I/O |
 //! | `driver` | runs the table's dials and look-ups |
+//! | `lifeline` | learns from a server's kernel that its process has exited |
 //! | `connection` | makes calls on the chosen host, and reports their outcomes to the table |
 //! | `attempts`, `retry`, `retry_budget` | retries a call |
 //! | `config`, `error`, `report` | has the types of the interface |
@@ -52,12 +53,14 @@ mod connection;
 mod driver;
 mod error;
 mod health;
+mod lifeline;
 mod report;
 mod retry;
 mod retry_budget;
 mod table;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -192,7 +195,7 @@ impl ConnectionManager {
             resolver: Arc::new(SystemResolver),
             seed: u64::from_le_bytes(bytes),
         };
-        Self::start_on(host, credentials, config).await
+        Self::assemble(host, credentials, config).await
     }
 
     /// Like [`start`](Self::start), with credentials from a source. The source is read again for as long as the manager
@@ -219,11 +222,20 @@ impl ConnectionManager {
         Ok(manager)
     }
 
-    /// Like [`start`](Self::start), in the given environment.
+    /// Like [`start`](Self::start), in the given environment. The client opens no socket of its own, and so holds no
+    /// [lifelines](ConnectionConfig::lifelines).
     ///
     /// # Errors
     /// As for [`start`](Self::start).
     pub async fn start_on(
+        host: ClientHost,
+        credentials: &Credentials,
+        config: ConnectionConfig,
+    ) -> Result<Self, ClientError> {
+        Self::assemble(host, credentials, config.with_lifelines(false)).await
+    }
+
+    async fn assemble(
         host: ClientHost,
         credentials: &Credentials,
         config: ConnectionConfig,
@@ -287,7 +299,7 @@ impl ConnectionManager {
 
     /// Takes the hosts from a stream, each item of which lists all servers that calls should go to. `cluster-manager`
     /// builds on this to follow a cluster's members. `source` gets a handle that does not keep the client open, and the
-    /// stream is read until the client is closed or dropped.
+    /// stream is read until the client is closed or dropped. If it ends or panics, its last list stays.
     ///
     /// The configured hosts, and the last 16 that have left the list, remain the last resort. When a process leaves the
     /// list, its calls with [`Retry::Always`] are repeated elsewhere at once, if they have a retry left. All others go
@@ -305,7 +317,11 @@ impl ConnectionManager {
         }
         let lists = source(Self(Handle { inner: Arc::clone(&self.0.inner), _owner: None }));
         let driver = Arc::clone(&self.0.inner.driver);
-        self.0.inner.driver.spawn(lists.map(move |members| driver.set_members(&members)).collect());
+        let take = move |list: std::thread::Result<Vec<MemberHost>>| match list {
+            Ok(members) => driver.set_members(&members),
+            Err(_panic) => tracing::error!("the stream of hosts has panicked: the client keeps its last list"),
+        };
+        self.0.inner.driver.spawn(AssertUnwindSafe(lists).catch_unwind().map(take).collect());
         Ok(())
     }
 
@@ -357,7 +373,7 @@ impl ConnectionManager {
     /// Every host, with the node that answers there and its health.
     #[must_use]
     pub fn hosts(&self) -> Vec<HostHealth> {
-        self.0.inner.driver.update(|table, now| table.report(now))
+        self.0.inner.driver.report()
     }
 
     /// Counts of the calls and their retries.

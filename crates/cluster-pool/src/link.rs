@@ -48,6 +48,7 @@
 //! | `request_lane` | multiplexes small requests |
 //! | `stripes`, `stripe_assembler` | spreads a large transfer over streams, and collects them |
 //! | `clock` | estimates how long a request was delayed |
+//! | `lifeline` | records what a client's lifeline has reported |
 //! | `unread` | bounds the memory of streams that nobody reads |
 //! | `drain`, `ended_streams`, `unacknowledged` | ends the link without losing data |
 
@@ -57,6 +58,7 @@ pub(crate) mod credit;
 pub(crate) mod drain;
 mod ended_streams;
 mod error;
+pub(crate) mod lifeline;
 mod open;
 pub(crate) mod request_lane;
 mod stream;
@@ -89,6 +91,7 @@ use credit::Credit;
 use drain::Drain;
 use ended_streams::Writers;
 pub use error::RequestError;
+use lifeline::LifelineState;
 use request_lane::Requests;
 pub(crate) use stream::{AnyGuard, InUse, OneWay};
 pub use stream::{LinkRecv, LinkSend, LinkStream};
@@ -145,6 +148,8 @@ struct Inner {
     writers: Writers,
     /// The finished streams whose data the peer has not acknowledged yet.
     unacknowledged: Unacknowledged,
+    /// Locked for one read or write.
+    lifeline: Mutex<LifelineState>,
     bug: Option<Bug>,
     /// Whether the bug `Loss::WritesStopHandlers` is planted.
     writes_stop_handlers: bool,
@@ -204,6 +209,7 @@ impl Link {
             unread: Unread::default(),
             writers: Writers::default(),
             unacknowledged: Unacknowledged::default(),
+            lifeline: Mutex::new(LifelineState::Unwanted),
             bug,
             writes_stop_handlers,
         }))

@@ -48,11 +48,13 @@
 //! | `shared`, `table/` | has the state that handles and tasks share |
 //! | `tasks/` | dials, accepts, and runs each link |
 //! | `shutdown`, `close`, `owner` | has the phases of a shutdown, and goes through them on `close` or on drop |
+//! | `client_lifelines` | lets clients hold lifelines to this process |
 //! | `renewal` | reloads credentials |
 //! | `config`, `event`, `error`, `stats`, `limit_counters` | has the types of the interface |
 
 mod address_probe;
 mod checkout;
+mod client_lifelines;
 mod close;
 mod config;
 mod error;
@@ -70,7 +72,7 @@ mod tasks;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cluster_identity::{Credentials, ReloadError, Revocations};
@@ -83,6 +85,8 @@ use tokio_util::task::TaskTracker;
 
 pub use config::PoolConfig;
 pub use error::{DialError, PoolError};
+#[doc(hidden)]
+pub use event::ClientLifelines;
 #[cfg(feature = "mock")]
 pub use event::MockStreamServer;
 pub use event::{DialTarget, InboundRequest, NoStreams, PoolEvent, Serving, StreamServer};
@@ -198,6 +202,7 @@ impl ConnectionPool {
             counters: Counters::default(),
             events,
             serving,
+            client_lifelines: OnceLock::new(),
             dials: Semaphore::new(config.dials_max),
             handshakes: HandshakeLimits::new(config.handshakes_max),
             next_link: AtomicU64::new(1),

@@ -67,6 +67,9 @@ const COPIED_MAX: usize = 16 * 1024;
 /// number, and reads stamps.
 pub(crate) const COUNTS_BYTES: u8 = 1 << 7;
 
+/// Another such bit: the node lets a client hold a lifeline for each of its links.
+pub(crate) const OFFERS_LIFELINES: u8 = 1;
+
 /// The longest text of a refusal, in bytes.
 pub(crate) const REASON_MAX: usize = 1_024;
 

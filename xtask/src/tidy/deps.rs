@@ -11,7 +11,17 @@ const EDGES: [(&str, &[&str]); 34] = [
     ("cluster-failure", &["cluster-types"]),
     ("cluster-identity", &["cluster-types"]),
     ("cluster-transport", &["cluster-types", "cluster-failure", "cluster-identity"]),
-    ("cluster-pool", &["cluster-sites", "cluster-types", "cluster-failure", "cluster-identity", "cluster-transport"]),
+    (
+        "cluster-pool",
+        &[
+            "cluster-sites",
+            "cluster-types",
+            "cluster-failure",
+            "cluster-identity",
+            "cluster-transport",
+            "cluster-lifeline",
+        ],
+    ),
     ("cluster-gossip", &["cluster-sites", "cluster-types", "cluster-failure"]),
     ("cluster-lifeline", &["cluster-failure"]),
     (

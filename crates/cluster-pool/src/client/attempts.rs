@@ -84,7 +84,7 @@ impl<'a> Attempts<'a> {
             result = operation(Arc::clone(&connection)) => result,
             () = sleep_until_some(self.deadline) => return Err(RetryError::Deadline { attempts }),
             // The retry is paid for already, and has no delay. The host need not be added to `tried`, because the table
-            // ranks it as departed.
+            // ranks it as departed, or avoids it.
             () = self.until_host_departs(&connection) => return Ok(ControlFlow::Continue(tokio::time::Instant::now())),
         };
         let source = match result {
@@ -107,14 +107,15 @@ impl<'a> Attempts<'a> {
         retry_at.map(ControlFlow::Continue).ok_or(RetryError::Operation { attempts, source })
     }
 
-    /// Returns when the attempt is to be given up for one on another host, because the process at its host has left the
-    /// followed members. That process may only be draining, so if the attempt cannot be repeated, this never returns.
+    /// Returns when the attempt is to be given up for one on another host, because the process at its host has exited
+    /// or left the followed members. That process may still be serving, so if the attempt cannot be repeated, this never returns.
     async fn until_host_departs(&self, connection: &ManagedConnection) {
         let is_following = self.client.is_following.load(Ordering::Relaxed);
-        if is_following && self.retry == Retry::Always && self.has_retry() && !connection.had_departed {
-            // This returns only if another host can take the call. A host that had departed before it was chosen was
-            // the last resort, so its attempt runs to the end.
-            self.client.driver.departure(connection.host).await;
+        // A host that had departed before it was chosen was the last resort, so only its exit ends the attempt.
+        let member = (is_following && !connection.had_departed).then_some(connection.host);
+        let may_depart = || member.is_some() || connection.wants_lifeline();
+        if self.retry == Retry::Always && self.has_retry() && may_depart() {
+            self.client.driver.departure(connection.link(), member).await;
             if self.try_spend() {
                 return;
             }

@@ -53,6 +53,15 @@ pub struct ConnectionConfig {
     pub deadline: Option<Duration>,
     /// Limits the retries of all calls together. Default: none.
     pub retry_budget: Option<RetryBudget>,
+    /// Whether to hold a *lifeline* beside each connection: an idle TCP connection to the same port, through which the
+    /// server's kernel reports the end of its process. New calls then go elsewhere, and waiting calls with
+    /// [`Retry::Always`](super::Retry::Always) are repeated at once, if they have a retry left. All others may have been
+    /// handled, and wait for their timeout or the end of the connection.
+    ///
+    /// There is no lifeline through a proxy, beyond the server's quota, or to a server that offers none. Nor has a
+    /// client of [`start_on`](super::ConnectionManager::start_on) any, because its network may be simulated.
+    /// Default: `true`.
+    pub lifelines: bool,
 }
 
 /// The settings that the table of hosts needs. They are copied once, when the client starts.
@@ -97,6 +106,7 @@ impl ConnectionConfig {
             pool: PoolConfig::default(),
             deadline: None,
             retry_budget: None,
+            lifelines: true,
         }
     }
 
@@ -125,6 +135,13 @@ impl ConnectionConfig {
     #[must_use]
     pub const fn with_retry_budget(mut self, budget: RetryBudget) -> Self {
         self.retry_budget = Some(budget);
+        self
+    }
+
+    /// Sets whether the client holds [lifelines](Self::lifelines).
+    #[must_use]
+    pub const fn with_lifelines(mut self, lifelines: bool) -> Self {
+        self.lifelines = lifelines;
         self
     }
 

@@ -24,9 +24,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::config::ConnectionConfig;
 use super::error::ClientError;
+use super::lifeline;
 use super::report::{AvoidReason, HostHealth};
 use super::table::{Choice, Chosen, Found, HostId, HostTable, MemberHost, Output};
 use crate::link::Link;
+use crate::link::lifeline::LifelineState;
 use crate::pool::{ConnectionPool, Lease, WeakPool};
 use crate::resolver::Resolver;
 
@@ -45,7 +47,8 @@ pub(super) struct Driver {
     pool: WeakPool,
     resolver: Arc<dyn Resolver>,
     pub(super) spawner: Arc<dyn Spawner>,
-    /// Notified when a dial or a look-up has ended, or the members have changed.
+    holds_lifelines: bool,
+    /// Notified when a dial, a look-up or a process has ended, or the members have changed.
     changed: Notify,
     /// Ends all tasks and waits.
     pub(super) closed: CancellationToken,
@@ -90,6 +93,7 @@ impl Driver {
             pool: pool.downgrade(),
             resolver,
             spawner,
+            holds_lifelines: config.lifelines,
             changed: Notify::new(),
             closed: CancellationToken::new(),
         }))
@@ -187,11 +191,13 @@ impl Driver {
         self.changed.notify_waiters();
     }
 
-    /// Returns when the process at a host is said to have gone, and another host can take its calls.
-    pub(super) async fn departure(self: &Arc<Self>, id: HostId) {
+    /// Returns when a lifeline reports the end of the link's process. With a `member`, it also returns when the process
+    /// at that host has left the followed members, and another host can take its calls.
+    pub(super) async fn departure(self: &Arc<Self>, link: &Link, member: Option<HostId>) {
         loop {
             let changed = self.changed.notified();
-            if self.update(|table, now| table.should_leave(now, id)) {
+            let has_left = |id| self.update(|table, now| table.should_leave(now, id));
+            if link.lifeline() == LifelineState::ProcessEnded || member.is_some_and(has_left) {
                 return;
             }
             changed.await;
@@ -203,7 +209,8 @@ impl Driver {
         // Without the pool the client is gone, so the table needs no answer.
         let Some(pool) = self.pool.upgrade() else { return };
         // The pool limits the time of the dial. The lease is dropped at once, so that the link can become idle.
-        let result = pool.get_or_create_at(addr).await.map(|lease| (lease.node().clone(), lease.life()));
+        let leased = pool.get_or_create_at(addr).await.inspect(|lease| self.watch_process(lease, addr));
+        let result = leased.map(|lease| (lease.node().clone(), lease.life()));
         // If a full server has refused the dial, this is the limit that it named, for the error message.
         let limit = pool.limit_reached_at(addr);
         drop(pool);
@@ -229,6 +236,30 @@ impl Driver {
             }
         }
         self.update(|table, now| table.handle_link_end(now, id));
+    }
+
+    /// Holds a lifeline for as long as the link lasts, if both sides want one and it has none yet.
+    fn watch_process(self: &Arc<Self>, link: &Link, addr: SocketAddr) {
+        let Some(keys) = self.holds_lifelines.then(|| link.claim_lifeline()).flatten() else { return };
+        let (driver, link) = (Arc::clone(self), link.clone());
+        self.spawn(async move {
+            if lifeline::wait_for_exit(&link, addr, &keys).await {
+                link.note_process_ended();
+                driver.update(|table, now| table.handle_process_end(now, &(link.node().clone(), link.life())));
+                driver.changed.notify_waiters();
+            }
+        });
+    }
+
+    /// Every host. The table does not know of lifelines, so this adds them.
+    pub(super) fn report(self: &Arc<Self>) -> Vec<HostHealth> {
+        let mut hosts = self.update(|table, now| table.report(now));
+        let Some(pool) = self.pool.upgrade().filter(|_| self.holds_lifelines) else { return hosts };
+        for host in &mut hosts {
+            let link = host.node.as_ref().and_then(|node| pool.current(LinkClass::Data, node));
+            host.has_lifeline = link.is_some_and(|link| link.lifeline() == LifelineState::Held);
+        }
+        hosts
     }
 
     fn link_to(&self, node: &NodeId) -> Option<Link> {

@@ -36,6 +36,8 @@ pub struct HostHealth {
     pub dial_error: Option<String>,
     /// Whether there is a link to it.
     pub is_connected: bool,
+    /// Whether the client holds a [lifeline](super::ConnectionConfig::lifelines) to its process.
+    pub has_lifeline: bool,
 }
 
 /// Why a client prefers other hosts to this one.
@@ -57,6 +59,8 @@ pub enum AvoidReason {
     Departed,
     /// It is a configured address that none of the followed members advertises.
     Unlisted,
+    /// Its kernel has reported the end of its process, through a [lifeline](super::ConnectionConfig::lifelines).
+    ProcessEnded,
 }
 
 impl AvoidReason {
@@ -71,6 +75,7 @@ impl AvoidReason {
             Self::Marked => "marked",
             Self::Departed => "departed",
             Self::Unlisted => "unlisted",
+            Self::ProcessEnded => "process_ended",
         }
     }
 }

@@ -134,6 +134,21 @@ impl HostTable {
         self.change(now, id, |host, rules| host.handle_link_end(now, rules));
     }
 
+    /// A lifeline has reported the end of a process, whose link is winding down. Its hosts are avoided, which keeps even
+    /// the calls that prefer its node from waiting for a dial. A new process at the address gets a clean record.
+    pub(super) fn handle_process_end(&mut self, now: Instant, process: &(NodeId, Life)) {
+        let hosts = self.hosts.iter().filter(|host| host.process.as_ref() == Some(process));
+        for id in Vec::from_iter(hosts.map(|host| host.id)) {
+            self.change(now, id, |host, rules| {
+                host.handle_link_end(now, rules);
+                // The application's mark outlasts the process.
+                if host.health.reason() != Some(AvoidReason::Marked) {
+                    host.health.avoid(now, AvoidReason::ProcessEnded, rules);
+                }
+            });
+        }
+    }
+
     /// The caller to whom [`choose`](Self::choose) gave this host no longer needs it.
     pub(super) fn handle_returned(&mut self, now: Instant, id: HostId) {
         self.change(now, id, |host, _| host.users -= 1);

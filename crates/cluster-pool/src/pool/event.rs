@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster_lifeline::Keys;
 use cluster_transport::spawn::Spawner;
 use cluster_transport::transport::CloseCode;
 use cluster_types::NodeId;
@@ -168,6 +169,19 @@ impl StreamServer for NoStreams {
         stream.recv.stop(CloseCode::UNSUPPORTED);
         stream.send.reset(CloseCode::UNSUPPORTED);
     }
+}
+
+/// The TCP port at which clients hold lifelines. It has the number of the pool's own port. A simulated node has none.
+#[doc(hidden)]
+pub trait ClientLifelines: Send + Sync + fmt::Debug {
+    /// Whether this process listens on the port.
+    fn is_listening(&self) -> bool;
+
+    /// From now on, a client with these keys may hold a lifeline.
+    fn admit_client(&self, keys: &Keys);
+
+    /// Revokes these keys.
+    fn dismiss_client(&self, keys: &Keys);
 }
 
 /// What serves and admits peers.

@@ -5,8 +5,8 @@
 //! link may change between two calls here. That is why eviction chooses a link first, and checks again when it removes
 //! it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use cluster_identity::Revocations;
 use cluster_sites::{reachable, sometimes};
@@ -19,7 +19,7 @@ use tokio_util::task::TaskTracker;
 use super::Serving;
 use super::config::PoolConfig;
 use super::error::DialError;
-use super::event::PoolEvent;
+use super::event::{ClientLifelines, PoolEvent};
 use super::happy_eyeballs::SecondAddresses;
 use super::limit_counters::LimitCounters;
 use super::shutdown::Shutdown;
@@ -63,6 +63,8 @@ pub(super) struct Shared {
     /// The queue to the pool's owner.
     pub(super) events: mpsc::Sender<PoolEvent>,
     pub(super) serving: Serving,
+    /// The port at which clients may hold lifelines, if the owner has one.
+    pub(super) client_lifelines: OnceLock<Weak<dyn ClientLifelines>>,
     /// Limits the outbound handshakes in flight.
     pub(super) dials: Semaphore,
     /// Limits the inbound handshakes in flight.
@@ -102,7 +104,9 @@ impl Shared {
         let hello = self.hello.read().clone();
         // `unpacks` has one bit for each compression method that this build reads. `COUNTS_BYTES` is a further bit,
         // which says that this node limits requests by bytes and reads time stamps.
-        Hello { draining: self.shutdown.is_draining(), unpacks: compression::BUILT_IN | wire::COUNTS_BYTES, ..hello }
+        let lifelines = if self.offers_lifelines() { wire::OFFERS_LIFELINES } else { 0 };
+        let unpacks = compression::BUILT_IN | wire::COUNTS_BYTES | lifelines;
+        Hello { draining: self.shutdown.is_draining(), unpacks, ..hello }
     }
 
     /// The hello for a peer that dials. A process that is stopping says so, because its successor may be asking.

@@ -17,6 +17,7 @@ mod hosts;
 mod interleaved;
 mod interrupted;
 mod lanes;
+mod lifelines;
 mod limits;
 mod links;
 mod mocked;

@@ -264,6 +264,7 @@ impl Host {
             avoided_because: self.avoid_reason(),
             dial_error: self.dial_error.is_some().then(|| self.failure().words()),
             is_connected: self.link == LinkState::Connected,
+            has_lifeline: false,
         }
     }
 }

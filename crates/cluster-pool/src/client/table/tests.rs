@@ -108,6 +108,25 @@ fn a_host_is_avoided_at_its_fifth_error_in_a_row_and_each_change_is_logged_once(
 }
 
 #[test]
+fn the_end_of_a_process_is_held_only_against_that_process() {
+    let mut rig = Rig::connected(3);
+    let process = |life| (member(1).node, Life::new(life, 1));
+    rig.table.handle_process_end(rig.now, &process(1));
+    assert_eq!((rig.in_use(), rig.first().avoided_because), (vec![2, 3], Some(AvoidReason::ProcessEnded)));
+    rig.connect(1, 2);
+    assert_eq!(rig.in_use(), [1, 2, 3]);
+    rig.table.handle_process_end(rig.now, &process(1));
+    assert_eq!(rig.in_use(), [1, 2, 3], "a late report is not about its successor");
+
+    // After a false report, the same process answers the next dial, and passes its trial.
+    rig.table.handle_process_end(rig.now, &process(2));
+    rig.connect(1, 2);
+    rig.pass(S);
+    rig.call(1, CallOutcome::Succeeded);
+    assert_eq!((rig.in_use(), rig.first().avoided_because), (vec![1, 2, 3], None));
+}
+
+#[test]
 fn each_failure_doubles_the_time_once_however_many_calls_it_ends() {
     let mut rig = Rig::connected(2);
     for seconds in [1, 2, 4, 8, 16, 32, 60, 60] {

@@ -84,6 +84,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
             permit: Mutex::default(),
             limit: LimitReached::new(),
         };
+        let lifeline = shared.admit_lifeline(&*connection);
         // Exchanges the hellos. On a refusal, it tells the peer why, names `limit` if that is set, and closes the
         // connection.
         let greeted = greet_naming_limit(&*connection, &shared.hello_to_dialler(), &admission, &admission.limit).await;
@@ -109,7 +110,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
         let is_outbound = false;
         let options = shared.link_options(is_outbound);
         let link = Link::new(shared.new_link_id(), connection, remote, class, is_outbound, options);
-        Ok::<_, Option<String>>((link, permit))
+        Ok::<_, Option<String>>((link, permit, lifeline))
     };
     let outcome = tokio::select! {
         biased;
@@ -117,11 +118,12 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
         timed = tokio::time::timeout(timeout, greeted) => timed,
     };
     match outcome {
-        Ok(Ok((link, admitted))) => {
+        Ok(Ok((link, admitted, lifeline))) => {
             let reservation = match admitted {
                 Some(Admitted::InSlot(reservation)) => Some(reservation),
                 Some(Admitted::WithOwnPermit(permit)) => {
-                    link.hold_permit(AnyGuard::new(permit));
+                    // A client's lifeline is admitted for as long as its link has the permit.
+                    link.hold_permit(AnyGuard::new((permit, lifeline)));
                     None
                 }
                 // A control link needs no permit.

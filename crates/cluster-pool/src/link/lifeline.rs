@@ -1,0 +1,57 @@
+//! What a client's link knows of its *lifeline*, the idle TCP connection by which a kernel reports that the server's
+//! process has exited. `pool::client_lifelines` admits it on the server, and `client::lifeline` holds it.
+
+use cluster_lifeline::Keys;
+use cluster_transport::transport::{CloseCode, Connection};
+
+use super::Link;
+use crate::wire::OFFERS_LIFELINES;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LifelineState {
+    /// No task holds a lifeline for this link, or tries to.
+    Unwanted,
+    Missing,
+    Held,
+    /// The lifeline has reported the exit of the process.
+    ProcessEnded,
+}
+
+/// Both ends of a connection derive the same keys from it, and no one else can. The labels are part of the wire format.
+pub(crate) fn keys_of(connection: &dyn Connection) -> Option<Keys> {
+    let question = connection.secret("cluster client lifeline question")?;
+    Some(Keys { question, answer: connection.secret("cluster client lifeline answer")? })
+}
+
+impl Link {
+    /// The keys of the link's lifeline, if the server offers one. Only the first caller gets them.
+    pub(crate) fn claim_lifeline(&self) -> Option<Keys> {
+        if self.remote().unpacks & OFFERS_LIFELINES == 0 {
+            return None;
+        }
+        let keys = keys_of(self.connection())?;
+        let mut state = self.0.lifeline.lock();
+        (*state == LifelineState::Unwanted).then(|| {
+            *state = LifelineState::Missing;
+            keys
+        })
+    }
+
+    pub(crate) fn lifeline(&self) -> LifelineState {
+        *self.0.lifeline.lock()
+    }
+
+    pub(crate) fn wants_lifeline(&self) -> bool {
+        self.lifeline() != LifelineState::Unwanted
+    }
+
+    pub(crate) fn note_lifeline(&self, state: LifelineState) {
+        *self.0.lifeline.lock() = state;
+    }
+
+    /// Winds the link down, and does not close it: a firewall can forge the report, and then the calls in flight finish.
+    pub(crate) fn note_process_ended(&self) {
+        self.wind_down(CloseCode::DONE);
+        self.note_lifeline(LifelineState::ProcessEnded);
+    }
+}
