@@ -168,13 +168,19 @@ pub(crate) struct Node {
     registry: SharedNodeRegistry,
     released: oneshot::Receiver<()>,
     peers_closed: CancellationToken,
+    tcp_port: Option<Arc<TcpPort>>,
 }
 
 impl Node {
     /// Runs the loop to its end. Afterwards, an abandoned node closes everything by itself; a stopped one waits until
     /// its shutdown says so.
     pub(crate) async fn run(self) {
-        let abandoned = match self.driver.run().instrument(self.span).await {
+        let ended = self.driver.run().instrument(self.span).await;
+        // The TCP port closes with the loop, but a stopped node has yet to finish its clients' calls.
+        if let (Some(port), Ended::Stopped) = (self.tcp_port, &ended) {
+            port.reset_clients_on_drop();
+        }
+        let abandoned = match ended {
             Ended::Abandoned => true,
             // An error means that the handle is gone, perhaps in the middle of a shutdown.
             Ended::Stopped => self.released.await.is_err(),
@@ -254,8 +260,15 @@ pub(crate) fn assemble(
 
     let Assembly { host: Host { spawner, .. }, config, span, own, cluster, clock, registry, .. } = base;
     let (release, released) = oneshot::channel();
-    let node =
-        Node { span, driver, pool: pool.clone(), registry: registry.clone(), released, peers_closed: peers.closed() };
+    let node = Node {
+        span,
+        driver,
+        pool: pool.clone(),
+        registry: registry.clone(),
+        released,
+        peers_closed: peers.closed(),
+        tcp_port: options.tcp_port.upgrade(),
+    };
     let held = Handles {
         own,
         cluster,

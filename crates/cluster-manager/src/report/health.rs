@@ -130,10 +130,14 @@ pub struct Health {
     pub lifelines_missing: usize,
     /// The number of observed members whose lifeline goes through a proxy, and so proves no crash.
     pub lifelines_proxied: usize,
-    /// The number of lifelines that others hold to this node.
+    /// The number of lifelines that other members hold to this node.
     pub lifelines_kept: usize,
     /// How many TCP connections were refused or reset for want of room.
     pub lifelines_refused: u64,
+    /// The number of lifelines that clients hold to this node.
+    pub client_lifelines_kept: usize,
+    /// How many lifelines of clients were refused because their quota was used up.
+    pub client_lifelines_refused: u64,
     /// The address at which this node cannot listen on TCP, and why. It keeps trying.
     pub tcp_closed: Option<(SocketAddr, String)>,
     /// How much this node trusts its own judgement, from 0 (fully) to 8.

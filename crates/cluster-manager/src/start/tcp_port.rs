@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use cluster_failure::PortProbe;
 use cluster_lifeline::{Acceptor, Keys, Lifeline, Visitors};
+use cluster_pool::pool::ClientLifelines;
 use cluster_pool::quic::OVER_TCP_WORD;
 use cluster_pool::{QuicTransport, in_words};
 use cluster_types::sync::Mutex;
@@ -84,6 +85,13 @@ impl TcpPort {
         }
     }
 
+    /// Lets the port close without telling clients that the process has exited.
+    pub(crate) fn reset_clients_on_drop(&self) {
+        if let State::Listening(acceptor) = &*self.state.lock() {
+            acceptor.reset_clients_on_drop();
+        }
+    }
+
     /// Adds what the loop does not know: to it, every lifeline that is held counts.
     pub(crate) fn complete(&self, health: &mut Health) {
         health.lifelines_proxied = Arc::strong_count(&self.proxied) - 1;
@@ -91,9 +99,27 @@ impl TcpPort {
         match &*self.state.lock() {
             State::Listening(acceptor) => {
                 (health.lifelines_kept, health.lifelines_refused) = (acceptor.kept(), acceptor.refused());
+                health.client_lifelines_kept = acceptor.clients_kept();
+                health.client_lifelines_refused = acceptor.clients_refused();
             }
             State::Closed(reason, _) => health.tcp_closed = Some((self.addr, reason.clone())),
         }
+    }
+}
+
+impl ClientLifelines for TcpPort {
+    fn is_listening(&self) -> bool {
+        matches!(*self.state.lock(), State::Listening(_))
+    }
+
+    fn admit_client(&self, keys: &Keys) {
+        if let State::Listening(acceptor) = &*self.state.lock() {
+            acceptor.admit_client(keys);
+        }
+    }
+
+    fn dismiss_client(&self, keys: &Keys) {
+        self.dismiss(keys);
     }
 }
 

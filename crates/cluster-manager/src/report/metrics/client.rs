@@ -24,7 +24,7 @@ const HOSTS: Definition = Definition {
 pub const CLIENT_TABLE: &[Definition] = &[CALLS, FAILED, RETRIES, DENIED, HOSTS];
 
 /// Each has a series even without a host, because a recorder keeps the last value of a series that is left out.
-const REASONS: [AvoidReason; 7] = [
+const REASONS: [AvoidReason; 8] = [
     AvoidReason::Unreachable,
     AvoidReason::LinkLost,
     AvoidReason::NoAnswer,
@@ -32,6 +32,7 @@ const REASONS: [AvoidReason; 7] = [
     AvoidReason::Marked,
     AvoidReason::Departed,
     AvoidReason::Unlisted,
+    AvoidReason::ProcessEnded,
 ];
 
 impl Metrics {

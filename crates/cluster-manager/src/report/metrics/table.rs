@@ -97,6 +97,8 @@ metrics! { |m|
     lifelines_proxied Gauge "" "members whose lifeline goes through a proxy, so that a crash takes seconds to detect" => m.health.lifelines_proxied;
     lifelines_kept Gauge "" "lifelines that other members hold to this node" => m.health.lifelines_kept;
     lifelines_refused_total Counter "" "incoming TCP connections refused or reset because 1,024 were open or file descriptors ran out" => m.health.lifelines_refused;
+    client_lifelines_kept Gauge "" "lifelines that clients hold to this node" => m.health.client_lifelines_kept;
+    client_lifelines_refused_total Counter "" "lifelines of clients refused because clients already held 256" => m.health.client_lifelines_refused;
     lifelines_ended_total Counter "" "lifelines that closed unexpectedly: a process died, or a middlebox closed the connection" => m.of_loop()?.stats.lifelines_ended;
     death_hints_false_total Counter "" "apparent crashes, such as a closed lifeline, after which the member turned out to be alive" => m.of_loop()?.stats.deaths_refuted;
     loop_gaps_total Counter "" "times that the membership loop ran late because the process or the machine was paused" => m.of_loop()?.gaps;
