@@ -48,7 +48,7 @@ pub use leaders::LeaderWatch;
 pub use live::{Change, Watch};
 pub use members::MemberInfo;
 pub use messages::Outcomes;
-pub use observer::{Observer, follow_members};
+pub use observer::{FollowConfig, Observer, follow_members, follow_members_with};
 pub use seats::PLACE_KEY;
 pub use service::MemberService;
 pub use views::{View, ViewChanges};

@@ -47,8 +47,8 @@ pub use services::keys;
 pub use state::state_file;
 
 pub use cluster::{
-    Change, Cluster, ClusterBuilder, Events, LeaderWatch, MemberInfo, MemberService, Observer, Outcomes, PLACE_KEY,
-    Replies, View, ViewChanges, Watch, WeakCluster, follow_members,
+    Change, Cluster, ClusterBuilder, Events, FollowConfig, LeaderWatch, MemberInfo, MemberService, Observer, Outcomes,
+    PLACE_KEY, Replies, View, ViewChanges, Watch, WeakCluster, follow_members, follow_members_with,
 };
 pub use config::{ClusterConfig, InvalidConfig, Profile};
 #[cfg(feature = "dns")]

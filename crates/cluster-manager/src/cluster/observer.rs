@@ -22,10 +22,13 @@ use tokio::time::Instant;
 use super::live::{Change, LiveSet};
 use super::{Cluster, MemberInfo};
 use crate::services::keys::{ObserveKeys, PREFIX_HEADER, send_changes};
-pub use follow::follow_members;
+pub use follow::{FollowConfig, follow_members, follow_members_with};
 
 /// The channel that serves observers; the application cannot use it.
 const OBSERVE: Channel = ObserveKeys::CHANNEL;
+
+/// The header of an observer that wants no list from an isolated node. Its value is empty.
+const IN_TOUCH_HEADER: &str = "members-in-touch";
 
 /// The time between two attempts to reach a node.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -106,7 +109,7 @@ impl Seen {
 
 /// Lets clients and members observe this node's cluster.
 pub(crate) fn serve(router: &Router) {
-    let members = streaming_fn::<Observe, _, _>(|context, _, updates| send_updates(context, updates));
+    let members = streaming_fn::<Observe, _, _>(|context, _, updates| serve_members(context, updates));
     let keys = streaming_fn::<ObserveKeys, _, _>(|context: Context, _, updates| async move {
         let keys = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this node is shutting down"))?.keys();
         send_changes(&context, keys.watch(context.headers().text(PREFIX_HEADER).unwrap_or_default()), updates).await
@@ -122,7 +125,25 @@ pub(crate) fn serve(router: &Router) {
     }
 }
 
-async fn send_updates(context: Context, mut updates: ItemSender<(u64, Update)>) -> Result<(), HandlerError> {
+/// Serves one observer. If it has asked for that, its stream ends when this node loses touch with its cluster. The
+/// observer then keeps its list, and tries another node.
+async fn serve_members(context: Context, updates: ItemSender<(u64, Update)>) -> Result<(), HandlerError> {
+    let needs_contact = context.headers().get(IN_TOUCH_HEADER).is_some();
+    let first_join = Cluster::of(&context).filter(|_| needs_contact).map(|node| Arc::clone(&node.0.first_join));
+    let Some(first_join) = first_join else { return send_updates(context, updates, || true).await };
+    let Some(epoch) = first_join.contact_epoch() else { return Ok(()) };
+    tokio::select! {
+        biased;
+        () = first_join.contact_lost(epoch) => Ok(()),
+        sent = send_updates(context, updates, || first_join.is_in_touch_since(epoch)) => sent,
+    }
+}
+
+async fn send_updates(
+    context: Context,
+    mut updates: ItemSender<(u64, Update)>,
+    is_wanted: impl Fn() -> bool,
+) -> Result<(), HandlerError> {
     // The call must not keep the node alive.
     let mut watch = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this node is shutting down"))?.watch();
     let mut number = 0;
@@ -143,6 +164,10 @@ async fn send_updates(context: Context, mut updates: ItemSender<(u64, Update)>) 
                 () = context.winding_down() => return Ok(()),
             },
         };
+        // The loop notes an isolation before it publishes a verdict that it has reached alone.
+        if !is_wanted() {
+            return Ok(());
+        }
         let news = match change {
             Some(Change::Up(member) | Change::Updated(member)) => Update::There(Seen::of(&member)),
             Some(Change::Down(member)) => Update::Gone(member.node.to_string(), member.life.get()),
@@ -182,6 +207,8 @@ async fn send(updates: &mut ItemSender<(u64, Update)>, number: u64, news: Update
 #[must_use = "nothing happens unless it is read"]
 pub struct Observer {
     connections: ConnectionManager,
+    /// The headers of each call to a node.
+    headers: Headers,
     observed: Option<Observed>,
     /// The pause after the present stream. Without it, a server that refuses observers would be asked in a loop.
     pause: Duration,
@@ -196,6 +223,7 @@ impl Observer {
     pub fn new(connections: ConnectionManager) -> Self {
         Self {
             connections,
+            headers: Headers::new(),
             observed: None,
             pause: Duration::ZERO,
             paused_until: None,
@@ -280,7 +308,7 @@ impl Observer {
         }
         let called = async {
             let connection = self.connections.get_connection().await.map_err(|e| e.to_string())?;
-            Observed::open(connection).await.map_err(|e| e.to_string())
+            Observed::open(connection, self.headers.clone()).await.map_err(|e| e.to_string())
         };
         match called.await {
             Ok(observed) => self.switch_to(observed),
@@ -305,8 +333,8 @@ struct Observed {
 }
 
 impl Observed {
-    async fn open(connection: ManagedConnection) -> Result<Self, CallError> {
-        let (asked, updates) = connection.open_call::<Observe>(Headers::new(), None, CONNECT_TIMEOUT).await?;
+    async fn open(connection: ManagedConnection, headers: Headers) -> Result<Self, CallError> {
+        let (asked, updates) = connection.open_call::<Observe>(headers, None, CONNECT_TIMEOUT).await?;
         asked.finish();
         Ok(Self { node: connection.node().clone(), updates })
     }

@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// How long members' calls wait in all. A join takes a few round trips, and a node without seeds needs two comparisons,
@@ -18,6 +19,8 @@ pub(crate) struct FirstJoin {
     is_pending: AtomicBool,
     /// How often the node has lost or regained touch with its cluster: odd while it is out of touch.
     contact_changes: AtomicU64,
+    /// Notified when either of the two above has changed.
+    changed: Notify,
     calls_released: CancellationToken,
 }
 
@@ -29,7 +32,11 @@ impl FirstJoin {
 
     /// Returns whether that is a change.
     pub(crate) fn set_pending(&self, is_pending: bool) -> bool {
-        self.is_pending.swap(is_pending, Ordering::AcqRel) != is_pending
+        let is_change = self.is_pending.swap(is_pending, Ordering::AcqRel) != is_pending;
+        if is_change {
+            self.changed.notify_waiters();
+        }
+        is_change
     }
 
     pub(crate) fn contact_epoch(&self) -> Option<u64> {
@@ -42,8 +49,25 @@ impl FirstJoin {
         let is_change = self.contact_epoch().is_none() != is_out_of_touch;
         if is_change {
             self.contact_changes.fetch_add(1, Ordering::AcqRel);
+            self.changed.notify_waiters();
         }
         is_change
+    }
+
+    /// Whether the node knows its cluster, and has not been out of touch since this [epoch](Self::contact_epoch) began.
+    pub(crate) fn is_in_touch_since(&self, epoch: u64) -> bool {
+        !self.is_pending() && self.contact_epoch() == Some(epoch)
+    }
+
+    /// Waits until [`is_in_touch_since`](Self::is_in_touch_since) is false.
+    pub(crate) async fn contact_lost(&self, epoch: u64) {
+        loop {
+            let changed = self.changed.notified();
+            if !self.is_in_touch_since(epoch) {
+                return;
+            }
+            changed.await;
+        }
     }
 
     pub(crate) fn release_calls(&self) {

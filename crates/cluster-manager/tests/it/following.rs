@@ -1,5 +1,7 @@
 //! A client that follows the members, on a simulated network.
 
+mod isolation;
+mod panics;
 mod rig;
 
 use std::sync::Arc;

@@ -5,17 +5,18 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use cluster_pool::client::{AvoidReason, HostHealth, MemberHost};
-use cluster_pool::{ClientError, ConnectionManager};
+use cluster_pool::{ClientError, ConnectionManager, Headers};
 use cluster_types::NodeId;
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{AGAIN, CONNECT_TIMEOUT, Observed, Observer, Update};
+use super::{AGAIN, CONNECT_TIMEOUT, IN_TOUCH_HEADER, Observed, Observer, Update};
 use crate::cluster::MemberInfo;
 
 /// How long [`follow_members`] waits for the first list.
@@ -24,10 +25,49 @@ const FIRST_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the health of the client's hosts is read. That sends nothing.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Settings of [`follow_members_with`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FollowConfig {
+    /// Whether the client takes no list from a node that is [out of touch](crate::Cluster::contact_epoch) with its
+    /// cluster, or has yet to join it. The client then keeps the list that it has, and observes another node if one
+    /// answers. Without this, an isolated node reports all other members as failed, and gets every call.
+    ///
+    /// A node that still hears any other member is not isolated, even in a minority. Nodes before version 0.8 ignore
+    /// this setting. Default: `false`.
+    pub ignore_isolated: bool,
+}
+
+impl FollowConfig {
+    /// The settings of [`follow_members`].
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets whether the client [takes no list from an isolated node](Self::ignore_isolated).
+    #[must_use]
+    pub const fn with_ignore_isolated(mut self, ignore_isolated: bool) -> Self {
+        self.ignore_isolated = ignore_isolated;
+        self
+    }
+
+    /// What the observed node is told of these settings.
+    fn headers(self) -> Headers {
+        let mut headers = Headers::new();
+        if self.ignore_isolated {
+            headers.insert(IN_TOUCH_HEADER, "").expect("the name is valid, and the header short");
+        }
+        headers
+    }
+}
+
 /// Lets a client use the live members that `filter` admits, until the client is closed or dropped. One configured address
-/// is enough to find them. The filter sees a member once its metadata has arrived, and again when that changes.
+/// is enough to find them. The filter sees a member once its metadata has arrived, and again when that changes. If it
+/// panics, that member is left out.
 ///
-/// The client sees the members as one node sees them, and that node cannot report its own crash.
+/// The client sees the members as one node sees them, and that node cannot report its own crash. If it is cut off, it
+/// reports all others as failed, unless [`follow_members_with`] asks it not to.
 ///
 /// Returns when the client has the first list, or after 5 s without one. Following goes on in both cases, and calls go to
 /// the configured hosts until a node answers.
@@ -60,10 +100,34 @@ pub async fn follow_members(
     client: &ConnectionManager,
     filter: impl Fn(&MemberInfo) -> bool + Send + 'static,
 ) -> Result<(), ClientError> {
+    follow_members_with(client, FollowConfig::new(), filter).await
+}
+
+/// Like [`follow_members`], with settings.
+///
+/// ```no_run
+/// use cluster_manager::{ConnectionManager, FollowConfig, follow_members_with};
+///
+/// # async fn example(client: ConnectionManager) -> Result<(), Box<dyn std::error::Error>> {
+/// follow_members_with(&client, FollowConfig::new().with_ignore_isolated(true), |_| true).await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+/// As for [`follow_members`].
+///
+/// # Cancel safety
+/// As for [`follow_members`].
+pub async fn follow_members_with(
+    client: &ConnectionManager,
+    config: FollowConfig,
+    filter: impl Fn(&MemberInfo) -> bool + Send + 'static,
+) -> Result<(), ClientError> {
     let (started, has_started) = oneshot::channel();
     client.follow_hosts(|client| {
         let follower = Follower {
-            observer: Observer::new(client),
+            observer: Observer { headers: config.headers(), ..Observer::new(client) },
             filter: Box::new(filter),
             admitted: Vec::new(),
             listed: None,
@@ -141,14 +205,14 @@ impl Follower {
 
     fn review(&mut self) {
         self.review_at = Instant::now() + REVIEW_INTERVAL;
-        let Observer { connections, observed, known, .. } = &self.observer;
+        let Observer { connections, headers, observed, known, .. } = &self.observer;
         // A move restarts the wait for members that a node has not named, so constant moves would never remove one.
         if self.successor.is_none()
             && known.named_by.is_none()
             && let Some(observed) = observed
             && let Some(node) = better_than(&observed.node, &connections.hosts())
         {
-            self.successor = Some(Box::pin(try_observing(connections.clone(), node.clone())));
+            self.successor = Some(Box::pin(try_observing(connections.clone(), node.clone(), headers.clone())));
         }
     }
 }
@@ -157,7 +221,13 @@ impl Follower {
 fn admit(mut members: Vec<MemberInfo>, before: &[MemberInfo], filter: impl Fn(&MemberInfo) -> bool) -> Vec<MemberInfo> {
     let was_admitted =
         |member: &MemberInfo| before.iter().any(|old| old.life == member.life && old.node == member.node);
-    members.retain(|member| if member.metadata_arrived { filter(member) } else { was_admitted(member) });
+    let passes = |member: &MemberInfo| {
+        catch_unwind(AssertUnwindSafe(|| filter(member))).unwrap_or_else(|_panic| {
+            tracing::error!(node = %member.node, "the filter of `follow_members` has panicked: this member is left out");
+            false
+        })
+    };
+    members.retain(|member| if member.metadata_arrived { passes(member) } else { was_admitted(member) });
     members
 }
 
@@ -182,10 +252,10 @@ fn better_than<'a>(observed: &NodeId, hosts: &'a [HostHealth]) -> Option<&'a Nod
 }
 
 /// Returns a node's stream with its first update. A failure returns only after a pause, which paces the attempts.
-async fn try_observing(client: ConnectionManager, node: NodeId) -> Option<(Observed, Update)> {
+async fn try_observing(client: ConnectionManager, node: NodeId, headers: Headers) -> Option<(Observed, Update)> {
     let answered = async {
         let connection = client.get_connection_preferring(&node).await.ok().filter(|got| *got.node() == node)?;
-        let mut observed = Observed::open(connection).await.ok()?;
+        let mut observed = Observed::open(connection, headers).await.ok()?;
         let (_, first) = observed.updates.next().await.ok()??;
         Some((observed, first))
     };
