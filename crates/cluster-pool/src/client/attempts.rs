@@ -108,7 +108,8 @@ impl<'a> Attempts<'a> {
     }
 
     /// Returns when the attempt is to be given up for one on another host, because the process at its host has exited
-    /// or left the followed members. That process may still be serving, so if the attempt cannot be repeated, this never returns.
+    /// or left the followed members. That process may still be serving, so if the attempt cannot be repeated, this
+    /// never returns.
     async fn until_host_departs(&self, connection: &ManagedConnection) {
         let is_following = self.client.is_following.load(Ordering::Relaxed);
         // A host that had departed before it was chosen was the last resort, so only its exit ends the attempt.

@@ -11,6 +11,7 @@
 //! the table has no timer, and begins no other until then.
 
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use cluster_transport::spawn::Spawner;
 use cluster_transport::transport::LinkClass;
 use cluster_types::sync::Mutex;
 use cluster_types::{Instant, NodeId, Seed};
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -314,8 +316,16 @@ async fn resolve(resolver: &dyn Resolver, name: &str) -> Result<Vec<SocketAddr>,
     if let Ok(addr) = name.parse() {
         return Ok(vec![addr]);
     }
-    let answer = tokio::time::timeout(LOOK_UP_TIMEOUT, resolver.resolve(name)).await;
-    answer.unwrap_or_else(|_elapsed| Err(format!("no answer within {LOOK_UP_TIMEOUT:?}")))
+    // A panic would end the task, and so close the client. The block also covers one before the future is returned.
+    let answer = AssertUnwindSafe(async { resolver.resolve(name).await }).catch_unwind();
+    match tokio::time::timeout(LOOK_UP_TIMEOUT, answer).await {
+        Ok(Ok(answer)) => answer,
+        Ok(Err(_panic)) => {
+            tracing::error!(target: "cluster_pool::client", host = name, "the resolver has panicked: this look-up fails");
+            Err("the resolver has panicked".to_owned())
+        }
+        Err(_elapsed) => Err(format!("no answer within {LOOK_UP_TIMEOUT:?}")),
+    }
 }
 
 /// Logs that a host is avoided or in use again. Only a fault of the host is a warning.

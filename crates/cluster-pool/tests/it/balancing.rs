@@ -5,4 +5,5 @@ mod health;
 mod lifecycle;
 mod options;
 mod outages;
+mod panics;
 mod rig;
