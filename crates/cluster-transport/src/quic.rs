@@ -47,6 +47,7 @@ use connection::{Common, QuicConnection};
 use detour::Detours;
 use dialling::first_answered;
 use receiver::Receiver;
+use socket::GivenSocket;
 use socket::tunnels::{self, Tunnels};
 use tasks::Mover;
 use threads::Threads;
@@ -99,6 +100,10 @@ pub struct QuicTransport {
     /// Receives packets from a socket that this transport has bound. `None` over another socket, as in the simulated
     /// world.
     receiver: Option<Receiver>,
+    /// That other socket.
+    given: Option<Arc<GivenSocket>>,
+    /// Whether path questions are sent over it.
+    asks_over_given: bool,
     /// The threads for links with user data, if they have their own.
     threads: Option<Threads>,
     accepting: Arc<quinn::ServerConfig>,
@@ -136,6 +141,9 @@ impl QuicTransport {
 
     /// Uses the given socket and runtime, which is how the simulated network replaces the real one.
     ///
+    /// The transport opens no other port and no TCP connection. It answers the short packets with which nodes look for
+    /// a failed member, but does its own looking with full dials.
+    ///
     /// # Errors
     /// The credentials cannot be used, or the socket has no address.
     pub fn over(
@@ -145,7 +153,17 @@ impl QuicTransport {
         credentials: &Credentials,
     ) -> Result<Self, BindError> {
         let config = QuicConfig { mtu_max: packet_len::without_routes(config.mtu_max), ..config };
-        Self::assemble(socket, None, runtime, config, credentials).map(|(transport, _task)| transport)
+        let socket = Arc::new(GivenSocket::new(socket));
+        let (transport, _task) = Self::assemble(Arc::clone(&socket) as _, None, runtime, config, credentials)?;
+        Ok(Self { given: Some(socket), ..transport })
+    }
+
+    /// Makes a transport [over](Self::over) another socket ask whether anybody is at an address, as a bound one does.
+    /// Every peer must answer, which one of 0.7 or earlier does not over such a socket.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn asking_before_dials(self) -> Self {
+        Self { asks_over_given: true, ..self }
     }
 
     /// Also returns the task that receives packets.
@@ -179,8 +197,19 @@ impl QuicTransport {
             tunnels,
             served: Mutex::default(),
         });
-        let (receiver, threads, detours) = (None, None, Detours::default());
-        let transport = Self { endpoint, common, tls, tasks, local_addr, receiver, threads, accepting, detours };
+        let transport = Self {
+            endpoint,
+            common,
+            tls,
+            tasks,
+            local_addr,
+            receiver: None,
+            given: None,
+            asks_over_given: false,
+            threads: None,
+            accepting,
+            detours: Detours::default(),
+        };
         Ok((transport, task))
     }
 

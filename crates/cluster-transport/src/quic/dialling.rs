@@ -11,9 +11,8 @@ use quinn::{Endpoint, Runtime};
 
 use super::connection::QuicConnection;
 use super::detour::Detour;
-use super::socket::NodeSocket;
-use super::socket::Reply;
 use super::socket::tunnels::{self};
+use super::socket::{GivenSocket, NodeSocket, Reply};
 use super::tasks::Mover;
 use super::{OverTcp, QuicTransport, detour, fault, inquiry};
 use crate::transport::{ConnectError, Connection, LinkClass, Way};
@@ -45,9 +44,22 @@ impl QuicTransport {
 
     /// By which way a node at `addr` answers, if any does. Sends two packets of 16 bytes, and tries one TCP connection.
     pub(super) async fn answering_way(&self, addr: SocketAddr) -> Option<Way> {
-        let Some(socket) = self.receiver.as_ref().map(|receiver| &receiver.socket) else { return Some(Way::Usual) };
+        match (&self.receiver, &self.given) {
+            (Some(receiver), _) => {
+                let reply = receiver.socket.expect(addr);
+                way_in_time(&reply, self.ask_every_way(&receiver.socket, addr)).await
+            }
+            (None, Some(socket)) if self.asks_over_given => {
+                let reply = socket.expect(addr);
+                way_in_time(&reply, ask_twice(socket, addr, &reply)).await
+            }
+            (None, _) => Some(Way::Usual),
+        }
+    }
+
+    /// Asks from the usual port, from a new one and over TCP. Waits without a limit for one of the last two to answer.
+    async fn ask_every_way(&self, socket: &NodeSocket, addr: SocketAddr) -> Way {
         let (own, tcp) = (self.local_addr.ip(), self.common.config.tcp);
-        let reply = socket.expect(addr);
         let over_udp = async {
             socket.ask(addr);
             inquiry::answers_new_port(own, addr).await
@@ -58,9 +70,9 @@ impl QuicTransport {
         };
         tokio::select! {
             biased;
-            true = over_udp, if tcp != OverTcp::Always => Some(Way::OtherPort),
-            true = over_tcp, if tcp != OverTcp::Never => Some(Way::Tcp),
-            () = tokio::time::sleep(ANSWER_TIMEOUT) => reply.has_any_come().then_some(Way::Usual),
+            true = over_udp, if tcp != OverTcp::Always => Way::OtherPort,
+            true = over_tcp, if tcp != OverTcp::Never => Way::Tcp,
+            else => std::future::pending().await,
         }
     }
 
@@ -134,6 +146,20 @@ impl QuicTransport {
         }
         self.dial(&self.endpoint, None, to).await
     }
+}
+
+/// Asks over a socket that was passed in. It has one port, so that sends the question of the new port too.
+async fn ask_twice(socket: &GivenSocket, addr: SocketAddr, reply: &Reply) -> Way {
+    socket.ask(addr);
+    socket.ask(addr);
+    reply.answered().await;
+    Way::Usual
+}
+
+/// The way that answers in time. Otherwise any packet that has reached the usual port counts.
+async fn way_in_time(reply: &Reply, answered: impl Future<Output = Way>) -> Option<Way> {
+    let way = tokio::time::timeout(ANSWER_TIMEOUT, answered).await.ok();
+    way.or_else(|| reply.has_any_come().then_some(Way::Usual))
 }
 
 type Dialled = Result<Arc<dyn Connection>, ConnectError>;

@@ -8,6 +8,11 @@
 //!
 //! The answer is never longer than the question, so a node cannot be used to amplify traffic to others.
 
+use std::io;
+use std::net::SocketAddr;
+
+use quinn::udp::{RecvMeta, Transmit};
+
 const ASKED: [u8; 8] = *b"\x01pass?\0\0";
 const ANSWERED: [u8; 8] = *b"\x01pass!\0\0";
 
@@ -28,6 +33,21 @@ pub(super) fn answer(packet: &[u8]) -> Option<[u8; LEN_MIN]> {
     answer[..8].copy_from_slice(&ANSWERED);
     answer[8..].copy_from_slice(number);
     Some(answer)
+}
+
+/// Sends the shortest question.
+pub(super) fn send(destination: SocketAddr, try_send: impl FnOnce(&Transmit<'_>) -> io::Result<()>) {
+    // What cannot be sent is not answered.
+    let _ = try_send(&Transmit { destination, ecn: None, contents: &ask(0, 0), segment_size: None, src_ip: None });
+}
+
+/// Answers a received packet if it is a question, and then hides it from quinn, because it is not QUIC.
+pub(super) fn intercept(buf: &[u8], meta: &mut RecvMeta, try_send: impl FnOnce(&Transmit<'_>) -> io::Result<()>) {
+    let Some(answer) = answer(&buf[..meta.len]) else { return };
+    meta.len = 0;
+    let (destination, src_ip) = (meta.addr, meta.dst_ip);
+    // If the send buffer is full, the peer asks again.
+    let _ = try_send(&Transmit { destination, ecn: None, contents: &answer, segment_size: None, src_ip });
 }
 
 /// Whether a packet answers the question with this number.

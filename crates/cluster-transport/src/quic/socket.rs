@@ -3,6 +3,7 @@
 
 mod batches;
 mod buffers;
+mod given;
 mod replies;
 pub(super) mod tunnels;
 mod writable;
@@ -25,6 +26,7 @@ use tokio::sync::Notify;
 use super::packet_len::ETHERNET;
 use super::question;
 use super::tasks::moves;
+pub(super) use given::GivenSocket;
 use replies::Replies;
 pub(super) use replies::Reply;
 use tunnels::Tunnels;
@@ -150,11 +152,9 @@ impl NodeSocket {
 
     /// Sends the shortest path question. [`expect`](Self::expect) tells of the answer.
     pub(super) fn ask(&self, addr: SocketAddr) {
-        let (destination, contents) = (tunnels::as_known_by(self.local_addr, addr), &question::ask(0, 0)[..]);
+        let destination = tunnels::as_known_by(self.local_addr, addr);
         if let Some(io) = &*self.io.read() {
-            let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip: None };
-            // What cannot be sent is not answered.
-            let _ = self.state.try_send((&**io).into(), &transmit);
+            question::send(destination, |transmit| self.state.try_send((&**io).into(), transmit));
         }
     }
 
@@ -165,14 +165,7 @@ impl NodeSocket {
             if self.tunnels.is_impostor(meta.addr) {
                 meta.len = 0;
             }
-            if let Some(answer) = question::answer(&buf[..meta.len]) {
-                // It is not QUIC, so quinn must not see it.
-                meta.len = 0;
-                let (contents, src_ip) = (&answer[..], meta.dst_ip);
-                let transmit = Transmit { destination: meta.addr, ecn: None, contents, segment_size: None, src_ip };
-                // If the send buffer is full, the peer asks again.
-                let _ = self.state.try_send(io.into(), &transmit);
-            }
+            question::intercept(buf, meta, |transmit| self.state.try_send(io.into(), transmit));
         }
     }
 

@@ -2,4 +2,5 @@
 
 #[cfg(target_os = "linux")]
 mod batches;
+mod questions;
 mod transports;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use cluster_types::sync::Mutex;
+use tokio::sync::Notify;
 
 use crate::quic::question;
 
@@ -25,6 +26,8 @@ struct Inner {
 struct Heard {
     anything: AtomicBool,
     quic: AtomicBool,
+    /// The answer to a question of [`question::send`].
+    answer: Notify,
 }
 
 /// Registers one waiting dial until dropped.
@@ -59,11 +62,19 @@ impl Replies {
         for heard in expected.get(&canonical(from)).into_iter().flatten() {
             heard.anything.store(true, Ordering::Relaxed);
             heard.quic.fetch_or(!question::is_question_or_answer(packet), Ordering::Relaxed);
+            if question::answers(packet, 0) {
+                heard.answer.notify_one();
+            }
         }
     }
 }
 
 impl Reply {
+    /// Waits for the answer to the shortest path question.
+    pub(in super::super) async fn answered(&self) {
+        self.heard.answer.notified().await;
+    }
+
     /// Whether any packet has come, even the answer to a path question.
     pub(in super::super) fn has_any_come(&self) -> bool {
         self.heard.anything.load(Ordering::Relaxed)
