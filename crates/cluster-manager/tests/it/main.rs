@@ -10,6 +10,7 @@ mod discovery;
 mod engine;
 mod events;
 mod extremes;
+mod failed_members;
 mod first_join;
 mod following;
 mod handle;

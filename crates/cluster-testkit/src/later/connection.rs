@@ -64,6 +64,15 @@ impl Transport for LaterTransport {
         self.0.send_refused().await
     }
 
+    async fn is_anybody_at(&self, addr: SocketAddr) -> bool {
+        self.0.is_anybody_at(addr).await
+    }
+
+    async fn connect_anew(&self, addr: SocketAddr) -> Result<Arc<dyn Connection>, ConnectError> {
+        let under = self.0.connect_anew(addr).await?;
+        Ok(Arc::new(Later { under, opened: AtomicU64::new(1) }))
+    }
+
     fn reload(&self, credentials: &Credentials) -> Result<(), ReloadError> {
         self.0.reload(credentials)
     }

@@ -12,6 +12,14 @@ const PROTECTED_HEADER: usize = 64;
 /// The bit that marks the packets of a handshake (RFC 9000, 17.2).
 const LONG_HEADER: u8 = 0x80;
 
+/// How a path question begins; see `docs/dev/wire.md`.
+const PATH_QUESTION: &[u8] = b"\x01pass?";
+
+/// Whether a NAT sees a new flow in this packet. A real node asks from a new port, which a simulated one lacks.
+fn begins_flow(packet: &[u8]) -> bool {
+    packet.first().is_some_and(|first| first & LONG_HEADER != 0) || packet.starts_with(PATH_QUESTION)
+}
+
 /// The byte to damage.
 const fn damaged_byte(drawn: usize, len: usize) -> usize {
     if drawn >= PROTECTED_HEADER {
@@ -92,8 +100,8 @@ impl Net {
             return;
         };
         to.into_iter().for_each(|bound| self.nat.note_arrival(packet.from, packet.to, bound));
-        if packet.bytes.first().is_some_and(|first| first & LONG_HEADER != 0) {
-            self.nat.note_handshake(packet.from, packet.to);
+        if begins_flow(&packet.bytes) {
+            self.nat.note_new_flow(packet.from, packet.to);
         }
         if port.inbox_bytes + packet.bytes.len() > INBOX_BYTES {
             self.stats.overflowed += 1;

@@ -27,7 +27,7 @@ pub(super) struct Translations {
     inner: HashMap<SocketAddr, SocketAddr>,
     /// Outer addresses that were forgotten.
     former: HashMap<SocketAddr, SocketAddr>,
-    /// Hosts whose answers come from another port, and the peers that have begun a handshake with each since.
+    /// Hosts whose answers come from another port, and the peers that have begun a new flow to each since.
     misrouted: HashMap<SocketAddr, HashSet<SocketAddr>>,
 }
 
@@ -50,8 +50,8 @@ impl Translations {
         self.misrouted.insert(bound, HashSet::new());
     }
 
-    /// Records that a packet of a handshake has reached a host.
-    pub(super) fn note_handshake(&mut self, from: SocketAddr, bound: SocketAddr) {
+    /// Records that a packet of a handshake, or a path question, has reached a host.
+    pub(super) fn note_new_flow(&mut self, from: SocketAddr, bound: SocketAddr) {
         self.misrouted.get_mut(&bound).into_iter().for_each(|dialled| _ = dialled.insert(from));
     }
 
