@@ -18,6 +18,7 @@ mod health_checker;
 mod helpers;
 mod keys;
 mod large;
+mod leaving;
 mod limits;
 mod mocked_gossip;
 mod own;

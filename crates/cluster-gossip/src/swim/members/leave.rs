@@ -14,7 +14,7 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct Leave {
-    asked: usize,
+    asked: BTreeSet<NodeId>,
     acknowledged: usize,
     waiting: BTreeSet<NodeId>,
     next_send: Instant,
@@ -24,11 +24,19 @@ pub(crate) struct Leave {
 
 impl Leave {
     pub(crate) fn new(now: Instant, waiting: BTreeSet<NodeId>) -> Self {
-        Self { asked: waiting.len(), acknowledged: 0, waiting, next_send: now, alone_until: now + ACK_TIMEOUT }
+        Self { asked: waiting.clone(), acknowledged: 0, waiting, next_send: now, alone_until: now + ACK_TIMEOUT }
+    }
+
+    /// Tells one more peer, unless it was asked before.
+    pub(crate) fn add(&mut self, now: Instant, node: &NodeId) {
+        if self.asked.insert(node.clone()) {
+            self.waiting.insert(node.clone());
+            (self.next_send, self.alone_until) = (now, now + ACK_TIMEOUT);
+        }
     }
 
     pub(crate) fn progress(&self) -> LeaveProgress {
-        LeaveProgress { asked: self.asked, acknowledged: self.acknowledged, waiting: self.waiting.len() }
+        LeaveProgress { asked: self.asked.len(), acknowledged: self.acknowledged, waiting: self.waiting.len() }
     }
 
     /// The members to send the leave to now.

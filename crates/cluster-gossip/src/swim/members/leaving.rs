@@ -1,5 +1,9 @@
 //! Leaving. A leaving node tells every linked member directly, repeats this until each has acknowledged, and counts the
 //! acknowledgements.
+//!
+//! A seed takes a newcomer in before the newcomer knows the seed, so linked peers that are not in the view are told too.
+//! Each announcement carries the node's signed claim. A peer that does not know the node yet records that claim, and a
+//! request to join that arrives later does not supersede it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,12 +45,25 @@ impl Swim {
         if let Some(span) = back_within {
             self.own.facts = self.own.facts.back_within(span);
         }
-        self.leaving = Some(Leave::new(now, self.links.live(&self.view).into_iter().collect()));
+        let to_tell = self.links.peers().map(|peer| &peer.node).filter(|node| self.may_be_member(node));
+        self.leaving = Some(Leave::new(now, to_tell.cloned().collect()));
         self.publish_own();
         if !self.config.has(Bug::StarvedLeave) {
             self.queue.push(Rank::Leave, News::Claim(self.own.node.clone()));
         }
         self.resend_leave(now);
+    }
+
+    fn may_be_member(&self, node: &NodeId) -> bool {
+        self.view.claim(node).is_none_or(|claim| claim.state.is_live())
+    }
+
+    /// A link has come up. If this node is leaving, the peer may have taken it in on its hello.
+    pub(crate) fn extend_leave(&mut self, now: Instant, node: &NodeId) {
+        if self.own.state.is_leave() && self.may_be_member(node) {
+            self.leaving.iter_mut().for_each(|leave| leave.add(now, node));
+            self.resend_leave(now);
+        }
     }
 
     /// The progress of the leave. `None` if this node is not leaving.
@@ -97,8 +114,13 @@ impl Swim {
 
     pub(crate) fn resend_leave(&mut self, now: Instant) {
         let due = self.leaving.as_mut().map(|leave| leave.take_due(now)).unwrap_or_default();
-        if !self.config.has(Bug::StarvedLeave) {
-            due.iter().for_each(|to| self.send(now, to, DatagramKind::Leave, self.own.incarnation.get(), None));
+        if self.config.has(Bug::StarvedLeave) {
+            return;
+        }
+        for to in &due {
+            // News leaves the queue after a few datagrams, all of which may have been lost.
+            self.queue.push(Rank::Leave, News::Claim(self.own.node.clone()));
+            self.send(now, to, DatagramKind::Leave, self.own.incarnation.get(), None);
         }
     }
 }

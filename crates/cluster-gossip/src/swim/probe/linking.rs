@@ -24,6 +24,7 @@ impl Swim {
         self.note_heard_from(now, &peer.node);
         self.greet(now, &peer);
         self.note_sign(now, &peer.node);
+        self.extend_leave(now, &peer.node);
         for seq in self.rounds.take_waiting_pings(now, &peer.node) {
             self.send(now, &peer.node, DatagramKind::Ping, seq, None);
         }
