@@ -49,6 +49,13 @@ impl ConnectionPool {
         self.0.shutdown.announcement()
     }
 
+    /// From now on, a control dial fails at once unless it has its connection already. So once every dial has ended, no
+    /// further peer learns of this node from a hello that it has dialled with.
+    #[doc(hidden)]
+    pub fn stop_control_dials(&self) {
+        self.0.shutdown.stop_control_dials();
+    }
+
     /// Like [`drain`](Self::drain), but this side may still dial data links, for the calls of handlers that are running.
     /// Returns when the work on the present links has ended.
     ///

@@ -3,6 +3,7 @@
 //! | phase | entered by | what changes |
 //! |---|---|---|
 //! | announced | [`Shutdown::announcement`] | Peers that dial are told that this node drains, but are still served. |
+//! | no new control links | [`Shutdown::stop_control_dials`] | A control dial fails unless it has its connection already. |
 //! | draining inbound | [`Shutdown::drain_inbound`] | Connections and two-way data streams are refused; links drain. |
 //! | draining | [`Shutdown::drain`] | No new data link is dialled, and those dialled meanwhile drain too. |
 //! | stopped | [`Shutdown::stop`] | Every task of the pool ends, and closes its link at once. |
@@ -23,6 +24,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 #[derive(Debug, Default)]
 pub(super) struct Shutdown {
     announced: CancellationToken,
+    control_dials: CancellationToken,
     /// Says the same as `inbound`, but is read for each inbound stream without the token's lock.
     is_draining: AtomicBool,
     /// Cancelled by `drain_inbound`. The parent of every link's token, except for those below.
@@ -36,6 +38,15 @@ impl Shutdown {
     /// The owner cancels this when it begins to stop, which may be long before it drains.
     pub(super) const fn announcement(&self) -> &CancellationToken {
         &self.announced
+    }
+
+    pub(super) fn stop_control_dials(&self) {
+        self.control_dials.cancel();
+    }
+
+    /// Runs a future. Returns `None` if control dials are stopped first.
+    pub(super) async fn while_dialling_control<F: Future>(&self, work: F) -> Option<F::Output> {
+        self.control_dials.run_until_cancelled(work).await
     }
 
     pub(super) fn drain_inbound(&self) {

@@ -149,7 +149,10 @@ async fn greet(
     target: &DialTarget,
     connecting: impl Future<Output = Result<Arc<dyn Connection>, ConnectError>>,
 ) -> Result<Link, DialError> {
-    let connection = connecting.await?;
+    let connection = match class {
+        LinkClass::Control => shared.shutdown.while_dialling_control(connecting).await.ok_or(DialError::Closing)??,
+        _ => connecting.await?,
+    };
     // The number is assigned just before the hello, which carries it: of two links that this side has dialled, both
     // sides keep the one with the higher number.
     let id = shared.new_link_id();
