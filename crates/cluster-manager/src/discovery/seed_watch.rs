@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_pool::{ConnectError, DialError, Hello};
-use cluster_types::{Instant, NodeId};
+use cluster_pool::{ConnectError, ConnectionError, DialError, Hello};
+use cluster_types::Instant;
 use futures_util::future::join_all;
 
 use super::context::SearchContext;
@@ -82,7 +82,7 @@ impl SeedWatch {
 
     async fn look(&mut self, is_early: bool) {
         let addresses = self.context.places(self.seeds()).await.places;
-        self.told.seeds.set_only_member(self.only_member_at(&addresses));
+        self.told.seeds.note_places(&addresses);
         let unknown = self.context.unknown(&addresses);
         let due = self.pick(&unknown, if is_early && unknown.len() > MANY { 1 } else { AT_ONCE });
         let Some(pool) = self.context.pool.upgrade() else { return };
@@ -98,18 +98,6 @@ impl SeedWatch {
             tracing::info!(?found, "a seed leads to a node that is not a member: joining through it");
             self.context.send(Command::Discovered { seeds: found.into_iter().collect() }).await;
         }
-    }
-
-    /// `None` in a larger cluster too: one of so many members looks soon anyway, and all at once would swamp the seed.
-    fn only_member_at(&self, addresses: &BTreeSet<SocketAddr>) -> Option<NodeId> {
-        let members = self.context.registry.snapshot();
-        let live = || members.iter().filter(|member| member.state().is_live());
-        if live().nth(ASKERS as usize).is_some() {
-            return None;
-        }
-        let mut seeds = live().filter(|member| addresses.contains(&member.claim.addr));
-        let first = seeds.next()?.node();
-        (seeds.next().is_none() && *first != self.context.own.node).then(|| first.clone())
     }
 
     fn pick(&mut self, unknown: &BTreeSet<SocketAddr>, at_once: usize) -> Vec<SocketAddr> {
@@ -131,11 +119,18 @@ impl SeedWatch {
         members.member(hello.node.as_str()).is_some_and(|member| member.claim.life == hello.life)
     }
 
+    /// A member that has left gives handshakes up while it closes, which says nothing about its next process.
+    fn is_refused(&self, addr: SocketAddr, answer: &Result<Hello, DialError>) -> bool {
+        let Err(DialError::Connect(ConnectError::Handshake { source, .. })) = answer else { return false };
+        let members = self.context.registry.snapshot();
+        let has_left = members.iter().any(|member| member.claim.addr == addr && member.state().is_leave());
+        !(has_left && matches!(source, ConnectionError::GivenUp))
+    }
+
     fn note(&mut self, addr: SocketAddr, answer: &Result<Hello, DialError>) {
         let live = self.context.registry.snapshot().iter().filter(|member| member.state().is_live()).count();
-        let pause_max = self.pause_max(addr);
+        let (pause_max, is_refused) = (self.pause_max(addr), self.is_refused(addr, answer));
         let asked = self.asked.entry(addr).or_default();
-        let is_refused = matches!(answer, Err(DialError::Connect(ConnectError::Handshake { .. })));
         asked.refusals = if is_refused { asked.refusals + 1 } else { 0 };
         let pause = match answer {
             Ok(_) => PAUSE * (u32::try_from(live).unwrap_or(u32::MAX) / ASKERS),

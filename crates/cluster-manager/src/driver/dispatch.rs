@@ -85,8 +85,8 @@ impl Driver {
                     let claim = statement.claim();
                     self.pool.set_second_address(&claim.node, self.second_address_of(claim));
                     self.close_links_of_former_life(claim);
-                    if claim.state == State::Left {
-                        self.whereabouts.seeds.note_leave(&claim.node);
+                    if claim.state.is_leave() && claim.node != self.engine.swim().own().node {
+                        self.whereabouts.seeds.note_leave(claim, &self.registry.snapshot());
                     }
                     self.registry.apply(now, statement).iter().for_each(log);
                 }

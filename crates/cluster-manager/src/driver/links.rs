@@ -26,6 +26,7 @@ impl Driver {
                 cluster_sites::always!(crate::sites::ENDED_LINK_IS_DEAD, link.is_dead());
                 self.links.remove(link.node());
                 self.reach.forget(link.node());
+                self.whereabouts.seeds.release(link.remote_addr());
                 self.note_link_of(link.node());
                 self.note(
                     now,

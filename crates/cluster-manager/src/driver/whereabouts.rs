@@ -29,6 +29,9 @@ impl Whereabouts {
         {
             self.seeds.release(addr);
         }
+        if outcome.is_ok() {
+            self.seeds.note_answer(addr);
+        }
         self.seeds.add(is_translated.then_some(Seed::Addr(addr)));
     }
 

@@ -28,6 +28,7 @@ mod mocked_lifelines;
 mod mocked_manager;
 mod observed;
 mod observers;
+mod only_seed;
 mod origins;
 mod readiness;
 mod refused;

@@ -4,14 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster_gossip::MemberTable;
 use cluster_types::sync::Mutex;
-use cluster_types::{Instant, NodeId};
+use cluster_types::{Claim, Instant};
 use tokio::sync::Notify;
 
 use super::{SEEDS_MAX, Seed};
 
 /// How long the dial of a join and its request for the list may take.
 const JOIN_MAX: Duration = Duration::from_secs(8);
+
+/// With this many members, one of them looks at a seed soon anyway, and all at once would swamp it.
+const MANY_MEMBERS: usize = 8;
 
 /// The seeds, shared by those who name them and the task that looks.
 #[derive(Debug, Default)]
@@ -20,8 +24,8 @@ pub(crate) struct Watched {
     seeds: Mutex<BTreeSet<Seed>>,
     /// The addresses that a join is trying, and until when at most. Locked likewise.
     tried: Mutex<BTreeMap<SocketAddr, Instant>>,
-    /// The one member that the seeds lead to. If it leaves and starts again, it may know nobody.
-    only_member: Mutex<Option<NodeId>>,
+    /// The addresses that the seeds last stood for. Locked likewise.
+    places: Mutex<BTreeSet<SocketAddr>>,
     changed: Notify,
 }
 
@@ -33,7 +37,7 @@ impl Watched {
         tried.insert(addr, now + JOIN_MAX);
     }
 
-    /// The dial has ended, and another one may find more than it did.
+    /// The dial or its link has ended, and another one may find more than it did.
     pub(crate) fn release(&self, addr: SocketAddr) {
         self.tried.lock().remove(&addr);
     }
@@ -63,12 +67,32 @@ impl Watched {
         self.seeds.lock().iter().cloned().collect()
     }
 
-    pub(crate) fn set_only_member(&self, node: Option<NodeId>) {
-        *self.only_member.lock() = node;
+    /// The seeds were looked up. A name may have no address while its node is down, so an empty answer changes nothing.
+    pub(crate) fn note_places(&self, places: &BTreeSet<SocketAddr>) {
+        if !places.is_empty() {
+            self.places.lock().clone_from(places);
+        }
     }
 
-    pub(crate) fn note_leave(&self, node: &NodeId) {
-        if self.only_member.lock().take_if(|only| only == node).is_some() {
+    /// A join has reached a node here, perhaps through a name that no look has found an address for yet.
+    pub(crate) fn note_answer(&self, addr: SocketAddr) {
+        let mut places = self.places.lock();
+        if places.is_empty() {
+            places.insert(addr);
+        }
+    }
+
+    /// Another member leaves, for good or to restart. If the seeds lead to no other, its next process may know nobody.
+    pub(crate) fn note_leave(&self, leaver: &Claim, members: &MemberTable) {
+        addresses_of(leaver).for_each(|addr| self.release(addr));
+        let places = self.places.lock();
+        let is_seed = |claim: &Claim| addresses_of(claim).any(|addr| places.contains(&addr));
+        let staying = || members.iter().filter(|member| member.state().is_live() && *member.node() != leaver.node);
+        let was_only_seed = is_seed(leaver)
+            && staying().nth(MANY_MEMBERS - 1).is_none()
+            && !staying().any(|member| is_seed(&member.claim));
+        drop(places);
+        if was_only_seed {
             self.changed.notify_one();
         }
     }
@@ -77,4 +101,8 @@ impl Watched {
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }
+}
+
+fn addresses_of(claim: &Claim) -> impl Iterator<Item = SocketAddr> {
+    [Some(claim.addr), claim.facts.also_at()].into_iter().flatten()
 }
