@@ -125,6 +125,8 @@ pub(crate) struct Driver {
     reach: Reach,
     whereabouts: Whereabouts,
     join_progress: JoinProgress,
+    /// The number of dials of seeds whose outcome has not come.
+    seed_dials: usize,
     tasks: TaskTracker,
     /// The callers that wait for a join; `true` if the join retries until it succeeds.
     joining: Vec<(bool, oneshot::Sender<JoinReport>)>,
@@ -194,6 +196,7 @@ impl Driver {
             reach: Reach::new(own),
             whereabouts: context.whereabouts,
             join_progress: context.join_progress,
+            seed_dials: 0,
             tasks: TaskTracker::new(),
             joining: Vec::new(),
             leaving: None,
@@ -224,7 +227,7 @@ impl Driver {
                 }
                 Input::Abandoned => {
                     self.abandoned_until = Some(now + ABANDONED_TIMEOUT);
-                    self.engine.leave(now, None);
+                    self.leave(now, None);
                 }
                 Input::PoolEnded => break Ended::Stopped,
                 Input::Command(command) => self.handle_command(now, command),
@@ -254,7 +257,7 @@ impl Driver {
             self.standing.follow(now, &mut self.engine);
             self.look_at_lifelines();
             self.report_leave();
-            if self.abandoned_until.is_some_and(|until| now >= until || self.is_leave_acked()) {
+            if self.abandoned_until.is_some_and(|until| now >= until || self.finished_leave().is_some()) {
                 self.dispatch();
                 break Ended::Abandoned;
             }
@@ -315,7 +318,7 @@ impl Driver {
             Command::Leave { done, .. } if self.has(Bug::SkipLeave) => drop(done.send(LeaveProgress::default())),
             Command::Leave { back_within, done } => {
                 self.leaving = Some(done);
-                self.engine.leave(now, back_within);
+                self.leave(now, back_within);
             }
             Command::LeaveProgress { reply } => {
                 // The caller may have gone away.
@@ -360,15 +363,26 @@ impl Driver {
         self.registry.note(now, kind);
     }
 
-    /// Whether all members have acknowledged that this node leaves.
-    fn is_leave_acked(&self) -> bool {
-        self.engine.swim().leave_progress().is_some_and(|progress| progress.waiting == 0)
+    fn leave(&mut self, now: Instant, back_within: Option<Duration>) {
+        if !self.engine.swim().has_whole_view() {
+            // The leave waits for the dials of the join, and most seeds may be dead.
+            self.pool.stop_control_dials();
+        }
+        self.engine.leave(now, back_within);
+    }
+
+    /// The outcome of the leave, once all who may hold this node to be a member have acknowledged it.
+    fn finished_leave(&self) -> Option<LeaveProgress> {
+        let swim = self.engine.swim();
+        let progress = swim.leave_progress().filter(|progress| progress.waiting == 0)?;
+        // A peer that knows this node's name takes it in on its hello, before the link is up here. Once the node has
+        // joined, the members that it has told pass the leave on to such a peer.
+        let awaits_links = !swim.has_whole_view() && (self.seed_dials > 0 || !self.pool_events.is_empty());
+        (!awaits_links).then_some(progress)
     }
 
     fn report_leave(&mut self) {
-        let Some(progress) = self.engine.swim().leave_progress().filter(|progress| progress.waiting == 0) else {
-            return;
-        };
+        let Some(progress) = self.finished_leave() else { return };
         if let Some(leaving) = self.leaving.take() {
             // The caller may have gone away.
             let _ = leaving.send(progress);

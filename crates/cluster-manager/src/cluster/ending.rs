@@ -37,6 +37,7 @@ impl Cluster {
     /// also waits that long for a handler that goes on after its stream was finished and not cancelled.
     ///
     /// Call this before `std::process::exit`. Otherwise the others report the node as failed, and not as having left.
+    /// A node that is still joining tells the seeds that it has reached, and waits for no other.
     ///
     /// First, this node's shards get up to half of `timeout` to move, a few at a time. In half of the rest, all
     /// remaining shards move at once, and the jobs that it [leads](Self::lead) end and hand their names over. So do not

@@ -75,6 +75,7 @@ impl Driver {
                     }
                     if target.node.is_none() {
                         self.whereabouts.seeds.note_dial(now, target.addr);
+                        self.seed_dials += 1;
                     }
                     match self.is_of_failed(&target) {
                         true => self.pool.dial_control_if_there(target),

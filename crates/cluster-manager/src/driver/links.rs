@@ -44,6 +44,7 @@ impl Driver {
                     self.handle_link_up(now, link.clone());
                 }
                 if target.node.is_none() {
+                    self.seed_dials = self.seed_dials.saturating_sub(1);
                     self.whereabouts.note_dialled(target.addr, &outcome);
                 }
                 let by_stranger = self.is_of_failed(&target) && outcome.as_ref().is_err_and(|error| is_stranger(error));

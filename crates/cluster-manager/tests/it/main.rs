@@ -7,6 +7,7 @@ mod breaker;
 mod calls;
 mod clocks;
 mod discovery;
+mod early_leaves;
 mod engine;
 mod events;
 mod extremes;
