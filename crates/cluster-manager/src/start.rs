@@ -22,7 +22,7 @@ use tracing::Instrument;
 use crate::config::ClusterConfig;
 use crate::discovery::{Discovery, Searches};
 use crate::driver::standing::OwnStanding;
-use crate::driver::{COMMANDS_MAX, Command, Driver, DriverContext, Ended, JoinProgress};
+use crate::driver::{COMMANDS_MAX, Command, Driver, DriverContext, Ended, JoinProgress, RejoinWarning};
 use crate::error::StartError;
 use crate::joining::address_search::Found;
 use crate::joining::first_join::FirstJoin;
@@ -244,6 +244,7 @@ pub(crate) fn assemble(
             base.config.expect,
             options.discoveries.len(),
         ),
+        rejoin_warning: RejoinWarning::new(base.clock.now(), !options.discoveries.is_empty()),
         name_lost: Arc::clone(&name_lost),
     });
     // Publish this node first, so that its handle finds it among the members.

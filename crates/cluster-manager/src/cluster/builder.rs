@@ -271,6 +271,8 @@ impl ClusterBuilder {
     /// to another node is set aside and reported.
     ///
     /// The node rejoins the saved members only if you also call [`seeds`](Self::seeds). An empty list is enough.
+    /// A node that stays alone for want of that call is ready, and after ten seconds reports
+    /// [a problem](crate::ProblemKind::NOT_REJOINING) and logs a warning.
     #[must_use]
     pub fn state(mut self, path: impl Into<PathBuf>) -> Self {
         self.state = Some(path.into());

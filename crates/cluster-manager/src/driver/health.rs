@@ -21,6 +21,7 @@ impl Driver {
             lifelines_missing,
             detours,
             remembers_others: !self.whereabouts.absentees.places().is_empty(),
+            is_not_rejoining: self.rejoin_warning.applies(self.clock.now(), &self.engine, &self.whereabouts.absentees),
             address_gone: self.reach.own_gone(),
             not_reached: self.reach.not_reached(),
             unreached_by: self.reach.unreached_by(),

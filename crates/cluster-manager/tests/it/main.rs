@@ -33,6 +33,7 @@ mod only_seed;
 mod origins;
 mod readiness;
 mod refused;
+mod rejoining;
 mod released;
 mod restarts;
 mod simulated_keys;
