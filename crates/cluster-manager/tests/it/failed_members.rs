@@ -29,6 +29,7 @@ async fn traffic(net: &TestNet) -> (u64, u64) {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_failed_member_costs_each_observer_two_short_packets_every_few_seconds() {
     const FAILED: u64 = 20;
     let net = TestNet::new();
