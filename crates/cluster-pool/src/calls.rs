@@ -50,7 +50,7 @@ use crate::handler::context::Context;
 use crate::handler::traits::{HandlerError, StreamHandler, stream_fn};
 use crate::link::LinkStream;
 use crate::message::encoding::Encoding;
-use crate::message::{Channel, Headers};
+use crate::message::{Channel, Headers, means_unhandled};
 use crate::peer::Peer;
 use crate::router::{ChannelTaken, Router};
 use crate::sync::deadline::after;
@@ -267,9 +267,8 @@ impl<T: DeserializeOwned> ItemReceiver<T> {
                     return match outcome {
                         (CloseCode::DONE, _) => Ok(None),
                         (CloseCode::FAILED, words) => Err(CallError::Failed(words)),
-                        // Any other code counts as a refusal, which tells the caller that nothing was done: `REFUSED`,
-                        // `MISMATCH`, `OVERLOADED`, and also a code that a later version adds.
-                        (_, words) => Err(CallError::Refused(words)),
+                        (code, words) if means_unhandled(code) => Err(CallError::Refused(words)),
+                        (code, words) => Err(CallError::Failed(format!("{words} ({code})"))),
                     };
                 }
                 Some((found, _)) if wire::is_known(found) => {

@@ -42,7 +42,7 @@ pub use compression::Compression;
 pub(crate) use headers::TRACE;
 pub use headers::{HEADERS_LEN_MAX, HeaderError, Headers};
 pub use order_key::OrderKey;
-pub(crate) use outcome::{Detail, OutcomeSender};
+pub(crate) use outcome::{Detail, OutcomeSender, means_unhandled};
 pub use outcome::{NotSent, Outcome, Receipt, Ticket, Unknown};
 pub use priority::Priority;
 pub(crate) use priority::{KEYED_LANE, LANES, PriorityRotation};

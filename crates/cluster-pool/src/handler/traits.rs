@@ -51,8 +51,8 @@ impl HandlerError {
     }
 
     /// The code that the sender gets, from which it learns whether a retry is safe. `FAILED` says that something may
-    /// have been done, and the other three that nothing was. The sender of a message takes a code that it does not know
-    /// as `FAILED`, so released versions would not retry after a new one.
+    /// have been done, and the other three that nothing was. Versions differ in how they read a code that they do not
+    /// know, so a new one needs a feature; see `docs/dev/wire.md`.
     pub(crate) const fn code(&self) -> CloseCode {
         match self {
             Self::Rejected(_) => CloseCode::REFUSED,

@@ -85,21 +85,28 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The outcome for a code that a receiver of that life reported. The codes of `NotSent` are those by which a
-    /// receiver promises that nothing was done. Older senders read a new one as `HandlerFailed`.
+    /// The outcome for a code that a receiver of that life reported.
     pub(crate) const fn of(code: CloseCode, life: Life) -> Self {
         match code {
             CloseCode::DONE => Self::Delivered { life },
-            refused @ (CloseCode::REFUSED
+            _ if means_unhandled(code) => Self::NotSent(NotSent::Refused(code)),
+            _ => Self::MaybeDelivered(Unknown::HandlerFailed),
+        }
+    }
+}
+
+/// Whether a receiver promises by this code that it has done nothing with a message, request or call. Any other code,
+/// also one that a later version adds, may follow a handler's work. `docs/dev/wire.md` fixes the list.
+pub(crate) const fn means_unhandled(code: CloseCode) -> bool {
+    matches!(
+        code,
+        CloseCode::REFUSED
             | CloseCode::UNSUPPORTED
             | CloseCode::OVERLOADED
             | CloseCode::DRAINING
             | CloseCode::TOO_LARGE
-            | CloseCode::MISMATCH) => Self::NotSent(NotSent::Refused(refused)),
-            // `FAILED`, and every other code, also one that a later version adds.
-            _ => Self::MaybeDelivered(Unknown::HandlerFailed),
-        }
-    }
+            | CloseCode::MISMATCH
+    )
 }
 
 impl fmt::Display for Outcome {

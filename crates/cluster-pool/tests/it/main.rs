@@ -30,6 +30,7 @@ mod paths;
 mod peers;
 mod peers_at_limits;
 mod ping_pong;
+mod refusal_codes;
 mod refusals;
 mod seam;
 mod services;

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use crate::link::Link;
 use crate::link::request_lane::Answer;
-use crate::message::{Channel, Request, compression};
+use crate::message::{Channel, Request, compression, means_unhandled};
 use crate::peer::error::PeerError;
 use crate::sync::deadline::{is_stale, millis};
 use crate::wire;
@@ -148,7 +148,7 @@ async fn send_on_own_stream(
     match tokio::time::timeout_at(deadline, exchange).await {
         Ok(answer) => {
             let life = link.life();
-            decode_answer(link.node(), answer?, len_max).map(|body| Reply { life, body })
+            decode_answer(link.node(), answer?, timeout, len_max).map(|body| Reply { life, body })
         }
         Err(_elapsed) => match opened {
             Some(mut stream) => {
@@ -169,7 +169,8 @@ async fn finish_on_lane(link: &Link, answer: Answer, timeout: Duration, len_max:
         Answer::OwnStream(mut stream) => {
             let answer = Box::pin(read_answer(link, &mut *stream.half, len_max)).await;
             note_end(&mut *stream.half).await;
-            return decode_answer(link.node(), answer.map_err(|e| read_error(link.node(), e, timeout))?, len_max);
+            let answer = answer.map_err(|e| read_error(link.node(), e, timeout))?;
+            return decode_answer(link.node(), answer, timeout, len_max);
         }
         Answer::Lost { written: false, .. } => {
             let reason = "the link ended".to_owned();
@@ -183,12 +184,7 @@ async fn finish_on_lane(link: &Link, answer: Answer, timeout: Duration, len_max:
             return Err(read_error(link.node(), FrameError::Io(error), timeout));
         }
     };
-    match decode_answer(link.node(), Some((kind, body)), len_max) {
-        // The peer knows the deadline, too, and its clock ran a little faster. Only a lane says so with a refusal: a
-        // stream of its own is ended with the code.
-        Err(PeerError::Refused { node, code: CloseCode::DEADLINE, .. }) => Err(PeerError::Timeout { node, timeout }),
-        answer => answer,
-    }
+    decode_answer(link.node(), Some((kind, body)), timeout, len_max)
 }
 
 /// Reads the reply or refusal, and skips frames of a later version before it. A reply is not charged to the read
@@ -253,7 +249,12 @@ fn too_long(node: &NodeId, len: usize, max: usize) -> PeerError {
 }
 
 /// The body of a reply, or the error for a refusal.
-fn decode_answer(node: &NodeId, answer: Option<(u16, Bytes)>, len_max: usize) -> Result<Bytes, PeerError> {
+fn decode_answer(
+    node: &NodeId,
+    answer: Option<(u16, Bytes)>,
+    timeout: Duration,
+    len_max: usize,
+) -> Result<Bytes, PeerError> {
     let malformed = |source| PeerError::Malformed { node: node.clone(), source };
     match answer {
         Some((wire::KIND_PACKED_REPLY, body)) => {
@@ -265,22 +266,24 @@ fn decode_answer(node: &NodeId, answer: Option<(u16, Bytes)>, len_max: usize) ->
             }
         }
         Some((wire::KIND_REPLY, body)) => wire::read_reply(body).map_err(malformed),
-        Some((wire::KIND_REFUSAL, body)) => {
-            let (code, words) = wire::read_refusal(body).map_err(malformed)?;
-            Err(refused(node, code, words))
-        }
+        Some((wire::KIND_REFUSAL, body)) => match wire::read_refusal(body).map_err(malformed)? {
+            // The peer knows the deadline, too, and its clock ran a little faster. Only a lane says so with a refusal:
+            // a stream of its own is ended with the code.
+            (CloseCode::DEADLINE, _) => Err(PeerError::Timeout { node: node.clone(), timeout }),
+            (code, words) => Err(refused(node, code, words)),
+        },
         Some((found, _)) => Err(malformed(FrameError::Unexpected { found, wanted: "a reply" })),
         None => Err(malformed(FrameError::Io(std::io::ErrorKind::UnexpectedEof.into()))),
     }
 }
 
-/// The error for a refusal, by its code. `Refused` promises that the request is safe to repeat, so a code that may
-/// follow a handler's work needs an arm of its own.
+/// The error for a refusal, by its code. `Refused` promises that the request is safe to repeat.
 pub(crate) fn refused(node: &NodeId, code: CloseCode, words: String) -> PeerError {
     let node = node.clone();
     match code {
         CloseCode::FAILED => PeerError::HandlerFailed { node, words },
         CloseCode::REPLY_TOO_LARGE => PeerError::ReplyTooLong { node, words },
-        _ => PeerError::Refused { node, code, words },
+        _ if means_unhandled(code) => PeerError::Refused { node, code, words },
+        _ => PeerError::HandlerFailed { node, words: format!("{words} ({code})") },
     }
 }
