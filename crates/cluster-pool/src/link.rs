@@ -125,7 +125,7 @@ struct Inner {
     /// link with the earliest time first.
     last_used: Mutex<Instant>,
     /// How often callers got this link because it was already there. The pool's statistics take the count over when
-    /// the link ends.
+    /// they are read, and when the link ends.
     reuses: AtomicU64,
     /// The permit of a private, bulk or client's link, released as soon as the link ends. The slot holds that of a
     /// member's data link, and a control link needs none.
@@ -439,10 +439,6 @@ impl Link {
 
     pub(crate) fn take_reuses(&self) -> u64 {
         self.0.reuses.swap(0, Ordering::Relaxed)
-    }
-
-    pub(crate) fn reuses(&self) -> u64 {
-        self.0.reuses.load(Ordering::Relaxed)
     }
 
     pub(crate) fn connection(&self) -> &dyn Connection {

@@ -5,8 +5,8 @@
 //! shared links in the slots only: private and bulk links and those of clients show in `places`, but not as
 //! connections.
 //!
-//! A link counts its own reuses, and [`Counters::note_end`] moves them here. So they are missing from a snapshot while
-//! a link has left its slot and has not ended yet.
+//! A link counts its own reuses. Each snapshot and the link's end move them here, so the count does not fall while a
+//! link has left its slot and is still draining.
 //!
 //! The public structs are `non_exhaustive`, so they may get fields. A new event needs a [`PeerCounter`] and a call of
 //! [`Counters::note`]. A value that a link knows is added in [`Counters::snapshot`]. Metrics are listed separately, in
@@ -73,11 +73,31 @@ pub struct PoolStats {
     pub total: PeerStats,
     /// The permits that connections and dials have taken: at most [`PoolConfig::max_total`](super::PoolConfig).
     pub places: usize,
-    /// By peer: up to 4,096 for which dials or evictions were counted, and in addition all that have a shared
+    /// By peer: up to 4,096 for which dials, reuses or evictions were counted, and in addition all that have a shared
     /// connection now.
     pub peers: BTreeMap<NodeId, PeerStats>,
     /// How often something was dropped or refused because a limit was reached.
     pub limits: LimitsReached,
+}
+
+impl PoolStats {
+    /// Counts something in the total, and for its peer if there is room for that.
+    fn count(&mut self, peer: &NodeId, count: impl Fn(&mut PeerStats)) {
+        count(&mut self.total);
+        if self.peers.len() < PEERS_MAX || self.peers.contains_key(peer) {
+            count(self.peers.entry(peer.clone()).or_default());
+        } else {
+            self.limits.peer_counts += 1;
+        }
+    }
+
+    /// Moves here the reuses that a link has counted since the last call.
+    fn take_reuses(&mut self, link: &Link) {
+        let reuses = link.take_reuses();
+        if reuses > 0 {
+            self.count(link.node(), |stats| stats.reuses += reuses);
+        }
+    }
 }
 
 /// An event that is counted when it happens.
@@ -94,18 +114,11 @@ pub(super) struct Counters(Mutex<PoolStats>);
 
 impl Counters {
     pub(super) fn note(&self, peer: &NodeId, happened: PeerCounter) {
-        let mut stats = self.0.lock();
-        let count = |stats: &mut PeerStats| match happened {
+        self.0.lock().count(peer, |stats| match happened {
             PeerCounter::Dialled => stats.dials += 1,
             PeerCounter::Failed => stats.failures += 1,
             PeerCounter::Evicted => stats.evictions += 1,
-        };
-        count(&mut stats.total);
-        if stats.peers.len() < PEERS_MAX || stats.peers.contains_key(peer) {
-            count(stats.peers.entry(peer.clone()).or_default());
-        } else {
-            stats.limits.peer_counts += 1;
-        }
+        });
     }
 
     /// Drops the counters of the members that membership has forgotten. The totals stay.
@@ -120,32 +133,24 @@ impl Counters {
         stats.total.failures += 1;
     }
 
-    /// Adds the reuses of a connection that ends. It may be called twice for one link, because it resets the link's
-    /// count. A peer without an entry, such as one that has only dialled in, gets none: its reuses stay in the total
-    /// only.
+    /// Adds the last reuses of a connection that ends. It may be called twice for one link.
     pub(super) fn note_end(&self, link: &Link) {
-        let mut stats = self.0.lock();
-        // Taken under the lock: a reader in between would miss them.
-        let reuses = link.take_reuses();
-        stats.total.reuses += reuses;
-        if let Some(peer) = stats.peers.get_mut(link.node()) {
-            peer.reuses += reuses;
-        }
+        self.0.lock().take_reuses(link);
     }
 
     /// The counters, with the current values of these connections added. The caller fills in `places` and the other
     /// limits.
     pub(super) fn snapshot(&self, links: &[Link]) -> PoolStats {
-        let held = self.0.lock();
-        let mut stats = held.clone();
+        let mut stats = {
+            let mut held = self.0.lock();
+            links.iter().for_each(|link| held.take_reuses(link));
+            held.clone()
+        };
         for link in links {
             // A transport without statistics of the path counts as no packets.
             let ((sent, received), path) = (link.bytes(), link.path().unwrap_or_default());
             let idle = usize::from(link.is_idle());
             let peer = stats.peers.entry(link.node().clone()).or_default();
-            for stats in [&mut stats.total, &mut *peer] {
-                stats.reuses += link.reuses();
-            }
             // A link known to have ended is not counted as a connection, even before it is removed.
             if link.is_dead() {
                 continue;
@@ -160,7 +165,6 @@ impl Counters {
                 stats.packets_lost += path.lost;
             }
         }
-        drop(held);
         stats
     }
 }

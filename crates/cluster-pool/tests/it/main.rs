@@ -32,6 +32,7 @@ mod peers_at_limits;
 mod ping_pong;
 mod refusal_codes;
 mod refusals;
+mod reuses;
 mod seam;
 mod services;
 mod silence;
