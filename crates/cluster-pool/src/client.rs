@@ -27,6 +27,7 @@
 //! | `lifeline` | learns from a server's kernel that its process has exited |
 //! | `connection` | makes calls on the chosen host, and reports their outcomes to the table |
 //! | `attempts`, `retry`, `retry_budget` | retries a call |
+//! | `options` | makes handles whose calls prefer a node, or have another deadline |
 //! | `config`, `error`, `report` | has the types of the interface |
 //!
 //! The typed methods, `ask` and `open_call`, are in `crate::calls`. `ConnectionManager::ask` wraps
@@ -54,6 +55,7 @@ mod driver;
 mod error;
 mod health;
 mod lifeline;
+mod options;
 mod report;
 mod retry;
 mod retry_budget;
@@ -76,6 +78,8 @@ use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
 pub use config::{ConnectionConfig, Policy};
+#[doc(hidden)]
+pub use connection::late_outcome::LateOutcome;
 pub use connection::{ManagedConnection, TrackedCall};
 pub use error::{ClientError, HostFailure, RetryError};
 pub use health::CallOutcome;
@@ -87,11 +91,11 @@ pub use table::MemberHost;
 use crate::pool::renewal::Renewal;
 use crate::pool::{ConnectionPool, NoStreams, PoolStats, Serving};
 use crate::resolver::{Resolver, SystemResolver};
-use crate::sync::deadline::after;
 use crate::wire::hello::Hello;
 use attempts::Attempts;
 pub(crate) use driver::Need;
 use driver::{Driver, sleep_until_some};
+use options::CallOptions;
 use retry_budget::RetryAccount;
 use table::HostId;
 
@@ -116,14 +120,15 @@ struct Inner {
     driver: Arc<Driver>,
     seed: Seed,
     /// The retry budget and the metrics.
-    account: Mutex<RetryAccount>,
+    account: Arc<Mutex<RetryAccount>>,
     /// Set by the first call of `follow_hosts`.
     is_following: AtomicBool,
     /// The task that reads the credentials again, if they come from a source. It ends when this is dropped.
     renewal: OnceLock<Renewal>,
 }
 
-/// A client's connections. Cheap to clone; clones share everything.
+/// A client's connections. Cheap to clone; clones share everything. [`preferring`](Self::preferring) and
+/// [`with_deadline`](Self::with_deadline) return clones with other options for their calls.
 ///
 /// ```no_run
 /// # async fn example(credentials: cluster_pool::Credentials) -> Result<(), Box<dyn std::error::Error>> {
@@ -175,6 +180,7 @@ struct Handle {
     inner: Arc<Inner>,
     /// Ends the tasks when the last handle is dropped. The handle that such a task holds has none.
     _owner: Option<Arc<DropGuard>>,
+    options: CallOptions,
 }
 
 impl ConnectionManager {
@@ -263,12 +269,12 @@ impl ConnectionManager {
             pool,
             driver,
             seed,
-            account: Mutex::new(RetryAccount::new(config.retry_budget)),
+            account: Arc::new(Mutex::new(RetryAccount::new(config.retry_budget))),
             is_following: AtomicBool::new(false),
             renewal: OnceLock::new(),
             config,
         };
-        Ok(Self(Handle { inner: Arc::new(inner), _owner: Some(owner) }))
+        Ok(Self(Handle::new(Arc::new(inner), Some(owner))))
     }
 
     /// A connection to one of the nodes, chosen by the policy, which avoids unhealthy hosts. The call waits at most
@@ -281,7 +287,8 @@ impl ConnectionManager {
     /// # Cancel safety
     /// Safe.
     pub async fn get_connection(&self) -> Result<ManagedConnection, ClientError> {
-        self.0.inner.connect(None, &[], Need::Stream, self.0.inner.deadline()).await
+        self.0.check_has_time()?;
+        self.0.inner.connect(self.0.options.preferred.as_ref(), &[], Need::Stream, self.0.deadline()).await
     }
 
     /// Like [`get_connection`](Self::get_connection), but prefers this node if it answers: for requests that every
@@ -294,7 +301,8 @@ impl ConnectionManager {
     /// # Cancel safety
     /// Safe.
     pub async fn get_connection_preferring(&self, node: &NodeId) -> Result<ManagedConnection, ClientError> {
-        self.0.inner.connect(Some(node), &[], Need::Stream, self.0.inner.deadline()).await
+        self.0.check_has_time()?;
+        self.0.inner.connect(Some(node), &[], Need::Stream, self.0.deadline()).await
     }
 
     /// Takes the hosts from a stream, each item of which lists all servers that calls should go to. `cluster-manager`
@@ -315,7 +323,7 @@ impl ConnectionManager {
             let reason = "the client already follows a list of hosts: start another client for another list".to_owned();
             return Err(ClientError::Config { reason });
         }
-        let lists = source(Self(Handle { inner: Arc::clone(&self.0.inner), _owner: None }));
+        let lists = source(Self(Handle::new(Arc::clone(&self.0.inner), None)));
         let driver = Arc::clone(&self.0.inner.driver);
         let take = move |list: std::thread::Result<Vec<MemberHost>>| match list {
             Ok(members) => driver.set_members(&members),
@@ -341,6 +349,9 @@ impl ConnectionManager {
     /// only with [`Retry::Always`]. The [deadline](ConnectionConfig::deadline) and the
     /// [budget](ConnectionConfig::retry_budget) end the retries earlier, if they are set.
     ///
+    /// The handlers of the operation's requests are told the deadline if it comes before their timeout. Those of its
+    /// streams are not, because a stream may outlast the operation.
+    ///
     /// # Errors
     /// The last failure, and the number of attempts.
     ///
@@ -364,8 +375,26 @@ impl ConnectionManager {
         retry: Retry,
         operation: impl FnMut(Arc<ManagedConnection>) -> D,
     ) -> Result<T, RetryError<E>> {
-        Attempts::new(&self.0.inner, retry, need)
+        Attempts::new(&self.0, retry, need)
             .run(operation)
+            .await
+            .inspect_err(|_| self.0.inner.account.lock().metrics.failed += 1)
+    }
+
+    /// Like [`execute_with_retry`](Self::execute_with_retry) with [`Retry::WhenUnsent`], for an operation that may last
+    /// for hours, such as an upload. The deadline limits connecting and retrying, but does not cancel an attempt. The
+    /// operation owns its connection, and [tracks](ManagedConnection::track) its call itself.
+    ///
+    /// # Errors
+    /// The last failure, and the number of attempts.
+    #[doc(hidden)]
+    pub async fn execute_stream<T, E: MaybeUnsent, D: Future<Output = Result<T, E>>>(
+        &self,
+        may_retry: bool,
+        operation: impl FnMut(ManagedConnection) -> D,
+    ) -> Result<T, RetryError<E>> {
+        Attempts::new(&self.0, Retry::WhenUnsent, Need::Stream)
+            .run_stream(may_retry, operation)
             .await
             .inspect_err(|_| self.0.inner.account.lock().metrics.failed += 1)
     }
@@ -404,7 +433,7 @@ impl ConnectionManager {
     }
 
     /// Waits up to `timeout` for work in progress, then closes every connection. Returns whether everything ended by
-    /// itself in time.
+    /// itself in time. This closes the client for all its clones, whatever their options.
     ///
     /// # Cancel safety
     /// Safe, but connections that are still open stay open until the next call.
@@ -418,11 +447,6 @@ impl ConnectionManager {
 }
 
 impl Inner {
-    /// The deadline of a call that begins now. `after` cuts the span to 49 days, so that the sum cannot overflow.
-    fn deadline(&self) -> Option<Instant> {
-        self.config.deadline.map(|deadline| after(Instant::now(), deadline))
-    }
-
     /// A connection for one attempt. `tried` has the hosts on which the call's earlier attempts have failed.
     async fn connect(
         &self,

@@ -50,7 +50,7 @@ use async_trait::async_trait;
 use tokio::time::Instant;
 
 use super::error::CallError;
-use crate::client::{ConnectionManager, Retry, RetryError};
+use crate::client::{ConnectionManager, Need, Retry, RetryError};
 use crate::flow::read_budget::MESSAGE_LEN_MAX;
 use crate::handler::context::{inherit_deadline, inherit_trace};
 use crate::message::Request;
@@ -117,7 +117,7 @@ impl Requester for Own {
 #[async_trait]
 impl Requester for ConnectionManager {
     async fn call(&self, request: Request) -> Result<Reply, CallError> {
-        let attempts = self.execute_with_retry(Retry::WhenUnsent, |connection| {
+        let attempts = self.execute_needing(Need::Requests, Retry::WhenUnsent, |connection| {
             let request = request.clone();
             async move { connection.call(request).await }
         });

@@ -5,7 +5,8 @@
 //!
 //! `ConnectionManager::execute_with_retry` makes one [`Attempts`] for each call. An operation that may have had an
 //! effect is repeated only with [`Retry::Always`]. A failure to connect has had none, so it is retried with either
-//! setting, and costs nothing from the budget.
+//! setting, and costs nothing from the budget. `execute_stream` uses the same rules for an operation that may outlast
+//! the deadline.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -14,13 +15,13 @@ use std::sync::atomic::Ordering;
 use cluster_failure::Backoff;
 use cluster_types::Instant;
 
-use super::Inner;
 use super::connection::ManagedConnection;
 use super::driver::{Need, sleep_until_some};
 use super::error::{ClientError, RetryError};
 use super::health::CallOutcome;
 use super::retry::{MaybeUnsent, Retry};
 use super::table::HostId;
+use super::{Handle, Inner};
 
 /// The list of tried hosts starts again at this length, which bounds the memory of a call that is retried without end.
 const TRIED_MAX: usize = 64;
@@ -28,10 +29,16 @@ const TRIED_MAX: usize = 64;
 /// The state of one call between its attempts.
 pub(super) struct Attempts<'a> {
     client: &'a Inner,
+    /// The handle on which the call was made, for its options.
+    handle: &'a Handle,
     retry: Retry,
     need: Need,
+    max_retries: u32,
     deadline: Option<tokio::time::Instant>,
-    delays: Backoff,
+    /// The call's number, which seeds the jitter of its delays.
+    number: u64,
+    /// Made at the first failure, because most calls have none.
+    delays: Option<Backoff>,
     /// The attempts begun so far.
     count: u32,
     /// The host of each operation that has failed, with repeats. The table prefers the hosts that occur least often.
@@ -40,10 +47,11 @@ pub(super) struct Attempts<'a> {
 }
 
 impl<'a> Attempts<'a> {
-    pub(super) fn new(client: &'a Inner, retry: Retry, need: Need) -> Self {
+    pub(super) fn new(handle: &'a Handle, retry: Retry, need: Need) -> Self {
+        let client = &*handle.inner;
         let number = client.account.lock().begin_call();
-        let delays = client.config.delays(client.seed.derive("retries", number));
-        Self { client, retry, need, deadline: client.deadline(), delays, count: 0, tried: Vec::new() }
+        let (max_retries, deadline) = (client.config.max_retries, handle.deadline());
+        Self { client, handle, retry, need, max_retries, deadline, number, delays: None, count: 0, tried: Vec::new() }
     }
 
     pub(super) async fn run<T, E: MaybeUnsent, D: Future<Output = Result<T, E>>>(
@@ -51,21 +59,54 @@ impl<'a> Attempts<'a> {
         mut operation: impl FnMut(Arc<ManagedConnection>) -> D,
     ) -> Result<T, RetryError<E>> {
         loop {
+            let connection = self.connect().await?;
+            match self.attempt(connection, &mut operation).await? {
+                ControlFlow::Break(done) => return Ok(done),
+                ControlFlow::Continue(retry_at) => self.wait_for_retry(retry_at).await,
+            }
+        }
+    }
+
+    /// Like [`run`](Self::run), but an attempt is neither tracked nor cancelled here.
+    pub(super) async fn run_stream<T, E: MaybeUnsent, D: Future<Output = Result<T, E>>>(
+        mut self,
+        may_retry: bool,
+        mut operation: impl FnMut(ManagedConnection) -> D,
+    ) -> Result<T, RetryError<E>> {
+        if !may_retry {
+            self.max_retries = 0;
+        }
+        loop {
+            let connection = self.connect().await?;
+            let host = connection.host;
+            let retry_at = match operation(connection).await {
+                Ok(done) => return Ok(done),
+                Err(source) => self.handle_failure(host, source)?,
+            };
+            self.wait_for_retry(retry_at).await;
+        }
+    }
+
+    /// Begins attempts until one has a connection.
+    async fn connect<E>(&mut self) -> Result<ManagedConnection, RetryError<E>> {
+        self.handle.check_has_time().map_err(|source| RetryError::NoConnection { attempts: 1, source })?;
+        loop {
             self.count = self.count.saturating_add(1);
-            let attempts = self.count;
-            let retry_at = match self.client.connect(None, &self.tried, self.need, self.deadline).await {
-                Ok(connection) => match self.attempt(connection, &mut operation).await? {
-                    ControlFlow::Break(done) => return Ok(done),
-                    ControlFlow::Continue(retry_at) => retry_at,
-                },
+            let (attempts, preferred) = (self.count, self.handle.options.preferred.as_ref());
+            let retry_at = match self.client.connect(preferred, &self.tried, self.need, self.deadline).await {
+                Ok(connection) => return Ok(connection),
                 Err(source @ ClientError::Closed) => return Err(RetryError::NoConnection { attempts, source }),
                 // If the deadline was the cause, `next_retry` finds no time left.
                 Err(source) => self.next_retry().ok_or(RetryError::NoConnection { attempts, source })?,
             };
-            // Closing the client cuts the delay short, and the next `connect` then fails with `Closed`.
-            self.client.driver.closed.run_until_cancelled(tokio::time::sleep_until(retry_at)).await;
-            self.client.account.lock().metrics.retries += 1;
+            self.wait_for_retry(retry_at).await;
         }
+    }
+
+    async fn wait_for_retry(&self, retry_at: tokio::time::Instant) {
+        // Closing the client cuts the delay short, and the next `connect` then fails with `Closed`.
+        self.client.driver.closed.run_until_cancelled(tokio::time::sleep_until(retry_at)).await;
+        self.client.account.lock().metrics.retries += 1;
     }
 
     /// Runs the operation once. Breaks with its result, or continues with the time of the next attempt.
@@ -78,7 +119,7 @@ impl<'a> Attempts<'a> {
         let host = connection.host;
         let connection = Arc::new(connection);
         // The host is judged once, by the whole operation. Returning without `finish` reports it as abandoned.
-        let tracked = connection.begin_operation();
+        let tracked = connection.begin_operation(self.deadline);
         let result = tokio::select! {
             biased;
             result = operation(Arc::clone(&connection)) => result,
@@ -94,17 +135,25 @@ impl<'a> Attempts<'a> {
             }
             Err(source) => source,
         };
-        let is_callers_fault = source.is_callers_fault();
         // If the operation's last request has failed, `finish` reports that request's outcome instead.
-        tracked.finish(if is_callers_fault { CallOutcome::Inconclusive } else { CallOutcome::Failed });
+        tracked.finish(if source.is_callers_fault() { CallOutcome::Inconclusive } else { CallOutcome::Failed });
+        self.handle_failure(host, source).map(ControlFlow::Continue)
+    }
+
+    /// Notes that the operation has failed on this host. Returns the time of the next attempt, or the call's error.
+    fn handle_failure<E: MaybeUnsent>(
+        &mut self,
+        host: HostId,
+        source: E,
+    ) -> Result<tokio::time::Instant, RetryError<E>> {
         if self.tried.len() == TRIED_MAX {
             self.tried.clear();
         }
         self.tried.push(host);
-        let may_repeat = !is_callers_fault && (self.retry == Retry::Always || source.is_unsent());
+        let may_repeat = !source.is_callers_fault() && (self.retry == Retry::Always || source.is_unsent());
         // The budget is asked last, so that it pays only for a retry that is made.
         let retry_at = self.next_retry().filter(|_| may_repeat && self.try_spend());
-        retry_at.map(ControlFlow::Continue).ok_or(RetryError::Operation { attempts, source })
+        retry_at.ok_or(RetryError::Operation { attempts: self.count, source })
     }
 
     /// Returns when the attempt is to be given up for one on another host, because the process at its host has exited
@@ -125,14 +174,16 @@ impl<'a> Attempts<'a> {
     }
 
     const fn has_retry(&self) -> bool {
-        self.count <= self.client.config.max_retries
+        self.count <= self.max_retries
     }
 
     /// When the next attempt may begin, or `None` if there is no retry or no time left.
     fn next_retry(&mut self) -> Option<tokio::time::Instant> {
+        let Inner { config, seed, .. } = self.client;
+        let delays = self.delays.get_or_insert_with(|| config.delays(seed.derive("retries", self.number)));
         // `note_failure` returns the next delay, and doubles the one after it. Only that result is used, so the time
         // given to it does not matter.
-        let at = tokio::time::Instant::now() + self.delays.note_failure(Instant::ORIGIN);
+        let at = tokio::time::Instant::now() + delays.note_failure(Instant::ORIGIN);
         (self.has_retry() && self.deadline.is_none_or(|deadline| at < deadline)).then_some(at)
     }
 

@@ -7,6 +7,8 @@
 //! Both reports are made in `Drop`, so a cancelled future cannot leave a count too high: a connection returns its host
 //! to the table, and a tracked call reports its outcome.
 
+pub(super) mod late_outcome;
+
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use super::driver::Driver;
 use super::health::{CallOutcome, CallStart};
 use super::table::{Chosen, HostId};
 use crate::flow::read_budget::MESSAGE_LEN_MAX;
+use crate::handler::context::inherit_trace;
 use crate::link::LinkStream;
 use crate::message::{Channel, Headers, Request};
 use crate::peer::requests::exchange;
@@ -44,9 +47,18 @@ pub struct ManagedConnection {
     /// Whether the host's process had already left the followed members when it was chosen. The retry loop
     /// abandons an attempt for a departure only if this is `false`, because such a host was already the last resort.
     pub(super) had_departed: bool,
-    /// Set while an operation is judged as one call, and then has the outcome of its last request. Locked to read or
-    /// set it.
-    operation: Mutex<Option<CallOutcome>>,
+    /// Set while an operation is judged as one call. Locked to read or set it.
+    operation: Mutex<Option<OperationState>>,
+}
+
+#[derive(Debug)]
+struct OperationState {
+    /// `None` once the operation has taken it, to report the outcome itself.
+    tracked: Option<TrackedCall>,
+    /// The outcome of its last request.
+    last: CallOutcome,
+    /// When the retry loop cancels it.
+    deadline: Option<Instant>,
 }
 
 impl ManagedConnection {
@@ -78,7 +90,9 @@ impl ManagedConnection {
         self.addr
     }
 
-    /// Sends a request and waits for the reply; see [`Peer::request`](crate::Peer::request).
+    /// Sends a request and waits for the reply; see [`Peer::request`](crate::Peer::request). Inside a handler, the
+    /// request continues that handler's trace. Unlike a member's request, it does not inherit the deadline: pass
+    /// [`Context::time_left`](crate::Context::time_left) as the timeout for that.
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -94,25 +108,53 @@ impl ManagedConnection {
         self.call(Request::new(channel, body, timeout)).await
     }
 
-    /// Like [`request`](Self::request), with headers or compression.
+    /// Like [`request`](Self::request), with headers or compression. This sends a typed request with headers, and
+    /// retries it as `ask` does:
+    ///
+    /// ```
+    /// use cluster_pool::client::RetryError;
+    /// use cluster_pool::{CallError, ConnectionManager, Headers, Request, Retry, TypedRequest};
+    /// use std::time::Duration;
+    ///
+    /// async fn ask_with<R: TypedRequest>(
+    ///     client: &ConnectionManager,
+    ///     headers: &Headers,
+    ///     asked: &R,
+    /// ) -> Result<R::Reply, RetryError<CallError>> {
+    ///     let reply = client.execute_with_retry(Retry::WhenUnsent, |node| async move {
+    ///         let request = Request::of(asked, Duration::from_secs(1))?.with_headers(headers.clone());
+    ///         Ok(node.call(request).await?.read::<R>()?)
+    ///     });
+    ///     reply.await
+    /// }
+    /// ```
     ///
     /// # Errors
     /// See [`PeerError`]. A request with an order key is refused, because a client's requests have no order.
     ///
     /// # Cancel safety
     /// As for [`request`](Self::request).
-    pub async fn call(&self, request: Request) -> Result<Reply, PeerError> {
+    pub async fn call(&self, mut request: Request) -> Result<Reply, PeerError> {
         if request.order_key.is_some() {
             let reason = "a client's requests have no order: leave the key out, and await each reply";
             return Err(PeerConfigError { field: "order_key", value: "set".to_owned(), reason }.into());
         }
-        let deadline = after(Instant::now(), request.timeout);
+        inherit_trace(&mut request.headers);
+        let times_out_at = after(Instant::now(), request.timeout);
         // Inside an operation, the request is no call of its own, and only leaves its outcome for the operation.
-        let is_alone = self.operation.lock().is_none();
+        let (is_alone, deadline) = match &*self.operation.lock() {
+            Some(operation) => (false, operation.deadline.map_or(times_out_at, |deadline| deadline.min(times_out_at))),
+            None => (true, times_out_at),
+        };
         let tracked = is_alone.then(|| self.track());
         // This sends the request once, on this link, and does not reconnect. `MESSAGE_LEN_MAX` limits the body and the
         // reply.
         let reply = exchange::exchange(&self.lease, &request, deadline, MESSAGE_LEN_MAX).await;
+        if deadline < times_out_at && matches!(reply, Err(PeerError::Timeout { .. })) {
+            // The call's deadline has ended the request, so the retry loop is about to cancel the operation. The error
+            // would claim that the host has been silent for the whole timeout.
+            tokio::time::sleep_until(times_out_at).await;
+        }
         let outcome = reply.as_ref().map_or_else(CallOutcome::of_error, |_| CallOutcome::Succeeded);
         match tracked {
             Some(tracked) => tracked.finish(outcome),
@@ -130,19 +172,28 @@ impl ManagedConnection {
         tracked
     }
 
+    /// Like [`track`](Self::track), but inside an operation it takes over that operation's call. The operation's result
+    /// then says nothing about the host.
+    #[doc(hidden)]
+    pub fn take_tracked_call(&self) -> TrackedCall {
+        let taken = self.operation.lock().as_mut().and_then(|operation| operation.tracked.take());
+        taken.unwrap_or_else(|| self.track())
+    }
+
     /// Until the result is dropped, all that happens on this connection counts as one call. Operations do not nest:
     /// each attempt has a connection of its own.
-    pub(super) fn begin_operation(&self) -> Operation<'_> {
-        *self.operation.lock() = Some(CallOutcome::Succeeded);
-        Operation { connection: self, tracked: self.track() }
+    pub(super) fn begin_operation(&self, deadline: Option<Instant>) -> Operation<'_> {
+        let state = OperationState { tracked: Some(self.track()), last: CallOutcome::Succeeded, deadline };
+        *self.operation.lock() = Some(state);
+        Operation { connection: self, outcome: None }
     }
 
     /// Says how a call over a [stream](Self::open_stream) has ended, inside an operation of
     /// [`execute_with_retry`](super::ConnectionManager::execute_with_retry). If the operation fails, its host is judged
     /// by this.
     pub fn note_outcome(&self, outcome: CallOutcome) {
-        if let Some(last) = &mut *self.operation.lock() {
-            *last = outcome;
+        if let Some(operation) = &mut *self.operation.lock() {
+            operation.last = outcome;
         }
     }
 
@@ -239,7 +290,8 @@ impl Drop for TrackedCall {
 /// An operation of the application, which may find a reply wrong although its request has succeeded.
 pub(super) struct Operation<'a> {
     connection: &'a ManagedConnection,
-    tracked: TrackedCall,
+    /// `None` until it has ended, and so if it is abandoned.
+    outcome: Option<CallOutcome>,
 }
 
 impl Operation<'_> {
@@ -247,14 +299,17 @@ impl Operation<'_> {
     /// caller's own fault. If neither the operation nor its last request has succeeded, the request's outcome is
     /// reported instead, because it tells a timeout or a lost link from an error.
     pub(super) fn finish(mut self, outcome: CallOutcome) {
-        let has_failed = |last: &CallOutcome| outcome != CallOutcome::Succeeded && *last != CallOutcome::Succeeded;
-        self.tracked.outcome = self.connection.operation.lock().filter(has_failed).unwrap_or(outcome);
+        self.outcome = Some(outcome);
     }
 }
 
 impl Drop for Operation<'_> {
     fn drop(&mut self) {
-        *self.connection.operation.lock() = None;
+        let state = self.connection.operation.lock().take();
+        if let (Some(OperationState { tracked: Some(tracked), last, .. }), Some(outcome)) = (state, self.outcome) {
+            let have_both_failed = outcome != CallOutcome::Succeeded && last != CallOutcome::Succeeded;
+            tracked.finish(if have_both_failed { last } else { outcome });
+        }
     }
 }
 

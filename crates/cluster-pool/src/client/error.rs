@@ -147,6 +147,9 @@ pub enum ClientError {
 }
 
 fn all_of(failures: &[HostFailure]) -> String {
+    if failures.is_empty() {
+        return "none was tried".to_owned();
+    }
     failures.iter().map(HostFailure::in_full).collect::<Vec<_>>().join("; ")
 }
 
@@ -195,7 +198,8 @@ pub enum RetryError<E> {
 
 impl<E: MaybeUnsent> RetryError<E> {
     /// Whether the last attempt may have had an effect. With [`Retry::WhenUnsent`](super::Retry::WhenUnsent), no
-    /// earlier one had any.
+    /// earlier one had any. With [`Retry::Always`](super::Retry::Always), an earlier one may have had an effect even if
+    /// this is [`Fate::NotSent`].
     pub fn fate(&self) -> Fate {
         match self {
             Self::NoConnection { .. } => Fate::NotSent,

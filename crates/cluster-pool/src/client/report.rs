@@ -86,13 +86,14 @@ impl fmt::Display for AvoidReason {
     }
 }
 
-/// What `ask` and `execute_with_retry` have done since the client started.
+/// What `ask`, `execute_with_retry` and gRPC calls have done since the client started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClientMetrics {
     /// Calls begun.
     pub calls: u64,
-    /// Calls that have returned an error.
+    /// Calls that have returned an error, also in the middle of a gRPC response. A status that answers the request,
+    /// such as `NOT_FOUND`, is no error here.
     pub failed: u64,
     /// Attempts after a call's first.
     pub retries: u64,

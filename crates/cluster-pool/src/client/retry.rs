@@ -10,13 +10,16 @@ use cluster_types::{Blame, Blamed};
 
 use crate::peer::{Fate, PeerError};
 
-/// Which failed operations are retried.
+/// Which failed operations are retried, as far as [`max_retries`](super::ConnectionConfig::max_retries), the deadline
+/// and the retry budget allow. An error that is [the caller's fault](MaybeUnsent::is_callers_fault), such as a request
+/// or reply that is too long, is never retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Retry {
     /// Only those that certainly had no effect on the other side.
     WhenUnsent,
-    /// All of them, unless the request itself is invalid: the operation is idempotent.
+    /// Also those that may have had an effect, so the operation must be idempotent. If the call fails in the end, its
+    /// [`fate`](super::RetryError::fate) is that of the last attempt only.
     Always,
 }
 

@@ -1,0 +1,56 @@
+//! Reports what a stream shows about its host after the stream has stopped counting as load.
+//!
+//! A stream may stay open for hours, so its [`TrackedCall`] ends early, before the outcome is known. A later report is
+//! given to the table as a call that begins and ends at once.
+
+use std::sync::Arc;
+
+use cluster_types::sync::Mutex;
+
+use super::TrackedCall;
+use crate::client::ConnectionManager;
+use crate::client::driver::Driver;
+use crate::client::health::{CallOutcome, CallStart};
+use crate::client::retry_budget::RetryAccount;
+use crate::client::table::HostId;
+
+/// Reports the outcome of a call that is no longer tracked. It does not keep the client open.
+#[derive(Debug)]
+pub struct LateOutcome {
+    driver: Arc<Driver>,
+    host: HostId,
+    /// The host's state when the call began.
+    start: Option<CallStart>,
+    account: Arc<Mutex<RetryAccount>>,
+}
+
+impl ConnectionManager {
+    /// A way to report on a call of this client after it has been finished.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn late_outcome(&self, call: &TrackedCall) -> LateOutcome {
+        let account = Arc::clone(&self.0.inner.account);
+        LateOutcome { driver: Arc::clone(&call.driver), host: call.host, start: call.start, account }
+    }
+}
+
+impl LateOutcome {
+    /// Judges the host by this outcome. A stream may first succeed, and then fail.
+    pub fn judge_host(&self, outcome: CallOutcome) {
+        if outcome == CallOutcome::Inconclusive {
+            return;
+        }
+        let mut call = TrackedCall::begin(Arc::clone(&self.driver), self.host);
+        // A failure may be read long after it has happened. With the call's real start, the table ignores it if the
+        // host has been judged for that fault, or another process answers there.
+        if outcome != CallOutcome::Succeeded {
+            call.start = call.start.and(self.start);
+        }
+        call.finish(outcome);
+    }
+
+    /// Counts the call as failed in the metrics, although its operation has returned successfully.
+    pub fn count_failure(&self) {
+        self.account.lock().metrics.failed += 1;
+    }
+}
