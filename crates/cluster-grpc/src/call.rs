@@ -41,7 +41,7 @@ pub(crate) async fn call(
     LinkStream { send, recv }: LinkStream,
     body: Body,
     ends: Option<Instant>,
-) -> Result<http::Response<Body>, Unanswered> {
+) -> Result<http::Response<Answer>, Unanswered> {
     let ends = ends.map(|ends| Box::pin(tokio::time::sleep_until(ends)));
     let reading = Reading { receiving: Ok(Receiving::new(recv)), ends, reader: None, over: false };
     let reading = Shared(Arc::new(Mutex::new(reading)));
@@ -53,7 +53,7 @@ pub(crate) async fn call(
     }
     let status = match poll_fn(|cx| reading.0.lock().poll_received(cx)).await {
         Ok(Received::Metadata(metadata::HEADERS, headers)) => {
-            let mut response = http::Response::new(Body::new(Answer { reading, go_on: Some(go_on) }));
+            let mut response = http::Response::new(Answer { reading, go_on: Some(go_on) });
             *response.headers_mut() = headers;
             return Ok(response);
         }
@@ -61,8 +61,7 @@ pub(crate) async fn call(
         Err(status) => status,
     };
     let refused = reading.0.lock().receiving.as_ref().is_ok_and(Receiving::was_refused);
-    let outcome = reading.0.lock().receiving.as_ref().map_or(CallOutcome::Inconclusive, Receiving::failure);
-    Err(Unanswered { status, refused, outcome })
+    Err(Unanswered { status, refused, outcome: reading.failure() })
 }
 
 /// A request that is being sent. Returns its stream if all of it was.
@@ -120,6 +119,11 @@ async fn send_rest(mut sending: Sending, reading: Shared, answer_dropped: onesho
 struct Shared(Arc<Mutex<Reading>>);
 
 impl Shared {
+    /// What it shows about the host if the call has failed. A request that could not be produced shows nothing.
+    fn failure(&self) -> CallOutcome {
+        self.0.lock().receiving.as_ref().map_or(CallOutcome::Inconclusive, Receiving::failure)
+    }
+
     /// Cancels the service, which may not be reading the request, and tells the reader why.
     fn fail(&self, status: Status) {
         let mut reading = self.0.lock();
@@ -167,10 +171,17 @@ impl Reading {
 }
 
 /// The body of a response.
-struct Answer {
+pub(crate) struct Answer {
     reading: Shared,
     /// Lets the request go on without this reader. Dropping it unused stops the request.
     go_on: Option<oneshot::Sender<()>>,
+}
+
+impl Answer {
+    /// What the error that this body has returned shows about the host. A timeout is among the failures.
+    pub(crate) fn failure(&self) -> CallOutcome {
+        self.reading.failure()
+    }
 }
 
 impl Drop for Answer {

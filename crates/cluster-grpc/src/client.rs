@@ -37,7 +37,7 @@ pub struct MemberChannel {
     to: To,
 }
 
-/// A channel to a member, by name: `GreeterClient::new(channel(&cluster, &node))`.
+/// A channel to a member, by name: `GreeterClient::new(channel(&cluster, &node))`. The member may be this node.
 ///
 /// As with tonic's transport, dropping a response does not cancel a call whose requests are still streaming. The call
 /// ends with its requests, and the replies are discarded. To cancel at once, use `Request::cancellation_handle`. That
@@ -49,6 +49,7 @@ pub fn channel(cluster: &Cluster, node: &NodeId) -> MemberChannel {
 
 /// A channel to any other live member that `filter` accepts. Each call goes to the next of these members, or to another
 /// one if that member cannot be reached, does not serve gRPC yet, or is shutting down. No call is handled twice.
+/// A call is not sent again once more than 4 MiB of its request have been sent.
 #[must_use]
 pub fn channel_to_any(
     cluster: &Cluster,
@@ -101,7 +102,8 @@ impl MemberChannel {
             let stream = open(&self.cluster, &mut members, &headers, ends).await?;
             match call(&*self.cluster.spawner(), stream, request, ends).await {
                 Err(Unanswered { status, refused: true, .. }) => last = status,
-                answered => return answered.map_err(|unanswered| unanswered.status),
+                Err(Unanswered { status, .. }) => return Err(status),
+                Ok(response) => return Ok(response.map(Body::new)),
             }
             body = replay.as_ref().and_then(Replay::again);
         }

@@ -10,6 +10,7 @@
 
 mod call;
 mod client;
+mod judged;
 mod managed;
 mod metadata;
 mod opening;

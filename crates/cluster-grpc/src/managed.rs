@@ -1,7 +1,8 @@
 //! The calling side of a client, which is not a member: calls through a [`ConnectionManager`].
 //!
 //! A call counts towards the load and health of its host until its response begins. A stream may then stay open for
-//! hours, and would keep all other calls away from a sound host if it still counted.
+//! hours, and would keep all other calls away from a sound host if it still counted as load. What it shows about
+//! its host later is reported by its body, in `judged`.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -10,7 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::pool::client::{CallOutcome, MaybeUnsent, RetryError};
+use cluster_manager::pool::client::{CallOutcome, LateOutcome, MaybeUnsent, RetryError, TrackedCall};
 use cluster_manager::pool::{ClientError, ManagedConnection};
 use cluster_manager::types::sync::Mutex;
 use cluster_manager::{ConnectionManager, Headers, LinkStream, MessageError, Retry};
@@ -22,8 +23,10 @@ use tower_service::Service;
 
 use crate::call::{Unanswered, call};
 use crate::client::{head, timeout};
+use crate::judged::Judged;
 use crate::opening::CONNECT_TIMEOUT;
 use crate::peeked::Peeked;
+use crate::replay::Replay;
 use crate::{CHANNEL, status};
 
 /// A call whose requests still stream after this time stops counting, because its host owes no answer yet. The client
@@ -32,38 +35,62 @@ const UPLOAD_COUNTED_MAX: Duration = Duration::from_millis(250);
 
 type Response = http::Response<Body>;
 
+/// The last attempt of a call, or why there was none.
+type Sent = Result<Attempt, RetryError<Box<Attempt>>>;
+
 /// Sends each call of a generated client to the host that a [`ConnectionManager`] chooses. Cheap to clone, and always ready.
-///
-/// A stream that fails after its response has begun does not count against its server. Nor does one that fails after an
-/// upload of more than 250 ms. Streamed requests are never retried, and are not in the client's metrics.
 #[derive(Debug, Clone)]
 pub struct ClientChannel {
     client: ConnectionManager,
+    /// What the caller has chosen with `with_retry`.
+    retry: Option<Retry>,
 }
 
 /// A channel for a client of the cluster: `GreeterClient::new(client_channel(&client))`. The servers must
-/// [open the service to clients](crate::Services::open_to_clients).
+/// [open the service to clients](crate::Services::open_to_clients). The calls have the options of `client`, which may
+/// [prefer a node](ConnectionManager::preferring) or have [its own deadline](ConnectionManager::with_deadline).
 ///
 /// A request that consists of one message when the call begins is retried as with [`Retry::WhenUnsent`]: only if no
-/// service has seen it. Any other request is a stream, and is sent once.
+/// service has seen it. Any other request is a stream, and is sent once. [`ClientChannel::with_retry`] changes both.
 ///
 /// | | the request is one message | the request is a stream |
 /// |---|---|---|
 /// | `Request::set_timeout` covers | the whole call | the whole call |
-/// | the client's deadline covers | everything until the response begins | connecting |
-/// | it counts in `ConnectionManager::metrics` | yes | no |
+/// | the client's deadline covers | everything until the response begins | connecting, and the start of a retry |
 ///
-/// A call counts towards its server's load and health until the response begins, or for only 250 ms if its requests are
-/// still streaming then. So a long stream keeps no calls away from its server, and its later failure does not count.
+/// The service is told only the timeout of `set_timeout`, because a stream may outlast the client's deadline.
+///
+/// # Load and health
+/// A call counts towards its server's load until the response begins, or for only 250 ms if its requests are still
+/// streaming then. So a long stream keeps no calls away from its server.
 ///
 /// Each call takes one of the 100 streams of a connection until it ends, also a unary one. It goes to a server that has
 /// one free, or else waits for one.
 ///
 /// `UNKNOWN`, `INTERNAL`, `UNAVAILABLE`, `UNIMPLEMENTED`, `RESOURCE_EXHAUSTED`, `DEADLINE_EXCEEDED` and `DATA_LOSS`
-/// from a service count as errors of its server. Any other status, such as `NOT_FOUND`, counts as a served call.
+/// from a service count as errors of its server, and in [`ConnectionManager::metrics`]. So does a response that is cut
+/// short. Any other status, such as `NOT_FOUND`, counts as a served call, and so does the first message of a response.
+/// A stream's outcome counts when you read it. Once a call is no longer load, its timeout says nothing about the server.
 #[must_use]
 pub fn client_channel(client: &ConnectionManager) -> ClientChannel {
-    ClientChannel { client: client.clone() }
+    ClientChannel { client: client.clone(), retry: None }
+}
+
+impl ClientChannel {
+    /// Chooses which calls of this channel are retried, within the client's `max_retries`, deadline and retry budget.
+    ///
+    /// With either rule, a streamed request that no service has seen is sent to another server, as when its server is
+    /// restarting. For that, up to 4 MiB of each request are kept in memory until its response begins. A streamed
+    /// request that a service may have seen is never retried.
+    ///
+    /// [`Retry::Always`] is for a channel whose methods are all idempotent. A request of one message is then also
+    /// retried after a lost connection or an [error of its server](client_channel#load-and-health), unless the channel
+    /// has already returned the beginning of the response.
+    #[must_use]
+    pub const fn with_retry(mut self, retry: Retry) -> Self {
+        self.retry = Some(retry);
+        self
+    }
 }
 
 impl Service<http::Request<Body>> for ClientChannel {
@@ -76,12 +103,12 @@ impl Service<http::Request<Body>> for ClientChannel {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let client = self.client.clone();
+        let Self { client, retry } = self.clone();
         Box::pin(async move {
             let (parts, body) = request.into_parts();
             let timeout = timeout(&parts.headers)?;
             let ends = timeout.map(|span| Instant::now() + span);
-            let call = Call { client, headers: head(&parts)?, timeout, ends, stream_wait: Mutex::default() };
+            let call = Call { client, retry, headers: head(&parts)?, timeout, ends, stream_wait: Mutex::default() };
             let answered = call.send(body);
             let result = match ends {
                 Some(ends) => {
@@ -96,6 +123,7 @@ impl Service<http::Request<Body>> for ClientChannel {
 
 struct Call {
     client: ConnectionManager,
+    retry: Option<Retry>,
     headers: Headers,
     timeout: Option<Duration>,
     ends: Option<Instant>,
@@ -106,13 +134,35 @@ struct Call {
 /// How one attempt has ended, for its caller and for its host.
 struct Attempt {
     result: Result<Response, Status>,
-    outcome: CallOutcome,
+    /// `None` if only the headers of the response have arrived.
+    outcome: Option<CallOutcome>,
     is_unsent: bool,
+}
+
+impl Attempt {
+    /// Ends the attempt's share in the load of its host, and judges the host.
+    fn report(self, tracked: TrackedCall) -> Self {
+        tracked.finish(self.outcome.unwrap_or(CallOutcome::Inconclusive));
+        self
+    }
+
+    /// The attempt as the retry loop takes it.
+    fn into_result(self) -> Result<Self, Box<Self>> {
+        match self.outcome {
+            None | Some(CallOutcome::Succeeded) => Ok(self),
+            Some(_) => Err(Box::new(self)),
+        }
+    }
 }
 
 impl MaybeUnsent for Box<Attempt> {
     fn is_unsent(&self) -> bool {
         self.is_unsent
+    }
+
+    /// The timeout covers all attempts, so none can follow it.
+    fn is_callers_fault(&self) -> bool {
+        self.result.as_ref().is_err_and(|status| status.code() == Code::DeadlineExceeded)
     }
 }
 
@@ -120,20 +170,12 @@ impl Call {
     async fn send(&self, body: Body) -> Result<Response, Status> {
         // One poll finds the message, and a second the end.
         let body = Peeked::new(body, 2);
-        match body.only_message() {
+        let sent = match body.only_message() {
             Some(message) => self.send_message(&message).await,
-            None => self.send_stream(body).await,
-        }
-    }
-
-    async fn send_message(&self, message: &Bytes) -> Result<Response, Status> {
-        let operation = |connection: Arc<ManagedConnection>| async move {
-            let stream = self.open(&connection).await.inspect_err(|failed| connection.note_outcome(failed.outcome))?;
-            let attempt = self.exchange(stream, Body::new(Full::new(message.clone()))).await;
-            connection.note_outcome(attempt.outcome);
-            if attempt.outcome == CallOutcome::Succeeded { Ok(attempt) } else { Err(Box::new(attempt)) }
+            None if self.retry.is_some() => self.send_stream_with_retries(Body::new(body)).await,
+            None => self.send_stream_once(Body::new(body)).await,
         };
-        match self.client.execute_with_retry(Retry::WhenUnsent, operation).await {
+        match sent {
             Ok(attempt) => attempt.result,
             Err(RetryError::Operation { source, .. }) => source.result,
             Err(RetryError::NoConnection { source, .. }) => Err(unconnected(&source)),
@@ -142,15 +184,47 @@ impl Call {
         }
     }
 
-    async fn send_stream(&self, body: Peeked) -> Result<Response, Status> {
-        let connection = self.client.get_connection().await.map_err(|error| unconnected(&error))?;
+    async fn send_message(&self, message: &Bytes) -> Sent {
+        let operation = |connection: Arc<ManagedConnection>| async move {
+            let tracked = connection.take_tracked_call();
+            let attempt = match self.open(&connection).await {
+                Ok(stream) => {
+                    let body = Body::new(Full::new(message.clone()));
+                    self.exchange(stream, body, self.client.late_outcome(&tracked)).await
+                }
+                Err(failed) => *failed,
+            };
+            attempt.report(tracked).into_result()
+        };
+        self.client.execute_with_retry(self.retry.unwrap_or(Retry::WhenUnsent), operation).await
+    }
+
+    async fn send_stream_once(&self, mut body: Body) -> Sent {
+        let operation = |connection| self.attempt_stream(connection, std::mem::take(&mut body));
+        self.client.execute_stream(false, operation).await
+    }
+
+    async fn send_stream_with_retries(&self, body: Body) -> Sent {
+        let replay = &Replay::new(body);
+        let operation = |connection| async move {
+            let Some(body) = replay.again() else {
+                let status =
+                    Status::unavailable("the server has refused the call, and its requests are no longer kept");
+                return Err(Box::new(Attempt { result: Err(status), outcome: None, is_unsent: false }));
+            };
+            self.attempt_stream(connection, body).await.map_err(|mut failed| {
+                failed.is_unsent &= replay.is_kept();
+                failed
+            })
+        };
+        self.client.execute_stream(true, operation).await
+    }
+
+    async fn attempt_stream(&self, connection: ManagedConnection, body: Body) -> Result<Attempt, Box<Attempt>> {
         let tracked = connection.track();
         let stream = match self.open(&connection).await {
             Ok(stream) => stream,
-            Err(failed) => {
-                tracked.finish(failed.outcome);
-                return failed.result;
-            }
+            Err(failed) => return failed.report(tracked).into_result(),
         };
         // The body is dropped when all of it has been sent.
         let in_body = Arc::new(());
@@ -159,20 +233,24 @@ impl Call {
             let _kept = &in_body;
             frame
         });
-        let mut exchange = pin!(self.exchange(stream, Body::new(body)));
+        let mut exchange = pin!(self.exchange(stream, Body::new(body), self.client.late_outcome(&tracked)));
         let attempt = match tokio::time::timeout(UPLOAD_COUNTED_MAX, &mut exchange).await {
-            Ok(attempt) => attempt,
-            Err(_elapsed) if uploading.strong_count() == 0 => exchange.await,
+            Ok(attempt) => attempt.report(tracked),
+            Err(_elapsed) if uploading.strong_count() == 0 => exchange.await.report(tracked),
             Err(_elapsed) => {
-                let note_success = tracked.set_aside();
+                let late = self.client.late_outcome(&tracked);
+                tracked.finish(CallOutcome::Inconclusive);
                 drop(connection);
                 let attempt = exchange.await;
-                (attempt.outcome == CallOutcome::Succeeded).then(note_success);
-                return attempt.result;
+                match attempt.outcome {
+                    // The upload itself may have used up the time.
+                    None | Some(CallOutcome::TimedOut(_)) => {}
+                    Some(outcome) => late.judge_host(outcome),
+                }
+                attempt
             }
         };
-        tracked.finish(attempt.outcome);
-        attempt.result
+        attempt.into_result()
     }
 
     async fn open(&self, connection: &ManagedConnection) -> Result<LinkStream, Box<Attempt>> {
@@ -181,7 +259,7 @@ impl Call {
         *self.stream_wait.lock() = wait;
         let opened = connection.open_stream(CHANNEL, self.headers.clone(), self.ends, timeout).await;
         opened.inspect(|_| *self.stream_wait.lock() = None).map_err(|error| {
-            let (outcome, is_unsent) = (CallOutcome::of_error(&error), error.is_unsent());
+            let (outcome, is_unsent) = (Some(CallOutcome::of_error(&error)), error.is_unsent());
             let status = match self.time_left() {
                 Some(Duration::ZERO) => Status::deadline_exceeded(error.to_string()),
                 _ => status::unopened(&MessageError::Peer(error)),
@@ -190,14 +268,11 @@ impl Call {
         })
     }
 
-    async fn exchange(&self, stream: LinkStream, body: Body) -> Attempt {
+    async fn exchange(&self, stream: LinkStream, body: Body, late: LateOutcome) -> Attempt {
         let began = Instant::now();
         match call(self.client.spawner(), stream, body, self.ends).await {
             Ok(response) => {
-                let response = response.map(|body| Peeked::new(body, 1));
-                let code = |map: &http::HeaderMap| Some(Code::from_bytes(map.get("grpc-status")?.as_bytes()));
-                let code = code(response.headers()).or_else(|| code(response.body().only_trailers()?));
-                let outcome = status::outcome_of_answer(code.unwrap_or(Code::Ok));
+                let (response, outcome) = Judged::wrap(response, late);
                 Attempt { result: Ok(response.map(Body::new)), outcome, is_unsent: false }
             }
             Err(Unanswered { status, refused, outcome }) => {
@@ -207,7 +282,7 @@ impl Call {
                     }
                     _ => outcome,
                 };
-                Attempt { result: Err(status), outcome, is_unsent: refused }
+                Attempt { result: Err(status), outcome: Some(outcome), is_unsent: refused }
             }
         }
     }

@@ -6,7 +6,6 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use http::HeaderMap;
 use http_body::Frame;
 use http_body_util::BodyExt;
 use tonic::Status;
@@ -37,19 +36,10 @@ impl Peeked {
 
     /// The whole body, if it is exactly one message.
     pub(crate) fn only_message(&self) -> Option<Bytes> {
-        let bytes = self.first()?.data_ref()?;
+        let bytes = self.ready.front()?.as_ref().ok()?.data_ref()?;
         let ([_is_compressed, len @ ..], message) = bytes.split_first_chunk::<PREFIX_LEN>()?;
         let is_whole = self.rest.is_none() && self.ready.len() == 1;
         (is_whole && u32::from_be_bytes(*len) as usize == message.len()).then(|| bytes.clone())
-    }
-
-    /// The trailers, if no message precedes them.
-    pub(crate) fn only_trailers(&self) -> Option<&HeaderMap> {
-        self.first()?.trailers_ref()
-    }
-
-    fn first(&self) -> Option<&Frame<Bytes>> {
-        self.ready.front()?.as_ref().ok()
     }
 }
 

@@ -51,7 +51,7 @@ impl Receiving {
         self.refused
     }
 
-    /// What it shows about the peer if the stream brings no response.
+    /// What it shows about the peer if the stream ends before its trailers.
     pub(crate) const fn failure(&self) -> CallOutcome {
         self.failure
     }

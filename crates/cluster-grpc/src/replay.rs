@@ -1,4 +1,4 @@
-//! Keeps what a request has sent so far, for another member if the first one refuses the call without looking at it.
+//! Keeps what a request has sent so far, for another server if the first one refuses the call without looking at it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -33,6 +33,11 @@ impl Replay {
         Self(Arc::new(Mutex::new(Request { rest: body, kept: Some(Vec::new()), kept_len: 0, attempt: 0 })))
     }
 
+    /// Whether [`again`](Self::again) would return the request.
+    pub(crate) fn is_kept(&self) -> bool {
+        self.0.lock().kept.is_some()
+    }
+
     /// The whole request, if that is still possible. The bodies returned earlier yield nothing new.
     pub(crate) fn again(&self) -> Option<Body> {
         let mut request = self.0.lock();
@@ -65,7 +70,7 @@ impl http_body::Body for Attempt {
         }
         let request = &mut *self.request.lock();
         if request.attempt != self.number {
-            return Poll::Ready(Some(Err(Status::cancelled("the call has gone to another member"))));
+            return Poll::Ready(Some(Err(Status::cancelled("the call has gone to another server"))));
         }
         let frame = ready!(Pin::new(&mut request.rest).poll_frame(cx));
         match (frame.as_ref().map(|frame| frame.as_ref().ok().and_then(Frame::data_ref)), &mut request.kept) {

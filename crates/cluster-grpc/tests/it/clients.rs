@@ -1,5 +1,8 @@
 //! Generated clients over a `ConnectionManager`: the choice of hosts, their health, and what is sent again.
 
+mod handles;
+mod late_failures;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
