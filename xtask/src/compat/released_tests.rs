@@ -15,7 +15,7 @@ use super::{Release, exceptions};
 use crate::tests::{self, Doctests};
 use crate::{Outcome, build, shell, tidy};
 
-const LIBRARIES: [&str; 4] = ["cluster-pool", "cluster-manager", "cluster-shards", "cluster-durable"];
+const LIBRARIES: [&str; 5] = ["cluster-pool", "cluster-manager", "cluster-shards", "cluster-durable", "cluster-grpc"];
 
 /// The integration tests of `cluster-admin` are these modules of the agent's.
 const AGENT: &str = "cluster-agent";
