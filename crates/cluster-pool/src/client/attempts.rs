@@ -55,7 +55,7 @@ impl<'a> Attempts<'a> {
     }
 
     pub(super) async fn run<T, E: MaybeUnsent, D: Future<Output = Result<T, E>>>(
-        mut self,
+        &mut self,
         mut operation: impl FnMut(Arc<ManagedConnection>) -> D,
     ) -> Result<T, RetryError<E>> {
         loop {
@@ -69,7 +69,7 @@ impl<'a> Attempts<'a> {
 
     /// Like [`run`](Self::run), but an attempt is neither tracked nor cancelled here.
     pub(super) async fn run_stream<T, E: MaybeUnsent, D: Future<Output = Result<T, E>>>(
-        mut self,
+        &mut self,
         may_retry: bool,
         mut operation: impl FnMut(ManagedConnection) -> D,
     ) -> Result<T, RetryError<E>> {
