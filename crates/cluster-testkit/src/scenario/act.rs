@@ -242,6 +242,14 @@ pub enum Act {
         /// The number of round trips.
         rounds: u64,
     },
+    /// The machine of a node whose process has ended gets the address at which another node first started, as a pod
+    /// may. No machine may have that address any more, so the other node must have [moved](Act::Move).
+    MoveTo {
+        /// The node.
+        node: usize,
+        /// The node whose first address it gets.
+        place: usize,
+    },
 }
 
 impl Act {
@@ -255,6 +263,7 @@ impl Act {
             Self::Crash(node) => row(Ends, "crash".into()).of(node),
             Self::Leave(node) | Self::GoAway { node, .. } => row(Ends, "leave".into()).of(node),
             Self::Move(node) => row(Once, "moves to another address".into()).of(node),
+            Self::MoveTo { node, place } => row(Once, "moves to another's former address".into()).of(node).of(place),
             Self::Pause(node) => row(Stops("pause"), "stopped".into()).of(node),
             Self::HalfStop(node) => {
                 row(Stops("half-stop"), "its loop is stopped, its transport is not".into()).of(node)

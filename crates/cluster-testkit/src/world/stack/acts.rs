@@ -104,14 +104,19 @@ impl StackWorld {
 
     /// Moves it to an address that no machine has had.
     pub(super) fn move_machine(&mut self, i: usize) {
+        let [.., high, low] = (i as u64).to_be_bytes();
+        let port = self.hosts[i].addr.port().wrapping_add(1).max(1);
+        self.move_machine_to(i, SocketAddr::from(([172, 16, high, low], port)));
+    }
+
+    /// Moves it to this address, once its process has been released.
+    pub(super) fn move_machine_to(&mut self, i: usize, addr: SocketAddr) {
         self.note(&format!("move {i}"));
         if self.hosts[i].stopping {
             let left = self.reap(i);
             self.note_leak(i, left);
         }
-        let [.., high, low] = (i as u64).to_be_bytes();
-        let former = self.hosts[i].addr;
-        self.readdress(i, SocketAddr::from(([172, 16, high, low], former.port().wrapping_add(1).max(1))));
+        self.readdress(i, addr);
     }
 
     /// Makes a node's wall clock run fast by `ppm` parts per million; slow if negative.

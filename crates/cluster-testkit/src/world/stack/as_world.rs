@@ -23,6 +23,7 @@ impl World for StackWorld {
             Act::Leave(node) => self.leave(*node),
             Act::GoAway { node, back_within_ms } => self.go_away(*node, Duration::from_millis(*back_within_ms)),
             Act::Move(node) => self.move_machine(*node),
+            Act::MoveTo { node, place } => self.move_machine_to(*node, crate::world::addr_of(*place)),
             &Act::Saturate { from, to, load, count, bytes } => self.saturate((from, to), load, count, bytes),
             Act::Pause(node) => self.pause(*node),
             Act::HalfStop(node) => self.half_stop(*node),
