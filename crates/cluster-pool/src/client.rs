@@ -22,7 +22,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `table`, `health` | makes all decisions, without I/O |
+//! | `table`, `health`, `outlier` | makes all decisions, without I/O |
 //! | `driver` | runs the table's dials and look-ups |
 //! | `lifeline` | learns from a server's kernel that its process has exited |
 //! | `connection` | makes calls on the chosen host, and reports their outcomes to the table |
@@ -56,6 +56,7 @@ mod error;
 mod health;
 mod lifeline;
 mod options;
+mod outlier;
 mod report;
 mod retry;
 mod retry_budget;
@@ -156,10 +157,11 @@ struct Inner {
 /// 3. It keeps the hosts that it has not tried. On the second and later retries, and on the last one, it prefers such a
 ///    host even if that is avoided.
 /// 4. It keeps the hosts that do not look stuck. A host with five unanswered calls and 250 ms of silence gets one call
-///    a second.
+///    a second. A preferred node may be silent for that much longer than its last successful call took.
 /// 5. It prefers the node that [`get_connection_preferring`](Self::get_connection_preferring) names, and then hosts
 ///    whose node is unknown.
 /// 6. It keeps the hosts whose connection has room for another stream. `ask` needs none, and skips this step.
+/// 7. It keeps the hosts that are not avoided for failing a clearly larger share of their calls than others do.
 ///
 /// Calls start all dials and look-ups, and these go on if the caller gives up. A host whose dial has failed is dialled
 /// again with a back-off, while calls go elsewhere. With no usable host, calls wait for one shared dial of each.
@@ -169,6 +171,15 @@ struct Inner {
 /// address, unless the application has marked the host. The caller's mistakes and the client's own limits never count
 /// against a host. A stream counts only through [`ManagedConnection::track`], or inside
 /// [`execute_with_retry`](Self::execute_with_retry).
+///
+/// A host that fails only some calls, such as its writes, is compared with the others. It takes eight or more errors or
+/// timeouts to avoid it, and errors that are as frequent on the other hosts do not. The time doubles as for other
+/// failures, but only three times. Afterwards the host gets one call at a time until it has served 32. Calls that
+/// prefer its node still go to it, and do not count in the comparison. It also gets calls while they queue up at the
+/// others, that is, while over twice as many are open as when it was first avoided.
+///
+/// If calls that prefer a node go to other hosts, and three in a row fail there, the node is tried again at once. That
+/// holds if it only looks stuck or is avoided for errors.
 ///
 /// In [`hosts`](Self::hosts), a configured host keeps its text, such as `a:7946`. Use the field `node` to find a server
 /// by its name.
@@ -279,7 +290,7 @@ impl ConnectionManager {
 
     /// A connection to one of the nodes, chosen by the policy, which avoids unhealthy hosts. The call waits at most
     /// 250 ms for a dial if another host has a link. If none has, each host is tried once, the unhealthy ones too.
-    /// Dropping the connection returns it.
+    /// Dropping the connection returns it. With a deadline, that wait takes at most a quarter of the time left.
     ///
     /// # Errors
     /// No host could be reached. The error lists each host and its failure.
@@ -293,7 +304,8 @@ impl ConnectionManager {
 
     /// Like [`get_connection`](Self::get_connection), but prefers this node if it answers: for requests that every
     /// other node would have to forward, such as those to the leader of a group. Hosts whose node is not known yet are
-    /// tried before those of other nodes. The call waits up to a second for such a dial.
+    /// tried before those of other nodes. The call waits up to a second for such a dial, and at most for half of
+    /// the time until its deadline.
     ///
     /// # Errors
     /// As for [`get_connection`](Self::get_connection).
@@ -457,7 +469,7 @@ impl Inner {
     ) -> Result<ManagedConnection, ClientError> {
         tokio::select! {
             biased;
-            connected = self.driver.connect(&self.pool, preferred, tried, need) => {
+            connected = self.driver.connect(&self.pool, preferred, tried, need, deadline) => {
                 connected.map(|(lease, chosen)| ManagedConnection::new(lease, &chosen, Arc::clone(&self.driver)))
             }
             () = sleep_until_some(deadline) => Err(ClientError::Deadline { failures: self.driver.update(|table, _| table.failures()) }),

@@ -79,6 +79,10 @@ pub enum Loss {
     ClientAwaitsDeadHost,
     /// A client avoids a host for a minute after one outage, although it is back.
     ClientAvoidsRestartedHost,
+    /// A client keeps calling a host that fails some of its calls, as long as it serves the others.
+    ClientOverlooksPartialFaults,
+    /// A client takes a node's link for that of an address at which only an earlier process of the node has answered.
+    ClientTrustsFormerAddress,
 }
 
 impl Loss {
@@ -87,8 +91,13 @@ impl Loss {
     pub const ALL: &[Self] = &[Self::KeepsLinkToDeadLife, Self::StreamsShareCredit];
 
     /// Those that the campaign of clients finds.
-    pub const OF_CLIENTS: &[Self] =
-        &[Self::ClientLoadsOneHost, Self::ClientAwaitsDeadHost, Self::ClientAvoidsRestartedHost];
+    pub const OF_CLIENTS: &[Self] = &[
+        Self::ClientLoadsOneHost,
+        Self::ClientAwaitsDeadHost,
+        Self::ClientAvoidsRestartedHost,
+        Self::ClientOverlooksPartialFaults,
+        Self::ClientTrustsFormerAddress,
+    ];
 
     /// Whether this is the planted bug. Never true without the feature.
     pub(crate) fn is(self, planted: Option<Self>) -> bool {

@@ -42,7 +42,8 @@ pub struct ConnectionConfig {
     /// How long a host is avoided after its first failure. Doubles with each further failure in a row, up to a minute.
     /// Default 1 s.
     pub avoid: Duration,
-    /// How long a name lookup is valid. Default 30 s.
+    /// How long a name lookup is valid. Default 30 s. While a host is down, and for 30 s after a name has lost an
+    /// address, a client that follows no members also looks the names up every 5 s, for which no call waits.
     pub resolve_interval: Duration,
     /// Settings of the underlying pool: how many connections, and how long they may be idle.
     /// With more hosts than `max_total`, each client keeps to a subset of its own.

@@ -22,8 +22,8 @@ use cluster_types::sync::Mutex;
 use tokio::time::Instant;
 
 use super::driver::Driver;
-use super::health::{CallOutcome, CallStart};
-use super::table::{Chosen, HostId};
+use super::health::CallOutcome;
+use super::table::{Aim, Chosen, HostId, OpenCall};
 use crate::flow::read_budget::MESSAGE_LEN_MAX;
 use crate::handler::context::inherit_trace;
 use crate::link::LinkStream;
@@ -42,6 +42,7 @@ pub struct ManagedConnection {
     addr: SocketAddr,
     driver: Arc<Driver>,
     pub(super) host: HostId,
+    aim: Aim,
     /// Whether the latest call waits at this side's limit on streams. It stays set if that wait is cancelled.
     waits_for_stream: Arc<AtomicBool>,
     /// Whether the host's process had already left the followed members when it was chosen. The retry loop
@@ -72,6 +73,7 @@ impl ManagedConnection {
             addr: chosen.addr,
             driver,
             host: chosen.host,
+            aim: chosen.aim,
             waits_for_stream: Arc::default(),
             had_departed: chosen.had_departed,
             operation: Mutex::new(None),
@@ -167,7 +169,7 @@ impl ManagedConnection {
     /// themselves, and so does an operation of [`execute_with_retry`](super::ConnectionManager::execute_with_retry).
     pub fn track(&self) -> TrackedCall {
         self.waits_for_stream.store(false, Ordering::Relaxed);
-        let mut tracked = TrackedCall::begin(Arc::clone(&self.driver), self.host);
+        let mut tracked = TrackedCall::begin(Arc::clone(&self.driver), self.host, self.aim);
         tracked.waits_for_stream = Some(Arc::clone(&self.waits_for_stream));
         tracked
     }
@@ -246,8 +248,9 @@ impl Drop for ManagedConnection {
 pub struct TrackedCall {
     driver: Arc<Driver>,
     host: HostId,
+    aim: Aim,
     /// The host's state when the call began. `None` if the host had left the table, so that nothing is reported.
-    start: Option<CallStart>,
+    start: Option<OpenCall>,
     /// The flag of its connection, if it has one.
     waits_for_stream: Option<Arc<AtomicBool>>,
     /// What is reported when this is dropped.
@@ -263,14 +266,14 @@ impl TrackedCall {
     /// Stops counting a call whose host owes no answer yet, such as a long upload. Call the result if it succeeds in
     /// the end, which restores a host that was avoided.
     pub fn set_aside(self) -> impl FnOnce() + Send + 'static {
-        let (driver, host) = (Arc::clone(&self.driver), self.host);
+        let (driver, host, aim) = (Arc::clone(&self.driver), self.host, self.aim);
         self.finish(CallOutcome::Inconclusive);
-        move || Self::begin(driver, host).finish(CallOutcome::Succeeded)
+        move || Self::begin(driver, host, aim).finish(CallOutcome::Succeeded)
     }
 
-    fn begin(driver: Arc<Driver>, host: HostId) -> Self {
-        let start = driver.update(|table, now| table.begin_call(now, host));
-        Self { driver, host, start, waits_for_stream: None, outcome: CallOutcome::Abandoned }
+    fn begin(driver: Arc<Driver>, host: HostId, aim: Aim) -> Self {
+        let start = driver.update(|table, now| table.begin_call(now, host, aim));
+        Self { driver, host, aim, start, waits_for_stream: None, outcome: CallOutcome::Abandoned }
     }
 }
 

@@ -144,16 +144,18 @@ impl Driver {
         preferred: Option<&NodeId>,
         tried: &[HostId],
         need: Need,
+        deadline: Option<tokio::time::Instant>,
     ) -> Result<(Lease, Chosen), ClientError> {
         // A caller that asks in a loop must let the dials run.
         tokio::task::coop::consume_budget().await;
         let used = |id| HostUse { driver: self, id };
+        let time_left = deadline.map(|deadline| deadline.saturating_duration_since(tokio::time::Instant::now()));
         let mut search = None;
         while !pool.is_draining() {
             let changed = self.changed.notified();
             let choice = self.update(|table, now| {
                 // The search remembers, across the waits, when this caller began and which dials have failed since.
-                let search = search.get_or_insert_with(|| table.begin_search(now, preferred, tried));
+                let search = search.get_or_insert_with(|| table.begin_search(now, preferred, tried, time_left));
                 table.choose(now, search)
             });
             match choice {

@@ -1,4 +1,4 @@
-//! Outlier detection for one host: a circuit breaker that the outcomes of its calls drive. Pure: time is an argument.
+//! The circuit breaker of one host, which the outcomes of its calls drive. Pure: time is an argument.
 //!
 //! ```text
 //! healthy --failure--> avoided --time--> on trial --success--> healthy
@@ -9,7 +9,11 @@
 //! returned [`CallStart`] back with the outcome. One fault often ends many calls, and must count once. So a failure is
 //! ignored if it is *stale*, which means that an avoidance has begun or been lifted since its call began.
 //!
-//! Apart from this, a host is *stalled* while several open calls get no answer.
+//! Apart from this, a host is *stalled* while several open calls get no answer. `outlier` finds the hosts that fail
+//! only some of their calls.
+//!
+//! A call that prefers a stalled or avoided host goes to a *substitute*, which may be unable to serve it, as a follower
+//! is for its leader. So the preferred host learns how those calls end, and gets them back if they keep failing.
 //!
 //! The table ranks a host lower if it is stalled, and lowest if it does not [admit a call](Health::admits_call). It
 //! multiplies the host's load by one more than `errors_in_a_row`, and a retry prefers hosts without any. An outcome
@@ -39,16 +43,21 @@ const SILENCE_MIN: Duration = Duration::from_millis(250);
 /// The time between two calls to a host that [looks stuck](Health::is_stalled).
 const STALLED_CALL_PAUSE: Duration = Duration::from_secs(1);
 
+/// This many failures in a row show that substitutes cannot serve the calls that prefer a host.
+const SUBSTITUTE_FAILURES_MAX: u32 = 3;
+
 /// What a call has shown about its host; see [`ManagedConnection::track`](super::ManagedConnection::track).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CallOutcome {
     /// The host has served the call. It is no longer avoided.
     Succeeded,
-    /// The host has failed or refused the call. The fifth in a row makes the client avoid it.
+    /// The host has failed or refused the call. The client avoids it after five in a row, or if it fails clearly more
+    /// calls than other hosts.
     Failed,
     /// No answer came within this timeout. Unless the host has served another call meanwhile, a timeout of a second or
-    /// more makes the client avoid it, and a shorter one counts as [`Abandoned`](Self::Abandoned).
+    /// more makes the client avoid it, and a shorter one counts as [`Abandoned`](Self::Abandoned). Every timeout counts
+    /// as an error when hosts are compared.
     TimedOut(Duration),
     /// The caller gave up. If the host has served no call meanwhile, and has owed an answer for 250 ms, this counts as
     /// [`Failed`](Self::Failed).
@@ -66,6 +75,7 @@ pub(super) struct CallStart {
     /// The host's successes by then, which show whether it has served other calls meanwhile.
     successes: u64,
     was_avoided: bool,
+    at: Instant,
 }
 
 /// A period in which the host is avoided. After `until`, the host is on trial.
@@ -101,6 +111,10 @@ pub(super) struct Health {
     /// When the first call after the last success began.
     unanswered_since: Option<Instant>,
     backlog: Option<Backlog>,
+    /// How long the last successful call took.
+    last_call_time: Duration,
+    /// The calls that have failed in a row at substitutes, since this host's last success or early trial.
+    substitute_failures: u32,
 }
 
 impl Health {
@@ -135,6 +149,31 @@ impl Health {
         })
     }
 
+    /// Whether a call that prefers this host should go to it although it is stalled: its open calls are not overdue by
+    /// the measure of its last one, or substitutes fail such calls.
+    pub(super) fn is_worth_waiting_for(&self, now: Instant) -> bool {
+        let is_on_time = |backlog: Backlog| now.since(backlog.first_at) < self.last_call_time + SILENCE_MIN;
+        self.backlog.is_some_and(is_on_time) || self.substitute_failures >= SUBSTITUTE_FAILURES_MAX
+    }
+
+    /// Notes how a call has ended that preferred this host but went to another. If such calls keep failing, an
+    /// avoidance for errors gives way to a trial. Failed trials demand a longer run of them, so that requests that fail
+    /// everywhere send few calls to a broken host.
+    pub(super) fn handle_substitute_outcome(&mut self, now: Instant, outcome: CallOutcome) {
+        match outcome {
+            CallOutcome::Succeeded => self.substitute_failures = 0,
+            CallOutcome::Failed => self.substitute_failures = self.substitute_failures.saturating_add(1),
+            _ => return,
+        }
+        if let Some(avoidance @ Avoidance { reason: AvoidReason::Errors, .. }) = &mut self.avoidance
+            && self.substitute_failures >= SUBSTITUTE_FAILURES_MAX.max(self.failures)
+        {
+            avoidance.until = avoidance.until.min(now);
+            avoidance.next_trial = now;
+            self.substitute_failures = 0;
+        }
+    }
+
     /// Notes a new call, which is the trial if one is due. `calls_open` does not include it.
     pub(super) fn begin_call(&mut self, now: Instant, calls_open: usize, rules: &Rules) -> CallStart {
         self.backlog = Some(match self.backlog {
@@ -148,7 +187,7 @@ impl Health {
             avoidance.next_trial = now + rules.avoid;
         }
         self.unanswered_since.get_or_insert(now);
-        CallStart { generation: self.generation, successes: self.successes, was_avoided }
+        CallStart { generation: self.generation, successes: self.successes, was_avoided, at: now }
     }
 
     /// Judges the host by the outcome of a call. The order of the arms is their precedence.
@@ -163,6 +202,8 @@ impl Health {
             CallOutcome::Succeeded => {
                 self.successes += 1;
                 self.unanswered_since = None;
+                self.last_call_time = now.since(start.at);
+                self.substitute_failures = 0;
                 // Even a stale success lifts an avoidance for errors. A host may fail calls faster than it serves
                 // others, so that its errors only seem to have come in a row.
                 if !is_stale || self.reason() == Some(AvoidReason::Errors) {

@@ -51,7 +51,8 @@ pub enum AvoidReason {
     /// Calls have timed out or were given up, while it served no other call. That takes one timeout of a second or
     /// more, or five calls that were given up after 250 ms of silence.
     NoAnswer,
-    /// It has failed or refused five calls in a row.
+    /// It has failed or refused five calls in a row, or a clearly larger share of its calls than other hosts have. In
+    /// that comparison, timeouts count too.
     Errors,
     /// The application has called [`mark_node_unhealthy`](super::ConnectionManager::mark_node_unhealthy).
     Marked,

@@ -4,9 +4,9 @@
 //! There is no timer. Only a call begins a dial or a look-up, so an idle client is silent. The driver's tasks finish
 //! them, so nothing is lost when a caller gives up.
 //!
-//! This file has the events of dials, links and calls. `host` is one row, `sources` adds and removes rows, and `choice`
-//! picks one for a call. A row may be removed while a dial or a call is running, so every event must tolerate an
-//! unknown [`HostId`]. [`HostTable::change`] does that, and also has the change logged.
+//! This file has the events of dials and links, and `outcomes` those of calls. `host` is one row, `sources` adds and
+//! removes rows, and `choice` picks one for a call. A row may be removed while a dial or a call is running, so every
+//! event must tolerate an unknown [`HostId`]. [`HostTable::change`] does that, and also has the change logged.
 //!
 //! # Terms
 //!
@@ -20,6 +20,7 @@
 //!   adds one, and [`HostTable::handle_outcome`] removes it.
 //! - Its `health` is a circuit breaker. After failed calls, the host is *avoided* for a while, and then *on trial* with
 //!   one call at a time. It is *stalled* if its open calls get no answers.
+//! - Its `error_rate` is compared with those of the others. An *outlier* is avoided by calls that prefer no host.
 //! - Its `backoff` spaces its dials, and is separate from its health. It is *unreachable* if its last dial failed for
 //!   another reason than this client's own pool.
 //! - Its `avoid_reason()` sums up listing, dials and health: why other hosts are preferred to it, or `None`.
@@ -28,6 +29,7 @@
 
 mod choice;
 mod host;
+mod outcomes;
 mod sources;
 
 #[cfg(test)]
@@ -40,14 +42,13 @@ use cluster_types::{Instant, Life, NodeId, Seed};
 
 use super::config::Rules;
 use super::error::HostFailure;
-use super::health::{CallOutcome, CallStart};
 use super::report::{AvoidReason, HostHealth};
-use crate::planted::Loss;
 use crate::pool::PoolError;
 use crate::wire::hello::ConnectionLimit;
 pub(super) use choice::{Choice, Chosen};
 pub(super) use host::HostId;
-use host::{Host, LinkState, Listing};
+use host::{Host, Listing};
+pub(super) use outcomes::{Aim, OpenCall};
 pub(super) use sources::Found;
 use sources::LookUp;
 pub use sources::MemberHost;
@@ -71,12 +72,18 @@ pub(super) struct HostTable {
     /// The processes of the members that are followed, once they are known.
     members: Option<BTreeSet<(NodeId, Life)>>,
     look_up: LookUp,
+    /// When the last look-up ended.
+    looked_up_at: Instant,
+    /// When a look-up last removed a configured address without adding one.
+    address_lost_at: Option<Instant>,
     /// The last [`HostId`] given out.
     hosts_added: u64,
     /// The number of the last dial that has ended.
     dials_ended: u64,
     /// Counts the choices, for round robin and as the index of random draws.
     choices: u64,
+    /// Where round robin begins, so that clients that make few calls do not all load the first host.
+    first_turn: u64,
     outputs: Vec<Output>,
 }
 
@@ -89,9 +96,12 @@ impl HostTable {
             hosts: Vec::new(),
             members: None,
             look_up: LookUp::Running,
+            looked_up_at: now,
+            address_lost_at: None,
             hosts_added: 0,
             dials_ended: 0,
             choices: 0,
+            first_turn: seed.derive("first turn", 0).below(0, u32::MAX.into()),
             outputs: Vec::new(),
         };
         table.handle_looked_up(now, found);
@@ -152,39 +162,6 @@ impl HostTable {
     /// The caller to whom [`choose`](Self::choose) gave this host no longer needs it.
     pub(super) fn handle_returned(&mut self, now: Instant, id: HostId) {
         self.change(now, id, |host, _| host.users -= 1);
-    }
-
-    /// Counts an open call. Returns `None` if the host has left the table. Otherwise the caller must pass the result to
-    /// [`handle_outcome`](Self::handle_outcome), exactly once.
-    pub(super) fn begin_call(&mut self, now: Instant, id: HostId) -> Option<CallStart> {
-        self.change(now, id, |host, rules| {
-            let start = host.health.begin_call(now, host.open_calls, rules);
-            host.open_calls += 1;
-            start
-        })
-    }
-
-    /// Ends an open call, and judges its host by the outcome.
-    pub(super) fn handle_outcome(&mut self, now: Instant, id: HostId, start: CallStart, outcome: CallOutcome) {
-        let has_succeeded = outcome == CallOutcome::Succeeded;
-        let is_healthy = |host: &Host| host.link == LinkState::Connected && host.avoid_reason().is_none();
-        let had_healthy_host = self.hosts.iter().any(is_healthy);
-        let has_recovered = self.change(now, id, |host, rules| {
-            let had_failed = host.health.failures() > 0;
-            host.open_calls -= 1;
-            host.health.handle_outcome(now, start, outcome, rules);
-            // Only a served call resets the delay between dials. A handshake does not, or a host that closes each link
-            // would be dialled in a loop.
-            if has_succeeded && host.link == LinkState::Connected {
-                host.backoff.reset();
-            }
-            had_failed && host.health.failures() == 0
-        });
-        // After a fault of all hosts, the first to recover would get all the load, and fail again. So the others are
-        // put on trial at once. That leaves their `avoid_reason()` as it is, so there is nothing for `change` to log.
-        if has_recovered == Some(true) && !had_healthy_host && !self.rules.has(Loss::ClientLoadsOneHost) {
-            self.hosts.iter_mut().for_each(|host| host.health.allow_trial(now));
-        }
     }
 
     /// Avoids all hosts of a node, because the application asks for it. Returns whether the node is known.

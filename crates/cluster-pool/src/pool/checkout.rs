@@ -98,7 +98,8 @@ impl ConnectionPool {
     }
 
     /// The data link to the node at `addr`, for seeds and for clients that know hosts but not names. Once that node is
-    /// known, this is the same link as that of [`get_or_create`](Self::get_or_create).
+    /// known, this is the same link as that of [`get_or_create`](Self::get_or_create). After the node has restarted,
+    /// the address is dialled again, because another node may have it.
     ///
     /// # Errors
     /// As for [`get_or_create`](Self::get_or_create).
@@ -110,8 +111,9 @@ impl ConnectionPool {
             return Err(PoolError::Closing);
         }
         let shared = &self.0;
+        let ignores_life = shared.config.has_loss(crate::planted::Loss::ClientTrustsFormerAddress);
         let lease_or_dial =
-            || shared.addresses.lease_or_dial(addr, &shared.data, &shared.limits, &shared.limit_counters);
+            || shared.addresses.lease_or_dial(addr, &shared.data, &shared.limits, &shared.limit_counters, ignores_life);
         let dial = match shared.evicting(lease_or_dial).inspect_err(|_| self.note_full())? {
             AddressLookup::Linked(lease) => {
                 lease.note_reused();

@@ -142,6 +142,16 @@ async fn a_stream_that_fails_after_some_rows_counts_as_a_failed_call() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_server_whose_streams_fail_after_some_rows_is_avoided() {
+    let (rig, _) = with_one_that_ends(3, Code::DataLoss).await;
+    // Each stream counts as a success and as an error. The other hosts need 32 calls to show that sixteen errors in as
+    // many outcomes are too many, and a trial follows after a second.
+    let failed = Kind::Download.failures(&rig).await;
+    assert!(failed <= 32 + 2, "{failed}");
+    assert_eq!(rig.avoided(), [AvoidReason::Errors]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stream_that_ends_with_an_applications_answer_keeps_its_server_in_use() {
     for kind in [Kind::Download, Kind::LongUpload] {
         let (rig, _) = with_one_that_ends(0, Code::NotFound).await;

@@ -10,17 +10,18 @@ use cluster_types::sync::Mutex;
 use super::TrackedCall;
 use crate::client::ConnectionManager;
 use crate::client::driver::Driver;
-use crate::client::health::{CallOutcome, CallStart};
+use crate::client::health::CallOutcome;
 use crate::client::retry_budget::RetryAccount;
-use crate::client::table::HostId;
+use crate::client::table::{Aim, HostId, OpenCall};
 
 /// Reports the outcome of a call that is no longer tracked. It does not keep the client open.
 #[derive(Debug)]
 pub struct LateOutcome {
     driver: Arc<Driver>,
     host: HostId,
+    aim: Aim,
     /// The host's state when the call began.
-    start: Option<CallStart>,
+    start: Option<OpenCall>,
     account: Arc<Mutex<RetryAccount>>,
 }
 
@@ -30,7 +31,7 @@ impl ConnectionManager {
     #[must_use]
     pub fn late_outcome(&self, call: &TrackedCall) -> LateOutcome {
         let account = Arc::clone(&self.0.inner.account);
-        LateOutcome { driver: Arc::clone(&call.driver), host: call.host, start: call.start, account }
+        LateOutcome { driver: Arc::clone(&call.driver), host: call.host, aim: call.aim, start: call.start, account }
     }
 }
 
@@ -40,7 +41,7 @@ impl LateOutcome {
         if outcome == CallOutcome::Inconclusive {
             return;
         }
-        let mut call = TrackedCall::begin(Arc::clone(&self.driver), self.host);
+        let mut call = TrackedCall::begin(Arc::clone(&self.driver), self.host, self.aim);
         // A failure may be read long after it has happened. With the call's real start, the table ignores it if the
         // host has been judged for that fault, or another process answers there.
         if outcome != CallOutcome::Succeeded {

@@ -20,15 +20,17 @@ use std::time::Duration;
 use cluster_types::{Instant, NodeId};
 
 use super::host::{Host, HostId, LinkState, Listing};
+use super::outcomes::Aim;
 use super::sources::LookUp;
 use super::{HostTable, Output};
-use crate::client::config::Policy;
+use crate::client::config::{Policy, Rules};
 use crate::planted::Loss;
 
-/// How long a call waits for a dial or a look-up if it could use another host's link.
+/// How long a call waits for a dial or a look-up if it could use another host's link. It also waits for at most a
+/// quarter of the time until its deadline.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// The same for a call that prefers a node, which may be far away.
+/// The same for a call that prefers a node, which may be far away. It waits for at most half of its time.
 const PREFERRED_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// One call's search for a host.
@@ -46,9 +48,11 @@ pub(crate) struct Search<'a> {
     /// try of its host.
     dials_before: u64,
     has_begun_look_up: bool,
-    /// Whether the call waits briefly for the look-up that it has begun. It does not if the last one has failed, or if
+    /// Until when the call waits for the look-up that it has begun. It does not wait if the last one has failed, or if
     /// the hosts come from followed members.
-    awaits_look_up: bool,
+    awaits_look_up_until: Option<Instant>,
+    /// The calls that were open on all hosts when the search began.
+    open_calls: usize,
     /// The host whose dial the call has waited for.
     awaited: Option<HostId>,
     /// The chosen hosts whose links had no free stream for the call.
@@ -77,6 +81,7 @@ pub(crate) struct Chosen {
     pub(crate) is_reused: bool,
     /// Whether its process had already left the followed members.
     pub(crate) had_departed: bool,
+    pub(crate) aim: Aim,
 }
 
 /// What speaks against a host. Ranks are compared field by field, so the order of the fields is their precedence.
@@ -94,6 +99,8 @@ struct Rank {
     /// Whether its link is `Down`, or is being dialled after it was.
     is_reconnecting: bool,
     is_full: bool,
+    /// An outlier serves most calls, so it is avoided only in favour of hosts that are as good in all else.
+    is_avoided_outlier: bool,
     /// Only for a retry. If most hosts reject a request, as followers do, this finds the one that does not.
     has_errors: bool,
 }
@@ -117,19 +124,21 @@ impl Search<'_> {
     }
 
     /// `None` if the call cannot use the host now.
-    fn rank(&self, now: Instant, host: &Host) -> Option<Rank> {
+    fn rank(&self, now: Instant, host: &Host, rules: &Rules) -> Option<Rank> {
         // A call has had its try at a host once a dial has failed during its search, or two have ended.
         let may_wait = now < self.began + self.wait_max && !host.has_failed_after(self.dials_before);
         let is_usable = host.link == LinkState::Connected || may_wait && host.is_usable(now, self.wait_max);
         let tries = self.tried.iter().filter(|id| **id == host.id).count();
         // A spent host gets the worst value in the first two fields, so that even an avoided one goes before it.
         let is_spent = tries > 0 && self.needs_untried_host;
+        let is_preferred = self.preferred.is_some() && self.preferred == host.node();
         is_usable.then(|| Rank {
             // A host on trial admits a call only when its next trial is due.
             is_avoided: is_spent || !host.health.admits_call(now),
             listing: if is_spent { Listing::Departed } else { host.listing() },
             tries,
-            is_stalled: host.health.is_stalled(now, host.open_calls),
+            is_stalled: host.health.is_stalled(now, host.open_calls)
+                && !(is_preferred && host.health.is_worth_waiting_for(now)),
             preference: match (self.preferred, host.node()) {
                 (Some(_), None) => Preference::UnknownNode,
                 (Some(preferred), Some(node)) if preferred != node => Preference::OtherNode,
@@ -138,6 +147,7 @@ impl Search<'_> {
             is_outside_subset: !host.is_in_subset,
             is_reconnecting: host.is_reconnecting(),
             is_full: self.full.contains(&host.id),
+            is_avoided_outlier: !host.error_rate.admits_call(now, self.open_calls, rules),
             has_errors: !self.tried.is_empty() && host.health.errors_in_a_row() > 0,
         })
     }
@@ -145,12 +155,13 @@ impl Search<'_> {
 
 impl HostTable {
     /// Begins a call's search, and a look-up if one is due: `resolve_interval` after the last, or a second after it if
-    /// it has failed or no host is usable.
+    /// it has failed or no host is usable. `time_left` is the time until the call's deadline.
     pub(crate) fn begin_search<'a>(
         &mut self,
         now: Instant,
         preferred: Option<&'a NodeId>,
         tried: &'a [HostId],
+        time_left: Option<Duration>,
     ) -> Search<'a> {
         let has_look_up_failed = matches!(self.look_up, LookUp::Failed { .. });
         let has_begun_look_up = self.look_up_if_due(now, self.hosts.iter().any(|host| host.is_usable(now, WAIT_MAX)));
@@ -163,15 +174,19 @@ impl HostTable {
             }
         }
         let waits_long = preferred.is_some() || self.rules.has(Loss::ClientAwaitsDeadHost);
+        let time_left = time_left.unwrap_or(Duration::MAX);
+        let short_wait = WAIT_MAX.min(time_left / 4);
+        let awaits_look_up = has_begun_look_up && !has_look_up_failed && self.members.is_none();
         Search {
             preferred,
             tried,
             needs_untried_host: tried.len() >= self.rules.max_retries.min(2) as usize,
             began: now,
-            wait_max: if waits_long { PREFERRED_WAIT_MAX } else { WAIT_MAX },
+            wait_max: if waits_long { PREFERRED_WAIT_MAX.min(time_left / 2) } else { short_wait },
             dials_before: self.dials_ended,
+            open_calls: self.open_calls(),
             has_begun_look_up,
-            awaits_look_up: has_begun_look_up && !has_look_up_failed && self.members.is_none(),
+            awaits_look_up_until: awaits_look_up.then(|| now + short_wait),
             awaited: None,
             full: Vec::new(),
         }
@@ -179,15 +194,16 @@ impl HostTable {
 
     /// The call's next step.
     pub(crate) fn choose(&mut self, now: Instant, search: &mut Search<'_>) -> Choice {
-        if search.awaits_look_up && self.look_up == LookUp::Running && now < search.began + WAIT_MAX {
-            return Choice::Wait { host: None, until: Some(search.began + WAIT_MAX) };
+        if self.look_up == LookUp::Running && search.awaits_look_up_until.is_some_and(|until| now < until) {
+            return Choice::Wait { host: None, until: search.awaits_look_up_until };
         }
         // A call stays with the host that it has chosen. Otherwise a first burst would all go to the quickest
         // handshake.
-        let is_awaited = |host: &Host| Some(host.id) == search.awaited && search.rank(now, host).is_some();
+        let is_awaited = |host: &Host| Some(host.id) == search.awaited && search.rank(now, host, &self.rules).is_some();
         let Some(index) = self.hosts.iter().position(is_awaited).or_else(|| self.best(now, search)) else {
             return self.dial_all(now, search);
         };
+        let aim = self.aim(search, &self.hosts[index]);
         let host = &mut self.hosts[index];
         host.users += 1;
         host.last_used = now;
@@ -201,18 +217,36 @@ impl HostTable {
             search.awaited = None;
             let node = host.node().expect("a connected host has a node").clone();
             let is_reused = !host.was_dialled_after(search.dials_before);
-            Choice::Use(Chosen { host: host.id, addr: host.addr, node, is_reused, had_departed: host.is_process_gone })
+            Choice::Use(Chosen {
+                host: host.id,
+                addr: host.addr,
+                node,
+                is_reused,
+                had_departed: host.is_process_gone,
+                aim,
+            })
         };
         let is_last_resort = host.avoid_reason().is_some();
         self.reconnect(now, is_last_resort);
         choice
     }
 
+    /// A call whose preferred node has no link is like any other.
+    fn aim(&self, search: &Search<'_>, chosen: &Host) -> Aim {
+        let Some(preferred) = search.preferred else { return Aim::Any };
+        if chosen.node() == Some(preferred) {
+            return Aim::Preferred;
+        }
+        let is_linked = |host: &&Host| host.link == LinkState::Connected && host.node() == Some(preferred);
+        self.hosts.iter().find(is_linked).map_or(Aim::Any, |host| Aim::InsteadOf(host.id))
+    }
+
     /// The index of the host that the policy chooses among those of the best rank.
     fn best(&mut self, now: Instant, search: &Search<'_>) -> Option<usize> {
         let hosts = &self.hosts;
-        let rank = hosts.iter().filter_map(|host| search.rank(now, host)).min()?;
-        let best = Vec::from_iter((0..hosts.len()).filter(|index| search.rank(now, &hosts[*index]) == Some(rank)));
+        let rank_of = |host| search.rank(now, host, &self.rules);
+        let rank = hosts.iter().filter_map(rank_of).min()?;
+        let best = Vec::from_iter((0..hosts.len()).filter(|index| rank_of(&hosts[*index]) == Some(rank)));
         let count = best.len() as u64;
         let turn = self.choices;
         // A call that passes over a full host has had its turn. A second one would skew round robin.
@@ -222,7 +256,7 @@ impl HostTable {
             return best.iter().copied().min_by_key(|index| hosts[*index].health.avoided_for(now));
         }
         if count == 1 || self.rules.policy == Policy::RoundRobin {
-            return Some(nth(turn));
+            return Some(nth(self.first_turn + turn));
         }
         // The power of two choices: two different hosts at random, and of these the one with less load, which is its
         // calls multiplied by one more than its errors in a row. `below(n, bound)` is the seed's `n`-th draw, and the

@@ -15,6 +15,7 @@ use cluster_types::{Instant, Life, NodeId, Seed};
 use crate::client::config::Rules;
 use crate::client::error::HostFailure;
 use crate::client::health::Health;
+use crate::client::outlier::ErrorRate;
 use crate::client::report::{AvoidReason, HostHealth};
 use crate::planted::Loss;
 use crate::pool::{DialError, PoolError};
@@ -90,6 +91,7 @@ pub(super) struct Host {
     /// The calls that are open on it.
     pub(super) open_calls: usize,
     pub(super) health: Health,
+    pub(super) error_rate: ErrorRate,
     /// The reason to avoid it that was last logged.
     pub(super) logged_reason: Option<AvoidReason>,
 }
@@ -117,6 +119,7 @@ impl Host {
             users: 0,
             open_calls: 0,
             health: Health::default(),
+            error_rate: ErrorRate::default(),
             logged_reason: None,
         }
     }
@@ -199,6 +202,9 @@ impl Host {
             Ok(process) => {
                 let is_new_process = self.process.as_ref() != Some(&process);
                 self.health.handle_connected(is_new_process, rules);
+                if is_new_process {
+                    self.error_rate = ErrorRate::default();
+                }
                 self.is_process_gone &= !is_new_process;
                 self.process = Some(process);
                 self.link = LinkState::Connected;
@@ -230,13 +236,26 @@ impl Host {
         matches!(self.dial_error, Some(PoolError::DialAt { .. }))
     }
 
+    /// Whether it has a link, and no reason to be avoided.
+    pub(super) fn is_healthy(&self) -> bool {
+        self.link == LinkState::Connected && self.avoid_reason().is_none()
+    }
+
+    /// Whether its server may have gone from this address: its link is missing, or calls get no answer on it. Outside
+    /// the subset, a host lacks its link for want of room.
+    pub(super) fn is_missing(&self) -> bool {
+        let lacks_link = self.is_unreachable() || self.is_in_subset && self.is_reconnecting();
+        lacks_link || self.health.reason() == Some(AvoidReason::NoAnswer)
+    }
+
     /// Why other hosts are preferred to it, if they are.
     pub(super) fn avoid_reason(&self) -> Option<AvoidReason> {
+        let failure = self.health.reason().or_else(|| (self.error_rate.failures() > 0).then_some(AvoidReason::Errors));
         match self.listing() {
             Listing::Departed => Some(AvoidReason::Departed),
             _ if self.is_unreachable() => Some(AvoidReason::Unreachable),
-            Listing::Unlisted => self.health.reason().or(Some(AvoidReason::Unlisted)),
-            Listing::Listed => self.health.reason(),
+            Listing::Unlisted => failure.or(Some(AvoidReason::Unlisted)),
+            Listing::Listed => failure,
         }
     }
 
@@ -259,8 +278,8 @@ impl Host {
             addr: self.addr,
             node: self.node().cloned(),
             in_use: self.users,
-            failures: self.health.failures(),
-            avoided_for: self.health.avoided_for(now),
+            failures: self.health.failures().max(self.error_rate.failures()),
+            avoided_for: self.health.avoided_for(now).max(self.error_rate.avoided_for(now)),
             avoided_because: self.avoid_reason(),
             dial_error: self.dial_error.is_some().then(|| self.failure().words()),
             is_connected: self.link == LinkState::Connected,

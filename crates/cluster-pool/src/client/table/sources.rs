@@ -1,6 +1,7 @@
 //! Where hosts come from: the configured names, and the members of a cluster that the client follows.
 //!
-//! Names are looked up again when a call finds the last result too old. A failed look-up removes no host.
+//! Names are looked up again when a call finds the last result too old. A failed look-up removes no host. While a
+//! server is missing, it may return at another address, so further look-ups come *early*, and no call waits for those.
 //!
 //! The driver reports to [`HostTable::handle_looked_up`] and [`HostTable::handle_members`]. One address has one row,
 //! even if both sources name it. After rows have changed, the subset must be chosen again and the changes logged, which
@@ -26,6 +27,12 @@ use super::{HostTable, Output, change_to_log};
 
 /// The pause between look-ups while they fail, or no host is usable.
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(1);
+
+/// The pause between look-ups while a server is missing.
+const EARLY_LOOK_UP_PAUSE: Duration = Duration::from_secs(5);
+
+/// For how long a server counts as missing after a name has lost its address.
+const REPLACEMENT_WAIT: Duration = Duration::from_secs(30);
 
 /// How many departed hosts are kept as the last resort.
 const DEPARTED_MAX: usize = 16;
@@ -64,6 +71,10 @@ pub(crate) struct Found {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LookUp {
     Running,
+    /// An early look-up is running. It does not postpone the next regular one.
+    RunningEarly {
+        succeeded_at: Instant,
+    },
     Succeeded {
         at: Instant,
     },
@@ -75,12 +86,12 @@ pub(super) enum LookUp {
 }
 
 impl HostTable {
-    /// Begins a look-up if the last result is too old, and returns whether it has. Every attempt of a call does this
-    /// before it chooses a host. A host is *usable* if it is connected or idle, or is reachable and its dial is due or
-    /// has just begun.
+    /// Begins a look-up if the last result is too old, and returns whether it has. Otherwise it may begin an early one.
+    /// Every attempt of a call does this before it chooses a host. A host is *usable* if it is connected or idle, or is
+    /// reachable and its dial is due or has just begun.
     pub(super) fn look_up_if_due(&mut self, now: Instant, has_usable_host: bool) -> bool {
         let is_due = match self.look_up {
-            LookUp::Running => false,
+            LookUp::Running | LookUp::RunningEarly { .. } => false,
             LookUp::Outdated => true,
             LookUp::Succeeded { at } if has_usable_host => now.since(at) >= self.rules.resolve_interval,
             LookUp::Succeeded { at } | LookUp::Failed { at } => now.since(at) >= LOOK_UP_PAUSE,
@@ -88,17 +99,35 @@ impl HostTable {
         if is_due {
             self.look_up = LookUp::Running;
             self.outputs.push(Output::LookUp);
+        } else if let LookUp::Succeeded { at } = self.look_up
+            && now.since(self.looked_up_at) >= EARLY_LOOK_UP_PAUSE
+            && self.misses_server(now)
+        {
+            self.look_up = LookUp::RunningEarly { succeeded_at: at };
+            self.outputs.push(Output::LookUp);
         }
         is_due
     }
 
+    /// Whether a server may be at an address that only a look-up can tell. Followed members bring their own.
+    fn misses_server(&self, now: Instant) -> bool {
+        let awaits_replacement = self.address_lost_at.is_some_and(|at| now.since(at) < REPLACEMENT_WAIT);
+        self.members.is_none() && (awaits_replacement || self.hosts.iter().any(Host::is_missing))
+    }
+
     /// Adds the addresses that were found, and removes those that neither a name nor a member has any more.
     pub(crate) fn handle_looked_up(&mut self, now: Instant, found: Found) {
+        let is_early = matches!(self.look_up, LookUp::RunningEarly { .. });
+        self.looked_up_at = now;
+        self.look_up = match self.look_up {
+            LookUp::RunningEarly { succeeded_at } => LookUp::Succeeded { at: succeeded_at },
+            _ if found.addrs.is_empty() => LookUp::Failed { at: now },
+            _ => LookUp::Succeeded { at: now },
+        };
         if found.addrs.is_empty() {
-            self.look_up = LookUp::Failed { at: now };
             return;
         }
-        self.look_up = LookUp::Succeeded { at: now };
+        let hosts_before = self.hosts.len();
         let is_following = self.members.is_some();
         for host in &mut self.hosts {
             // Only the hosts of unanswered names stay configured here. The next loop marks those that were found, and
@@ -114,7 +143,13 @@ impl HostTable {
         }
         // Listed and departed members stay, although no name resolves to them.
         self.hosts.retain(|host| host.is_configured || is_following && host.listing != Listing::Unlisted);
-        self.readmit_to_subset();
+        if self.hosts.len() < hosts_before {
+            self.address_lost_at = Some(now);
+        }
+        // A dead host would otherwise take a sound one's place every few seconds.
+        if !is_early {
+            self.readmit_to_subset();
+        }
         self.refresh_subset_and_log(now);
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::client::config::{ConnectionConfig, Policy};
+use crate::client::health::CallOutcome;
 use crate::pool::DialError;
 
 const MS: Duration = Duration::from_millis(1);
@@ -58,7 +59,7 @@ impl Rig {
 
     /// Begins a call on a host, and returns the function that ends it with an outcome.
     fn begin(&mut self, number: u64) -> impl FnOnce(&mut Self, CallOutcome) + use<> {
-        let start = self.table.begin_call(self.now, HostId(number)).unwrap();
+        let start = self.table.begin_call(self.now, HostId(number), Aim::Any).unwrap();
         move |rig, outcome| rig.table.handle_outcome(rig.now, HostId(number), start, outcome)
     }
 
@@ -69,7 +70,7 @@ impl Rig {
     /// The numbers of the hosts that calls get after failed attempts on `tried`. Panics if a call would have to wait.
     fn in_use_after(&mut self, tried: &[HostId]) -> Vec<u16> {
         let choose = |_| {
-            let mut search = self.table.begin_search(self.now, None, tried);
+            let mut search = self.table.begin_search(self.now, None, tried, None);
             let choice = self.table.choose(self.now, &mut search);
             let Choice::Use(Chosen { host, addr, .. }) = choice else { panic!("{choice:?}") };
             self.table.handle_returned(self.now, host);

@@ -10,7 +10,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use cluster_types::NodeId;
+use cluster_types::{Life, NodeId};
 use dashmap::DashMap;
 
 use super::permits::{Full, Limits, Permit, PermitOwner};
@@ -24,8 +24,8 @@ const ADDRESSES_MAX: usize = 4_096;
 
 #[derive(Debug, Default)]
 struct Entry {
-    /// The node that answered there.
-    node: Option<NodeId>,
+    /// The process that answered there. The node's next one may be elsewhere, and another node may have the address.
+    process: Option<(NodeId, Life)>,
     /// The dial in flight, which further callers join.
     dial: Option<Arc<Dial>>,
     /// The limit of the other side at which the latest dial was refused, if it has named one. It only improves an error
@@ -48,19 +48,23 @@ pub(crate) enum AddressLookup {
 pub(crate) struct Addresses(DashMap<SocketAddr, Entry>);
 
 impl Addresses {
-    /// Leases the link to the node that last answered at `addr`, or joins the dial in flight, or begins a new one. The
-    /// entry stays locked meanwhile, so concurrent callers get the same dial. Fails if a new dial gets no permit.
+    /// Leases the link to the process that last answered at `addr`, or joins the dial in flight, or begins a new one.
+    /// The entry stays locked meanwhile, so concurrent callers get the same dial. Fails if a new dial gets no permit.
+    /// `ignores_life` is a planted bug.
     pub(crate) fn lease_or_dial(
         &self,
         addr: SocketAddr,
         slots: &Slots,
         limits: &Limits,
         limit_counters: &LimitCounters,
+        ignores_life: bool,
     ) -> Result<AddressLookup, Full> {
         // This must come before the entry is locked, because `make_room` locks every shard. The count is a statistic.
         limit_counters.note_many(Limit::Addresses, self.make_room());
         let mut entry = self.0.entry(addr).or_default();
-        if let Some(lease) = entry.node.as_ref().and_then(|node| slots.lease(node)) {
+        if let Some((node, life)) = &entry.process
+            && let Some(lease) = slots.lease(node).filter(|lease| lease.life() == *life || ignores_life)
+        {
             return Ok(AddressLookup::Linked(lease));
         }
         if let Some(dial) = &entry.dial {
@@ -84,14 +88,16 @@ impl Addresses {
 
     /// Forgets the addresses of members that membership has reaped, that is, forgotten after they failed or left.
     pub(crate) fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool) {
-        self.0.retain(|_, entry| entry.dial.is_some() || !entry.node.as_ref().is_some_and(&is_reaped));
+        self.0.retain(|_, entry| {
+            entry.dial.is_some() || !entry.process.as_ref().is_some_and(|(node, _)| is_reaped(node))
+        });
     }
 
-    /// Ends a dial; `found` is the node that answered, if any.
-    pub(crate) fn end_dial(&self, addr: SocketAddr, found: Option<NodeId>) {
+    /// Ends a dial; `found` is the process that answered, if any.
+    pub(crate) fn end_dial(&self, addr: SocketAddr, found: Option<(NodeId, Life)>) {
         let limit = self.limit(addr);
         match found {
-            Some(node) => drop(self.0.insert(addr, Entry { node: Some(node), ..Entry::default() })),
+            Some(process) => drop(self.0.insert(addr, Entry { process: Some(process), ..Entry::default() })),
             None if limit.is_some() => drop(self.0.insert(addr, Entry { limit, ..Entry::default() })),
             None => drop(self.0.remove(&addr)),
         }
@@ -120,11 +126,11 @@ mod tests {
         let max = crate::pool::table::permits::Max { total: 8, per_peer: 8, per_client: 8, bulk_per_peer: 8 };
         let limits = Limits::new(max);
         let addr = |n: usize| SocketAddr::from(([10, 0, 0, 1], 1_000 + n as u16));
-        let wanted = |n| addresses.lease_or_dial(addr(n), &slots, &limits, &limit_counters);
+        let wanted = |n| addresses.lease_or_dial(addr(n), &slots, &limits, &limit_counters, false);
         let count = || limit_counters.read(0, Default::default()).addresses;
         // Two are being dialled: they are not forgotten.
         let dials: Vec<AddressLookup> = (0..2).map(|n| wanted(n).unwrap()).collect();
-        (2..ADDRESSES_MAX).for_each(|n| addresses.end_dial(addr(n), Some("a".parse().unwrap())));
+        (2..ADDRESSES_MAX).for_each(|n| addresses.end_dial(addr(n), Some(("a".parse().unwrap(), Life::new(1, 1)))));
         assert_eq!(count(), 0);
         let more = wanted(ADDRESSES_MAX).unwrap();
         assert_eq!(count(), ADDRESSES_MAX as u64 - 2);

@@ -15,7 +15,7 @@
 //! [`Dial`] that is recorded in that slot, as an inbound link may have done before. The first outcome stays.
 //!
 //! `Shared::second` has the second addresses of members, and its `connect` races the two. `Shared::addresses` has the
-//! dials by address, and remembers which node has answered at each.
+//! dials by address, and remembers which process has answered at each.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -178,7 +178,7 @@ pub(crate) async fn run_at(shared: Arc<Shared>, addr: SocketAddr, dial: Arc<Dial
             Err(error)
         }
     };
-    shared.addresses.end_dial(addr, outcome.as_ref().ok().map(|lease| lease.node().clone()));
+    shared.addresses.end_dial(addr, outcome.as_ref().ok().map(|lease| (lease.node().clone(), lease.life())));
     waiters.0.resolve(outcome.map_err(Arc::new));
 }
 
