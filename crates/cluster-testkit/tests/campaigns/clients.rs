@@ -9,7 +9,7 @@ mod programs;
 use cluster_pool::planted::Loss;
 use cluster_testkit::Simulation;
 
-use ledger::{GOODPUT, INVARIANTS, Ledger, SHARE, UPKEEP};
+use ledger::{AVOIDANCE, GOODPUT, INVARIANTS, Ledger, NAMES, SHARE, UPKEEP};
 use plan::{CALL_MAX, Plan};
 
 /// The seeds within which a planted bug must be found.
@@ -34,7 +34,7 @@ fn simulation(seed: u64, loss: Option<Loss>) -> Simulation {
 
 #[test]
 fn drawn_clients_keep_every_invariant() {
-    Simulation::drawn(|seed| simulation(seed, None)).seeds(0..40).run();
+    Simulation::drawn(|seed| simulation(seed, None)).seeds(0..80).run();
 }
 
 #[test]
@@ -52,6 +52,8 @@ fn each_mistake_of_a_client_is_found() {
             Loss::ClientLoadsOneHost => GOODPUT,
             Loss::ClientAwaitsDeadHost => UPKEEP,
             Loss::ClientAvoidsRestartedHost => SHARE,
+            Loss::ClientOverlooksPartialFaults => AVOIDANCE,
+            Loss::ClientTrustsFormerAddress => NAMES,
             _ => panic!("no invariant is named for {loss:?}"),
         };
         let planted = Simulation::drawn(move |seed| simulation(seed, Some(loss)));

@@ -1,24 +1,29 @@
 //! What has become of each call, and the invariants over that record.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use cluster_pool::{Fate, Retry};
 use tokio::time::Instant;
 
-use super::plan::{CALL_MAX, Fault, Kind, Plan, SECOND};
+use super::plan::{CALL_MAX, Fault, Kind, Plan, SECOND, SERVICE_TIME};
 
 pub(super) const UPKEEP: &str = "no call waits long while a sound server is connected";
 pub(super) const SHARE: &str = "a sound server gets its share";
 pub(super) const GOODPUT: &str = "goodput returns";
+pub(super) const AVOIDANCE: &str = "a failing server gets few calls while the others have room";
+pub(super) const NAMES: &str = "a connection has its server's name and address";
 
 type Check = fn(&History<'_>) -> Result<(), String>;
 
-pub(super) const INVARIANTS: [(&str, Check); 6] = [
+pub(super) const INVARIANTS: [(&str, Check); 8] = [
     (UPKEEP, upkeep),
     (SHARE, share),
     (GOODPUT, goodput),
+    (AVOIDANCE, avoidance),
+    (NAMES, names),
     ("dials are bounded", dials),
     ("retries are bounded", retries),
     ("only Retry::Always repeats an effect", effects),
@@ -26,6 +31,9 @@ pub(super) const INVARIANTS: [(&str, Check); 6] = [
 
 /// What `get_connection` promises, and a tick of the timer.
 const WAIT_MAX: Duration = Duration::from_millis(251);
+
+/// A server's name and address.
+pub(super) type Place = (String, SocketAddr);
 
 #[derive(Debug, Default)]
 pub(super) struct Call {
@@ -40,6 +48,11 @@ pub(super) struct Call {
     /// Those that had a connection.
     pub(super) attempts: u32,
     pub(super) effects: u32,
+    /// The attempts that a handler has failed or rejected.
+    pub(super) errors: u32,
+    /// What the connection of the last attempt said of its server, and what the server that answered it said.
+    pub(super) called: Option<Place>,
+    pub(super) answered_by: Option<Place>,
     /// The server that has answered. There is no result if the caller gave up.
     pub(super) result: Option<Result<usize, Fate>>,
 }
@@ -138,6 +151,21 @@ fn goodput(history: &History<'_>) -> Result<(), String> {
     if 100 * answered < 95 * calls { Err(format!("{answered} of {calls} calls succeeded")) } else { Ok(()) }
 }
 
+/// It takes 16 errors to tell a server from the others, and the shortest avoidance lasts a second. The others have room
+/// if the busy client would use at most two thirds of their capacity.
+fn avoidance(history: &History<'_>) -> Result<(), String> {
+    let plan = history.plan;
+    let [Fault { servers, during, .. }] = &plan.faults[..] else { return Ok(()) };
+    let has_room = 3 * SERVICE_TIME <= 2 * (plan.servers - servers.len()) as u32 * plan.clients[0].pause;
+    let errors: u32 = history.calls.iter().map(|call| call.errors).sum();
+    let max = 16 + (during.end - during.start).as_secs() as u32;
+    if has_room && errors > max { Err(format!("{errors} errors, of {max} allowed")) } else { Ok(()) }
+}
+
+fn names(history: &History<'_>) -> Result<(), String> {
+    history.no_call(|call| call.answered_by.is_some() && call.answered_by != call.called)
+}
+
 fn dials(history: &History<'_>) -> Result<(), String> {
     let plan = history.plan;
     let can_lose_all = plan.faults.iter().map(|fault| fault.servers.len()).sum::<usize>() == plan.servers;
@@ -145,6 +173,7 @@ fn dials(history: &History<'_>) -> Result<(), String> {
     let pause_ms = if can_lose_all { 250 } else { 1_500 };
     let allowed = |Fault { kind, servers, during }: &Fault| match kind {
         Kind::CutOff | Kind::Stuck | Kind::Slow | Kind::Fails | Kind::Rejects => 0,
+        Kind::FailsWrites | Kind::FailsOneIn(_) => 0,
         _ => servers.len() as u64 * (7 + (during.end - during.start).as_millis() as u64 / pause_ms),
     };
     let max = plan.servers as u64 + plan.faults.iter().map(allowed).sum::<u64>();

@@ -24,6 +24,9 @@ pub(super) const CALL_MAX: Duration = Duration::from_secs(4);
 
 const FAULT_MAX: Duration = Duration::from_secs(10);
 
+/// A fault of only some requests takes longer to notice, so it lasts longer.
+const PARTIAL_FAULT_MIN: Duration = Duration::from_secs(15);
+
 /// A dial takes 5 s to fail, and the next follows within 3 s. A host that fails for 10 s is avoided for 1, 2, 4 and at last
 /// 8 s. In both cases, that leaves 2 s for the calls that were under way.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
@@ -71,6 +74,15 @@ pub(super) enum Kind {
     Slow,
     Fails,
     Rejects,
+    /// A third of the calls are writes.
+    FailsWrites,
+    /// It fails each attempt with this chance.
+    FailsOneIn(u64),
+    /// It restarts elsewhere: at the address that this server has given up, or else at a new one.
+    Moves {
+        is_killed: bool,
+        to_place_of: Option<usize>,
+    },
 }
 
 impl Plan {
@@ -80,8 +92,17 @@ impl Plan {
         let percent_of_capacity = pick(draws, &[33, 66, 66]);
         let busy = SERVICE_TIME * 100 / percent_of_capacity / servers as u32;
         let pauses = [busy, SECOND, pick(draws, &[2, 5]) * SECOND];
-        let clients = pauses.map(|pause| Client::draw(draws, pause, servers)).to_vec();
-        Self { servers, clients, faults: faults(draws, servers) }
+        let mut clients = pauses.map(|pause| Client::draw(draws, pause, servers)).to_vec();
+        let faults = match Seed::new(seed).derive("family", 0).below(0, 4) {
+            0 => partial_faults(draws, servers),
+            1 => {
+                // A list of addresses would lose the servers that move.
+                clients.iter_mut().for_each(|client| client.follows_from = client.follows_from.or(Some(0)));
+                moves(draws, servers)
+            }
+            _ => faults(draws, servers),
+        };
+        Self { servers, clients, faults }
     }
 
     /// The end of the load, by which the clients must have recovered.
@@ -106,7 +127,12 @@ impl Plan {
                 Kind::Frozen => [Act::Pause(node), Act::Resume(node)],
                 Kind::CutOff => [Act::Split(vec![node], others), Act::Heal],
                 Kind::NetworkDown => [LinkModel::lan().with_loss(1.0), LinkModel::lan()].map(Act::Links),
+                &Kind::Moves { is_killed, to_place_of } => {
+                    acts.push((during.end, to_place_of.map_or(Act::Move(node), |place| Act::MoveTo { node, place })));
+                    [if is_killed { Act::Crash(node) } else { Act::Leave(node) }, Act::Start { node, seeds: others }]
+                }
                 Kind::RefusesDials | Kind::Stuck | Kind::Slow | Kind::Fails | Kind::Rejects => continue,
+                Kind::FailsWrites | Kind::FailsOneIn(_) => continue,
             };
             acts.extend([(during.start, first), (during.end, last)]);
         }
@@ -131,6 +157,35 @@ impl Client {
             gives_up_after: pick(draws, &[600, 3_000, 3_000]) * MS,
         }
     }
+}
+
+/// One server, or all of them, fail some requests and serve the others.
+fn partial_faults(draws: &mut Draws, servers: usize) -> Vec<Fault> {
+    let victim = draws.below(servers as u64) as usize;
+    let start = START + SECOND + up_to(draws, 4 * SECOND);
+    vec![Fault {
+        kind: pick(draws, &[Kind::FailsWrites, Kind::FailsWrites, Kind::FailsOneIn(4), Kind::FailsOneIn(10)]),
+        servers: if draws.below(4) == 0 { 0..servers } else { victim..victim + 1 },
+        during: start..start + PARTIAL_FAULT_MIN + up_to(draws, FAULT_MAX),
+    }]
+}
+
+/// A rolling restart in which addresses change, and may be reused. One server stays, so that the others can join.
+fn moves(draws: &mut Draws, servers: usize) -> Vec<Fault> {
+    let mut victims = Vec::from_iter(0..servers);
+    draws.shuffle(&mut victims);
+    let (mut earliest, mut given_up) = (START + SECOND, Vec::new());
+    let fault = |&server: &usize| {
+        let start = earliest + up_to(draws, 4 * SECOND);
+        let end = start + SECOND + up_to(draws, 3 * SECOND);
+        earliest = end + SECOND;
+        draws.shuffle(&mut given_up);
+        let to_place_of = if draws.below(4) == 0 { None } else { given_up.pop() };
+        given_up.push(server);
+        let kind = Kind::Moves { is_killed: draws.below(3) == 0, to_place_of };
+        Fault { kind, servers: server..server + 1, during: start..end }
+    };
+    victims[1..].iter().map(fault).collect()
 }
 
 /// A rolling restart, a fault of all servers, or faults of one or two that may overlap.
