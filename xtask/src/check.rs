@@ -14,7 +14,7 @@ use crate::{Outcome, build, ci, tests, tidy};
 /// Files that tests read from outside their package, and those packages.
 const READ_BY: [(&str, &[&str]); 18] = [
     ("README.md", &["cluster-agent", "guide"]),
-    ("compat/", &["cluster-agent", "cluster-manager", "guide", "raft_kv", "wallet", "xtask"]),
+    ("compat/", &["cluster-agent", "cluster-manager", "cluster-pool", "guide", "raft_kv", "wallet", "xtask"]),
     ("deploy/grafana/", &["cluster-agent"]),
     ("deploy/prometheus/alerts.yml", &["cluster-agent"]),
     ("docs/durable/", &["cluster-durable", "guide"]),
