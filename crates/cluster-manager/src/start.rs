@@ -211,6 +211,7 @@ pub(crate) fn assemble(
     let name_lost = Arc::new(SetOnce::new());
     let (pool, pool_events) = base.pool(credentials, &options, Arc::clone(&name_lost));
     let mut engine = base.engine(&seal);
+    let joins_by_itself = options.seeds.is_some() || !options.discoveries.is_empty();
     let (whereabouts, watched) = base.begin_joining(&mut engine, options.seeds, &peer_cache);
     let keys_of = |space| base.keys(space, &pool, &seal, &options.first_join);
     let (leading, leases) = base.lease(&mut engine, &mut peer_cache, keys_of(KeySpace::FABRIC));
@@ -244,7 +245,7 @@ pub(crate) fn assemble(
             base.config.expect,
             options.discoveries.len(),
         ),
-        rejoin_warning: RejoinWarning::new(base.clock.now(), !options.discoveries.is_empty()),
+        rejoin_warning: RejoinWarning::new(base.clock.now(), joins_by_itself),
         name_lost: Arc::clone(&name_lost),
     });
     // Publish this node first, so that its handle finds it among the members.

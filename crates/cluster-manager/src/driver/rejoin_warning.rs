@@ -13,14 +13,14 @@ use crate::state::absentees::Absentees;
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) struct RejoinWarning {
-    /// Never for a node with a discovery, which keeps looking for its cluster.
+    /// Never for a node with a list of seeds or a discovery, which keeps looking for its cluster.
     due: Instant,
     is_logged: bool,
 }
 
 impl RejoinWarning {
-    pub(crate) fn new(started: Instant, has_discovery: bool) -> Self {
-        Self { due: if has_discovery { Instant::END } else { started + WARN_AFTER }, is_logged: false }
+    pub(crate) fn new(started: Instant, joins_by_itself: bool) -> Self {
+        Self { due: if joins_by_itself { Instant::END } else { started + WARN_AFTER }, is_logged: false }
     }
 
     pub(super) fn applies(&self, now: Instant, engine: &Engine, absentees: &Absentees) -> bool {
