@@ -65,7 +65,7 @@ pub struct ClientChannel {
 /// streaming then. So a long stream keeps no calls away from its server.
 ///
 /// Each call takes one of the 100 streams of a connection until it ends, also a unary one. It goes to a server that has
-/// one free, or else waits for one.
+/// one free, or else waits for one. A call that prefers a node waits for one of that node's streams.
 ///
 /// `UNKNOWN`, `INTERNAL`, `UNAVAILABLE`, `UNIMPLEMENTED`, `RESOURCE_EXHAUSTED`, `DEADLINE_EXCEEDED` and `DATA_LOSS`
 /// from a service count as errors of its server, and in [`ConnectionManager::metrics`]. So does a response that is cut

@@ -158,8 +158,8 @@ struct Inner {
 ///    host even if that is avoided.
 /// 4. It keeps the hosts that do not look stuck. A host with five unanswered calls and 250 ms of silence gets one call
 ///    a second. A preferred node may be silent for that much longer than its last successful call took.
-/// 5. It prefers the node that [`get_connection_preferring`](Self::get_connection_preferring) names, and then hosts
-///    whose node is unknown.
+/// 5. It prefers the node that [`preferring`](Self::preferring) or
+///    [`get_connection_preferring`](Self::get_connection_preferring) names, and then hosts whose node is unknown.
 /// 6. It keeps the hosts whose connection has room for another stream. `ask` needs none, and skips this step.
 /// 7. It keeps the hosts that are not avoided for failing a clearly larger share of their calls than others do.
 ///

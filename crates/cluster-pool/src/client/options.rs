@@ -28,7 +28,8 @@ impl ConnectionManager {
     /// A call goes elsewhere if the node is avoided or cannot be reached, and so does its retry after a failure there.
     /// So the server must check that the call is its to serve. A client that follows no members learns a host's node
     /// only by dialling it, so its first calls may miss too; see
-    /// [`get_connection_preferring`](Self::get_connection_preferring).
+    /// [`get_connection_preferring`](Self::get_connection_preferring). A node that is avoided only for failing a larger
+    /// share of its calls than others still gets these calls.
     ///
     /// Like any clone, the result shares the connections, the hosts' health, the retry budget and the metrics. It keeps
     /// the client open until it is dropped, and [`close`](Self::close) closes the client for all.
