@@ -128,6 +128,10 @@ impl Host {
         self.process.as_ref().map(|(node, _)| node)
     }
 
+    pub(super) fn life(&self) -> Option<Life> {
+        self.process.as_ref().map(|(_, life)| *life)
+    }
+
     /// The listing by which the host is ranked. It counts as departed while its link leads to a process that has gone,
     /// even if a successor is listed at its address: a link to a killed process looks healthy for some seconds.
     pub(super) fn listing(&self) -> Listing {

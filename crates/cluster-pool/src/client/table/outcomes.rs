@@ -1,6 +1,6 @@
 //! The beginning and the end of a call, and what its outcome says about its own host and about the others.
 
-use cluster_types::Instant;
+use cluster_types::{Instant, Life};
 
 use super::HostTable;
 use super::host::{Host, HostId, LinkState};
@@ -23,6 +23,8 @@ pub(crate) enum Aim {
 pub(crate) struct OpenCall {
     start: CallStart,
     aim: Aim,
+    /// The life of the host's process when the call began.
+    life: Option<Life>,
 }
 
 impl HostTable {
@@ -35,13 +37,13 @@ impl HostTable {
             if aim == Aim::Any {
                 host.error_rate.begin_call(now);
             }
-            OpenCall { start, aim }
+            OpenCall { start, aim, life: host.life() }
         })
     }
 
     /// Ends an open call, and judges its host by the outcome.
     pub(crate) fn handle_outcome(&mut self, now: Instant, id: HostId, call: OpenCall, outcome: CallOutcome) {
-        let OpenCall { start, aim } = call;
+        let OpenCall { start, aim, life } = call;
         let has_succeeded = outcome == CallOutcome::Succeeded;
         let had_healthy_host = self.hosts.iter().any(Host::is_healthy);
         let has_recovered = self.change(now, id, |host, rules| {
@@ -61,6 +63,8 @@ impl HostTable {
             self.hosts.iter_mut().for_each(|host| host.health.allow_trial(now));
         }
         match aim {
+            // Calls to a process that has ended may time out after its successor has been connected.
+            Aim::Any if self.host(id).and_then(Host::life) != life => {}
             Aim::Any => self.note_in_error_rate(now, id, outcome),
             Aim::Preferred => {}
             Aim::InsteadOf(preferred) => {

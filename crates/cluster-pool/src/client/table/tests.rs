@@ -128,6 +128,20 @@ fn the_end_of_a_process_is_held_only_against_that_process() {
 }
 
 #[test]
+fn late_timeouts_make_an_outlier_of_their_own_process_but_not_of_its_successor() {
+    for (life, in_use) in [(1, &[2][..]), (2, &[1, 2])] {
+        let mut rig = Rig::connected(2);
+        (0..100).for_each(|_| rig.call(2, CallOutcome::Succeeded));
+        let calls = [1; 16].map(|host| rig.begin(host));
+        rig.connect(1, life);
+        // After a success, the circuit breaker ignores the timeouts.
+        rig.call(1, CallOutcome::Succeeded);
+        calls.into_iter().for_each(|end| end(&mut rig, CallOutcome::TimedOut(S)));
+        assert_eq!(rig.in_use(), in_use);
+    }
+}
+
+#[test]
 fn each_failure_doubles_the_time_once_however_many_calls_it_ends() {
     let mut rig = Rig::connected(2);
     for seconds in [1, 2, 4, 8, 16, 32, 60, 60] {
