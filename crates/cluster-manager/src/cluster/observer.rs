@@ -16,6 +16,8 @@ use cluster_pool::{
 };
 use cluster_types::{Facts, Incarnation, Life, Metadata, NodeId, State};
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use futures_util::lock::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -210,6 +212,9 @@ pub struct Observer {
     /// The headers of each call to a node.
     headers: Headers,
     observed: Option<Observed>,
+    /// The attempt to reach a node. It outlasts a read, because `snapshot` cannot wait for it. The mutex is never
+    /// locked: it only makes the observer `Sync`.
+    connecting: Option<Mutex<BoxFuture<'static, Result<Observed, String>>>>,
     /// The pause after the present stream. Without it, a server that refuses observers would be asked in a loop.
     pause: Duration,
     paused_until: Option<Instant>,
@@ -225,6 +230,7 @@ impl Observer {
             connections,
             headers: Headers::new(),
             observed: None,
+            connecting: None,
             pause: Duration::ZERO,
             paused_until: None,
             known: Known::default(),
@@ -232,9 +238,19 @@ impl Observer {
         }
     }
 
+    /// Sets whether it [takes no list from an isolated node](FollowConfig::ignore_isolated). Call this before the first
+    /// read, which then waits for a node that is in touch with its cluster. Default: `false`.
+    pub fn with_ignore_isolated(mut self, ignore_isolated: bool) -> Self {
+        self.headers = FollowConfig::new().with_ignore_isolated(ignore_isolated).headers();
+        self
+    }
+
     /// All members. The first call waits until a node has sent everything it knows, for as long as no node can be
     /// reached; later calls return what has arrived by then, without waiting. [`next`](Self::next) then gives only
     /// later changes.
+    ///
+    /// After the observed node has ended, it takes a few calls to reach another one, and the members stay as they were
+    /// meanwhile. If the calls can be further apart than the client's idle timeout, await `next` between them.
     ///
     /// # Cancel safety
     /// Safe: [`next`](Self::next) still gives what has arrived.
@@ -242,8 +258,8 @@ impl Observer {
         while !self.known.is_complete {
             self.hear().await;
         }
-        // Only what is here already: without a connection, a new one is `next`'s work.
-        while self.observed.is_some() && self.hear().now_or_never().is_some() {}
+        // Only what needs no wait. A later read continues an attempt to reach a node.
+        while self.hear().now_or_never().is_some() {}
         while self.take_change().is_some() {}
         self.members().cloned().collect()
     }
@@ -303,14 +319,19 @@ impl Observer {
     }
 
     async fn connect(&mut self) {
-        if let Some(until) = self.paused_until {
+        if let Some(until) = self.paused_until.filter(|until| *until > Instant::now()) {
             tokio::time::sleep_until(until).await;
         }
-        let called = async {
-            let connection = self.connections.get_connection().await.map_err(|e| e.to_string())?;
-            Observed::open(connection, self.headers.clone()).await.map_err(|e| e.to_string())
-        };
-        match called.await {
+        let connecting = self.connecting.get_or_insert_with(|| {
+            let (connections, headers) = (self.connections.clone(), self.headers.clone());
+            Mutex::new(Box::pin(async move {
+                let connection = connections.get_connection().await.map_err(|e| e.to_string())?;
+                Observed::open(connection, headers).await.map_err(|e| e.to_string())
+            }))
+        });
+        let connected = connecting.get_mut().await;
+        self.connecting = None;
+        match connected {
             Ok(observed) => self.switch_to(observed),
             Err(error) => {
                 tracing::debug!(%error, "no node can be observed; retrying");

@@ -3,6 +3,7 @@
 mod isolation;
 mod panics;
 mod rig;
+mod snapshots;
 
 use std::sync::Arc;
 

@@ -53,7 +53,7 @@ impl FollowConfig {
     }
 
     /// What the observed node is told of these settings.
-    fn headers(self) -> Headers {
+    pub(super) fn headers(self) -> Headers {
         let mut headers = Headers::new();
         if self.ignore_isolated {
             headers.insert(IN_TOUCH_HEADER, "").expect("the name is valid, and the header short");
@@ -127,7 +127,7 @@ pub async fn follow_members_with(
     let (started, has_started) = oneshot::channel();
     client.follow_hosts(|client| {
         let follower = Follower {
-            observer: Observer { headers: config.headers(), ..Observer::new(client) },
+            observer: Observer::new(client).with_ignore_isolated(config.ignore_isolated),
             filter: Box::new(filter),
             admitted: Vec::new(),
             listed: None,
