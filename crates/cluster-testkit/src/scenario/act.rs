@@ -93,6 +93,7 @@ pub enum Act {
     /// Everything in a process that was paused or blocked resumes.
     Resume(usize),
     /// A node's disk contents are lost, with its key, certificate and secret. It gets new ones at the next start.
+    /// The node need not be down: a running process goes on, and the files that it has open fail with `NotFound`.
     Wipe(usize),
     /// Sets how long each write to a node's disk takes and whether the disk is full, from now on.
     Disk {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::environment::{Environment, SCHEDULE_VARIABLE, SEED_VARIABLE};
-use super::seed_run::{Plan, Skipped};
+use super::seed_run::{PLAYABLE, Plan, Skipped};
 use super::{BROKEN_AT, Simulation};
 use crate::judge::Finding;
 use crate::picture;
@@ -83,9 +83,13 @@ impl fmt::Display for Failure {
         if !self.played {
             return self.findings.iter().try_for_each(|finding| write!(f, "nothing was played: {}", finding.what));
         }
-        let promises = if self.findings.len() == 1 { "a promise" } else { "promises" };
-        writeln!(f, "{} seed {} broke {promises}:", self.scenario.name, self.seed)?;
-        self.findings.iter().try_for_each(|finding| writeln!(f, "  {finding}"))?;
+        let verdict = match self.findings.iter().filter(|finding| finding.check != PLAYABLE).count() {
+            0 => "failed",
+            1 => "broke a promise",
+            _ => "broke promises",
+        };
+        writeln!(f, "{} seed {} {verdict}:", self.scenario.name, self.seed)?;
+        self.findings.iter().try_for_each(|finding| writeln!(f, "  {}", in_words(finding)))?;
         writeln!(f, "what was done:")?;
         steps(&self.scenario).iter().try_for_each(|line| writeln!(f, "{line}"))?;
         self.notes.iter().try_for_each(|note| writeln!(f, "{note}"))?;
@@ -93,6 +97,15 @@ impl fmt::Display for Failure {
             Some(file) => write!(f, "to run it again: {SCHEDULE_VARIABLE}={} {}", file.display(), command()),
             None => write!(f, "to run it again: {SEED_VARIABLE}={} {}", self.seed, command()),
         }
+    }
+}
+
+/// A finding as a report shows it. The name of the check [`PLAYABLE`] would read as the opposite of what was found.
+fn in_words(finding: &Finding) -> String {
+    if finding.check == PLAYABLE {
+        format!("the schedule is impossible: {}", finding.what)
+    } else {
+        finding.to_string()
     }
 }
 
@@ -158,7 +171,7 @@ impl Simulation {
     fn bundle(&self, failure: &Failure, dir: &Path) -> io::Result<bool> {
         fs::create_dir_all(dir)?;
         let command = format!("{SCHEDULE_VARIABLE}={} {}", dir.display(), command());
-        let findings: Vec<String> = failure.findings.iter().map(ToString::to_string).collect();
+        let findings: Vec<String> = failure.findings.iter().map(in_words).collect();
         let report = |peers: &[String]| {
             format!("findings:\n{}\n\npeers:\n{}\n\nagain: {command}\n", findings.join("\n"), peers.join("\n"))
         };

@@ -104,6 +104,30 @@ fn a_schedule_that_is_impossible_by_itself_fails() {
 }
 
 #[test]
+fn the_report_of_an_impossible_schedule_says_so() {
+    let told = nodes(2).at(S, Act::Crash(1)).at(2 * S, Act::Pause(1)).try_run().unwrap_err().to_string();
+    let expected = "seed 0 failed:\n  the schedule is impossible: Pause(1) at 2000 ms: node 1 is not running\n";
+    assert!(told.contains(expected), "{told}");
+}
+
+#[test]
+fn a_wipe_takes_the_open_files_of_a_running_process() {
+    async fn read_later(node: SimNode) -> Result<(), Error> {
+        node.start(node.builder()).await?;
+        let file = node.disk().open("file").await?;
+        node.sleep(2 * S).await;
+        node.expose(file.read().await.unwrap_err().kind());
+        Ok(())
+    }
+    Simulation::new(1)
+        .system(read_later)
+        .at(S, Act::Wipe(0))
+        .then_quiet(3 * S)
+        .finally("its file is gone", |node| node.exposed().as_deref() == Some(&std::io::ErrorKind::NotFound))
+        .run();
+}
+
+#[test]
 fn what_a_nemesis_or_the_program_has_made_impossible_is_skipped_in_the_trace() {
     let crashed_first = nodes(2).nemesis(S..4 * S, |nemesis| async move {
         nemesis.crash(1).await?;
