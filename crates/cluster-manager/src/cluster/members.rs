@@ -44,8 +44,8 @@ pub struct MemberInfo {
 }
 
 impl MemberInfo {
-    /// A member that is alive and has empty metadata, for a mock to return or for a [`Change`](crate::Change). Assign to
-    /// the fields that the test is about.
+    /// A member that is alive and has empty metadata, for a mock to return or for a [`Change`](crate::Change). Its
+    /// [`metadata_arrived`](Self::metadata_arrived) is true. Assign to the fields that the test is about.
     #[must_use]
     pub fn new(node: NodeId, addr: SocketAddr) -> Self {
         let claim = Claim::alive(node, Life::new(1, 0), Incarnation::from_raw(1), addr);

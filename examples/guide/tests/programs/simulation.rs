@@ -7,8 +7,6 @@ use cluster_manager::{Channel, Context, Encoding, Router, TypedRequest};
 use cluster_testkit::{SimNode, Simulation};
 use serde::{Deserialize, Serialize};
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
-
 const S: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
@@ -25,7 +23,7 @@ impl TypedRequest for CountOne {
 struct Acknowledged(AtomicU64);
 
 /// Runs on each machine, again after each boot.
-async fn system(node: SimNode) -> Result<(), Failure> {
+async fn system(node: SimNode) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let file = node.disk().open("count").await?;
     let router = Router::builder()
         .answer(move |_from: Context, _: CountOne| {
