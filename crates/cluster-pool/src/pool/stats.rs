@@ -133,9 +133,16 @@ impl Counters {
         stats.total.failures += 1;
     }
 
-    /// Adds the last reuses of a connection that ends. It may be called twice for one link.
+    /// Adds the last reuses of a connection that ends. It may be called twice for one link. It makes no entry for the
+    /// peer, because a forgotten member's link ends after [`forget`](Self::forget), and nothing would remove that entry.
     pub(super) fn note_end(&self, link: &Link) {
-        self.0.lock().take_reuses(link);
+        let mut stats = self.0.lock();
+        // Taken under the lock: a reader in between would miss them.
+        let reuses = link.take_reuses();
+        stats.total.reuses += reuses;
+        if let Some(peer) = stats.peers.get_mut(link.node()) {
+            peer.reuses += reuses;
+        }
     }
 
     /// The counters, with the current values of these connections added. The caller fills in `places` and the other

@@ -35,3 +35,17 @@ async fn the_reuses_of_an_evicted_link_stay_counted_while_it_drains() {
         assert!(dialled.is_ok() && a.pool.stats().total.evictions == 1);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_link_that_ends_after_its_member_was_forgotten_leaves_no_entry() {
+    let mut cluster = TestCluster::new(Wire::simulated(1, LinkModel::lan()));
+    let [a, b] = ["a", "b"].map(|name| cluster.node(name, Router::new(), PoolConfig::new()));
+    for _ in 0..3 {
+        drop(a.pool.get_or_create(b.name(), b.addr).await.unwrap());
+    }
+    a.pool.forget(|node| node == b.name());
+    b.pool.close(Duration::from_secs(1)).await;
+    sleep(Duration::from_secs(5)).await;
+    let stats = a.pool.stats();
+    assert_eq!((stats.total.reuses, stats.peers.len()), (2, 0));
+}
