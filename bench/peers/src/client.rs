@@ -23,6 +23,9 @@ const SECOND: Duration = Duration::from_secs(1);
 const PER_SECOND: u32 = 500;
 const LATE: Duration = Duration::from_millis(300);
 
+/// The calls of this time do not count. They wait for the first handshakes, which can take longer than a fault does.
+const WARM_UP: Duration = SECOND;
+
 const HEAD: &str = "| failed / late / slowest, ms | calls | ours, following | ours, a fixed list | tonic | \
                     tonic, retrying at once |\n|---|---:|---:|---:|---:|---:|";
 
@@ -97,7 +100,7 @@ fn row(what: &str, runs: usize, fault: impl Fn(&mut Group) + Sync) {
     println!();
 }
 
-/// The calls of each caller to fresh servers, from two seconds before the fault to its end.
+/// The calls of each caller to fresh servers, from a second before the fault to its end.
 fn trial(fault: &(impl Fn(&mut Group) + Sync)) -> Vec<Vec<Call>> {
     let mut groups = groups();
     let runtime = Flavour::CurrentThread.runtime();
@@ -113,7 +116,7 @@ fn trial(fault: &(impl Fn(&mut Group) + Sync)) -> Vec<Vec<Call>> {
     std::thread::scope(|scope| {
         let faults = groups.each_mut().map(|group| {
             scope.spawn(move || {
-                sleep(2 * SECOND);
+                sleep(WARM_UP + SECOND);
                 fault(group);
             })
         });
@@ -126,15 +129,16 @@ fn trial(fault: &(impl Fn(&mut Group) + Sync)) -> Vec<Vec<Call>> {
 async fn open_loop(caller: &Caller, is_over: impl Fn() -> bool) -> Vec<Call> {
     let mut schedule = tokio::time::interval(SECOND / PER_SECOND);
     let mut calls = tokio::task::JoinSet::new();
+    let counts_from = tokio::time::Instant::now() + WARM_UP;
     while !is_over() {
         let due = schedule.tick().await;
         let call = caller.clone().call(Bytes::from_static(server::QUERY));
         calls.spawn(async move {
             let has_failed = call.await.is_none();
-            Call { took: due.elapsed(), has_failed }
+            (due >= counts_from).then(|| Call { took: due.elapsed(), has_failed })
         });
     }
-    calls.join_all().await
+    calls.join_all().await.into_iter().flatten().collect()
 }
 
 fn cpu() {
