@@ -15,17 +15,16 @@ use crate::postgres::until;
 
 async fn server() -> Postgres {
     let mut server = Postgres::new().await.unwrap();
-    server.sql("SET password_encryption = 'scram-sha-256'; CREATE USER app SUPERUSER PASSWORD 'first'").await.unwrap();
+    // Before PostgreSQL 14, the default is MD5, with which no login by SCRAM succeeds.
+    server.options.push("--password_encryption=scram-sha-256".into());
     server.write("data/pg_hba.conf", "local all app scram-sha-256\nlocal all all trust\n").unwrap();
     server.restart().await.unwrap();
+    server.sql("CREATE USER app SUPERUSER PASSWORD 'first'").await.unwrap();
     server
 }
 
 async fn change_password(server: &Postgres, password: &str) {
-    server
-        .sql(&format!("SET password_encryption = 'scram-sha-256'; ALTER USER app PASSWORD '{password}'"))
-        .await
-        .unwrap();
+    server.sql(&format!("ALTER USER app PASSWORD '{password}'")).await.unwrap();
     server.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app'").await.unwrap();
 }
 
