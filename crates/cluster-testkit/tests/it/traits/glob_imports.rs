@@ -41,13 +41,14 @@ macro_rules! calls_its_own_methods {
             let mut links = cluster_testkit::TestCluster::new(cluster_testkit::Wire::memory());
             let linked = links.node("b", cluster_pool::Router::new(), Default::default());
             let checker = cluster_gossip::HealthChecker::new(node.node().clone(), &Default::default()).unwrap();
+            let checker = Box::new(checker);
 
             assert_eq!([node.list_members(), node.lookup_member()], ["NodeRegistry"; 2]);
             assert_eq!([node.send(), node.shutdown(), node.tell()], ["Messenger", "Messenger", "MessengerExt"]);
             assert_eq!([client.call(), client.ask()], ["Requester", "RequesterExt"]);
             assert_eq!(node.watch().next_change(), "MemberWatch");
             assert_eq!(linked.pool.connection(), "Pool");
-            assert_eq!(Box::new(checker).note_beat(), "HealthMonitor");
+            assert_eq!(checker.note_beat(), "HealthMonitor");
         }
     };
 }
