@@ -49,7 +49,7 @@ groups:
             cluster's port, they merge without help. Nodes that have never met need `--discover` or `--join`.
 
       - alert: ClusterStoreWentBack
-        # Fires when an owner of durable state has found acknowledged commits missing from its store in the last hour.
+        # Fires when an owner of durable state has found acknowledged commits missing from its database in the last hour.
         expr: sum by (job, namespace, app, group) (increase(cluster_durable_store_regressions_total[1h])) > 0
         labels: { severity: page }
         annotations:
@@ -58,7 +58,7 @@ groups:
           action: Find the restore or the fail-over of the database, and check its data against your callers' records.
 
       - alert: ClusterStoreFailing
-        # Fires when calls to the store of durable state keep failing or timing out.
+        # Fires when calls to the database of durable state keep failing or timing out.
         expr: sum by (job, namespace, app, group) (increase(cluster_durable_store_errors_total[2m])) > 0
         for: 5m
         labels: { severity: page }

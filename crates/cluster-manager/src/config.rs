@@ -151,7 +151,7 @@ pub struct ClusterConfig {
     /// lease from them. Default: none, until the first call of `lead`.
     pub roster: Option<Roster>,
     /// Whether this voter ends a leader's lease as soon as a kernel reports that its process has ended, instead of after
-    /// P. A device that forges such reports can then cause two leaders. Default: no.
+    /// the failure timeout. A device that forges such reports can then cause two leaders. Default: no.
     pub trust_kernel: bool,
     /// Settings of the membership core.
     pub swim: SwimConfig,

@@ -103,7 +103,7 @@ impl ProblemKind {
     pub const ROSTER_MISMATCH: Self = Self("roster_mismatch");
     /// Two rosters came into force separately.
     pub const ROSTER_CONFLICT: Self = Self("roster_conflict");
-    /// Leases are shorter than this node's pause budget.
+    /// Leases are shorter than this node's failure timeout.
     pub const LEASE_SHORT: Self = Self("lease_short");
     /// Fencing tokens are ahead of this voter's clock.
     pub const TOKENS_AHEAD: Self = Self("tokens_ahead");

@@ -152,7 +152,7 @@ pub enum EventKind {
     BreakerHalfOpen(NodeId),
     /// Dialling works again.
     BreakerClosed(NodeId),
-    /// Members that this node had declared failed are back after a partition healed.
+    /// Members that this node had declared failed are back after a pause or a partition.
     Merged {
         /// How many members came back.
         members: usize,

@@ -79,7 +79,7 @@ impl Cluster {
     ///
     /// **With a [roster](ClusterConfig::roster)** this is a lease from a majority of the voters: of two nodes in good
     /// standing, neither leaves the other out of its view, whatever is cut, restarted or joined. Only voters are ever
-    /// good. After a voter was killed, the others are not good for up to P (6.3 s in `lan`), unless they
+    /// good. After a voter was killed, the others are not good for up to the failure timeout (6.3 s in `lan`), unless they
     /// [trust the kernel](ClusterConfig::trust_kernel).
     ///
     /// A member that was given no roster still gets only advice, even if others have one. On such a member, prefer a
@@ -88,8 +88,9 @@ impl Cluster {
     /// **Without one** it is advice, because each node counts its majority among the members that it knows: both sides
     /// of a partition can be good if members change sides or all nodes of one side restart, once more nodes run
     /// than [`expect`](ClusterConfig::expect) says. An answer counts for 4.8 s in `lan`. A node that was away
-    /// or has just joined is good P and a period after a majority answers. Members that fell silent count against the
-    /// smaller side until they are back or [forgotten](Self::forget), and newcomers there do not count for it.
+    /// or has just joined is good one failure timeout and one probe period after a majority answers. Members that fell
+    /// silent count against the smaller side until they are back or [forgotten](Self::forget), and newcomers there do not
+    /// count for it.
     ///
     /// Without a roster, a cluster that has shrunk to half of `expect` is neither in good standing nor ready by
     /// majority. So restart its nodes with a lower number before you shrink it. A node is also not good if half of the

@@ -45,11 +45,13 @@ impl Cluster {
     /// [`Term::stopping`] may finish first, while its term is valid. If the node is elected again, `job` is called
     /// again. The name is handed over as soon as the future has ended, and waiters take turns.
     ///
-    /// A leader that crashes or is cut off is replaced after the pause budget P (6.3 s in `lan`). So is one whose task
-    /// has not run for P, because it blocks or its runtime hangs. A job that awaits keeps its term however long it takes.
+    /// A leader that crashes or is cut off is replaced after the failure timeout (6.3 s in `lan`). So is one whose task
+    /// has not run for that long, because it blocks or its runtime hangs. A job that awaits keeps its term however long
+    /// it takes.
     ///
-    /// The first election needs every voter, and a voter grants nothing in its first P. [`health`](Self::health) says
-    /// which voters are missing, too old or have another roster. `docs/dev/leases.md` lists the assumptions.
+    /// The first election needs every voter, and a voter grants nothing for one failure timeout after its start.
+    /// [`health`](Self::health) says which voters are missing, too old or have another roster. `docs/dev/leases.md` lists
+    /// the assumptions.
     ///
     /// After all voters have restarted without state files, the next election needs every voter too. A change of roster
     /// ends all terms that the voters have granted, and so does raising the voters' `pause`.
@@ -128,7 +130,7 @@ impl Cluster {
     }
 
     /// As [`hold`](Self::hold), but it does not wait for a name that is taken, and runs `job` at most once. The voters'
-    /// answer usually takes a round trip, and at most P.
+    /// answer usually takes a round trip, and at most one failure timeout.
     ///
     /// # Errors
     /// Those of `hold`, and [`Taken`](LeadError::Taken), [`NoQuorum`](LeadError::NoQuorum) or
@@ -210,7 +212,7 @@ impl Cluster {
     }
 
     /// Brings `roster` into force after a majority of the voters is lost for good. Call it on one voter of the new
-    /// roster while all of them run. It takes P, in which the last terms run out.
+    /// roster while all of them run. It takes one failure timeout, in which the last terms run out.
     ///
     /// The caller vouches that the voters in `stopped` do not run: if they are only cut off, there will be two leaders.
     /// New tokens are above this node's wall clock in microseconds, and above `token_floor`, which should be the highest

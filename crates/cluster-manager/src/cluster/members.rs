@@ -101,7 +101,7 @@ impl Cluster {
     }
 
     /// The features that may be used: those that this node [supports](crate::ClusterBuilder::features) and that every live
-    /// member has supported for the length of the pause budget. The event `feature_on` announces each one once;
+    /// member has supported for one failure timeout. The event `feature_on` announces each one once;
     /// `feature_off` withdraws it when a member appears that does not support it. Each node decides for itself, within
     /// about a second of the others.
     #[must_use]

@@ -30,8 +30,9 @@ pub enum Readiness {
     #[default]
     Any,
     /// More than half of the members, including this node. The smaller side of a partition is not ready. For a voter,
-    /// more than half of its [roster](crate::ClusterConfig::roster) must have answered within P. Otherwise the members
-    /// are at least the [expected](crate::ClusterConfig::expect) ones, and newcomers on the smaller side do not count.
+    /// more than half of its [roster](crate::ClusterConfig::roster) must have answered within the failure timeout.
+    /// Otherwise the members are at least the [expected](crate::ClusterConfig::expect) ones, and newcomers on the smaller
+    /// side do not count.
     Majority,
     /// None: for nodes that can serve on their own, such as caches.
     Always,
