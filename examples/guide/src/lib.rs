@@ -200,3 +200,7 @@ struct Released060;
 #[cfg(doctest)]
 #[doc = include_str!("../../../compat/0.7.0/programs.md")]
 struct Released070;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../compat/0.8.0/programs.md")]
+struct Released080;
