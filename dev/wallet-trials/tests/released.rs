@@ -50,7 +50,7 @@ async fn a_postgres_database_of_0_5_0_opens() {
     has_its_state_its_id_and_its_timer(&server.url()).await.unwrap();
 }
 
-/// The files that the wallet and `cluster-durable` of 0.7.0 have written.
+/// The files that the wallet and `cluster-durable` have written, from 0.7.0 on.
 mod stored {
     mod accounts;
     mod files;
@@ -58,6 +58,7 @@ mod stored {
     mod replicas;
 }
 
+/// `cargo xtask compat` chooses tests by their names, so a name must have each release whose programs the test runs.
 mod old_wallets {
     mod moves;
 
@@ -135,5 +136,25 @@ mod old_wallets {
     async fn replicas_of_0_7_0_roll_forward_and_back_on_postgres() {
         let server = Postgres::new().await.unwrap();
         roll("0.7.0", &["--replicas"], Some(server.url())).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the released wallet: cargo xtask compat"]
+    async fn wallets_of_0_8_0_with_voters_roll_forward_and_back_on_postgres() {
+        let server = Postgres::new().await.unwrap();
+        roll("0.8.0", &[], Some(server.url())).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the released wallet: cargo xtask compat"]
+    async fn replicas_of_0_8_0_roll_forward_and_back_on_sqlite() {
+        roll("0.8.0", &["--replicas"], None).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the released wallet: cargo xtask compat"]
+    async fn replicas_of_0_8_0_roll_forward_and_back_on_postgres() {
+        let server = Postgres::new().await.unwrap();
+        roll("0.8.0", &["--replicas"], Some(server.url())).await;
     }
 }

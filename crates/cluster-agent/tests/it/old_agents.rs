@@ -1,4 +1,7 @@
 //! This agent beside the released ones, which `cargo xtask compat` builds from the history.
+//!
+//! That command chooses tests by their names, so a test's name must have each release whose programs it runs, as in `0_2_0`.
+//! The tests that loop over [`chosen_releases`] are the exception.
 
 mod journal;
 mod keys;
@@ -15,7 +18,7 @@ use rustix::process::Signal;
 
 use crate::agent::{Agent, Site, checked, cluster, cluster_command, new_token, text};
 use crate::released::settings::{assert_in_effect, started_with_token};
-use crate::released::{RELEASES, current, frozen, lines_of, missing};
+use crate::released::{current, frozen, lines_of, missing};
 
 /// The agent of a release.
 fn agent_of(release: &str) -> PathBuf {
@@ -23,11 +26,16 @@ fn agent_of(release: &str) -> PathBuf {
     Path::new(&built).join(release).join("cluster")
 }
 
+/// The releases that this run tests, separated by commas.
+fn chosen_releases() -> String {
+    std::env::var("INTEGRATION_RELEASE_NAMES").expect("run this through `cargo xtask compat`")
+}
+
 #[test]
 #[ignore = "needs the released agents: cargo xtask compat"]
 fn the_frozen_facts_are_true_of_the_released_agents() {
     let _loopback = Lan::new(0);
-    for release in RELEASES {
+    for release in chosen_releases().split(',') {
         let facts = lines_of(&frozen(release, "agent.txt"));
         let count = facts.len();
         assert_eq!(missing(&agent_of(release), facts), BTreeSet::new(), "{release}");
@@ -56,7 +64,7 @@ fn commands_pass_between_0_4_0_and_this_version() {
 #[ignore = "needs the released agents: cargo xtask compat"]
 fn what_a_released_agent_wrote_opens() {
     let _loopback = Lan::new(0);
-    for release in RELEASES {
+    for release in chosen_releases().split(',') {
         let mut site = Site::of(&agent_of(release), "prod");
         assert_in_effect(&site, release);
         let state = site.dir.path().join("n2.json");
@@ -165,7 +173,13 @@ fn a_random_history_with_voters_of_0_7_0_has_one_holder_at_a_time() {
 
 #[test]
 #[ignore = "needs the released agents: cargo xtask compat"]
-fn old_voters_are_upgraded_as_health_advises() {
+fn a_random_history_with_voters_of_0_8_0_has_one_holder_at_a_time() {
+    crate::voters::history::check(Some(agent_of("0.8.0")));
+}
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn voters_of_0_2_0_and_0_3_0_are_upgraded_as_health_advises() {
     crate::voters::advice::upgrade_old_voters(agent_of("0.2.0"), agent_of("0.3.0"));
 }
 

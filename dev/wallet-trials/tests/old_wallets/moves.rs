@@ -166,3 +166,9 @@ async fn replicas_of_0_6_0_refuse_both_sides_of_a_move() {
 async fn replicas_of_0_7_0_refuse_both_sides_of_a_move() {
     refuses_both_sides("0.7.0").await;
 }
+
+#[tokio::test]
+#[ignore = "needs the released wallet: cargo xtask compat"]
+async fn replicas_of_0_8_0_refuse_both_sides_of_a_move() {
+    refuses_both_sides("0.8.0").await;
+}

@@ -162,7 +162,7 @@ impl Fleet {
 
 #[test]
 #[ignore = "needs the released agents: cargo xtask compat"]
-fn a_cluster_rolls_forward_and_back_under_load() {
+fn a_cluster_of_0_2_0_rolls_forward_and_back_under_load() {
     roll(Fleet::new("0.2.0"));
 }
 
@@ -194,6 +194,12 @@ fn a_cluster_of_0_6_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() 
 #[ignore = "needs the released agents: cargo xtask compat"]
 fn a_cluster_of_0_7_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() {
     roll_with_services("0.7.0");
+}
+
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn a_cluster_of_0_8_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() {
+    roll_with_services("0.8.0");
 }
 
 fn roll_with_services(release: &str) {

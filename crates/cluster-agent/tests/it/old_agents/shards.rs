@@ -50,6 +50,12 @@ fn shard_servers_of_0_7_0_and_their_voters_roll_forward_and_back_under_load() {
     roll("0.7.0");
 }
 
+#[test]
+#[ignore = "needs the released agents: cargo xtask compat"]
+fn shard_servers_of_0_8_0_and_their_voters_roll_forward_and_back_under_load() {
+    roll("0.8.0");
+}
+
 fn roll(release: &str) {
     let _loopback = Lan::new(0);
     let old =
