@@ -34,8 +34,9 @@ namespace=$(kubectl "$@" get poddisruptionbudget "$name" -o 'jsonpath={.metadata
 replicas=$(kubectl "$@" get statefulset "$name" -o 'jsonpath={.spec.replicas}')
 settle=$(kubectl "$@" get statefulset "$name" -o 'jsonpath={.spec.minReadySeconds}')
 
-down='' up=''
-for pod in $(seq -f "$name-%g" 0 $((replicas - 1))); do
+down='' up='' i=0
+while [ $i -lt "$replicas" ]; do
+  pod=$name-$i i=$((i + 1))
   if is_ready "$@"; then up="$up $pod"; else down="$down $pod"; fi
 done
 
