@@ -211,6 +211,8 @@ base_has() {
 able "kubernetes: the manifests fit the schema" kubernetes-validate &&
   check "kubernetes: the manifests fit the schema" timeout 60 kubernetes-validate --strict kubernetes/*.yaml
 able "kubernetes: the secret" "$cluster" kubectl && check "kubernetes: the secret" make_secret
+able "kubernetes: the scripts, with a stand-in for kubectl" "$cluster" iconv &&
+  check "kubernetes: the scripts, with a stand-in for kubectl" timeout 120 bash suite/scripts.sh "$cluster"
 if able "kubernetes: the bases for Kustomize" kubectl; then
   check "kubernetes: the base for agents" base_has agents 2 {Deployment,Service,PodDisruptionBudget}/cluster {StatefulSet,Service,PodDisruptionBudget}/voter
   check "kubernetes: the base for a service" base_has service 1 {Deployment,Service,PodDisruptionBudget}/service
@@ -218,7 +220,7 @@ fi
 
 # --- Shell
 
-able "shell: shellcheck" shellcheck && check "shell: shellcheck" timeout 60 shellcheck kubernetes/*.sh suite/kubernetes/*.sh
+able "shell: shellcheck" shellcheck && check "shell: shellcheck" timeout 60 shellcheck kubernetes/*.sh suite/*.sh suite/kubernetes/*.sh
 
 # --- Python
 
