@@ -46,7 +46,9 @@ pub(crate) fn of_request(error: &io::Error) -> Status {
 /// member may be tried.
 pub(crate) fn unopened(error: &MessageError) -> Status {
     let code = match error {
-        MessageError::Peer(PeerError::Busy { .. } | PeerError::TooLong { .. }) => Code::ResourceExhausted,
+        MessageError::Peer(PeerError::Busy { .. } | PeerError::TooLong { .. } | PeerError::HeadersTooLong { .. }) => {
+            Code::ResourceExhausted
+        }
         MessageError::Peer(PeerError::Config(_)) => Code::Internal,
         other if other.fate() == Fate::MaybeDelivered => Code::Unknown,
         _ => Code::Unavailable,

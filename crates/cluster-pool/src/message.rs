@@ -21,6 +21,7 @@
 //!
 //! A new field of [`Message`] is not sent by itself. `peer/driver/lane.rs` puts the fields into frames, and
 //! `peer/to_self.rs` handles a node's messages to itself.
+#![deny(clippy::cast_possible_truncation)]
 
 pub(crate) mod compression;
 pub mod encoding;
@@ -39,8 +40,8 @@ use bytes::Bytes;
 use cluster_types::Life;
 
 pub use compression::Compression;
-pub(crate) use headers::TRACE;
 pub use headers::{HEADERS_LEN_MAX, HeaderError, Headers};
+pub(crate) use headers::{HeadersTooLong, NAME_LEN_MAX, TRACE};
 pub use order_key::OrderKey;
 pub(crate) use outcome::{Detail, OutcomeSender, means_unhandled};
 pub use outcome::{NotSent, Outcome, Receipt, Ticket, Unknown};

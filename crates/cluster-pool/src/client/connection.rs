@@ -216,9 +216,13 @@ impl ManagedConnection {
         ends: Option<Instant>,
         timeout: Duration,
     ) -> Result<LinkStream, PeerError> {
+        let request = StreamRequest::new(channel, headers, ends, timeout).map_err(|too_long| {
+            self.note_outcome(CallOutcome::Inconclusive);
+            too_long.error(self.node())
+        })?;
         let must_wait = self.lease.is_at_stream_limit();
         self.waits_for_stream.store(must_wait, Ordering::Relaxed);
-        let opened = StreamRequest::new(channel, headers, ends, timeout).open(&self.lease).await;
+        let opened = request.open(&self.lease).await;
         self.waits_for_stream.store(false, Ordering::Relaxed);
         if must_wait && let Err(error) = &opened {
             self.note_outcome(CallOutcome::of_error(error));

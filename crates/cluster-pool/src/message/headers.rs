@@ -2,7 +2,8 @@
 //!
 //! [`Headers`] keeps them in their wire format, so sending copies them as they are, and a lookup scans them. Names and
 //! the total length are checked when a header is added. Received headers are only checked to be well formed,
-//! so they may have any UTF-8 name and exceed [`HEADERS_LEN_MAX`]. Collecting from an iterator checks nothing.
+//! so they may have any UTF-8 name and exceed [`HEADERS_LEN_MAX`]. Collecting from an iterator cannot fail, so every
+//! way of sending calls [`Headers::check`].
 //!
 //! A frame states the length of its headers in 16 bits. Receivers, also those of older versions, limit a frame to their
 //! longest body plus `HEADERS_LEN_MAX` and 256 bytes. So with a higher limit here, they could refuse a message whose
@@ -27,6 +28,12 @@ pub(crate) const TRACE: [&str; 2] = ["traceparent", "tracestate"];
 /// Bytes that a header takes in addition to its name and value: the lengths of both.
 const LENGTHS: usize = 3;
 
+/// The most bytes of a name.
+pub(crate) const NAME_LEN_MAX: usize = u8::MAX as usize;
+
+/// Stands for headers that have no wire format. It is not well formed, so nothing takes it for other headers.
+const NO_WIRE_FORMAT: &[u8] = &[u8::MAX];
+
 /// Names with values, in the order in which they were added. A name may occur more than once. Cheap to clone.
 ///
 /// ```
@@ -39,10 +46,26 @@ const LENGTHS: usize = 3;
 /// ```
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Headers(
-    /// The wire format, known to be valid: length of the name (1 byte), name, length of the value (2 bytes, LE), value.
     /// `None` without headers, which keeps most messages small.
-    Option<Arc<Bytes>>,
+    Option<Arc<Stored>>,
 );
+
+#[derive(PartialEq, Eq)]
+enum Stored {
+    /// The wire format, known to be valid: length of the name (1 byte), name, length of the value (2 bytes, LE), value.
+    Encoded(Bytes),
+    /// Collected headers, of which one has a length that the wire format cannot state. They can be read, but not sent.
+    Unencodable(Vec<(String, Vec<u8>)>),
+}
+
+/// Why a call with these headers is not sent.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct HeadersTooLong {
+    /// The bytes of all headers.
+    pub(crate) len: usize,
+    /// The bytes of the longest name.
+    pub(crate) name_len: usize,
+}
 
 /// Why a header cannot be sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -105,7 +128,7 @@ impl Headers {
     /// A copy with one more header at the end, after checking its name and the total length.
     fn with(&self, name: &str, value: &[u8]) -> Result<Self, HeaderError> {
         let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.');
-        if name.is_empty() || name.len() > usize::from(u8::MAX) || !name.bytes().all(allowed) {
+        if name.is_empty() || name.len() > NAME_LEN_MAX || !name.bytes().all(allowed) {
             return Err(HeaderError::Name { name: name.to_owned() });
         }
         let len = self.size() + LENGTHS + name.len() + value.len();
@@ -113,9 +136,36 @@ impl Headers {
             return Err(HeaderError::TooLong { name: name.to_owned(), len });
         }
         let mut bytes = BytesMut::with_capacity(len);
-        bytes.extend_from_slice(self.as_bytes());
-        write(&mut bytes, name, value);
-        Ok(Self::of(bytes.freeze()))
+        bytes.extend_from_slice(self.parts().0);
+        Ok(Self::extended(bytes, self.unencoded().chain([(name, value)])))
+    }
+
+    /// The headers in `bytes`, followed by `more`.
+    fn extended<'a>(mut bytes: BytesMut, mut more: impl Iterator<Item = (&'a str, &'a [u8])>) -> Self {
+        while let Some((name, value)) = more.next() {
+            let (Ok(name_len), Ok(value_len)) = (u8::try_from(name.len()), u16::try_from(value.len())) else {
+                let owned = |(name, value): (&str, &[u8])| (name.to_owned(), value.to_owned());
+                let all = decode(&bytes).map(owned).chain([(name, value)].into_iter().chain(more).map(owned));
+                return Self(Some(Arc::new(Stored::Unencodable(all.collect()))));
+            };
+            bytes.put_u8(name_len);
+            bytes.extend_from_slice(name.as_bytes());
+            bytes.put_u16_le(value_len);
+            bytes.extend_from_slice(value);
+        }
+        Self::of(bytes.freeze())
+    }
+
+    /// Whether they may be sent. It judges only lengths, so a name that was collected or received passes as it is.
+    pub(crate) fn check(&self) -> Result<(), HeadersTooLong> {
+        match self.0.as_deref() {
+            None => Ok(()),
+            Some(Stored::Encoded(bytes)) if bytes.len() <= HEADERS_LEN_MAX => Ok(()),
+            Some(_) => {
+                let name_len = self.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+                Err(HeadersTooLong { len: self.size(), name_len })
+            }
+        }
     }
 
     /// The first value of a header.
@@ -132,12 +182,20 @@ impl Headers {
 
     /// All headers, in order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        let mut rest = self.as_bytes();
-        std::iter::from_fn(move || {
-            let (name, value, after) = first(rest)?;
-            rest = after;
-            Some((name, value))
-        })
+        decode(self.parts().0).chain(self.unencoded())
+    }
+
+    /// The encoded headers and the unencodable ones. At least one of the two is empty.
+    fn parts(&self) -> (&[u8], &[(String, Vec<u8>)]) {
+        match self.0.as_deref() {
+            None => (&[], &[]),
+            Some(Stored::Encoded(bytes)) => (bytes, &[]),
+            Some(Stored::Unencodable(all)) => (&[], all),
+        }
+    }
+
+    fn unencoded(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.parts().1.iter().map(|(name, value)| (name.as_str(), value.as_slice()))
     }
 
     /// The trace that the message belongs to, from the header `traceparent`.
@@ -150,18 +208,22 @@ impl Headers {
 
     /// The length of all headers on the wire, in bytes.
     pub(crate) fn size(&self) -> usize {
-        self.as_bytes().len()
+        self.parts().0.len() + self.unencoded().map(|(name, value)| LENGTHS + name.len() + value.len()).sum::<usize>()
     }
 
-    /// All headers as bytes, which [`from_bytes`](Self::from_bytes) can read.
+    /// All headers as bytes, which [`from_bytes`](Self::from_bytes) can read. If a collected name has over 255 bytes,
+    /// or a value over 65,535, there are no such bytes, and `from_bytes` refuses the result.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
-        self.0.as_ref().map_or(&[], |bytes| bytes)
+        match self.parts() {
+            (bytes, []) => bytes,
+            _ => NO_WIRE_FORMAT,
+        }
     }
 
     /// Wraps bytes that are known to be well formed.
     fn of(bytes: Bytes) -> Self {
-        Self((!bytes.is_empty()).then(|| Arc::new(bytes)))
+        Self((!bytes.is_empty()).then(|| Arc::new(Stored::Encoded(bytes))))
     }
 
     /// Reads the bytes that [`as_bytes`](Self::as_bytes) returned; `None` if they are not well formed.
@@ -175,14 +237,13 @@ impl Headers {
     }
 }
 
-/// Appends one header in the wire format.
-fn write(bytes: &mut BytesMut, name: &str, value: &[u8]) {
-    // `with` checks both lengths, and `insert` copies headers that fit. Other callers of `from_iter` must see to that
-    // themselves: a length that does not fit is truncated, which corrupts the headers.
-    bytes.put_u8(name.len() as u8);
-    bytes.extend_from_slice(name.as_bytes());
-    bytes.put_u16_le(value.len() as u16);
-    bytes.extend_from_slice(value);
+/// The headers in bytes that are well formed.
+fn decode(mut bytes: &[u8]) -> impl Iterator<Item = (&str, &[u8])> {
+    std::iter::from_fn(move || {
+        let (name, value, after) = first(bytes)?;
+        bytes = after;
+        Some((name, value))
+    })
 }
 
 /// The name and value of the first header, and the bytes after it.
@@ -194,13 +255,11 @@ fn first(bytes: &[u8]) -> Option<(&str, &[u8], &[u8])> {
     Some((std::str::from_utf8(name).ok()?, value, rest))
 }
 
-/// Only for headers that are known to fit, such as some of another `Headers`. It checks nothing: a name above 255 bytes
-/// or a value above 65,535 corrupts the result. [`Headers::append`] returns an error instead.
+/// Takes any name, unlike [`Headers::append`]. A call is rejected as not sent if its headers have over 8 KiB, or one of
+/// their names over 255 bytes.
 impl<'a> FromIterator<(&'a str, &'a [u8])> for Headers {
     fn from_iter<I: IntoIterator<Item = (&'a str, &'a [u8])>>(headers: I) -> Self {
-        let mut bytes = BytesMut::new();
-        headers.into_iter().for_each(|(name, value)| write(&mut bytes, name, value));
-        Self::of(bytes.freeze())
+        Self::extended(BytesMut::new(), headers.into_iter())
     }
 }
 
@@ -244,6 +303,24 @@ mod tests {
         assert_eq!(headers, before);
         headers.append("b", vec![7; room]).unwrap();
         headers.insert("b", vec![8; room]).expect("the one before makes room");
+    }
+
+    #[test]
+    fn collected_headers_that_cannot_be_encoded_stay_whole_and_unsendable_until_they_are_replaced() {
+        let (long_name, long_value) = ("n".repeat(256), vec![7; 65_536]);
+        for (name, value) in [(&*long_name, &b"v"[..]), ("token", &long_value)] {
+            let given = [("a", &b"1"[..]), (name, value), ("b", b"2")];
+            let mut headers = Headers::from_iter(given);
+            assert_eq!(Vec::from_iter(headers.iter()), given);
+            assert_eq!(headers.size(), 5 + 3 + name.len() + value.len() + 5);
+            assert_eq!(Headers::from_bytes(Bytes::copy_from_slice(headers.as_bytes())), None);
+            assert_eq!(headers.insert("a", "3").is_ok(), name == long_name);
+            assert_eq!(headers.get(name), Some(value));
+            assert!(headers.check().is_err() && Headers::from_iter(headers.iter()).check().is_err());
+        }
+        let mut headers = Headers::from_iter([("token", &long_value[..])]);
+        headers.insert("token", "short").unwrap();
+        assert_eq!(headers.as_bytes(), b"\x05token\x05\x00short");
     }
 
     proptest! {

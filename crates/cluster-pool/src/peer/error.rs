@@ -15,7 +15,7 @@ use cluster_transport::transport::CloseCode;
 use cluster_types::{Blame, Blamed, NodeId};
 
 use super::config::PeerConfigError;
-use crate::message::Message;
+use crate::message::{HEADERS_LEN_MAX, HeadersTooLong, Message, NAME_LEN_MAX};
 use crate::wire::frame::FrameError;
 
 /// What is known about a request that failed.
@@ -168,6 +168,35 @@ pub enum PeerError {
         /// What is wrong with it.
         source: FrameError,
     },
+    /// The headers, or one of their names, are too long. Nothing was sent.
+    #[error("the call to {node} was not sent: {}", headers_too_long(*.len, *.name_len))]
+    #[non_exhaustive]
+    HeadersTooLong {
+        /// The peer.
+        node: NodeId,
+        /// Bytes of all headers.
+        len: usize,
+        /// Bytes of the longest name.
+        name_len: usize,
+    },
+}
+
+impl HeadersTooLong {
+    pub(crate) fn error(self, node: &NodeId) -> PeerError {
+        PeerError::HeadersTooLong { node: node.clone(), len: self.len, name_len: self.name_len }
+    }
+
+    pub(crate) const fn reason(self) -> RejectReason {
+        RejectReason::HeadersTooLong { len: self.len, name_len: self.name_len }
+    }
+}
+
+fn headers_too_long(len: usize, name_len: usize) -> String {
+    if name_len > NAME_LEN_MAX {
+        format!("the name of a header has {name_len} bytes, at most {NAME_LEN_MAX} are allowed: shorten it")
+    } else {
+        format!("its headers have {len} bytes, at most {HEADERS_LEN_MAX} are allowed: put long values into the body")
+    }
 }
 
 /// An overload may be that of this side.
@@ -192,6 +221,7 @@ impl PeerError {
             | Self::Config(_)
             | Self::Closed { .. }
             | Self::TooLong { .. }
+            | Self::HeadersTooLong { .. }
             | Self::BreakerOpen { .. }
             | Self::NotConnected { .. }
             | Self::Busy { .. }
@@ -241,6 +271,7 @@ impl Blamed for PeerError {
             | Self::Config(_)
             | Self::Closed { .. }
             | Self::TooLong { .. }
+            | Self::HeadersTooLong { .. }
             | Self::ReplyTooLong { .. } => Blame::CallerMisused,
             Self::BreakerOpen { .. }
             | Self::NotConnected { .. }
@@ -316,13 +347,24 @@ pub enum RejectReason {
     /// The peer was closed.
     #[error("it is closed as a peer: it has failed or left, or this node is stopping")]
     Closed,
+    /// The headers, or one of their names, are too long.
+    #[error("{}", headers_too_long(*.len, *.name_len))]
+    #[non_exhaustive]
+    HeadersTooLong {
+        /// Bytes of all headers.
+        len: usize,
+        /// Bytes of the longest name.
+        name_len: usize,
+    },
 }
 
 impl Blamed for Rejected {
     fn blame(&self) -> Blame {
         match self.reason {
             RejectReason::Full { .. } => Blame::EnvironmentFailed,
-            RejectReason::TooLong { .. } | RejectReason::Closed => Blame::CallerMisused,
+            RejectReason::TooLong { .. } | RejectReason::HeadersTooLong { .. } | RejectReason::Closed => {
+                Blame::CallerMisused
+            }
         }
     }
 }

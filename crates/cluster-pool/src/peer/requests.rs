@@ -28,6 +28,7 @@
 //! - A link's *credit* limits its open streams, and its *send window* the long bodies in flight. A link *counts bytes*
 //!   if both ends are members of version 0.4 or later, which limit requests by size and not by number.
 //! - Each public method runs inside `anywhere`, which provides tokio's timers to a caller on another executor.
+#![deny(clippy::cast_possible_truncation)]
 
 mod call;
 pub(crate) mod exchange;
@@ -102,6 +103,7 @@ impl Peer {
         anywhere(pin!(async {
             let call = Call::begin(self, request.channel, request.timeout)?;
             call.check_len(&request.body)?;
+            request.headers.check().map_err(|too_long| too_long.error(self.node()))?;
             // The rarer paths are boxed, so that the future of an ordinary request stays small.
             if let Some(key) = request.order_key {
                 return Box::pin(call.send_keyed(request, key, permit)).await;
@@ -180,7 +182,8 @@ impl Peer {
         ends: Option<Instant>,
         timeout: Duration,
     ) -> Result<LinkStream, PeerError> {
-        anywhere(pin!(self.open_shared(&StreamRequest::new(channel, headers, ends, timeout), timeout))).await
+        let request = StreamRequest::new(channel, headers, ends, timeout).map_err(|e| e.error(self.node()))?;
+        anywhere(pin!(self.open_shared(&request, timeout))).await
     }
 
     async fn open_shared(&self, request: &StreamRequest, timeout: Duration) -> Result<LinkStream, PeerError> {
@@ -208,7 +211,8 @@ impl Peer {
     /// # Cancel safety
     /// Safe.
     pub async fn open_bulk(&self, channel: Channel, timeout: Duration) -> Result<LinkStream, PeerError> {
-        anywhere(pin!(self.open_dedicated(&StreamRequest::new(channel, Headers::new(), None, timeout), timeout))).await
+        let request = StreamRequest::new(channel, Headers::new(), None, timeout).map_err(|e| e.error(self.node()))?;
+        anywhere(pin!(self.open_dedicated(&request, timeout))).await
     }
 
     /// Opens the stream on a link of its own, or on the shared one if no other can be had.

@@ -234,6 +234,9 @@ impl Peer {
         if len > max {
             return reject(RejectReason::TooLong { len, max }, message);
         }
+        if let Err(too_long) = message.headers.check() {
+            return reject(too_long.reason(), message);
+        }
         let now = shared.now();
         let mut state = shared.state.lock();
         // `full_key` has the number and bytes that the message's key has outstanding, if the message does not fit into

@@ -258,6 +258,7 @@ impl Own {
         if len > max {
             return Err(PeerError::TooLong { node: NodeId::clone(&self.node), len, max });
         }
+        request.headers.check().map_err(|too_long| too_long.error(&self.node))?;
         let deadline = context::inherit_deadline(after(Instant::now(), request.timeout));
         context::inherit_trace(&mut request.headers);
         let channel = request.channel;
@@ -339,6 +340,9 @@ impl Own {
         if len > max {
             return Err(reject(RejectReason::TooLong { len, max }, message));
         }
+        if let Err(too_long) = message.headers.check() {
+            return Err(reject(too_long.reason(), message));
+        }
         context::inherit_trace(&mut message.headers);
         let flow = (message.lane(), message.order_key);
         let Some(permits) = self.permits(flow, len + message.headers.size()).await else {
@@ -402,6 +406,7 @@ impl Own {
         ends: Option<Instant>,
         timeout: Duration,
     ) -> Result<LinkStream, PeerError> {
+        headers.check().map_err(|too_long| too_long.error(&self.node))?;
         context::inherit_trace(&mut headers);
         let context = self.context(channel, headers, context::inherit_optional_deadline(ends));
         let slot = match anywhere(pin!(async { tokio::time::timeout(timeout, self.streams.reserve()).await })).await {

@@ -20,6 +20,7 @@ mod lanes;
 mod lifelines;
 mod limits;
 mod links;
+mod long_headers;
 mod mocked;
 mod mocked_connections;
 mod node;

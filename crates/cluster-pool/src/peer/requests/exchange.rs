@@ -70,6 +70,7 @@ async fn send_request(link: &Link, request: &Request, deadline: Instant, len_max
     if len > len_max {
         return Err(PeerError::TooLong { node: link.node().clone(), len, max: len_max });
     }
+    request.headers.check().map_err(|too_long| too_long.error(link.node()))?;
     let now = Instant::now();
     if now >= deadline {
         return Err(PeerError::Timeout { node: link.node().clone(), timeout });

@@ -22,7 +22,7 @@ use super::exchange::{NO_STREAM, open_error, wait_error, write_error};
 use crate::handler::context;
 use crate::link::stripes::{STRIPES, join};
 use crate::link::{AnyGuard, Link, LinkStream, StreamRole};
-use crate::message::{Channel, Headers};
+use crate::message::{Channel, Headers, HeadersTooLong};
 use crate::peer::error::PeerError;
 use crate::pool::Lease;
 use crate::wire;
@@ -41,10 +41,16 @@ pub(crate) struct StreamRequest {
 
 impl StreamRequest {
     /// Inside a handler, the stream inherits the trace and the deadline of what is being handled.
-    pub(crate) fn new(channel: Channel, mut headers: Headers, ends: Option<Instant>, timeout: Duration) -> Self {
+    pub(crate) fn new(
+        channel: Channel,
+        mut headers: Headers,
+        ends: Option<Instant>,
+        timeout: Duration,
+    ) -> Result<Self, HeadersTooLong> {
+        headers.check()?;
         context::inherit_trace(&mut headers);
         let deadline = crate::sync::deadline::after(Instant::now(), timeout);
-        Self { channel, headers, ends: context::inherit_optional_deadline(ends), deadline, timeout }
+        Ok(Self { channel, headers, ends: context::inherit_optional_deadline(ends), deadline, timeout })
     }
 
     pub(crate) const fn deadline(&self) -> Instant {
@@ -88,7 +94,12 @@ impl StreamRequest {
         // 0 stands for no deadline. One that is too far off for the wire must not end the stream early.
         let deadline_ms = left.and_then(|ms| u32::try_from(ms.max(1)).ok()).unwrap_or(0);
         let (channel, headers) = (self.channel, self.headers.clone());
-        wire::stream(&wire::StreamHeader { channel, headers, deadline_ms, open: open as u32 })
+        wire::stream(&wire::StreamHeader {
+            channel,
+            headers,
+            deadline_ms,
+            open: u32::try_from(open).unwrap_or(u32::MAX),
+        })
     }
 
     /// Opens one stream and writes its first frame. The guard, a permit or a lease, is dropped when the stream closes.
