@@ -8,6 +8,7 @@
 //!
 //! A shard's *token* is its owner's fencing token, which rises with each new owner. A shard's *clock* counts the
 //! milliseconds for which it has been served. An *automatic* id is one that the user has not chosen.
+#![deny(clippy::cast_possible_truncation)]
 
 pub(crate) mod appendix;
 pub(crate) mod extension;

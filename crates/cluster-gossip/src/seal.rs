@@ -6,8 +6,10 @@
 //!
 //! The core has no keys. It passes bytes to a [`Seal`] and stores the proof it gets back. Each proof names its
 //! certificate by a short tag; a node that lacks the certificate asks for it separately.
+#![deny(clippy::cast_possible_truncation)]
 
 use std::fmt;
+use std::time::Duration;
 
 use cluster_types::{Claim, Feature, NodeId, State};
 
@@ -149,7 +151,8 @@ const fn leaving(state: State) -> u8 {
 pub fn statement_of_vote(subject: &Claim, vote: &Vote) -> Vec<u8> {
     let Vote { accuser, life, sign_ms, silence, unanswered, age: _, ended } = vote;
     let accused = (subject.node.as_str(), subject.life.get(), subject.incarnation.get());
-    let spans = (silence.as_millis() as u64, unanswered.as_millis() as u64);
+    let millis = |span: &Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+    let spans = (millis(silence), millis(unanswered));
     let fields = (accuser.as_str(), life.get(), sign_ms, spans, ended);
     bytes_of(&("cluster/1 accuses", accused, fields))
 }

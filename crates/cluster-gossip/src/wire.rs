@@ -7,6 +7,7 @@
 //! fields it knows and skips the rest: the body of a message, and each item of a list. A message or item of an unknown
 //! kind is skipped as a whole. What is skipped is counted and not held against the sender. Unknown facts about a node
 //! are not lost but passed on: see [`Facts`](cluster_types::Facts).
+#![deny(clippy::cast_possible_truncation)]
 
 pub mod datagram;
 pub mod exchange;

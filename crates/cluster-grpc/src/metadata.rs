@@ -8,6 +8,7 @@
 //! Messages have gRPC's own format: a byte that says whether the message is compressed, its length (u32, big-endian),
 //! and its data. Metadata has the same format with a different first byte; for trailers, it is that of
 //! [gRPC-Web](https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-WEB.md).
+#![deny(clippy::cast_possible_truncation)]
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cluster_manager::Headers;
@@ -57,8 +58,7 @@ pub(crate) fn framed(out: &mut BytesMut, what: u8, map: &HeaderMap) -> Result<()
     write(&mut headers, map)?;
     let bytes = headers.as_bytes();
     out.put_u8(what);
-    // At most 8 KiB.
-    out.put_u32(bytes.len() as u32);
+    out.put_u32(u32::try_from(bytes.len()).expect("headers have at most 8 KiB"));
     out.extend_from_slice(bytes);
     Ok(())
 }

@@ -2,6 +2,7 @@
 //!
 //! An ECDSA signature (r, s) has a twin, (r, n - s), which anyone can compute and every verifier accepts. A certificate
 //! with such a signature therefore has two forms, and two fingerprints.
+#![deny(clippy::cast_possible_truncation)]
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::SubjectPublicKeyInfoDer;

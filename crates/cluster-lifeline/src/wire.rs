@@ -3,6 +3,7 @@
 //! Both ends use keys from their authenticated link to prove that they are the intended peers. The keys are sent
 //! unencrypted: an attacker who can read them there can also end the connection in the name of either side, so
 //! encryption would not help.
+#![deny(clippy::cast_possible_truncation)]
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};

@@ -13,6 +13,7 @@
 //!
 //! This layer adds only encoding: each function here wraps the untyped one of a message, a peer or the router. A
 //! *channel* is the number that selects a handler.
+#![deny(clippy::cast_possible_truncation)]
 
 mod error;
 
@@ -107,7 +108,8 @@ fn decode_plain<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TypedError> {
 /// The two bytes for a name: FNV-1a, folded (<http://www.isthe.com/chongo/tech/comp/fnv/>).
 fn mark(name: &str) -> [u8; 2] {
     let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    ((hash >> 16 ^ hash) as u16).to_le_bytes()
+    let [low, high, ..] = (hash >> 16 ^ hash).to_le_bytes();
+    [low, high]
 }
 
 /// The two bytes that a body begins with: inverted for MessagePack, so that neither encoding is read as the other. A

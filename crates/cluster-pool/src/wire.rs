@@ -40,6 +40,7 @@
 //! - A *channel* is the number that selects the receiver's handler. A *code* is a `CloseCode`, which says how something
 //!   has ended.
 //! - A request is *answered* by a *reply* or by a *refusal*.
+#![deny(clippy::cast_possible_truncation)]
 
 pub mod frame;
 #[doc(hidden)]
@@ -73,18 +74,21 @@ pub(crate) const OFFERS_LIFELINES: u8 = 1;
 /// The longest text of a refusal, in bytes.
 pub(crate) const REASON_MAX: usize = 1_024;
 
+/// The length of a head, or the index of a priority or a stripe.
+fn byte(number: usize) -> u8 {
+    u8::try_from(number).expect("the wire format keeps it below 256")
+}
+
 /// A frame with its head and its contents.
 fn framed(kind: u16, head: &[&[u8]], payload: &[u8]) -> Bytes {
-    let len: usize = head.iter().map(|field| field.len()).sum();
-    // A head has a few bytes.
-    let len = [len as u8];
+    let len = [byte(head.iter().map(|field| field.len()).sum())];
     let parts: Vec<&[u8]> = [&len[..]].into_iter().chain(head.iter().copied()).chain([payload]).collect();
     frame_of(kind, &parts)
 }
 
 /// Begins a lane of messages.
 pub(crate) fn lane(priority: Priority, series: u64) -> Bytes {
-    framed(KIND_LANE, &[&[priority.index() as u8], &series.to_le_bytes()], &[])
+    framed(KIND_LANE, &[&[byte(priority.index())], &series.to_le_bytes()], &[])
 }
 
 /// Sets the number of the next message on a lane.
@@ -114,14 +118,12 @@ pub(crate) fn stream(StreamHeader { channel, headers, deadline_ms, open }: &Stre
 
 /// The field of a head that gives the length of the headers.
 fn len_of(headers: &Headers) -> [u8; 2] {
-    // At most `HEADERS_LEN_MAX`.
-    (headers.as_bytes().len() as u16).to_le_bytes()
+    u16::try_from(headers.as_bytes().len()).expect("the sender has checked its headers").to_le_bytes()
 }
 
 /// Begins a stream of a large transfer, other than the first.
 pub(crate) fn stripe(index: usize) -> Bytes {
-    // There are only a few dozen.
-    framed(KIND_STRIPE, &[&[index as u8]], &[])
+    framed(KIND_STRIPE, &[&[byte(index)]], &[])
 }
 
 /// A frame in the pieces in which it is written. The second is a long body, which is not copied, or else empty.
@@ -129,9 +131,7 @@ pub(crate) type Pieces = [Bytes; 2];
 
 /// Encodes a frame with headers and a body. `head` must include the length of the headers, if the kind has any.
 fn in_pieces(kind: u16, head: &[&[u8]], headers: &Headers, body: &Bytes) -> Pieces {
-    let len: usize = head.iter().map(|field| field.len()).sum();
-    // A head has a few bytes.
-    let len = [len as u8];
+    let len = [byte(head.iter().map(|field| field.len()).sum())];
     let before: Vec<&[u8]> = [&len[..]].into_iter().chain(head.iter().copied()).chain([headers.as_bytes()]).collect();
     if body.len() > COPIED_MAX {
         return [head_of(kind, &before.concat(), body.len()), body.clone()];
@@ -153,7 +153,7 @@ pub(crate) fn add_message(
     let before = 1 + head.len() + headers.len();
     out.reserve(HEADER_LEN + before + if body.len() <= COPIED_MAX { body.len() } else { 0 });
     out.extend_from_slice(&envelope::header(kind, before + body.len()));
-    out.put_u8(head.len() as u8);
+    out.put_u8(byte(head.len()));
     out.extend_from_slice(&head);
     out.extend_from_slice(headers);
     if body.len() > COPIED_MAX {
@@ -185,8 +185,7 @@ fn numbered(out: &mut BytesMut, kind: u16, head: &[u8], number: u64, payload: &[
     let head_len = head.len() + size_of::<u64>();
     out.reserve(HEADER_LEN + 1 + head_len + payload.len());
     out.extend_from_slice(&envelope::header(kind, 1 + head_len + payload.len()));
-    // A head has a few bytes.
-    out.put_u8(head_len as u8);
+    out.put_u8(byte(head_len));
     out.extend_from_slice(head);
     out.put_u64_le(number);
     out.extend_from_slice(payload);
@@ -232,7 +231,7 @@ pub(crate) fn lane_request(
     let len = 1 + head.len() + headers.len() + body.len();
     out.reserve(HEADER_LEN + len);
     out.extend_from_slice(&envelope::header(KIND_REQUEST, len));
-    out.put_u8(head.len() as u8);
+    out.put_u8(byte(head.len()));
     out.extend_from_slice(&head);
     out.extend_from_slice(headers);
     out.extend_from_slice(body);

@@ -3,6 +3,7 @@
 //! Openraft asks only that they implement serde's traits. Postcard is short and fast, but a reader must know exactly
 //! what was written: it cannot read a tagged enum or a `serde_json::Value`, nor skip a field. MessagePack with field
 //! names can.
+#![deny(clippy::cast_possible_truncation)]
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -3,6 +3,7 @@
 //! The sender announces the snapshot and its length. The receiver replies with the position to start from, so an
 //! interrupted transfer continues where it stopped. The data follows, and then a hash of the whole snapshot. The
 //! receiver installs the snapshot and confirms that.
+#![deny(clippy::cast_possible_truncation)]
 
 mod receiving;
 

@@ -11,6 +11,7 @@
 //! Streams also begin with one byte: 0 is followed by a snapshot (see [`transfer`](crate::transfer)), 1 by a request
 //! that is too long for a message, 2 by a snapshot that is announced in MessagePack. A stream that cannot be read is
 //! ended with the code `PROTOCOL`.
+#![deny(clippy::cast_possible_truncation)]
 
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};

@@ -1,4 +1,5 @@
 //! Requests by key, probes, and the stream on which a shard is handed over. `docs/dev/wire.md` has the bytes.
+#![deny(clippy::cast_possible_truncation)]
 
 use std::io;
 use std::time::Duration;

@@ -8,6 +8,7 @@
 //! ```
 //!
 //! A reader that does not know a kind skips `length` bytes and continues. Kinds are only ever added, never changed.
+#![deny(clippy::cast_possible_truncation)]
 
 use crate::blame::{Blame, Blamed};
 

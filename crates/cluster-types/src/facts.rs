@@ -11,6 +11,7 @@
 //!
 //! Trailing zeros are omitted, so most nodes have no facts to send, which takes one byte in a claim. A missing field at
 //! the end counts as zero.
+#![deny(clippy::cast_possible_truncation)]
 
 use std::cmp::Ordering;
 use std::net::{IpAddr, SocketAddr};
@@ -128,7 +129,7 @@ impl Facts {
             let second = addr.map(address_bytes).unwrap_or_default();
             let unknown = second_address(&stated.rest).1;
             let says_something = !second.is_empty() || !unknown.is_empty();
-            let len = says_something.then_some(second.len() as u8);
+            let len = says_something.then(|| u8::try_from(second.len()).expect("an address has a few bytes"));
             stated.rest = len.into_iter().chain(second).chain(unknown.iter().copied()).collect();
         })
     }
@@ -218,10 +219,10 @@ fn second_address(rest: &[u8]) -> (Option<SocketAddr>, &[u8]) {
 /// Seven bits in each byte, the lowest first. The highest bit means that more bytes follow.
 fn put_varint(bytes: &mut Vec<u8>, mut value: u32) {
     while value >= 0x80 {
-        bytes.push((value & 0x7f) as u8 | 0x80);
+        bytes.push(value.to_le_bytes()[0] | 0x80);
         value >>= 7;
     }
-    bytes.push(value as u8);
+    bytes.push(value.to_le_bytes()[0]);
 }
 
 /// The number at the front and the rest. The number is zero if there are no bytes left.

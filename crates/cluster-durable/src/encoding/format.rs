@@ -30,7 +30,7 @@ const MILLIS_MAX: u64 = 1 << 53;
 
 /// Rounds up, so that nothing is due or expires early.
 pub(crate) fn millis(duration: Duration) -> u64 {
-    duration.as_nanos().div_ceil(1_000_000).min(MILLIS_MAX.into()) as u64
+    u64::try_from(duration.as_nanos().div_ceil(1_000_000)).map_or(MILLIS_MAX, |millis| millis.min(MILLIS_MAX))
 }
 
 pub(crate) fn check_len(what: &str, text: &str) -> Result<(), String> {

@@ -11,6 +11,8 @@
 
 use bytes::Bytes;
 
+use super::hash_within;
+
 use super::trace::Trace;
 
 /// The kind of every message that 0.5.0 has sent. The kinds 0 and 1 are taken by the ids of requests.
@@ -41,7 +43,7 @@ pub(crate) fn numbered(kind: u8, shard: u32, token: u64, turn: u64, index: u16) 
 
 /// The prefix that a timer's id has each time that the timer is set.
 pub(crate) fn timer_name(key: &str, name: &str) -> Bytes {
-    let hash = blake3::hash(&[&(key.len() as u32).to_be_bytes(), key.as_bytes(), name.as_bytes()].concat());
+    let hash = hash_within(key, name);
     [&[NAMED_TIMER], &hash.as_bytes()[..NAME_LEN - 1]].concat().into()
 }
 

@@ -3,6 +3,8 @@
 
 use bytes::Bytes;
 
+use super::hash_within;
+
 /// The id of a request whose caller has given none. `origin` stands for one run of the calling node.
 pub(crate) fn automatic_id(origin: [u8; 12], number: u64) -> Bytes {
     [&[0][..], &origin, &number.to_be_bytes()].concat().into()
@@ -10,7 +12,7 @@ pub(crate) fn automatic_id(origin: [u8; 12], number: u64) -> Bytes {
 
 /// A caller's own id counts only for one key, so both are hashed.
 pub(crate) fn given_id(key: &str, id: &str) -> Bytes {
-    let hash = blake3::hash(&[&(key.len() as u32).to_be_bytes(), key.as_bytes(), id.as_bytes()].concat());
+    let hash = hash_within(key, id);
     [&[1], &hash.as_bytes()[..20]].concat().into()
 }
 

@@ -6,6 +6,7 @@
 //!
 //! A *receipt* holds the reply to a request, for its repeats. An *erasure* deletes a key's data, and so must empty
 //! those replies. Only the receipts that [`Commit::receipt_keys`] lists get a pointer.
+#![deny(clippy::cast_possible_truncation)]
 
 use super::{Bytes, Commit};
 

@@ -6,6 +6,7 @@
 //!
 //! Frames are in postcard, which names no fields. So a change to [`Header`] or [`Item`] needs a new `FORMAT`, and the
 //! reader must go on taking the old one.
+#![deny(clippy::cast_possible_truncation)]
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -95,10 +96,9 @@ impl<W: Write> Writer<W> {
 
     fn frame(&mut self, value: &(impl Serialize + ?Sized)) -> io::Result<()> {
         let frame = postcard::to_stdvec(value).map_err(io::Error::other)?;
-        if frame.len() > FRAME_LEN_MAX {
-            return Err(failed("a row is longer than any that a node writes: repair or delete it"));
-        }
-        let parts = [&(frame.len() as u32).to_be_bytes()[..], &frame, &checksum_after(&mut self.chain, &frame)];
+        let len = u32::try_from(frame.len()).ok().filter(|_| frame.len() <= FRAME_LEN_MAX);
+        let len = len.ok_or_else(|| failed("a row is longer than any that a node writes: repair or delete it"))?;
+        let parts = [&len.to_be_bytes()[..], &frame, &checksum_after(&mut self.chain, &frame)];
         parts.iter().try_for_each(|part| self.output.write_all(part)).map_err(unwritable)
     }
 
@@ -246,7 +246,7 @@ mod tests {
         let mut file = first_line.as_bytes().to_vec();
         for (last, frame) in frames.iter().enumerate() {
             let hash = blake3::hash(&frames[..=last].concat());
-            file.extend([&[0, 0, 0, frame.len() as u8], *frame, &hash.as_bytes()[..8]].concat());
+            file.extend([&[0, 0, 0, frame.len().try_into().unwrap()], *frame, &hash.as_bytes()[..8]].concat());
         }
         file
     }

@@ -184,7 +184,7 @@ operator: Some("o".into()),
             ),
         ] {
             let sent = postcard::to_stdvec(&extension.into_call(5)).unwrap();
-            assert_eq!(sent, [&[0, 5, 0, 0, 0, 0, bytes.len() as u8], bytes].concat());
+            assert_eq!(sent, [&[0, 5, 0, 0, 0, 0, bytes.len().try_into().unwrap()], bytes].concat());
             assert!(Extension::of(&postcard::from_bytes::<Call>(&sent).unwrap()).is_some());
         }
     }

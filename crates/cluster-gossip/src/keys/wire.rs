@@ -1,5 +1,6 @@
 //! What neighbours tell each other about keys. A message is its number, then items, each with its length in front: a
 //! reader skips kinds and trailing fields that it does not know.
+#![deny(clippy::cast_possible_truncation)]
 
 use bytes::Bytes;
 use cluster_types::{Life, NodeId};

@@ -12,7 +12,7 @@ use cluster_transport::transport::CloseCode;
 
 use super::frame::FrameError;
 use super::{
-    KIND_DETAIL, KIND_KEYED, KIND_KEYED_LANE, Pieces, framed, in_pieces, len_of, numbered, split, split_head,
+    KIND_DETAIL, KIND_KEYED, KIND_KEYED_LANE, Pieces, byte, framed, in_pieces, len_of, numbered, split, split_head,
     take_headers, truncate_reason,
 };
 use crate::message::{Channel, Headers, OrderKey, Priority};
@@ -49,7 +49,7 @@ pub(crate) fn item(item: &Item) -> Pieces {
     let mut head = [0; HEAD_LEN];
     let mut rest = &mut head[..];
     rest.put_u16_le(item.channel.0);
-    rest.put_u8(item.priority.index() as u8);
+    rest.put_u8(byte(item.priority.index()));
     rest.put_u8(item.is_packed.into());
     rest.put_u64_le(item.key.0.get());
     rest.put_u64_le(item.stamp);

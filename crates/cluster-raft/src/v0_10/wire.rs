@@ -10,6 +10,7 @@
 //! | 6: lead now | [`TransferLeaderRequest`] | `TransferLeaderResponse` |
 //!
 //! Each reply is inside `Ok`. A node on 0.9 refuses these kinds as unknown.
+#![deny(clippy::cast_possible_truncation)]
 
 use bytes::Bytes;
 use openraft_0_10::alias::{LogIdOf, VoteOf};

@@ -1,5 +1,6 @@
 //! Keys, values, and each client's last change: how changes are applied, and how the state is saved to a snapshot and
 //! loaded from it.
+#![deny(clippy::cast_possible_truncation)]
 
 use std::io::{BufReader, BufWriter, Read, Seek, Write as _};
 

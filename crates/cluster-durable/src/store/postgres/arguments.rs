@@ -4,6 +4,7 @@
 //! by position: each `of_` function must keep the order of its procedure's parameters.
 //!
 //! A new argument needs a procedure in a new migration, which `schema.rs` lists and `postgres.rs` calls.
+#![deny(clippy::cast_possible_truncation)]
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -62,7 +63,7 @@ pub(super) fn of_scans(group: Group, all: &Scans) -> Arguments<'_> {
     let scans = all.scans.iter();
     let earlier_from = Vec::from_iter(scans.clone().map(|scan| scan.earlier_from.map(|due| due as i64)));
     let bytes_max = Vec::from_iter(scans.clone().map(|scan| i64::try_from(scan.bytes_max?).ok()));
-    let int = |count: usize| count.min(i32::MAX as usize) as u32;
+    let int = |count: usize| i32::try_from(count).unwrap_or(i32::MAX).cast_unsigned();
     Arguments::of(group)
         .positions(scans.clone().map(|scan| &scan.after))
         .byteas(scans.clone().map(|scan| scan.key.as_deref().map(str::as_bytes)))

@@ -1,4 +1,5 @@
 //! The datagrams of leases and of admission, kinds 47 to 51 and 53. A body may have more fields at its end, which are skipped.
+#![deny(clippy::cast_possible_truncation)]
 
 use std::time::Duration;
 

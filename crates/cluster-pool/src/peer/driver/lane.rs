@@ -12,6 +12,7 @@
 //! A lane begins with a frame that names its series. `message` frames follow, or `keyed item`s on the keyed lane. The
 //! receiver sends back `settled` (pairs of number and code, in any order), a `detail` before the outcome that it
 //! belongs to, and `go away`. `docs/dev/wire.md` has the layouts. Released versions read them, so they must not change.
+#![deny(clippy::cast_possible_truncation)]
 
 use std::collections::VecDeque;
 use std::io;
@@ -161,7 +162,7 @@ impl Lane {
                 key,
                 stamp,
                 deadline_ms: timeout.map_or(0, |timeout| millis(timeout.saturating_sub(now.since(queued.queued_at)))),
-                reply_len_max: self.reply_len_max as u32,
+                reply_len_max: u32::try_from(self.reply_len_max).unwrap_or(u32::MAX),
                 headers: headers.clone(),
                 body: payload.clone(),
             });

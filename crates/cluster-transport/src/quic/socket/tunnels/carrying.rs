@@ -1,5 +1,6 @@
 //! One TCP connection and the packets on it. The connecting side sends a [`MAGIC`] and gets it back. Then each packet is
 //! preceded by its length, in two bytes.
+#![deny(clippy::cast_possible_truncation)]
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -49,7 +50,7 @@ struct Liveness {
 
 impl Liveness {
     fn note_sent(&self) {
-        let now = self.began.elapsed().as_millis() as u64 + 1;
+        let now = u64::try_from(self.began.elapsed().as_millis() + 1).unwrap_or(u64::MAX);
         self.last_ms.store(now, Ordering::Relaxed);
         // If a packet is received at this very moment, this may be wrong until the next one.
         let _ = self.first_ms.compare_exchange(0, now, Ordering::Relaxed, Ordering::Relaxed);
@@ -63,7 +64,7 @@ impl Liveness {
     /// are repeated.
     fn is_silent(&self) -> bool {
         let (first, last) = (self.first_ms.load(Ordering::Relaxed), self.last_ms.load(Ordering::Relaxed));
-        first > 0 && last.saturating_sub(first) >= SILENT.as_millis() as u64
+        first > 0 && Duration::from_millis(last.saturating_sub(first)) >= SILENT
     }
 }
 
@@ -210,8 +211,8 @@ async fn send(
         liveness.note_sent();
         let mut next = Some(first);
         while let Some(packet) = next {
-            // UDP packets are never longer than this.
-            written.extend_from_slice(&(packet.len() as u16).to_be_bytes());
+            let len = u16::try_from(packet.len()).expect("a UDP packet states its length in 16 bits too");
+            written.extend_from_slice(&len.to_be_bytes());
             written.extend_from_slice(&packet);
             next = if written.len() < CHUNK { packets.try_recv().ok() } else { None };
         }
