@@ -19,9 +19,13 @@ const OF_0_7_0: &str = concat!(
     include_str!("../../../../compat/0.7.0/stored/schema.sql"),
     include_str!("../../../../compat/0.7.0/stored/replicas.sql")
 );
+const OF_0_8_0: &str = concat!(
+    include_str!("../../../../compat/0.8.0/stored/schema.sql"),
+    include_str!("../../../../compat/0.8.0/stored/replicas.sql")
+);
 
 /// The dump of each release, and the number of migrations that it has had.
-const RELEASES: [(&str, usize); 3] = [(OF_0_5_0, 1), (OF_0_6_0, 5), (OF_0_7_0, 6)];
+const RELEASES: [(&str, usize); 4] = [(OF_0_5_0, 1), (OF_0_6_0, 5), (OF_0_7_0, 6), (OF_0_8_0, 7)];
 
 /// What an owner might add to the tables of the first release.
 const ON_TABLES: &str = "

@@ -1,4 +1,4 @@
-//! The accounts and payouts that every stored file of 0.7.0 holds, and a replica of this version that audits them.
+//! The accounts and payouts that every stored file from 0.7.0 on holds, and a replica of this version that audits them.
 //!
 //! `ann` deposited 500 under the id `first`, and transferred 30 to `bob`. She held 200 for an hour and 100 for 136 years, and asked
 //! for three payouts. `fees`, of 60, is in doubt and has a named timer as its reminder. The call for `rent`, of 20, has failed. The

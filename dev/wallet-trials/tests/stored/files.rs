@@ -1,4 +1,4 @@
-//! Copies of the stores in `compat/0.7.0/stored`, and this version's `cluster-durable`.
+//! Copies of the stores in `compat/RELEASE/stored`, and this version's `cluster-durable`.
 //!
 //! A file `NAME.db` is a SQLite store. A file `NAME.sql` has the rows of a PostgreSQL store, whose schema is `schema.sql`.
 
@@ -13,21 +13,22 @@ use tokio::time::timeout;
 
 use crate::TIMEOUT;
 
-const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/0.7.0/stored");
+const COMPAT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat");
 
-pub(super) fn path_of(file: &str) -> String {
-    format!("{STORED}/{file}")
+pub(super) fn path_of(release: &str, file: &str) -> String {
+    format!("{COMPAT}/{release}/stored/{file}")
 }
 
 pub(super) struct Stores {
+    release: &'static str,
     dir: TempDir,
     /// It starts when the first store needs it.
     server: OnceCell<Postgres>,
 }
 
 impl Stores {
-    pub(super) fn new() -> Self {
-        Self { dir: tempfile::tempdir().unwrap(), server: OnceCell::new() }
+    pub(super) fn of(release: &'static str) -> Self {
+        Self { release, dir: tempfile::tempdir().unwrap(), server: OnceCell::new() }
     }
 
     /// Returns the URL of a store that does not exist yet, and is of the same kind as a file of this name.
@@ -44,9 +45,10 @@ impl Stores {
     pub(super) async fn load(&self, file: &str) -> String {
         let url = self.empty(file).await;
         if let Some(path) = url.strip_prefix("sqlite:") {
-            fs::write(path, fs::read(path_of(file)).unwrap()).unwrap();
+            fs::write(path, fs::read(path_of(self.release, file)).unwrap()).unwrap();
         } else {
-            let dump = ["schema.sql", file].map(|part| fs::read_to_string(path_of(part)).unwrap()).concat();
+            let dump =
+                ["schema.sql", file].map(|part| fs::read_to_string(path_of(self.release, part)).unwrap()).concat();
             self.sql(file, &dump).await;
         }
         url
