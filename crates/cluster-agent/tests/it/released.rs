@@ -18,7 +18,7 @@ use serde::Deserialize;
 use crate::shards::Ping;
 use surface::Facts;
 
-pub(crate) const RELEASES: [&str; 7] = ["0.1", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"];
+pub(crate) const RELEASES: [&str; 8] = ["0.1", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"];
 
 /// Some fields have a value only after a probe or a second comparison, so a single visit may miss them.
 const VISITS: usize = 3;

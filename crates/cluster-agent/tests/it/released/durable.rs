@@ -1,4 +1,4 @@
-//! The facts that 0.6.0 and 0.7.0 added: the routes below `/layers`, `cluster durable`, and the program `cluster-durable`.
+//! The facts from 0.6.0 on: the routes below `/layers`, `cluster durable`, and the program `cluster-durable`.
 //!
 //! The wallet and that program are those beside the agent, or else this tree's. Each fact has the word `durable`.
 
@@ -15,13 +15,14 @@ use crate::durable::wallets::{self, Wallets};
 
 const ROUTES: &str = "/layers/durable";
 
-const READS: [&str; 12] = [
+const READS: [&str; 13] = [
     "",
     "/keys",
     "/keys?group=nobody",
     "/keys?group=accounts&prefix=&after=a&limit=1",
     "/keys?group=payouts&state=%22InDoubt%22",
     "/keys?group=payouts&state=no-json",
+    "/keys?group=payouts&state=%22Misspelt%22",
     "/state?group=accounts&key=ann",
     "/state?group=accounts&key=damaged",
     "/state?group=accounts&key=nobody",
@@ -45,12 +46,14 @@ const ASKS: [(&str, &str, &str, &str, &str); 5] = [
 ];
 
 /// `ID` names the next timer of `ann`, and `DECLINE` is [`DECLINE`].
-const COMMANDS: [&str; 18] = [
+const COMMANDS: [&str; 20] = [
     "groups --json",
     "keys accounts --limit 1 --json",
     "keys nobody",
     r#"keys payouts --state '"InDoubt"' --json"#,
     "keys payouts --state no-json",
+    r#"keys payouts --state '"Misspelt"'"#,
+    r#"keys payouts --state '"Paid"'"#,
     "state accounts ann --json",
     r#"state accounts '"\u{61}nn"' --quoted"#,
     "state accounts damaged",
@@ -67,7 +70,7 @@ const COMMANDS: [&str; 18] = [
 ];
 
 /// Run in this order, once the wallet has stopped.
-const OF_TOOL: [&str; 38] = [
+const OF_TOOL: [&str; 50] = [
     "--version",
     "--no-such-flag",
     "groups",
@@ -106,6 +109,19 @@ const OF_TOOL: [&str; 38] = [
     "move --to sqlite:last.db",
     "prune",
     "prune --yes",
+    "move --store sqlite:last.db --to sqlite:checked.db",
+    "prune --store sqlite:last.db --to sqlite:restored.db --yes",
+    "prune --store sqlite:last.db --to sqlite:checked.db",
+    "prune --store sqlite:last.db --to sqlite:checked.db --yes",
+    "move --store sqlite:checked.db --to sqlite:emptied.db",
+    "remove accounts --store sqlite:emptied.db --yes --beside-others",
+    // The order differs because each line must yield a fact of its own.
+    "move --to sqlite:emptied.db --store sqlite:checked.db",
+    "undo-move --store sqlite:checked.db --to sqlite:emptied.db",
+    "prune --store sqlite:checked.db --to sqlite:emptied.db --yes",
+    "backup - --store sqlite:restored.db > with-errors 2>&1",
+    "backup - --store sqlite:restored.db >> with-errors",
+    "verify with-errors",
 ];
 
 /// If not, the test is reported as skipped.
