@@ -180,6 +180,8 @@ async fn simultaneous_callers_end_with_one_link_the_same_on_both_sides() {
         let (a, b) = crossing_pair();
         let (at_a, at_b) = tokio::join!(a.pool.get_or_create(&b.name, b.addr), b.pool.get_or_create(&a.name, a.addr));
         let _leases: [Lease; 2] = [at_a.unwrap(), at_b.unwrap()];
+        // The first link to come up serves both callers, and is the only one until the other dial has ended.
+        until("both dials have ended", || [&a, &b].iter().all(|node| node.pool.stats().total.dials > 0)).await;
         let [of_a, of_b] = agreed(LinkClass::Data, &a, &b).await;
         assert!(of_a.is_outbound() && !of_b.is_outbound(), "{of_a:?}, {of_b:?}");
         for (near, there) in [(&of_a, &of_b), (&of_b, &of_a)] {
