@@ -1,4 +1,4 @@
-//! Compares this client with the released ones: in no drawn scenario may clearly more calls fail than with either.
+//! Compares this client with the released ones: in no drawn scenario may clearly more calls fail than with any of them.
 //!
 //! `compat/clients` has the counts of the releases, and the script that records them.
 
@@ -8,9 +8,10 @@ use outside_tools::sized;
 
 use scenario::{Scenario, Symptom};
 
-const RELEASES: [(&str, &str); 2] = [
+const RELEASES: [(&str, &str); 3] = [
     ("0.6.0", include_str!("../../../../compat/clients/0.6.0.txt")),
     ("0.7.0", include_str!("../../../../compat/clients/0.7.0.txt")),
+    ("0.8.0", include_str!("../../../../compat/clients/0.8.0.txt")),
 ];
 
 /// A kind of scenario in which one release does better, and why that is accepted.
@@ -29,7 +30,7 @@ const TRADES: &[Trade] = &[Trade {
 
 /// If two clients are equally good, and calls fail independently, each failure is as likely to be the one's as the
 /// other's. The difference of the counts then has a standard deviation of the root of their sum. Chance exceeds four of
-/// those once in 30,000 comparisons, and the full test makes 300.
+/// those once in 30,000 comparisons, and the full test makes 450.
 fn is_clearly_more(failed: u64, other: u64) -> bool {
     failed > other && (failed - other).pow(2) > 4 * 4 * (failed + other)
 }
