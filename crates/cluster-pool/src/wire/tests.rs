@@ -183,7 +183,7 @@ proptest! {
         let later = |frame: Bytes| {
             let (head_len, rest) = frame[7..].split_first().unwrap();
             let (head, carried) = rest.split_at(usize::from(*head_len));
-            Bytes::from([&[head_len + added.len() as u8][..], head, &added, carried].concat())
+            Bytes::from([&[head_len + u8::try_from(added.len()).unwrap()][..], head, &added, carried].concat())
         };
         let (channel, code) = (Channel(0x0203), CloseCode::OVERLOADED);
         let carried = Bytes::from(carried);
