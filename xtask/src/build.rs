@@ -26,6 +26,9 @@ pub(crate) const CAMPAIGNS: &str = "--test=campaigns";
 /// The package that has the testkit's tests a second time, for plain `cargo test`.
 pub(crate) const TESTKIT_TESTS: &str = "testkit-tests";
 
+/// The package that gives the others the features that they have in the whole workspace.
+pub(crate) const SAME_FEATURES: &str = "same-features";
+
 /// The `protoc` that raft-rs brings does not run on Apple silicon.
 pub(crate) fn is_buildable(package: &str) -> bool {
     let lacks_protoc = cfg!(all(target_os = "macos", target_arch = "aarch64")) && std::env::var_os("PROTOC").is_none();
@@ -49,7 +52,7 @@ pub(crate) fn selection_of(packages: &BTreeSet<&str>) -> Vec<String> {
 pub(crate) fn plain_selection_of(packages: &BTreeSet<&str>) -> Vec<String> {
     let is_selected = |feature: &&str| feature.split_once('/').is_some_and(|(package, _)| packages.contains(package));
     let features = FEATURES[1].split(',').filter(is_selected).map(|feature| format!("--features={feature}"));
-    let packages = packages.iter().chain(&["same-features"]).map(|package| format!("--package={package}"));
+    let packages = packages.iter().chain(&[SAME_FEATURES]).map(|package| format!("--package={package}"));
     packages.chain(features).collect()
 }
 
@@ -67,6 +70,10 @@ pub(crate) struct Built(Vec<Value>);
 pub(crate) struct TestProgram<'a> {
     /// The name of its package's folder.
     pub(crate) package: &'a str,
+    /// Cargo's name of its package, and the kind and the name of its target.
+    pub(crate) package_name: &'a str,
+    pub(crate) kind: &'a str,
+    pub(crate) name: &'a str,
     /// The file or folder in `tests`; empty for unit tests.
     pub(crate) target: &'a str,
     /// Its main file.
@@ -115,9 +122,13 @@ impl Built {
     pub(crate) fn test_programs(&self) -> impl Iterator<Item = TestProgram<'_>> {
         self.0.iter().filter(|line| line["profile"]["test"] == true).filter_map(|line| {
             let package = Path::new(line["manifest_path"].as_str()?).parent()?.file_name()?.to_str()?;
-            let target = if line["target"]["kind"][0] == "test" { line["target"]["name"].as_str()? } else { "" };
+            // An id ends with `#NAME@VERSION`, or with `#VERSION` if the name is that of the folder.
+            let (_, id) = line["package_id"].as_str()?.rsplit_once('#')?;
+            let package_name = id.split_once('@').map_or(package, |(name, _)| name);
+            let (kind, name) = (line["target"]["kind"][0].as_str()?, line["target"]["name"].as_str()?);
+            let target = if kind == "test" { name } else { "" };
             let source = line["target"]["src_path"].as_str()?;
-            Some(TestProgram { package, target, source, path: line["executable"].as_str()? })
+            Some(TestProgram { package, package_name, kind, name, target, source, path: line["executable"].as_str()? })
         })
     }
 }

@@ -1,8 +1,10 @@
 //! The long runs, most of them in simulated worlds.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
+use crate::build::Built;
 use crate::suites::{self, Suite};
 use crate::tests::{self, Doctests, test_with};
 use crate::{Outcome, build, full_size};
@@ -27,8 +29,19 @@ pub(crate) const SAMPLES: &[&str] = &[
     "the_demo_passes_its_audit",
 ];
 
-pub(crate) fn samples(root: &Path) -> Outcome {
-    test_with(root, &[("SIMULATION_SEED", "0")], &[&[build::CAMPAIGNS, "--", "--exact"], SAMPLES].concat())
+/// Runs those of these packages, or of all.
+pub(crate) fn samples(root: &Path, packages: Option<&BTreeSet<&str>>) -> Outcome {
+    let variables = [("SIMULATION_SEED", "0"), ("NEXTEST_NO_TESTS", "pass")];
+    let choice = [&[build::CAMPAIGNS, "--", "--exact"], SAMPLES].concat();
+    let Some(packages) = packages else { return test_with(root, &variables, &choice) };
+    let all = Built::campaigns(root)?;
+    let chosen = all.test_programs().map(|program| program.package_name).filter(|package| packages.contains(package));
+    let chosen = BTreeSet::from_iter(chosen);
+    if chosen.is_empty() {
+        return Ok(());
+    }
+    let selection = build::selection_of(&chosen);
+    tests::run(root, &variables, &Vec::from_iter(selection.iter().map(String::as_str).chain(choice)), Doctests::Skip)
 }
 
 /// The campaigns of these suites, and the full form of their long tests.

@@ -2,7 +2,9 @@
 
 mod background;
 mod selection;
+mod test_runs;
 
+use std::cell::OnceCell;
 use std::env;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -12,13 +14,15 @@ use std::time::Instant;
 use clap::ValueEnum;
 
 use crate::build::{self, Built};
-use crate::cli::{CiArgs, RandomArgs, Step};
+use crate::changes::Changes;
+use crate::cli::{CiArgs, CompatArgs, Step};
 use crate::shell::{self, has_cargo_command};
 use crate::suites::Suite;
 use crate::{
     Outcome, api, book, campaigns, compat, docker, integration, interrupt, kubernetes, stable, tests, tidy, tiers,
 };
 use background::Background;
+use test_runs::Builds;
 
 /// Seeds of each scenario, enough to cover every site of the simulated worlds; campaigns with thousands of seeds are
 /// run by hand.
@@ -44,15 +48,36 @@ const COMPUTING: [Step; 10] = [
     Step::Dbos,
 ];
 
-/// Of the integration tests and the campaigns, it runs those of `suites`.
-fn run_step(root: &Path, step: Step, suites: &[Suite]) -> Outcome {
+/// How much of its work each step does.
+#[derive(Default)]
+pub(crate) struct Scope<'a> {
+    /// Whose integration tests and campaigns run.
+    suites: &'a [Suite],
+    /// If set, the gate tests only what these can affect. The steps that compile need no choice, since cargo makes it.
+    changes: Option<Changes>,
+    has_all_releases: bool,
+    /// Kept, since asking cargo again would wait for the lock that the steps in the background hold.
+    builds: OnceCell<Builds>,
+}
+
+impl Scope<'_> {
+    fn builds(&self, root: &Path) -> Result<&Builds, String> {
+        if let Some(builds) = self.builds.get() {
+            return Ok(builds);
+        }
+        let builds = Builds { plain: Built::plain(root)?, optimised: Built::workspace(root)? };
+        Ok(self.builds.get_or_init(|| builds))
+    }
+}
+
+fn run_step(root: &Path, step: Step, scope: &Scope<'_>) -> Outcome {
+    let (suites, affected) = (scope.suites, scope.changes.as_ref().map(Changes::affected));
+    let is_affected = |package: &str| affected.as_ref().is_none_or(|affected| affected.contains(package));
     let agent = || build::program(root, "cluster");
     match step {
         Step::Format => shell::run(root, "cargo", &["fmt", "--all", "--check"]),
         Step::Tidy => tidy::run(root, true),
-        Step::Build => {
-            [Built::plain, Built::workspace, Built::campaigns].iter().try_for_each(|build| build(root).map(drop))
-        }
+        Step::Build => scope.builds(root).and_then(|_| Built::campaigns(root)).map(drop),
         Step::Tiers => tiers::check(root),
         Step::Guarantees => tidy::guarantees(root),
         Step::Licences => licences(root),
@@ -61,14 +86,21 @@ fn run_step(root: &Path, step: Step, suites: &[Suite]) -> Outcome {
         Step::Guide => book::check(root),
         Step::Api => api::run(root, None),
         Step::Defaults => defaults(root),
-        Step::Tests => all([tests::plain(root), tests::of_gate(root)]),
+        Step::Tests => {
+            let builds = scope.builds(root)?;
+            all([test_runs::plain(root, affected.as_ref()), test_runs::optimised(root, builds, affected.as_ref())])
+        }
+        Step::Demo | Step::Deploy if !is_affected("cluster-agent") => {
+            println!("\n=== {}: no change affects the agent", names(&[step]));
+            Ok(())
+        }
         Step::Demo => shell::run(root, &agent()?, &["demo", "--nodes", "16", "--json"]),
         Step::Deploy => shell::run(root, "bash", &["deploy/check.sh", &agent()?]),
         // The scenario `swarm` draws its faults from all families.
         Step::Samples => all([
-            integration::samples(root),
-            campaigns::samples(root),
-            simulate(root, &["scenarios", "swarm", "--seeds", "4"]),
+            integration::samples(root, is_affected),
+            campaigns::samples(root, affected.as_ref()),
+            if is_affected("cluster-sim") { simulate(root, &["scenarios", "swarm", "--seeds", "4"]) } else { Ok(()) },
         ]),
         Step::Examples => tests::examples(root),
         Step::Integration => integration::of_suites(root, suites),
@@ -82,7 +114,7 @@ fn run_step(root: &Path, step: Step, suites: &[Suite]) -> Outcome {
         Step::Fuzz => type_check(root, "fuzz"),
         Step::Restate => type_check(root, "bench/restate"),
         Step::Dbos => type_check(root, "bench/dbos"),
-        Step::Compat => compat::run(root, Vec::new(), false, RandomArgs::default()),
+        Step::Compat => compat::run(root, CompatArgs { all: scope.has_all_releases, ..CompatArgs::default() }),
     }
 }
 
@@ -99,12 +131,20 @@ fn names(steps: &[Step]) -> String {
 
 pub(crate) fn gate(root: &Path, args: &CiArgs) -> Outcome {
     set_variables()?;
-    run(root, &selection::of_args(args), Suite::value_variants())
+    let changes = args.since.as_deref().map(|commit| Changes::since(root, commit)).transpose()?;
+    if let Some(changes) = &changes {
+        println!("the changes can affect these packages: {}", Vec::from_iter(changes.affected()).join(", "));
+    }
+    run(
+        root,
+        &selection::of_args(args),
+        &Scope { suites: Suite::value_variants(), changes, has_all_releases: args.all, ..Scope::default() },
+    )
 }
 
 pub(crate) fn suites(root: &Path, suites: &[Suite]) -> Outcome {
     set_variables()?;
-    run(root, &selection::of_suites(suites), suites)
+    run(root, &selection::of_suites(suites), &Scope { suites, ..Scope::default() })
 }
 
 /// A program cannot safely set a variable of its own, so this one replaces itself.
@@ -122,7 +162,7 @@ fn own_program() -> Result<PathBuf, String> {
 }
 
 /// Once the build has passed, a failure does not end the run, so that one long run shows all failures.
-pub(crate) fn run(root: &Path, steps: &[Step], suites: &[Suite]) -> Outcome {
+pub(crate) fn run(root: &Path, steps: &[Step], scope: &Scope<'_>) -> Outcome {
     let xtask = own_program()?;
     let first_waiting = steps.iter().copied().find(|step| WAITING.contains(step));
     let (computing, in_turn): (Vec<Step>, Vec<Step>) =
@@ -133,7 +173,7 @@ pub(crate) fn run(root: &Path, steps: &[Step], suites: &[Suite]) -> Outcome {
         if Some(step) == first_waiting && !computing.is_empty() {
             background = Some(Background::start(root, &xtask, &["ci", "--only", &names(&computing)])?);
         }
-        let has_passed = summary.record(&[step], || run_step(root, step, suites));
+        let has_passed = summary.record(&[step], || run_step(root, step, scope));
         if interrupt::asked() || !has_passed && step <= Step::Build {
             break;
         }

@@ -35,15 +35,7 @@ pub(crate) enum Task {
         since: Option<String>,
     },
     /// Roll released agents and wallets forward and back, and run the last release's tests on these crates
-    Compat {
-        /// Run only tests whose name contains one of these; `released_tests` selects the last release's
-        filter: Vec<String>,
-        /// Keep the output of every node, even if the test passes
-        #[arg(long)]
-        keep: bool,
-        #[command(flatten)]
-        random: RandomArgs,
-    },
+    Compat(CompatArgs),
     /// Run the wallet under load through Patroni, Pgpool-II, and the oldest and newest PostgreSQL; not part of the gate
     Databases { parts: Vec<crate::databases::Part> },
     /// Run the simulations and the tests with seeds that no run has tried; the gate uses fixed ones
@@ -143,9 +135,27 @@ pub(crate) enum Task {
     },
 }
 
+#[derive(Debug, Default, Args)]
+pub(crate) struct CompatArgs {
+    /// Run only tests whose name contains one of these; `released_tests` selects the last release's
+    pub(crate) filter: Vec<String>,
+    /// Roll every release, and run every test of the last one [default: roll 0.2.0 and the last release, and run those
+    /// of its tests that differ from today's]
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Keep the output of every node, even if the test passes
+    #[arg(long)]
+    pub(crate) keep: bool,
+    #[command(flatten)]
+    pub(crate) random: RandomArgs,
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct CiArgs {
-    /// Also run every suite
+    /// Run the gate's tests only for the packages that the changes since this commit can affect
+    #[arg(long, value_name = "COMMIT", conflicts_with = "all")]
+    pub(crate) since: Option<String>,
+    /// Also run every suite, and the whole of `compat`
     #[arg(long, conflicts_with = "only")]
     pub(crate) all: bool,
     /// Run only these steps, of the gate or of the suites
@@ -181,7 +191,7 @@ pub(crate) enum Step {
     Api,
     /// The agent and durable state type-check with their default features
     Defaults,
-    /// Plain `cargo test`, and then `cargo xtask test`
+    /// Plain `cargo test`, and then the rest of `cargo xtask test`
     Tests,
     /// `cluster demo` with sixteen agents
     Demo,
@@ -247,9 +257,18 @@ pub(crate) struct IntegrationArgs {
     /// If not empty, runs only the tests of these suites.
     #[arg(skip)]
     pub(crate) suites: Vec<Suite>,
-    /// Where the released agents are: runs the stage that needs them, and no other.
+    /// Runs the stage that needs released programs, and no other.
     #[arg(skip)]
-    pub(crate) releases: Option<PathBuf>,
+    pub(crate) releases: Option<BuiltReleases>,
+}
+
+/// The released programs that a run has.
+#[derive(Debug)]
+pub(crate) struct BuiltReleases {
+    /// Has a folder for each of `names`.
+    pub(crate) dir: PathBuf,
+    pub(crate) names: Vec<&'static str>,
+    pub(crate) left_out: Vec<&'static str>,
 }
 
 #[derive(Debug, Default, Args)]

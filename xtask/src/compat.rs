@@ -1,12 +1,13 @@
 //! `cargo xtask compat`: builds released programs from the history, and tests this version beside them.
 
+mod changed_tests;
 mod exceptions;
 mod released_tests;
 
 use std::fs;
 use std::path::Path;
 
-use crate::cli::{IntegrationArgs, RandomArgs};
+use crate::cli::{BuiltReleases, CompatArgs, IntegrationArgs};
 use crate::shell::{output, run as run_visibly, text_of};
 use crate::{Outcome, integration};
 
@@ -25,7 +26,7 @@ const DURABLE_TOOL: (&str, &str) = ("cluster-durable", "cluster-durable");
 
 const SHARD_SERVER_SOURCE: &str = "crates/cluster-agent/tests/programs/shard_server.rs";
 
-const RELEASES: [Release; 7] = [
+const RELEASES: [Release; 8] = [
     Release { name: "0.1", commit: "a5c2d36", programs: &[AGENT] },
     Release { name: "0.2.0", commit: "41b66869", programs: &[AGENT] },
     Release { name: "0.3.0", commit: "221c92f6", programs: &[AGENT] },
@@ -33,7 +34,11 @@ const RELEASES: [Release; 7] = [
     Release { name: "0.5.0", commit: "11c305e6", programs: &[AGENT, SHARD_SERVER, WALLET] },
     Release { name: "0.6.0", commit: "83466a0e", programs: &[AGENT, SHARD_SERVER, WALLET, DURABLE_TOOL] },
     Release { name: "0.7.0", commit: "bfe2eeed", programs: &[AGENT, SHARD_SERVER, WALLET, DURABLE_TOOL] },
+    Release { name: "0.8.0", commit: "2ff56070", programs: &[AGENT, SHARD_SERVER, WALLET, DURABLE_TOOL] },
 ];
+
+/// The oldest release that speaks today's wire version. It and the last one are rolled routinely.
+const FIRST_OF_WIRE: &str = "0.2.0";
 
 /// Some releases optimise these for their simulations. A few real nodes do not need that.
 const UNOPTIMISED: [&str; 6] = ["failure", "gossip", "identity", "manager", "pool", "transport"];
@@ -41,15 +46,15 @@ const UNOPTIMISED: [&str; 6] = ["failure", "gossip", "identity", "manager", "poo
 /// The filter that selects the last release's tests.
 const RELEASED_TESTS: &str = "released_tests";
 
-pub(crate) fn run(root: &Path, mut filter: Vec<String>, keep: bool, random: RandomArgs) -> Outcome {
-    let is_everything = filter.is_empty();
+pub(crate) fn run(root: &Path, CompatArgs { mut filter, all, keep, random }: CompatArgs) -> Outcome {
+    let is_unfiltered = filter.is_empty();
     let built = crate::target(root).join("releases");
     let [.., last] = &RELEASES;
     let mut outcome = Ok(());
-    if is_everything || filter.extract_if(.., |word| word == RELEASED_TESTS).count() > 0 {
-        outcome = released_tests::run(root, last, &built.join("tests"));
+    if is_unfiltered || filter.extract_if(.., |word| word == RELEASED_TESTS).count() > 0 {
+        outcome = released_tests::run(root, last, &built.join("tests"), all);
     }
-    if !is_everything && filter.is_empty() {
+    if !is_unfiltered && filter.is_empty() {
         return outcome;
     }
     // A check that is skipped must not pass.
@@ -57,10 +62,13 @@ pub(crate) fn run(root: &Path, mut filter: Vec<String>, keep: bool, random: Rand
         return Err(obstacle);
     }
     let server = fs::read(root.join(SHARD_SERVER_SOURCE)).map_err(|error| format!("{SHARD_SERVER_SOURCE}: {error}"))?;
-    for release in &RELEASES {
+    let is_taken = |name: &&str| all || [FIRST_OF_WIRE, last.name].contains(name);
+    for release in RELEASES.iter().filter(|release| is_taken(&release.name)) {
         release.build(root, &server, &built)?;
     }
-    let args = IntegrationArgs { filter, keep, random, debug: true, releases: Some(built), ..Default::default() };
+    let (names, left_out) = RELEASES.iter().map(|release| release.name).partition(is_taken);
+    let releases = Some(BuiltReleases { dir: built, names, left_out });
+    let args = IntegrationArgs { filter, keep, random, debug: true, releases, ..Default::default() };
     integration::run(root, &args).and(outcome)
 }
 

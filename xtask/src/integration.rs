@@ -27,17 +27,26 @@ pub(crate) use sandbox::obstacle;
 /// How often running tests are checked.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// The tests that the gate runs, among them one of each stage with network namespaces.
-pub(crate) const SAMPLES: &[&str] = &[
+/// The tests that the gate runs, with the packages whose code they run. Among them is one of each stage with network namespaces.
+pub(crate) const SAMPLES: [(&[&str], &str); 4] = [
     // It checks the resident memory only in a process of its own, which plain `cargo test` does not give it.
-    "many::the_memory_of_two_hundred_full_queues_is_bounded",
-    "network::a_cable_that_is_pulled_costs_one_node_and_it_comes_back_by_itself",
-    "voters::work_that_ignores_sigterm_has_ended_before_another_machine_gets_the_lock",
-    "leaders_that_are_killed_cost_a_moment_and_no_write",
+    (&["cluster-pool"], "many::the_memory_of_two_hundred_full_queues_is_bounded"),
+    (&["cluster-agent"], "network::a_cable_that_is_pulled_costs_one_node_and_it_comes_back_by_itself"),
+    (&["cluster-agent", "counter"], "voters::work_that_ignores_sigterm_has_ended_before_another_machine_gets_the_lock"),
+    (&["raft_kv"], "leaders_that_are_killed_cost_a_moment_and_no_write"),
 ];
 
-pub(crate) fn samples(root: &Path) -> Outcome {
-    let filter = SAMPLES.iter().map(ToString::to_string).collect();
+/// Runs those of the packages that `is_selected` accepts.
+pub(crate) fn samples(root: &Path, is_selected: impl Fn(&str) -> bool) -> Outcome {
+    let filter = Vec::from_iter(
+        SAMPLES
+            .iter()
+            .filter(|(packages, _)| packages.iter().any(|package| is_selected(package)))
+            .map(|(_, it)| (*it).to_owned()),
+    );
+    if filter.is_empty() {
+        return Ok(());
+    }
     run(root, &IntegrationArgs { filter, debug: true, ..IntegrationArgs::default() })
 }
 
@@ -61,7 +70,11 @@ pub(crate) fn run(root: &Path, args: &IntegrationArgs) -> Outcome {
         return Ok(());
     }
     if stages.iter().all(|stage| stage.tests.is_empty()) {
-        return Err(format!("no test matches {:?}: `cargo xtask integration --list` names them", args.filter));
+        let advice = match args.releases {
+            Some(_) => "with `--all`, the tests of every release count",
+            None => "`cargo xtask integration --list` names them",
+        };
+        return Err(format!("no test matches {:?}: {advice}", args.filter));
     }
     let outputs = target(root).join("integration");
     let mut finished = Vec::new();

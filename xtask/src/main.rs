@@ -7,6 +7,7 @@ mod bench;
 mod book;
 mod build;
 mod campaigns;
+mod changes;
 mod check;
 mod ci;
 mod cli;
@@ -68,7 +69,7 @@ fn main() -> ExitCode {
         Task::Book => book::run(&root),
         Task::Release { checks } => release::run_all(&root, &checks),
         Task::Check { since } => check::run(&root, since.as_deref()),
-        Task::Compat { filter, keep, random } => compat::run(&root, filter, keep, random),
+        Task::Compat(args) => compat::run(&root, args),
         Task::Databases { parts } => databases::run(&root, &parts),
         Task::Docker(options) => docker::run(&root, &options),
         Task::Kubernetes { args } => kubernetes::run(&root, &args),

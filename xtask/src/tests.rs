@@ -2,11 +2,10 @@
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
-use std::time::Duration;
 
 use crate::build::{self, Built};
 use crate::shell::{self, has_cargo_command, run_with, text_of};
-use crate::{Outcome, failed_tests, slowest_tests};
+use crate::{Outcome, failed_tests};
 
 /// Unit tests, integration tests on loopback and in simulated worlds, and doctests.
 pub(crate) fn test(root: &Path, args: &[String]) -> Outcome {
@@ -17,33 +16,6 @@ pub(crate) fn test(root: &Path, args: &[String]) -> Outcome {
 pub(crate) fn test_with(root: &Path, variables: &[(&str, &str)], args: &[&str]) -> Outcome {
     let doctests = if args.is_empty() { Doctests::Run } else { Doctests::Skip };
     run(root, variables, &[&build::selection(), args].concat(), doctests)
-}
-
-/// The README's test command, with the limit of open files that a shell on Linux begins with.
-pub(crate) fn plain(root: &Path) -> Outcome {
-    const COMMAND: &str = "ulimit -Sn 1024 && cargo test --no-fail-fast";
-    /// Unlike nextest, cargo ends no test that hangs. It names one after a minute. This leaves time for a first build.
-    const LIMIT: Duration = Duration::from_secs(45 * 60);
-    println!("\n=== {COMMAND}");
-    failed_tests::run_cargo_test(shell::command("sh").args(["-c", COMMAND]).current_dir(root), LIMIT)
-}
-
-/// All tests of the workspace, followed by a list of the slowest.
-pub(crate) fn of_gate(root: &Path) -> Outcome {
-    let args = [&[build::OPTIMISED], &build::selection()[..]].concat();
-    if !has_cargo_command("nextest") {
-        return call_runner(root, &[], &args, Doctests::Run);
-    }
-    let nextest = [&["nextest", "run"], &args[..]].concat();
-    let mut command = shell::announce(root, &[("NEXTEST_TEST_THREADS", &threads())], "cargo", &nextest)?.0;
-    let (outcome, output) = failed_tests::run_nextest(&mut command)?;
-    print!(
-        "
-=== the slowest tests
-{}",
-        slowest_tests::table(&output)
-    );
-    outcome.and(run_doctests(root, &args))
 }
 
 /// What to do after the other tests. nextest runs no doctest, and plain cargo not those of the largest libraries.
@@ -87,12 +59,12 @@ fn call_runner(root: &Path, variables: &[(&str, &str)], args: &[&str], doctests:
 }
 
 /// Half of all test time is spent waiting, so two more than there are cores.
-fn threads() -> String {
+pub(crate) fn threads() -> String {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::env::var("NEXTEST_TEST_THREADS").unwrap_or_else(|_| (cores + 2).to_string())
 }
 
-fn run_doctests(root: &Path, args: &[&str]) -> Outcome {
+pub(crate) fn run_doctests(root: &Path, args: &[&str]) -> Outcome {
     shell::run(root, "cargo", &[&["test", "--doc", "--quiet"], args].concat())
 }
 

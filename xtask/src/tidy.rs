@@ -29,9 +29,7 @@ use crate::Outcome;
 use crate::build::Built;
 pub(crate) use links::ApiLink;
 pub(crate) use test_list::{Test, TestList};
-#[cfg(test)]
-pub(crate) use workspace::default_members;
-pub(crate) use workspace::packages;
+pub(crate) use workspace::{default_members, packages};
 
 /// Runs the checks that need no build.
 pub(crate) fn run(root: &Path, table: bool) -> Outcome {

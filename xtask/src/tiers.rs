@@ -30,7 +30,7 @@ pub(crate) fn check(root: &Path) -> Outcome {
     let mut with_long_tests = full_size::packages(root)?;
     with_long_tests.extend(with_campaigns.filter_map(|package| package["name"].as_str().map(str::to_owned)));
     findings.extend(packages_without_suite(&with_long_tests));
-    findings.extend(stale_samples(tests, &[campaigns::SAMPLES, integration::SAMPLES].concat()));
+    findings.extend(stale_samples(tests, &[campaigns::SAMPLES, &integration::SAMPLES.map(|(_, test)| test)].concat()));
     tidy::report("tiers", &findings)
 }
 

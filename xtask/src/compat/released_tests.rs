@@ -5,12 +5,15 @@
 //!
 //! Each test program keeps its name, which shows in type names, log targets and snapshots. It is declared as a `[[bench]]`,
 //! which cargo tests in the same way, and keeps apart from today's test of that name.
+//!
+//! All are compiled. Unless all are to run, those that [are the same today](super::changed_tests) are left to the gate.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use super::changed_tests::{Changed, Changes};
 use super::{Release, exceptions};
 use crate::tests::{self, Doctests};
 use crate::{Outcome, build, shell, tidy};
@@ -35,34 +38,84 @@ const OF_ADMIN: [&str; 13] = [
     "ways::",
 ];
 
-pub(super) fn run(root: &Path, release: &Release, copy: &Path) -> Outcome {
+/// A test program of the release.
+struct Program {
+    package: &'static str,
+    name: String,
+    /// The prefixes of the tests to run; `None` if all of them run.
+    filters: Option<Vec<String>>,
+}
+
+pub(super) fn run(root: &Path, release: &Release, copy: &Path, runs_all: bool) -> Outcome {
     release.extract(root, copy)?;
+    let programs = programs(root, release, copy, runs_all)?;
     let excepted = exceptions::read(root)?;
     for exception in &excepted {
         exception.cut(&copy.join("crates"))?;
     }
     link_workspace(root, copy, &member_folders(root)?).map_err(|error| format!("{}: {error}", copy.display()))?;
-
-    let target = crate::target(root);
-    let variables =
-        [("CARGO_TARGET_DIR", shell::text_of(&target)?), ("INSTA_UPDATE", "no"), ("CLUSTER_REQUIRE_TOOLS", "1")];
-    let test = |packages: &[&str], rest: &[&str]| {
-        let mut args = build::selection_of(&BTreeSet::from_iter(packages.iter().copied()));
-        for package in packages {
-            let released = copy.join("crates").join(package).join("released");
-            let programs = test_programs(&released).map_err(|error| format!("{}: {error}", released.display()))?;
-            args.extend(programs.iter().map(|(name, _)| format!("--bench={name}")));
-        }
-        let args = Vec::from_iter(args.iter().map(String::as_str).chain(rest.iter().copied()));
-        tests::run(copy, &variables, &args, Doctests::Skip)
-    };
     // The copy is to find all else built, and a test of admin runs an example.
     build::Built::workspace(root)?;
-    let outcome = test(&LIBRARIES, &["--no-fail-fast"]).and(test(&[AGENT], &[&["--"], &OF_ADMIN[..]].concat()));
-    outcome
+    test(copy, &crate::target(root), &programs)
         .map_err(|why| format!("{why}\ntests of {} no longer build or pass: see {}", release.name, exceptions::FILE))?;
-    println!("\nthe tests of {} pass, except for {} in {}", release.name, excepted.len(), exceptions::FILE);
+    let which = if runs_all { "all" } else { "those that differ from today's" };
+    let exceptions = format!("{} exceptions in {}", excepted.len(), exceptions::FILE);
+    println!("\nthe tests of {} build, and {which} pass, with {exceptions}", release.name);
     Ok(())
+}
+
+/// It reads `copy` as it was extracted.
+fn programs(root: &Path, release: &Release, copy: &Path, runs_all: bool) -> Result<Vec<Program>, String> {
+    let changes = Changes::since(root, release.commit, copy)?;
+    let mut programs = Vec::new();
+    for package in LIBRARIES.into_iter().chain([AGENT]) {
+        let folder = copy.join("crates").join(package);
+        let found = test_programs(&folder.join("tests")).map_err(|error| format!("{}: {error}", folder.display()))?;
+        for (name, main) in found {
+            let changed = if runs_all { Changed::All } else { changes.of_program(&folder, &main)? };
+            programs.push(Program { package, name, filters: filters(package, changed) });
+        }
+    }
+    Ok(programs)
+}
+
+fn filters(package: &str, changed: Changed) -> Option<Vec<String>> {
+    let prefixes = match changed {
+        Changed::All => None,
+        Changed::Modules(modules) => Some(Vec::from_iter(modules.iter().map(|module| format!("{module}::")))),
+    };
+    if package != AGENT {
+        return prefixes;
+    }
+    let is_changed = |admin: &&str| prefixes.as_ref().is_none_or(|all| all.iter().any(|it| admin.starts_with(it)));
+    Some(OF_ADMIN.into_iter().filter(is_changed).map(str::to_owned).collect())
+}
+
+/// Builds all programs, and then runs their chosen tests.
+fn test(copy: &Path, target: &Path, programs: &[Program]) -> Outcome {
+    let variables = [
+        ("CARGO_TARGET_DIR", shell::text_of(target)?),
+        ("INSTA_UPDATE", "no"),
+        ("CLUSTER_REQUIRE_TOOLS", "1"),
+        // A module that has changed may hold only helpers.
+        ("NEXTEST_NO_TESTS", "pass"),
+    ];
+    let selection = |programs: &[Program]| {
+        let targets = BTreeSet::from_iter(programs.iter().map(|program| format!("--bench={}", program.name)));
+        [build::selection_of(&programs.iter().map(|program| program.package).collect()), Vec::from_iter(targets)]
+            .concat()
+    };
+    let all = selection(programs);
+    let build = ["test", "--no-run", build::OPTIMISED].into_iter().chain(all.iter().map(String::as_str));
+    shell::run_with(copy, &variables, "cargo", &Vec::from_iter(build))?;
+    let mut outcome = Ok(());
+    for program in programs.iter().filter(|program| program.filters.as_ref().is_none_or(|it| !it.is_empty())) {
+        let selection = selection(std::slice::from_ref(program));
+        let filters = program.filters.iter().flatten().map(String::as_str);
+        let args = selection.iter().map(String::as_str).chain(["--no-fail-fast", "--"]).chain(filters);
+        outcome = outcome.and(tests::run(copy, &variables, &Vec::from_iter(args), Doctests::Skip));
+    }
+    outcome
 }
 
 /// Relative to the root.

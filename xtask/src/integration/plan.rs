@@ -236,12 +236,32 @@ fn wanted(stage: &str, test: &str, ignored: &[String], args: &IntegrationArgs) -
     let is_long = test.split("::").any(|part| LONG.contains(&part));
     let in_share = !args.quick || ignored.iter().any(|name| name == test) && !is_long;
     let full = format!("{stage}::{test}");
-    in_share && (args.filter.is_empty() || args.filter.iter().any(|part| full.contains(part.as_str())))
+    let has_programs = !args.releases.iter().flat_map(|it| &it.left_out).any(|release| needs(test, release));
+    in_share && has_programs && (args.filter.is_empty() || args.filter.iter().any(|part| full.contains(part.as_str())))
+}
+
+/// A test has in its name each release that it runs, as in `voters_of_0_3_0_grant_no_shards`.
+fn needs(test: &str, release: &str) -> bool {
+    format!("_{}_", test.replace("::", "_")).contains(&format!("_{}_", release.replace('.', "_")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::BuiltReleases;
+
+    #[test]
+    fn a_test_runs_unless_a_release_in_its_name_is_left_out() {
+        let releases =
+            BuiltReleases { dir: PathBuf::new(), names: vec!["0.2.0", "0.10.0"], left_out: vec!["0.1", "0.3.0"] };
+        let args = IntegrationArgs { releases: Some(releases), ..Default::default() };
+        for test in ["old::voters_of_0_10_0_roll", "old::back_to_0_2_0", "old::what_an_agent_wrote_opens"] {
+            assert!(wanted(COMPAT, test, &[], &args), "{test}");
+        }
+        for test in ["old::a_seed_of_0_1_is_reported", "old::voters_of_0_2_0_and_0_3_0", "of_0_3_0::shards"] {
+            assert!(!wanted(COMPAT, test, &[], &args), "{test}");
+        }
+    }
 
     #[test]
     fn the_quick_share_is_what_the_tests_leave_out_and_is_not_long() {

@@ -12,7 +12,6 @@ pub(crate) fn packages(root: &Path) -> Result<Vec<Value>, String> {
 }
 
 /// The names of the packages that plain `cargo test` tests.
-#[cfg(test)]
 pub(crate) fn default_members(root: &Path) -> Result<Vec<String>, String> {
     let told = metadata(root)?;
     let list = |key: &str| told[key].as_array().into_iter().flatten();

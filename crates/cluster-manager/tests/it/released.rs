@@ -171,7 +171,11 @@ fn every_setting_that_0_2_added_keeps_its_meaning() {
         assert_eq!((pool.max_bulk_per_peer, pool.certificate_grace), (6, ms(26 * 60_000)));
         assert_eq!([peers.in_flight_len_max, peers.in_flight_bytes_max], [380, 2 << 20]);
     }
-    #[cfg(feature = "qlog")]
+}
+
+#[test]
+#[cfg(feature = "qlog")]
+fn the_setting_qlog_keeps_its_meaning() {
     assert_eq!(ClusterConfig::from_toml("[links]\nqlog = \".\"").unwrap().quic.qlog, Some(".".into()));
 }
 
