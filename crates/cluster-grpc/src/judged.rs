@@ -57,6 +57,13 @@ impl Judged {
         (http::Response::from_parts(parts, body), outcome)
     }
 
+    /// Whether the server has asked not to retry the call: its pushback is anything but a number of milliseconds.
+    pub(crate) fn forbids_retry(response: &http::Response<Self>) -> bool {
+        let trailers = response.body().first.as_ref().and_then(|frame| frame.as_ref().ok()?.trailers_ref());
+        let pushback = trailers.unwrap_or_else(|| response.headers()).get("grpc-retry-pushback-ms");
+        pushback.is_some_and(|value| !value.to_str().is_ok_and(|millis| millis.parse::<u64>().is_ok()))
+    }
+
     /// What a frame shows about the host, unless the earlier frames have shown that already.
     fn judge(&mut self, frame: &NextFrame) -> Option<CallOutcome> {
         let (progress, outcome) = match frame.as_ref().map(Frame::trailers_ref) {

@@ -85,7 +85,8 @@ impl ClientChannel {
     ///
     /// [`Retry::Always`] is for a channel whose methods are all idempotent. A request of one message is then also
     /// retried after a lost connection or an [error of its server](client_channel#load-and-health), unless the channel
-    /// has already returned the beginning of the response.
+    /// has already returned the beginning of the response. A server forbids that with a negative
+    /// `grpc-retry-pushback-ms`. A positive one does not change the client's delay.
     #[must_use]
     pub const fn with_retry(mut self, retry: Retry) -> Self {
         self.retry = Some(retry);
@@ -108,6 +109,10 @@ impl Service<http::Request<Body>> for ClientChannel {
             let (parts, body) = request.into_parts();
             let timeout = timeout(&parts.headers)?;
             let ends = timeout.map(|span| Instant::now() + span);
+            if ends.is_some_and(|ends| ends <= Instant::now()) {
+                // No server could answer in time, so none is chosen and blamed.
+                return Err(status::late());
+            }
             let call = Call { client, retry, headers: head(&parts)?, timeout, ends, stream_wait: Mutex::default() };
             let answered = call.send(body);
             let result = match ends {
@@ -136,7 +141,23 @@ struct Attempt {
     result: Result<Response, Status>,
     /// `None` if only the headers of the response have arrived.
     outcome: Option<CallOutcome>,
-    is_unsent: bool,
+    repeat: Repeat,
+}
+
+/// Whether a failed attempt may be repeated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repeat {
+    /// No service has seen it.
+    Safely,
+    IfIdempotent,
+    /// The server has forbidden it.
+    Never,
+}
+
+impl Repeat {
+    const fn of(is_unsent: bool) -> Self {
+        if is_unsent { Self::Safely } else { Self::IfIdempotent }
+    }
 }
 
 impl Attempt {
@@ -157,12 +178,13 @@ impl Attempt {
 
 impl MaybeUnsent for Box<Attempt> {
     fn is_unsent(&self) -> bool {
-        self.is_unsent
+        self.repeat == Repeat::Safely
     }
 
-    /// The timeout covers all attempts, so none can follow it.
+    /// The retry loop makes no further attempt after such an error. The timeout covers all attempts.
     fn is_callers_fault(&self) -> bool {
-        self.result.as_ref().is_err_and(|status| status.code() == Code::DeadlineExceeded)
+        self.repeat == Repeat::Never
+            || self.result.as_ref().is_err_and(|status| status.code() == Code::DeadlineExceeded)
     }
 }
 
@@ -210,10 +232,10 @@ impl Call {
             let Some(body) = replay.again() else {
                 let status =
                     Status::unavailable("the server has refused the call, and its requests are no longer kept");
-                return Err(Box::new(Attempt { result: Err(status), outcome: None, is_unsent: false }));
+                return Err(Box::new(Attempt { result: Err(status), outcome: None, repeat: Repeat::IfIdempotent }));
             };
             self.attempt_stream(connection, body).await.map_err(|mut failed| {
-                failed.is_unsent &= replay.is_kept();
+                failed.repeat = Repeat::of(failed.is_unsent() && replay.is_kept());
                 failed
             })
         };
@@ -259,12 +281,12 @@ impl Call {
         *self.stream_wait.lock() = wait;
         let opened = connection.open_stream(CHANNEL, self.headers.clone(), self.ends, timeout).await;
         opened.inspect(|_| *self.stream_wait.lock() = None).map_err(|error| {
-            let (outcome, is_unsent) = (Some(CallOutcome::of_error(&error)), error.is_unsent());
+            let (outcome, repeat) = (Some(CallOutcome::of_error(&error)), Repeat::of(error.is_unsent()));
             let status = match self.time_left() {
                 Some(Duration::ZERO) => Status::deadline_exceeded(error.to_string()),
                 _ => status::unopened(&MessageError::Peer(error)),
             };
-            Box::new(Attempt { result: Err(status), outcome, is_unsent })
+            Box::new(Attempt { result: Err(status), outcome, repeat })
         })
     }
 
@@ -273,7 +295,8 @@ impl Call {
         match call(self.client.spawner(), stream, body, self.ends).await {
             Ok(response) => {
                 let (response, outcome) = Judged::wrap(response, late);
-                Attempt { result: Ok(response.map(Body::new)), outcome, is_unsent: false }
+                let repeat = if Judged::forbids_retry(&response) { Repeat::Never } else { Repeat::IfIdempotent };
+                Attempt { result: Ok(response.map(Body::new)), outcome, repeat }
             }
             Err(Unanswered { status, refused, outcome }) => {
                 let outcome = match (outcome, status.code()) {
@@ -282,7 +305,7 @@ impl Call {
                     }
                     _ => outcome,
                 };
-                Attempt { result: Err(status), outcome: Some(outcome), is_unsent: refused }
+                Attempt { result: Err(status), outcome: Some(outcome), repeat: Repeat::of(refused) }
             }
         }
     }

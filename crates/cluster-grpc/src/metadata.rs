@@ -12,6 +12,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cluster_manager::Headers;
+use cluster_manager::pool::peer::HEADERS_LEN_MAX;
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::Status;
@@ -61,6 +62,40 @@ pub(crate) fn framed(out: &mut BytesMut, what: u8, map: &HeaderMap) -> Result<()
     out.put_u32(u32::try_from(bytes.len()).expect("headers have at most 8 KiB"));
     out.extend_from_slice(bytes);
     Ok(())
+}
+
+/// Like [`framed`], for metadata that may end a call. A status that is too long keeps its code: it loses its details,
+/// and then the end of its message. Only other metadata that is too long is an error.
+pub(crate) fn framed_with_status(out: &mut BytesMut, what: u8, mut map: HeaderMap) -> Result<(), Status> {
+    if framed(out, what, &map).is_ok() {
+        return Ok(());
+    }
+    map.remove(Status::GRPC_STATUS_DETAILS);
+    if let Some(message) = map.get_mut(Status::GRPC_MESSAGE).map(|it| std::mem::replace(it, HeaderValue::from(0))) {
+        let mut rest = Headers::new();
+        write(&mut rest, &map)?;
+        // One byte stands for the message among the rest.
+        map.insert(Status::GRPC_MESSAGE, shortened(message, HEADERS_LEN_MAX - rest.as_bytes().len() + 1));
+    }
+    framed(out, what, &map)
+}
+
+/// As many whole characters of a percent-encoded message as fit into `len_max` bytes, with a mark if some are missing.
+fn shortened(message: HeaderValue, len_max: usize) -> HeaderValue {
+    const MARK: &[u8] = b"...";
+    let encoded = message.as_bytes();
+    if encoded.len() <= len_max {
+        return message;
+    }
+    let begins_character = |at: &usize| {
+        let is_in_escape = encoded[at.saturating_sub(2)..*at].contains(&b'%');
+        // UTF-8 continues a character with the bytes 0x80 to 0xBF.
+        let continues = matches!(encoded[*at..], [b'%', b'8' | b'9' | b'A' | b'B' | b'a' | b'b', ..]);
+        !is_in_escape && !continues
+    };
+    let end = len_max.checked_sub(MARK.len()).and_then(|room| (0..=room).rev().find(begins_character));
+    let kept = end.map(|end| [&encoded[..end], MARK].concat()).unwrap_or_default();
+    HeaderValue::from_bytes(&kept).expect("it is a part of a valid value")
 }
 
 pub(crate) fn unframed(bytes: Bytes) -> Result<HeaderMap, Status> {

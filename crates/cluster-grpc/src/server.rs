@@ -141,6 +141,8 @@ impl Services {
 fn request(context: &Context, path: &str, receiving: Receiving) -> Result<http::Request<Body>, Status> {
     let mut request = http::Request::new(Body::new(Asked(receiving)));
     *request.method_mut() = http::Method::POST;
+    // Layers that serve both gRPC and gRPC-Web tell them apart by the version.
+    *request.version_mut() = http::Version::HTTP_2;
     *request.uri_mut() =
         path.parse().map_err(|e| Status::unimplemented(format!("{path:?} is not a valid method path: {e}")))?;
     *request.headers_mut() = metadata::read(context.headers())?;
@@ -214,7 +216,7 @@ fn panicked() -> Status {
 async fn say(send: &mut dyn SendHalf, response: http::Response<Body>) -> Result<Option<Panic>, Unsent> {
     let (parts, body) = response.into_parts();
     let mut out = BytesMut::new();
-    if let Err(status) = metadata::framed(&mut out, metadata::HEADERS, &parts.headers) {
+    if let Err(status) = metadata::framed_with_status(&mut out, metadata::HEADERS, parts.headers) {
         return send_status(send, status).await.map(|()| None);
     }
     let sent = match parts.status {
@@ -228,7 +230,7 @@ async fn say(send: &mut dyn SendHalf, response: http::Response<Body>) -> Result<
         Ok(Err(unread)) => return Err(unread),
         Err(panic) => (trailers_of(&panicked()), Some(panic)),
     };
-    if let Err(status) = metadata::framed(&mut out, metadata::TRAILERS, &trailers) {
+    if let Err(status) = metadata::framed_with_status(&mut out, metadata::TRAILERS, trailers) {
         metadata::framed(&mut out, metadata::TRAILERS, &trailers_of(&status)).map_err(Unsent::Failed)?;
     }
     sending::flush(send, &mut out).await?;
@@ -246,7 +248,7 @@ async fn send_status(send: &mut dyn SendHalf, status: Status) -> Result<(), Unse
 fn trailers_of(status: &Status) -> http::HeaderMap {
     let mut trailers = http::HeaderMap::new();
     if status.add_header(&mut trailers).is_err() {
-        // The status does not fit into a header: send its code alone.
+        // The status is no valid header: send its code alone.
         let _ = Status::new(status.code(), "").add_header(&mut trailers);
     }
     trailers

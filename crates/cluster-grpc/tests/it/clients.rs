@@ -1,5 +1,6 @@
 //! Generated clients over a `ConnectionManager`: the choice of hosts, their health, and what is sent again.
 
+mod callers_mistakes;
 mod handles;
 mod late_failures;
 
