@@ -143,6 +143,11 @@ impl ManagedConnection {
         }
         inherit_trace(&mut request.headers);
         let times_out_at = after(Instant::now(), request.timeout);
+        if times_out_at <= Instant::now() {
+            // It is never sent, so the host owes no answer.
+            self.note_outcome(CallOutcome::Inconclusive);
+            return Err(PeerError::Timeout { node: self.node().clone(), timeout: request.timeout });
+        }
         // Inside an operation, the request is no call of its own, and only leaves its outcome for the operation.
         let (is_alone, deadline) = match &*self.operation.lock() {
             Some(operation) => (false, operation.deadline.map_or(times_out_at, |deadline| deadline.min(times_out_at))),
@@ -325,10 +330,12 @@ impl CallOutcome {
     #[must_use]
     pub const fn of_error(error: &PeerError) -> Self {
         match error {
+            PeerError::Timeout { timeout, .. } if timeout.is_zero() => Self::Inconclusive,
             PeerError::Timeout { timeout, .. } => Self::TimedOut(*timeout),
             PeerError::LinkLost { .. } | PeerError::Unwritten { .. } => Self::LinkLost,
             // A host that shuts down is not at fault, and the end of its link will steer the calls away.
             PeerError::Refused { code: CloseCode::DRAINING, .. } => Self::Inconclusive,
+            PeerError::Refused { code: CloseCode::TOO_LARGE, .. } => Self::Inconclusive,
             PeerError::Refused { .. } | PeerError::HandlerFailed { .. } | PeerError::Malformed { .. } => Self::Failed,
             // The rest arise on this side or from a limit on length, such as `TooLong`, `ReplyTooLong` and `Busy`.
             _ => Self::Inconclusive,

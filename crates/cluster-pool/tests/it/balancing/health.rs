@@ -137,3 +137,15 @@ async fn retries_reach_an_avoided_leader_if_the_others_reject() {
         assert_eq!(ASK.call(&client, PLAIN, S).await, Some(0), "{servers} servers, {retries} retries");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn requests_without_time_count_against_no_server() {
+    for way in WAYS {
+        let mut rig = Rig::in_memory(3);
+        let client = rig.connected(|_| {}).await;
+        for _ in 0..50 {
+            assert_eq!(way.call(&client, PLAIN, std::time::Duration::ZERO).await, None);
+        }
+        assert!(client.hosts().iter().all(|host| host.avoided_because.is_none()), "{way:?}: {:?}", client.hosts());
+    }
+}
