@@ -42,6 +42,7 @@ mod speakers;
 mod storm;
 mod strangers;
 mod transfers;
+mod transport_errors;
 mod unread;
 mod upkeep;
 mod warnings;

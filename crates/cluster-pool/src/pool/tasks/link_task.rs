@@ -118,6 +118,9 @@ async fn run_link(running: Running) {
     shared.note_end(&link);
     let was_current = shared.slots(link.class()).remove(&link, shared.config.has(Bug::EndHitsSuccessor));
     tracing::debug!(target: "cluster_pool::pool::serve", ?link, reason = %ended, "link ended");
+    if let ConnectionError::Transport { detail } = &ended {
+        tracing::warn!(target: "cluster_pool::pool::serve", peer = %link.node(), error = %detail, "a link has ended with an error of QUIC, and the calls on it have failed");
+    }
     if was_current && link.class() == LinkClass::Control {
         if buggify!(sites::END_TOLD_LATE) {
             // As if this thread were preempted here.
