@@ -27,7 +27,8 @@ use crate::message::Request;
 use crate::peer::{Peer, PeerError, Reply};
 
 /// A [`Peer`] as a service for requests. It is ready when one more request may be
-/// [in flight](crate::PeerConfig::requests_max), and then reserves a permit for it.
+/// [in flight](crate::PeerConfig::requests_max), and then reserves a permit for it. A request whose order key is busy
+/// returns that permit, and waits for another when its turn has come.
 ///
 /// [`PeerError::fate`] tells whether a failed request is safe to repeat.
 pub struct PeerService {
@@ -78,8 +79,8 @@ impl Service<Request> for PeerService {
     fn call(&mut self, request: Request) -> Self::Future {
         let (peer, permit) = (self.peer.clone(), self.permit.take());
         // This is `Peer::call`, except that a permit spares it the wait for `requests_max`. It may still wait for its
-        // bytes, or behind its order key, and keeps the permit meanwhile. The timeout begins at the future's first
-        // poll, so the wait in `poll_ready` has no limit.
+        // bytes, and keeps the permit meanwhile. The timeout begins at the future's first poll, so the wait in
+        // `poll_ready` has no limit.
         Box::pin(async move { peer.call_with_permit(request, permit).await })
     }
 }

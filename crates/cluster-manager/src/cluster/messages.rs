@@ -127,7 +127,8 @@ impl Cluster {
     /// As for [`request`](Self::request), or the request cannot be encoded, or the reply cannot be decoded.
     ///
     /// # Cancel safety
-    /// Safe, as [`request`](Self::request) is.
+    /// Safe, as [`request`](Self::request) is, but a request with an order key is not cancelled once it is queued. For
+    /// that, send it with [`call`](Self::call) and [`Request::with_cancel_on_drop`].
     pub async fn ask<R: TypedRequest + Sync>(
         &self,
         node: &NodeId,

@@ -23,7 +23,7 @@ impl Peer {
     /// cannot be encoded, or the reply cannot be decoded.
     ///
     /// # Cancel safety
-    /// As for [`request`](Self::request).
+    /// As for [`call`](Self::call).
     pub async fn ask<R: TypedRequest + Sync>(&self, request: &R, timeout: Duration) -> Result<R::Reply, CallError> {
         // `request_body` is the body that `Request::of` makes. Neither way sets headers or compression.
         let reply = match request.order_key() {

@@ -16,13 +16,19 @@ use std::task::{Poll, Waker};
 use cluster_types::sync::Mutex;
 
 /// The bytes of one key that may be without an outcome at their sender. `peer/queue/flows.rs` and `peer/to_self.rs`
-/// enforce this, not this file. All keys together may have eight times as much, so that a busy key leaves room for
-/// others. Two other constants must follow a change:
-///
-/// - `QUEUE_BYTES_MAX` in `peer/to_self.rs` is that total for a node's items to itself, written as 32 MiB.
-/// - `UNREPORTED_MAX` in `router/keyed_lane.rs` is twice the items that may be in flight to another node.
-///   `PeerConfig::window` computes those from this constant, as the total divided by 1 KiB.
+/// enforce this, not this file. `UNREPORTED_MAX` in `router/keyed_lane.rs` must follow a change: it is twice the items
+/// that `PeerConfig::window` lets be in flight.
 pub(crate) const KEY_BYTES_MAX: usize = 4 << 20;
+
+/// The same for all keys together, in flight to another node or waiting for this one's handlers.
+pub(crate) const KEYS_BYTES_MAX: usize = 8 * KEY_BYTES_MAX;
+
+/// One part in so many of each limit that all keys share is kept for keys with nothing outstanding.
+pub(crate) const IDLE_KEYS_SHARE: usize = 8;
+
+/// That part of [`KEYS_BYTES_MAX`], and the rest.
+pub(crate) const IDLE_KEYS_BYTES_MAX: usize = KEYS_BYTES_MAX / IDLE_KEYS_SHARE;
+pub(crate) const BACKLOG_BYTES_MAX: usize = KEYS_BYTES_MAX - IDLE_KEYS_BYTES_MAX;
 
 /// The queues. A key without work takes no memory.
 #[derive(Debug, Clone)]

@@ -38,7 +38,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::{Bytes, BytesMut};
 use cluster_transport::transport::CloseCode;
 use cluster_types::sync::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use crate::message::Detail;
 use crate::wire;
@@ -65,6 +65,8 @@ struct State {
     highest: u64,
     /// The accepted messages that still wait for the application.
     waiting: BTreeSet<u64>,
+    /// Those of them that their callers may withdraw, which dropping the sender does.
+    withdrawable: BTreeMap<u64, oneshot::Sender<()>>,
     /// The outcomes of messages that were not delivered.
     undelivered: BTreeMap<u64, CloseCode>,
     /// Some outcomes up to this number have been forgotten.
@@ -90,6 +92,7 @@ impl State {
     fn settle(&mut self, number: u64, code: CloseCode) {
         self.highest = self.highest.max(number);
         self.waiting.remove(&number);
+        self.withdrawable.remove(&number);
         if code != CloseCode::DONE {
             self.undelivered.insert(number, code);
             if self.undelivered.len() > UNDELIVERED_MAX
@@ -164,6 +167,18 @@ impl DeliveryLog {
         state.highest = number;
         state.waiting.insert(number);
         PendingDelivery { deliveries: self, number, is_there: false }
+    }
+
+    /// The result is ready once the sender has [withdrawn](Self::withdraw) the request, on this lane or a later one.
+    pub(crate) fn withdrawal(&self, number: u64) -> oneshot::Receiver<()> {
+        let (sender, withdrawn) = oneshot::channel();
+        self.state.lock().withdrawable.insert(number, sender);
+        withdrawn
+    }
+
+    /// Does nothing if the request has an outcome already, or has never arrived.
+    pub(crate) fn withdraw(&self, number: u64) {
+        let _wakes_it = self.state.lock().withdrawable.remove(&number);
     }
 
     /// Marks the start of a handler. If the guard is dropped before the handler has [ended](Handling::ended), it is

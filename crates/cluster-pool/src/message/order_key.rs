@@ -15,10 +15,12 @@ use std::num::NonZeroU64;
 ///
 /// All items with keys share one stream, whatever their priority. So a slow handler delays only its own key, but a lost
 /// packet or a large body delays all keys while it is on the path. One key may have 4 MiB outstanding, and all keys
-/// together 32 MiB in flight. Each item counts as its size plus 1 KiB.
+/// together 32 MiB in flight. Each item counts as its size plus 1 KiB. The last eighth of that is for keys with
+/// nothing outstanding, and with [`Overflow::Wait`](crate::Overflow::Wait) that of the queue too. So by default, their
+/// items of up to 512 KiB pass the backlog of other keys.
 ///
 /// A request with a key goes through the message queue, and also counts in the metrics of messages. Only its deadline
-/// cancels it; dropping its future does not.
+/// cancels it; dropping its future does not, unless it [asks for that](crate::Request::with_cancel_on_drop).
 ///
 /// All items with keys that go to one member share a stream. So on their way, they wait behind a large item or a burst.
 /// Send large data without a key.

@@ -31,12 +31,15 @@ pub struct Request {
     pub compression: Option<Compression>,
     /// The key by which it is ordered. Without one, requests have no order.
     pub order_key: Option<OrderKey>,
+    /// Whether dropping its future cancels it although it has an order key.
+    pub cancel_on_drop: bool,
 }
 
 impl Request {
     /// A request without headers.
     pub fn new(channel: Channel, body: impl Into<Bytes>, timeout: Duration) -> Self {
-        Self { channel, body: body.into(), headers: Headers::new(), timeout, compression: None, order_key: None }
+        let (body, headers) = (body.into(), Headers::new());
+        Self { channel, body, headers, timeout, compression: None, order_key: None, cancel_on_drop: false }
     }
 
     /// Replaces the headers.
@@ -46,11 +49,20 @@ impl Request {
     }
 
     /// Orders it behind the earlier messages and requests with this key; see [`OrderKey`]. Only members can send such
-    /// a request. Once it is queued, it ends with its deadline and not when its future is dropped. Its reply is not
-    /// compressed.
+    /// a request. Once it is queued, it ends with its deadline and not when its future is dropped, unless you
+    /// [ask for that](Self::with_cancel_on_drop). Its reply is not compressed.
     #[must_use]
     pub const fn with_order_key(mut self, key: OrderKey) -> Self {
         self.order_key = Some(key);
+        self
+    }
+
+    /// Lets a request with an order key end when its future is dropped, as one without a key always does. It is
+    /// withdrawn wherever it waits, and its handler is cancelled at its next `await`, so its key is free for the next
+    /// item. It may have been handled all the same. A receiver before version 0.9 goes on until the deadline.
+    #[must_use]
+    pub const fn with_cancel_on_drop(mut self) -> Self {
+        self.cancel_on_drop = true;
         self
     }
 

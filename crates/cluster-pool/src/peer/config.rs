@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster_failure::{BackoffConfig, BreakerConfig};
 
 use super::queue::{Bounds, ENTRY, Overflow};
-use crate::flow::key_order::KEY_BYTES_MAX;
+use crate::flow::key_order::KEYS_BYTES_MAX;
 use crate::flow::read_budget::{ITEM_OVERHEAD, MESSAGE_LEN_LIMIT, MESSAGE_LEN_MAX};
 use crate::message::{KEYED_LANE, LANES};
 
@@ -37,6 +37,7 @@ pub struct PeerConfig {
     pub queue_age_max: Duration,
     /// What happens when the queue is full: old messages are dropped, the new one is rejected, or its sender waits
     /// (backpressure). With `wait`, each priority has the queue's limits to itself, and so have the items with keys.
+    /// With `drop-oldest`, items with an order key are dropped last, whatever their priority, and only for another one.
     /// Default: `wait`. Range: `drop-oldest`, `refuse` or `wait`.
     pub overflow: Overflow,
     /// The largest body that is sent, and the largest reply that is read. To go above the default, also raise the
@@ -206,10 +207,9 @@ impl PeerConfig {
     /// (`UNREPORTED_MAX`), which is twice the `len` here. It also refuses items as overloaded if it has no memory for
     /// them, whatever the window is.
     pub(super) const fn window(&self, lane: usize) -> Window {
-        // Eight times the 4 MiB that one key may have outstanding, so that a busy key leaves room for others. An item
-        // counts at least `ITEM_OVERHEAD`, 1 KiB, against its key, which gives the number.
+        // An item counts at least `ITEM_OVERHEAD`, 1 KiB, against its key, which gives the number.
         if lane == KEYED_LANE {
-            return Window { len: 8 * KEY_BYTES_MAX / ITEM_OVERHEAD, bytes: 8 * KEY_BYTES_MAX };
+            return Window { len: KEYS_BYTES_MAX / ITEM_OVERHEAD, bytes: KEYS_BYTES_MAX };
         }
         Window { len: self.in_flight_len_max, bytes: self.in_flight_bytes_max }
     }

@@ -1,6 +1,6 @@
 //! The send queue of one peer: bounded in number, bytes and age. Pure: `now` is an argument.
 //!
-//! It has one FIFO *lane* for each priority, and one for the messages with an order key. Higher priorities go first,
+//! It has one FIFO *lane* for each priority, and one for the messages with an order key, which is in `keyed`. Higher priorities go first,
 //! but not always: while all three wait, six of ten messages are high, three normal and one low, so that none starves.
 //! A message leaves the queue when it is written to a link, and is put back if that link ends before its *outcome* has
 //! arrived.
@@ -18,13 +18,18 @@
 //! it is above all that it has seen on that lane. So any message may be removed, but those that were sent must stay in
 //! their order at the front: one that is overtaken is skipped as a duplicate.
 //!
+//! With [`Overflow::Wait`], an eighth of the keyed lane's limits is [`IDLE_KEYS_ROOM`], which only a key with nothing
+//! outstanding may use. It has a wait list of its own, so such a key does not wait behind the senders of full keys.
+//!
 //! The *reserve* is room beyond the limits, for senders whose wait could deadlock. Only [`Overflow::Wait`] uses it. The
 //! queue *moves* for a sender when the receiver settles a message of its flow.
 //!
 //! `sometimes!` and `always!` record a condition for the simulator. They never panic, and do nothing in production.
 
 pub(super) mod flows;
+mod keyed;
 pub(super) mod wait_list;
+mod withdrawals;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -32,10 +37,18 @@ use std::time::Duration;
 use cluster_sites::{always, sometimes};
 use cluster_types::{Instant, Life};
 
+use crate::flow::key_order::IDLE_KEYS_SHARE;
 use crate::message::{
     KEYED_LANE, LANES, Message, NotSent, Outcome, OutcomeSender, Priority, PriorityRotation, Unknown,
 };
 use crate::sites;
+use keyed::{Flight, KeyedQueue, Place};
+pub(super) use withdrawals::WithdrawalId;
+use withdrawals::Withdrawals;
+
+/// The index of the room for keys with nothing outstanding. The room of each lane has the lane's index.
+pub(super) const IDLE_KEYS_ROOM: usize = LANES;
+pub(super) const ROOMS: usize = LANES + 1;
 
 /// What happens to a message that finds the queue full.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -64,6 +77,12 @@ pub(super) struct QueuedMessage {
     pub(super) expires_at: Instant,
     /// Set if it was written in full on a link that has since ended.
     pub(super) sent: Option<Sent>,
+    /// Set if it carries a request that its caller may withdraw.
+    pub(super) withdrawal: Option<WithdrawalId>,
+    /// Whether it takes from [`IDLE_KEYS_ROOM`].
+    pub(super) has_idle_keys_room: bool,
+    /// Set if it has a key, and has left the queue to be sent.
+    pub(super) flight: Option<Flight>,
 }
 
 /// The receiver of a message that must be sent again, and the message's number there.
@@ -107,7 +126,19 @@ pub(super) struct Bounds {
     pub(super) is_per_lane: bool,
 }
 
-/// The limits for one lane, and the messages and bytes that count against them.
+impl Bounds {
+    /// The limits of one room, if each lane has its own.
+    const fn of_room(self, room: usize) -> Self {
+        let (len, bytes) = (self.len_max / IDLE_KEYS_SHARE, self.bytes_max / IDLE_KEYS_SHARE);
+        match room {
+            IDLE_KEYS_ROOM => Self { len_max: len, bytes_max: bytes, ..self },
+            KEYED_LANE => Self { len_max: self.len_max - len, bytes_max: self.bytes_max - bytes, ..self },
+            _ => self,
+        }
+    }
+}
+
+/// The limits for one room, and the messages and bytes that count against them.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Occupancy {
     bounds: Bounds,
@@ -130,15 +161,19 @@ impl Occupancy {
 #[derive(Debug)]
 pub(super) struct SendQueue {
     bounds: Bounds,
-    lanes: [VecDeque<QueuedMessage>; LANES],
+    lanes: [VecDeque<QueuedMessage>; KEYED_LANE],
+    keyed: KeyedQueue,
+    withdrawals: Withdrawals,
+    /// The number and the weight of the keyed items that take from [`IDLE_KEYS_ROOM`].
+    of_idle_keys: (usize, usize),
     /// The weight of the messages in each lane.
     bytes: [usize; LANES],
     /// Nothing expires before this. Recomputed only once it has passed.
     earliest: Instant,
     /// Chooses the priority whose turn it is. The shares are in `message/priority.rs`, and apply to the inbox too.
     rotation: PriorityRotation,
-    /// Whether each lane is in the order of its expiries, as it is unless times to live differ.
-    is_sorted: [bool; LANES],
+    /// Whether the lane of each priority is in the order of its expiries, as it is unless times to live differ.
+    is_sorted: [bool; KEYED_LANE],
 }
 
 impl SendQueue {
@@ -146,38 +181,50 @@ impl SendQueue {
         Self {
             bounds,
             lanes: Default::default(),
+            keyed: KeyedQueue::default(),
+            withdrawals: Withdrawals::default(),
+            of_idle_keys: (0, 0),
             bytes: [0; LANES],
             earliest: Instant::END,
             rotation: PriorityRotation::default(),
-            is_sorted: [true; LANES],
+            is_sorted: [true; KEYED_LANE],
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.lanes.iter().map(VecDeque::len).sum()
+        self.lanes.iter().map(VecDeque::len).sum::<usize>() + self.keyed.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.lanes.iter().all(VecDeque::is_empty)
+        self.len() == 0
     }
 
     /// Whether a message for this lane is queued.
     pub(super) fn holds(&self, lane: usize) -> bool {
-        !self.lanes[lane].is_empty()
+        self.lanes.get(lane).map_or(self.keyed.len(), VecDeque::len) > 0
     }
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes.iter().sum()
     }
 
-    /// What counts against the limits for a new message of this lane.
-    pub(super) fn room(&self, lane: usize) -> Occupancy {
-        let bounds = self.bounds;
-        if bounds.is_per_lane {
-            Occupancy { bounds, len: self.lanes[lane].len(), bytes: self.bytes[lane] }
-        } else {
-            Occupancy { bounds, len: self.len(), bytes: self.bytes() }
+    /// What counts against the limits for a new message in this room.
+    pub(super) fn room(&self, room: usize) -> Occupancy {
+        if !self.bounds.is_per_lane {
+            return Occupancy { bounds: self.bounds, len: self.len(), bytes: self.bytes() };
         }
+        let (len, bytes) = match room {
+            IDLE_KEYS_ROOM => self.of_idle_keys,
+            KEYED_LANE => (self.keyed.len() - self.of_idle_keys.0, self.bytes[room] - self.of_idle_keys.1),
+            _ => (self.lanes[room].len(), self.bytes[room]),
+        };
+        Occupancy { bounds: self.bounds.of_room(room), len, bytes }
+    }
+
+    /// Whether [`IDLE_KEYS_ROOM`] could ever hold this message.
+    pub(super) fn suits_idle_keys_room(&self, message: &Message) -> bool {
+        let Bounds { len_max, bytes_max, is_per_lane, .. } = self.bounds.of_room(IDLE_KEYS_ROOM);
+        is_per_lane && message.order_key.is_some() && len_max > 0 && weight_of(message) <= bytes_max
     }
 
     fn has_room_for(&self, message: &Message) -> bool {
@@ -203,15 +250,14 @@ impl SendQueue {
         while !self.has_room_for(message) {
             let keyed = message.order_key.map(|_| KEYED_LANE);
             // The lanes of the three priorities, from low (2) up to the message's own.
-            let lowest = (message.priority.index()..3).rev().chain(keyed).find(|lane| !self.lanes[*lane].is_empty());
-            let Some(oldest) = lowest.and_then(|lane| self.lanes[lane].pop_front()) else {
+            let lowest = (message.priority.index()..3).rev().chain(keyed).find(|lane| self.holds(*lane));
+            let Some(oldest) = lowest.and_then(|lane| self.pop_front(lane)) else {
                 // Put them back, in their order.
                 for queued in dropped.into_iter().rev() {
                     self.push_front(queued);
                 }
                 return None;
             };
-            self.bytes[oldest.message.lane()] -= oldest.weight();
             dropped.push(oldest);
         }
         let index = message.priority.index();
@@ -219,34 +265,74 @@ impl SendQueue {
         Some(dropped)
     }
 
-    /// Adds a message for which there is room, or reserve.
-    pub(super) fn push(&mut self, message: Message, outcome: OutcomeSender, now: Instant) {
+    /// Adds a message for which there is space in this room, or reserve.
+    pub(super) fn push(
+        &mut self,
+        message: Message,
+        room: usize,
+        outcome: OutcomeSender,
+        withdrawal: Option<WithdrawalId>,
+        now: Instant,
+    ) {
         let age = message.time_to_live.map_or(self.bounds.age_max, |ttl| ttl.min(self.bounds.age_max));
-        let queued = QueuedMessage { message, outcome, queued_at: now, expires_at: now + age, sent: None };
-        self.bytes[queued.message.lane()] += queued.weight();
-        self.earliest = self.earliest.min(queued.expires_at);
-        let lane = queued.message.lane();
+        let has_idle_keys_room = room == IDLE_KEYS_ROOM;
+        if has_idle_keys_room {
+            self.of_idle_keys = (self.of_idle_keys.0 + 1, self.of_idle_keys.1 + weight_of(&message));
+        }
+        let (queued_at, expires_at) = (now, now + age);
+        self.push_back(QueuedMessage {
+            message,
+            outcome,
+            queued_at,
+            expires_at,
+            sent: None,
+            withdrawal,
+            has_idle_keys_room,
+            flight: None,
+        });
+    }
+
+    /// Besides `push`, only the planted bug `Bug::ReorderAfterReconnect` calls it.
+    pub(super) fn push_back(&mut self, queued: QueuedMessage) {
+        let lane = self.count(&queued);
+        if lane == KEYED_LANE {
+            return self.insert_keyed(queued, KeyedQueue::push_back);
+        }
         let last = self.lanes[lane].back();
         self.is_sorted[lane] = last.is_none_or(|last| self.is_sorted[lane] && last.expires_at <= queued.expires_at);
         self.lanes[lane].push_back(queued);
     }
 
-    /// Puts back a message that was taken but must be sent again: it is the next of its priority. (This may exceed the
+    /// Puts back a message that was taken but must be sent again: it is the next of its lane. (This may exceed the
     /// limits by the messages that were in flight or being written.)
     pub(super) fn push_front(&mut self, queued: QueuedMessage) {
-        self.bytes[queued.message.lane()] += queued.weight();
-        self.earliest = self.earliest.min(queued.expires_at);
-        let lane = &mut self.lanes[queued.message.lane()];
-        always!(sites::PUT_BACK_IN_ORDER, lane.front().is_none_or(|next| queued.queued_at <= next.queued_at));
-        self.is_sorted[queued.message.lane()] &= lane.front().is_none_or(|next| queued.expires_at <= next.expires_at);
-        lane.push_front(queued);
+        let lane = self.count(&queued);
+        if lane == KEYED_LANE {
+            return self.insert_keyed(queued, KeyedQueue::push_front);
+        }
+        let next = self.lanes[lane].front();
+        always!(sites::PUT_BACK_IN_ORDER, next.is_none_or(|next| queued.queued_at <= next.queued_at));
+        self.is_sorted[lane] &= next.is_none_or(|next| queued.expires_at <= next.expires_at);
+        self.lanes[lane].push_front(queued);
     }
 
-    /// Like `push_front`, but at the wrong end, and without keeping `earliest` and `is_sorted`. Only the planted bug
-    /// `Bug::ReorderAfterReconnect` calls it.
-    pub(super) fn push_back_again(&mut self, queued: QueuedMessage) {
-        self.bytes[queued.message.lane()] += queued.weight();
-        self.lanes[queued.message.lane()].push_back(queued);
+    /// Counts a message that enters the queue, and returns its lane.
+    fn count(&mut self, queued: &QueuedMessage) -> usize {
+        let lane = queued.message.lane();
+        self.bytes[lane] += queued.weight();
+        self.earliest = self.earliest.min(queued.expires_at);
+        lane
+    }
+
+    fn insert_keyed(&mut self, mut queued: QueuedMessage, push: fn(&mut KeyedQueue, QueuedMessage) -> Place) {
+        self.keyed.end_flight(&mut queued);
+        let withdrawal = queued.withdrawal;
+        if queued.sent.is_none() && withdrawal.is_some_and(|id| self.withdrawals.is_withdrawn(id)) {
+            // Its link has ended before it was written in full, so it expires instead of being sent again.
+            (queued.expires_at, self.earliest) = (queued.queued_at, self.earliest.min(queued.queued_at));
+        }
+        let place = push(&mut self.keyed, queued);
+        withdrawal.into_iter().for_each(|id| self.withdrawals.note_queued(id, place));
     }
 
     /// The next message among the priorities that are ready for one. `next_is_ready` is given the length of its body.
@@ -256,16 +342,60 @@ impl SendQueue {
             next.is_some_and(|queued| next_is_ready(priority, queued.message.body.len()))
         });
         let lane = self.rotation.next(ready)?;
-        let queued = self.lanes[lane].pop_front()?;
-        self.bytes[queued.message.lane()] -= queued.weight();
+        self.pop_front(lane)
+    }
+
+    fn pop_front(&mut self, lane: usize) -> Option<QueuedMessage> {
+        if lane == KEYED_LANE {
+            return self.remove_keyed(self.keyed.first()?.0);
+        }
+        self.lanes[lane].pop_front().inspect(|queued| self.bytes[lane] -= queued.weight())
+    }
+
+    fn remove_keyed(&mut self, place: Place) -> Option<QueuedMessage> {
+        let mut queued = self.keyed.remove(place)?;
+        self.bytes[KEYED_LANE] -= queued.weight();
+        if std::mem::take(&mut queued.has_idle_keys_room) {
+            self.of_idle_keys = (self.of_idle_keys.0 - 1, self.of_idle_keys.1 - queued.weight());
+        }
         Some(queued)
     }
 
     /// The next message with a key, if its lane is ready for a body of that length.
     pub(super) fn pop_keyed(&mut self, is_ready: impl FnOnce(usize) -> bool) -> Option<QueuedMessage> {
-        let lane = &mut self.lanes[KEYED_LANE];
-        lane.front().filter(|next| is_ready(next.message.body.len()))?;
-        lane.pop_front().inspect(|queued| self.bytes[queued.message.lane()] -= queued.weight())
+        let (place, flight) = self.keyed.next()?;
+        self.keyed.get(place).filter(|next| is_ready(next.message.body.len()))?;
+        let mut queued = self.remove_keyed(place)?;
+        self.keyed.begin_flight(&mut queued, flight);
+        Some(queued)
+    }
+
+    /// Notes the number with which a message goes onto its lane.
+    pub(super) fn note_written(&mut self, queued: &QueuedMessage, number: u64) {
+        queued.withdrawal.into_iter().for_each(|id| self.withdrawals.note_written(id, number));
+    }
+
+    /// Notes that a message has left for good. Noting it twice does no harm.
+    pub(super) fn note_outcome(&mut self, queued: &mut QueuedMessage) {
+        self.keyed.end_flight(queued);
+        queued.withdrawal.into_iter().for_each(|id| self.withdrawals.note_outcome(id));
+    }
+
+    pub(super) const fn next_withdrawal_id(&mut self) -> WithdrawalId {
+        self.withdrawals.next_id()
+    }
+
+    /// Withdraws a request, and returns it if no receiver can have seen it. Otherwise its number will be among the
+    /// [withdrawn ones](Self::take_withdrawn).
+    pub(super) fn withdraw(&mut self, id: WithdrawalId) -> Option<QueuedMessage> {
+        let place = self.withdrawals.withdraw(id)?;
+        self.keyed.get(place).filter(|queued| queued.sent.is_none())?;
+        self.remove_keyed(place)
+    }
+
+    /// The numbers of the withdrawn requests of which the receiver has yet to be told.
+    pub(super) fn take_withdrawn(&mut self) -> Vec<u64> {
+        self.withdrawals.take_untold()
     }
 
     /// Removes all expired messages.
@@ -286,10 +416,17 @@ impl SendQueue {
             let candidates = lane.iter().take(if is_sorted { 1 } else { lane.len() });
             self.earliest = candidates.map(|queued| queued.expires_at).fold(self.earliest, Ord::min);
         }
-        sometimes!(sites::EXPIRED_WAITING, !expired.is_empty());
         for queued in &expired {
             self.bytes[queued.message.lane()] -= queued.weight();
         }
+        while let Some((at, place)) = self.keyed.next_expiry() {
+            if at > now {
+                self.earliest = self.earliest.min(at);
+                break;
+            }
+            expired.extend(self.remove_keyed(place));
+        }
+        sometimes!(sites::EXPIRED_WAITING, !expired.is_empty());
         expired
     }
 
@@ -301,13 +438,15 @@ impl SendQueue {
 
     /// How long the oldest message has waited.
     pub(super) fn oldest(&self, now: Instant) -> Option<Duration> {
-        self.lanes.iter().filter_map(VecDeque::front).map(|queued| now.since(queued.queued_at)).max()
+        let first = self.lanes.iter().filter_map(VecDeque::front).chain(self.keyed.first().map(|(_, first)| first));
+        first.map(|queued| now.since(queued.queued_at)).max()
     }
 
     /// Removes all messages, in order.
     pub(super) fn drain(&mut self) -> Vec<QueuedMessage> {
-        self.bytes = [0; LANES];
-        self.lanes.iter_mut().flat_map(|lane| lane.drain(..)).collect()
+        let mut all = Vec::new();
+        (0..LANES).for_each(|lane| all.extend(std::iter::from_fn(|| self.pop_front(lane))));
+        all
     }
 }
 

@@ -84,7 +84,8 @@ impl Peer {
     /// As for [`request`](Self::request).
     ///
     /// # Cancel safety
-    /// As for [`request`](Self::request), except that a request with an order key is not cancelled once it is queued.
+    /// As for [`request`](Self::request), except that a request with an order key is not cancelled once it is queued,
+    /// unless it [asks for that](Request::with_cancel_on_drop).
     pub async fn call(&self, request: Request) -> Result<Reply, PeerError> {
         self.call_with_permit(request, None).await
     }

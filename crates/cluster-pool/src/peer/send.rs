@@ -32,7 +32,7 @@ use super::Peer;
 use super::error::{RejectReason, Rejected};
 use super::lifecycle::PeerState;
 use super::queue::flows::{Bypass, Flow};
-use super::queue::{Overflow, weight_of};
+use super::queue::{IDLE_KEYS_ROOM, Overflow, WithdrawalId, weight_of};
 use super::shared::Shared;
 use crate::flow::key_order::Position;
 use crate::flow::read_budget::STALL_TIMEOUT;
@@ -53,7 +53,7 @@ impl Peer {
     /// Safe: a message whose ticket was not returned was not queued. With [`Overflow::Wait`] the caller loses its
     /// position among those that wait.
     pub async fn send(&self, message: Message) -> Result<Ticket, Rejected> {
-        let Ok(queued) = self.queue(Flow::of(&message), None, async { Ok::<_, Infallible>(message) }).await;
+        let Ok(queued) = self.queue(Flow::of(&message), None, None, async { Ok::<_, Infallible>(message) }).await;
         queued
     }
 
@@ -71,7 +71,7 @@ impl Peer {
         priority: Priority,
         make: impl FnOnce() -> Result<Message, E>,
     ) -> Result<Result<Ticket, Rejected>, E> {
-        self.queue(Flow::Priority(priority), None, async { make() }).await
+        self.queue(Flow::Priority(priority), None, None, async { make() }).await
     }
 
     /// Queues a message once those that came before it in its flow are queued. `make` is awaited only then, so a sender
@@ -82,6 +82,7 @@ impl Peer {
         &self,
         flow: Flow,
         deadline: Option<Instant>,
+        withdrawal: Option<WithdrawalId>,
         make: impl Future<Output = Result<Message, E>>,
     ) -> Result<Result<Ticket, Rejected>, E> {
         let shared = self.shared();
@@ -106,7 +107,7 @@ impl Peer {
         let mut entry = None;
         loop {
             message.time_to_live = deadline.map(|deadline| deadline - Instant::now()).or(message.time_to_live);
-            match self.enqueue(message, entry.take(), bypass) {
+            match self.enqueue(message, entry.take(), bypass, withdrawal) {
                 Err(Rejected { reason: RejectReason::Full { .. }, message: back, .. }) if waits && bypass.is_none() => {
                     message = back;
                 }
@@ -132,14 +133,27 @@ impl Peer {
             // `Shared::resolve_all` has this checked again after each outcome of the key, and so does closing the peer.
             in_flow.until(fits_key).await;
         }
-        let lane = message.lane();
+        let as_idle_key = async {
+            in_flow.until(|| shared.state.lock().is_of_idle_key(message)).await;
+            self.wait_in(IDLE_KEYS_ROOM, message).await
+        };
+        tokio::select! {
+            biased;
+            entry = self.wait_in(message.lane(), message) => entry,
+            entry = as_idle_key, if message.order_key.is_some() => entry,
+        }
+    }
+
+    /// Waits in the wait list of one room. Returns `None` if the peer is closed.
+    async fn wait_in(&self, room: usize, message: &Message) -> Option<WaitListEntry<'_>> {
+        let shared = self.shared();
         let (wakeup, woken) = oneshot::channel();
         let entry = {
             let mut state = shared.state.lock();
             if state.lifecycle.state() == PeerState::Closed {
                 return None;
             }
-            WaitListEntry { shared, lane, number: state.wait_lists[lane].enter(weight_of(message), wakeup) }
+            WaitListEntry { shared, room, number: state.wait_lists[room].enter(weight_of(message), wakeup) }
         };
         // Starts the driver's watchdog, which once a second takes back room that a woken sender has not used, and
         // offers it again. `offer_room` sets free room aside for the first senders in the list, which may include this
@@ -190,7 +204,7 @@ impl Peer {
     /// As for [`send`](Self::send).
     pub fn try_send(&self, message: Message) -> Result<Ticket, Rejected> {
         let (message, plain) = self.pack(message);
-        self.enqueue(message, None, None).map_err(|rejected| self.hand_back(rejected, plain))
+        self.enqueue(message, None, None, None).map_err(|rejected| self.hand_back(rejected, plain))
     }
 
     /// The message, packed if the current link's receiver can unpack it, and its plain body in case it is handed back.
@@ -224,6 +238,7 @@ impl Peer {
         mut message: Message,
         entry: Option<WaitListEntry<'_>>,
         bypass: Option<Bypass>,
+        withdrawal: Option<WithdrawalId>,
     ) -> Result<Ticket, Rejected> {
         let shared = self.shared();
         // Adds the current trace to the headers, unless they name one. This changes the weight, so it comes first. A
@@ -243,17 +258,19 @@ impl Peer {
         // its limit. `leave` says whether room is still set aside for this sender, and frees it for use under this
         // lock. `admits` says whether nobody waits and it fits.
         let full_key = state.flows.full(&message);
-        let room = state.queue.room(message.lane());
-        let wait_list = &mut state.wait_lists[message.lane()];
-        let has_room = entry.as_ref().is_some_and(|entry| wait_list.leave(entry.number))
-            || wait_list.admits(weight_of(&message), room);
-        let (len, bytes) = full_key.unwrap_or((room.len, room.bytes));
+        let (lane, is_of_idle_key) = (message.lane(), state.is_of_idle_key(&message));
+        let granted = entry.as_ref().filter(|entry| state.wait_lists[entry.room].leave(entry.number));
+        let admits = |room: &usize| state.wait_lists[*room].admits(weight_of(&message), state.queue.room(*room));
+        let mut rooms = [lane].into_iter().chain(is_of_idle_key.then_some(IDLE_KEYS_ROOM));
+        let room = granted.map(|entry| entry.room).or_else(|| rooms.find(admits));
+        let of_lane = state.queue.room(lane);
+        let (len, bytes) = full_key.unwrap_or((of_lane.len, of_lane.bytes));
         let full = RejectReason::Full { len, bytes };
         if state.lifecycle.state() == PeerState::Closed {
             return reject(RejectReason::Closed, message);
         }
         let mut dropped = Vec::new();
-        if full_key.is_some() || !has_room {
+        if full_key.is_some() || room.is_none() {
             // The messages that were dropped to make room, or `None` if there is no room.
             let made = match (shared.config.overflow, bypass) {
                 (_, Some(bypass)) => {
@@ -276,11 +293,12 @@ impl Peer {
             }
         }
         let (outcome, ticket) = Ticket::new();
-        let (expiry, first) = (state.queue.next_expiry(), !state.queue.holds(message.lane()));
+        let (expiry, first) = (state.queue.next_expiry(), !state.queue.holds(lane));
+        let may_pass = message.order_key.is_some_and(|key| !state.flows.has(Flow::Key(key)));
         let was_idle = state.flows.is_empty();
         state.flows.add(&message, now);
-        state.queue.push(message, outcome, now);
-        let wake = first || state.queue.next_expiry() < expiry;
+        state.queue.push(message, room.unwrap_or(lane), outcome, withdrawal, now);
+        let wake = first || may_pass || state.queue.next_expiry() < expiry;
         state.metrics.queued += 1;
         drop(state);
         shared.resolve_all(dropped, Outcome::NotSent(NotSent::Dropped));
@@ -288,8 +306,8 @@ impl Peer {
         if was_idle {
             shared.queued.notify_one();
         }
-        // The driver needs waking only for a lane's first message or an earlier expiry. If it already has messages of
-        // this lane, it looks again when it can send more of them.
+        // The driver needs waking only for the first message of a lane or a key, or an earlier expiry. Otherwise it
+        // looks again when it can send more.
         if wake {
             shared.wake.notify_one();
         }
@@ -297,18 +315,18 @@ impl Peer {
     }
 }
 
-/// A sender's entry in the wait list of its lane, which is left by dropping this; leaving twice does no harm. The drop
+/// A sender's entry in the wait list of a room, which is left by dropping this; leaving twice does no harm. The drop
 /// offers unused room to the others. It takes the peer's lock, so it must not be dropped under that lock. In `enqueue`
 /// it is a parameter, and so is dropped after the guard.
 struct WaitListEntry<'a> {
     shared: &'a Shared,
-    lane: usize,
+    room: usize,
     number: u64,
 }
 
 impl Drop for WaitListEntry<'_> {
     fn drop(&mut self) {
-        self.shared.state.lock().wait_lists[self.lane].leave(self.number);
+        self.shared.state.lock().wait_lists[self.room].leave(self.number);
         self.shared.offer_room();
     }
 }

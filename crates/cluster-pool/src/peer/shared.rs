@@ -42,10 +42,10 @@ use super::lifecycle::{Lifecycle, PeerEvent, PeerState};
 use super::metrics::PeerMetrics;
 use super::queue::flows::{Flow, Flows};
 use super::queue::wait_list::WaitList;
-use super::queue::{QueuedMessage, SendQueue};
+use super::queue::{QueuedMessage, ROOMS, SendQueue, WithdrawalId};
 use crate::flow::key_order::KeyOrder;
 use crate::handler::inbox::Inbox;
-use crate::message::{LANES, NotSent, Outcome, Unknown};
+use crate::message::{LANES, Message, NotSent, Outcome, Unknown};
 use crate::pool::ConnectionPool;
 use crate::router::Router;
 use crate::sync::latest::Latest;
@@ -86,8 +86,8 @@ pub(super) struct State {
     pub(super) queue: SendQueue,
     /// What each flow has outstanding, and when the receiver last settled any of it.
     pub(super) flows: Flows,
-    /// The first senders of flows that wait for room in the queue, by lane.
-    pub(super) wait_lists: [WaitList; LANES],
+    /// The first senders of flows that wait for room in the queue, by the index of that room.
+    pub(super) wait_lists: [WaitList; ROOMS],
     pub(super) lifecycle: Lifecycle,
     pub(super) metrics: PeerMetrics,
     /// Requests that wait for a link.
@@ -110,6 +110,11 @@ impl State {
     /// Whether any message has no outcome yet, or waits to be queued.
     pub(super) fn has_messages(&self) -> bool {
         !self.flows.is_empty() || !self.wait_lists.iter().all(WaitList::is_empty)
+    }
+
+    /// Whether the message may use the room for keys with nothing outstanding.
+    pub(super) fn is_of_idle_key(&self, message: &Message) -> bool {
+        self.queue.suits_idle_keys_room(message) && !self.flows.has(Flow::of(message))
     }
 
     /// The number for a message that is sent for the first time.
@@ -155,7 +160,7 @@ impl Shared {
     /// `outcome_to_report` turns expired, dropped or closed into maybe delivered.
     pub(super) fn resolve_all(&self, ended: impl IntoIterator<Item = QueuedMessage>, outcome: Outcome) {
         let now = self.now();
-        let ended: Vec<QueuedMessage> = ended.into_iter().collect();
+        let mut ended: Vec<QueuedMessage> = ended.into_iter().collect();
         if ended.is_empty() {
             return;
         }
@@ -168,7 +173,8 @@ impl Shared {
                     | Outcome::NotSent(NotSent::Refused(_))
                     | Outcome::MaybeDelivered(Unknown::HandlerFailed)
             );
-            let State { metrics, flows, .. } = &mut *self.state.lock();
+            let State { metrics, flows, queue, .. } = &mut *self.state.lock();
+            ended.iter_mut().for_each(|queued| queue.note_outcome(queued));
             ended.iter().for_each(|queued| flows.remove(&queued.message, is_answer.then_some(now)));
             let took = |queued: &QueuedMessage| now.since(queued.queued_at);
             ended.iter().for_each(|queued| metrics.note_outcome(queued.outcome_to_report(outcome), took(queued)));
@@ -201,6 +207,14 @@ impl Shared {
         drop(state);
         // Dropping them wakes the senders, which need the lock.
         drop(wakeups);
+    }
+
+    /// Ends a request with a key whose caller has gone. One that was never sent counts as expired, as it would have at
+    /// its deadline.
+    pub(super) fn withdraw(&self, id: WithdrawalId) {
+        let unsent = self.state.lock().queue.withdraw(id);
+        self.resolve_all(unsent, Outcome::NotSent(NotSent::Expired));
+        self.wake.notify_one();
     }
 
     pub(super) fn expire(&self) {

@@ -45,7 +45,9 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use super::requests::exchange::{refused, unserved};
 use super::{PeerError, RejectReason, Rejected, Reply};
 use crate::flow::handler_lock::{HandlerLock, Loan};
-use crate::flow::key_order::{KEY_BYTES_MAX, KeyOrder, Position};
+use crate::flow::key_order::{
+    BACKLOG_BYTES_MAX, IDLE_KEYS_BYTES_MAX, KEY_BYTES_MAX, KEYS_BYTES_MAX, KeyOrder, Position,
+};
 use crate::flow::limiter::{Limiter, Permit};
 use crate::flow::read_budget::ITEM_OVERHEAD;
 use crate::flow::stalls::REPORT_AFTER;
@@ -61,8 +63,7 @@ use crate::sync::any_executor::anywhere;
 use crate::sync::deadline::after;
 
 /// Bytes that may wait in each lane; after that their senders do. Handlers have a reserve of as much, and do not wait.
-/// It is eight times `KEY_BYTES_MAX`, so that a busy key leaves room for others.
-const QUEUE_BYTES_MAX: usize = 32 << 20;
+const QUEUE_BYTES_MAX: usize = KEYS_BYTES_MAX;
 
 /// The most streams that may wait for their handlers; after that their callers do.
 const WAITING_STREAMS_MAX: usize = 100;
@@ -79,6 +80,10 @@ pub struct Own {
     messages: mpsc::Sender<Queued>,
     /// Limits the queued bytes of each lane.
     lane_limits: [Arc<Limiter>; LANES],
+    /// The part of the keyed lane's bytes that only keys with nothing outstanding may take.
+    idle_keys_limit: Arc<Limiter>,
+    /// The senders that wait for room in the keyed lane.
+    key_senders: KeyOrder<Flow>,
     /// For handlers of this queue, which cannot wait for room in it.
     reserve: Arc<Limiter>,
     /// Limits the queued bytes of each key, so that one key cannot fill the keyed lane.
@@ -131,11 +136,13 @@ struct Queued {
     expires_at: Option<Instant>,
     lane: usize,
     /// Holds back the later items of its flow.
-    position: Position<Flow>,
+    position: Arc<Position<Flow>>,
     /// Its bytes in its key and its lane, or in the reserve.
     permits: Vec<Permit>,
     /// Holds back `flushed`.
     _unhandled: Position<()>,
+    /// Cancelled if it is a request whose caller has withdrawn it.
+    withdrawn: Option<CancellationToken>,
 }
 
 /// The body, and where its result goes.
@@ -146,6 +153,17 @@ enum Item {
 }
 
 impl Queued {
+    async fn handle_unless_withdrawn(mut self, router: &Router, start_limit: &StartLimit, handler_lock: &HandlerLock) {
+        let withdrawn = self.withdrawn.take();
+        let handled = self.handle(router, start_limit, handler_lock);
+        let Some(withdrawn) = withdrawn else { return handled.await };
+        tokio::select! {
+            biased;
+            () = withdrawn.cancelled() => {}
+            () = handled => {}
+        }
+    }
+
     /// Waits until the item is the next of its flow, runs its handler, and reports the result.
     async fn handle(self, router: &Router, start_limit: &StartLimit, handler_lock: &HandlerLock) {
         let mut guard = None;
@@ -178,8 +196,9 @@ impl Queued {
                 outcome.resolve(Outcome::of(code, life));
             }
             Item::Request(body, caller) => {
+                let turn = Arc::clone(&self.position);
                 let answer =
-                    Box::pin(router.handle_request(&self.context, body, Instant::now(), Some(start_limit))).await;
+                    Box::pin(router.handle_request(&self.context, body, Instant::now(), Some(start_limit), turn)).await;
                 drop(caller.send(answer));
             }
         }
@@ -202,7 +221,11 @@ impl Own {
             node: Arc::new(node),
             life,
             messages,
-            lane_limits: std::array::from_fn(|_| Limiter::new(QUEUE_BYTES_MAX)),
+            lane_limits: std::array::from_fn(|lane| {
+                Limiter::new(if lane == KEYED_LANE { BACKLOG_BYTES_MAX } else { QUEUE_BYTES_MAX })
+            }),
+            idle_keys_limit: Limiter::new(IDLE_KEYS_BYTES_MAX),
+            key_senders: KeyOrder::default(),
             reserve: Limiter::new(QUEUE_BYTES_MAX),
             key_limits: Arc::default(),
             flow_order: KeyOrder::default(),
@@ -252,7 +275,8 @@ impl Own {
     /// As for [`Peer::call`](crate::Peer::call), except the errors of a link.
     ///
     /// # Cancel safety
-    /// Safe: the handler ends at its next await, unless the request has a key and has been queued.
+    /// Safe: the handler ends at its next await, unless the request has a key, has been queued, and does not
+    /// [ask for that](Request::with_cancel_on_drop).
     pub async fn call(&self, mut request: Request) -> Result<Reply, PeerError> {
         let (len, max) = (request.body.len(), self.router.read_budget().limits.message_len_max);
         if len > max {
@@ -265,10 +289,14 @@ impl Own {
         let context = self.context(channel, request.headers, Some(deadline));
         let answer = async {
             match request.order_key {
-                Some(key) => Box::pin(self.call_in_order(key, context, request.body, deadline)).await,
+                Some(key) => {
+                    let withdrawn = request.cancel_on_drop.then(CancellationToken::new);
+                    let _withdraws = withdrawn.clone().map(CancellationToken::drop_guard);
+                    Box::pin(self.call_in_order(key, context, request.body, deadline, withdrawn)).await
+                }
                 // The router enforces the context's deadline, and answers `Late` after it. Only queued items have a
                 // start limit, which bounds the handlers that have been given a task and have not begun.
-                None => Ok(self.router.handle_request(&context, request.body, Instant::now(), None).await),
+                None => Ok(self.router.handle_request(&context, request.body, Instant::now(), None, ()).await),
             }
         };
         match anywhere(pin!(answer)).await? {
@@ -286,6 +314,7 @@ impl Own {
         context: Context,
         body: Bytes,
         deadline: Instant,
+        withdrawn: Option<CancellationToken>,
     ) -> Result<Answer, PeerError> {
         let flow = (KEYED_LANE, Some(key));
         let permits = self.permits(flow, body.len() + context.headers().size());
@@ -295,7 +324,10 @@ impl Own {
         let slot =
             self.messages.try_reserve().map_err(|_ended| PeerError::Closed { node: NodeId::clone(&self.node) })?;
         let (caller, answer) = oneshot::channel();
-        slot.send(self.queued(flow, context, Item::Request(body, caller), Some(deadline), permits));
+        slot.send(Queued {
+            withdrawn,
+            ..self.queued(flow, context, Item::Request(body, caller), Some(deadline), permits)
+        });
         let answer = tokio::time::timeout_at(deadline, answer).await.unwrap_or(Ok(Answer::Late));
         // The item was dropped with the future that handles it. Its handler may have begun, so this is `FAILED`.
         Ok(answer.unwrap_or_else(|_dropped| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned())))
@@ -317,9 +349,10 @@ impl Own {
             item,
             expires_at,
             lane: flow.0,
-            position: self.flow_order.enter(flow),
+            position: Arc::new(self.flow_order.enter(flow)),
             permits,
             _unhandled: self.unhandled.enter(()),
+            withdrawn: None,
         }
     }
 
@@ -382,14 +415,26 @@ impl Own {
             return at_once.or_else(|| Some(vec![self.reserve.try_acquire(weight)?]));
         }
         let never = after(Instant::now(), Duration::MAX);
-        let mut permits = Vec::new();
-        for limiter in limiters {
+        let acquire = async |limiter: &Arc<Limiter>| {
             // There is no deadline. The last closure gets the time since an item of this limiter was handled, and has
             // the waiters shed once that is ten seconds.
-            let permit = limiter.acquire(never, || weight, |still_for| still_for >= REPORT_AFTER);
-            permits.push(anywhere(pin!(permit)).await.ok()?);
-        }
-        Some(permits)
+            anywhere(pin!(limiter.acquire(never, || weight, |still_for| still_for >= REPORT_AFTER))).await.ok()
+        };
+        let Some(of_key) = &of_key else { return Some(vec![acquire(&self.lane_limits[lane]).await?]) };
+        let in_key = acquire(of_key).await?;
+        let among_senders = self.key_senders.enter((lane, key));
+        let as_idle_key = async {
+            among_senders.first().await;
+            // This position is the first once the key's earlier items have been handled.
+            self.flow_order.enter((lane, key)).first().await;
+            acquire(&self.idle_keys_limit).await
+        };
+        let in_lane = tokio::select! {
+            biased;
+            permit = acquire(&self.lane_limits[lane]) => permit?,
+            Some(permit) = as_idle_key, if 2 * weight <= IDLE_KEYS_BYTES_MAX => permit,
+        };
+        Some(vec![in_key, in_lane])
     }
 
     /// Like [`Peer::open_stream_with`](crate::Peer::open_stream_with), with both ends in this process.
@@ -429,7 +474,7 @@ async fn serve_messages(router: Router, handler_lock: Arc<HandlerLock>, mut queu
         tokio::select! {
             biased;
             Some(()) = running.next() => tokio::task::coop::consume_budget().await,
-            Some(next) = queued.recv() => running.push(next.handle(&router, &start_limit, &handler_lock)),
+            Some(next) = queued.recv() => running.push(next.handle_unless_withdrawn(&router, &start_limit, &handler_lock)),
             else => return,
         }
     }

@@ -13,7 +13,8 @@
 //!
 //! A change must keep three rules. Every item uses up one number, also if it is refused, because the sender counts them
 //! too and the frames carry none. Every new item is settled exactly once. And an accepted item is handled even if the
-//! lane ends, because the log will call its repetition a duplicate.
+//! lane ends, because the log will call its repetition a duplicate. Only its sender can withdraw it, which drops its
+//! future and so settles it as failed.
 
 mod reporter;
 
@@ -135,6 +136,7 @@ impl Lane<'_> {
             // The sender announces the next number after a gap. The cap keeps the count from overflowing.
             wire::KIND_NUMBER => self.last_number = wire::read_number(body)?.saturating_sub(1).min(u64::MAX / 2),
             wire::KIND_KEYED => self.accept(read_item(body)?, reservation)?,
+            wire::KIND_WITHDRAWAL => self.receiver.deliveries.withdraw(wire::read_number(body)?),
             found if wire::is_known(found) => {
                 return Err(FrameError::Unexpected { found, wanted: "an item with a key" });
             }
@@ -182,12 +184,21 @@ impl Lane<'_> {
         let handling = deliveries.handle(number);
         let position = router.activity().keys.enter((link.node().clone(), item.key));
         let due = link.clock().due(item.stamp, Instant::now());
+        let withdrawn = item.is_withdrawable.then(|| deliveries.withdrawal(number));
         self.running.push(Box::pin(async move {
             // Moves the charge into the future, which releases it when it ends.
             let _memory = memory;
-            position.first().await;
-            // Boxed, so that the items which wait stay small.
-            Box::pin(receiver.handle(item, handling, position, due, reservation)).await;
+            let handled = async {
+                position.first().await;
+                // Boxed, so that the items which wait stay small.
+                Box::pin(receiver.handle(item, handling, position, due, reservation)).await;
+            };
+            let Some(withdrawn) = withdrawn else { return handled.await };
+            tokio::select! {
+                biased;
+                _dropped = withdrawn => add(&router.0.counters.cancelled),
+                () = handled => {}
+            }
         }));
         Ok(())
     }
@@ -229,8 +240,8 @@ impl Receiver<'_> {
         }
         // Only a request has a deadline.
         if deadline_ms > 0 {
-            let mut answer =
-                router.answer_on(link, wire::RequestFrame { channel, deadline_ms, headers, body }, due, due).await;
+            let (request, position) = (wire::RequestFrame { channel, deadline_ms, headers, body }, Arc::new(position));
+            let mut answer = router.answer_on(link, request, due, due, Arc::clone(&position)).await;
             // Charges a long reply until the reporter has put it into the log.
             let _unsent = router.hold_reply(link, channel, &mut answer);
             // The key's next item need not wait until the reply is written.

@@ -247,7 +247,7 @@ impl Lane<'_> {
                 return (number, Some(router.overloaded(NO_MEMORY)));
             };
             // Both the request's timeout and its time in a queue count from `due`.
-            let mut answer = router.answer_on(link, request, due, due).await;
+            let mut answer = router.answer_on(link, request, due, due, ()).await;
             // Charges a long reply while it is sent on its own stream. Without memory, a refusal replaces it.
             let _unsent = router.hold_reply(link, channel, &mut answer);
             match answer {

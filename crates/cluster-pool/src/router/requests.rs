@@ -94,20 +94,25 @@ impl Router {
         request: wire::RequestFrame,
         due: Instant,
         queued: Instant,
+        turn: impl Send + 'static,
     ) -> Answer {
         let deadline = after_ms(due, request.deadline_ms);
         let context = self.context(link, request.channel, request.headers, Some(deadline));
-        self.handle_request(&context, request.body, queued, Some(&link.credit().start_limit)).await
+        self.handle_request(&context, request.body, queued, Some(&link.credit().start_limit), turn).await
     }
 
     /// Runs the handler of a request until the deadline of `context`. The request has been in a queue since `queued`.
     /// Without a `start_limit`, a handler that gets a task is spawned at once.
+    ///
+    /// `turn` holds back the next item of the request's key. A handler's task keeps it, because dropping this future only
+    /// aborts that task, which may still be running on another thread.
     pub(crate) async fn handle_request(
         &self,
         context: &Context,
         body: Bytes,
         queued: Instant,
         start_limit: Option<&StartLimit>,
+        turn: impl Send + 'static,
     ) -> Answer {
         if replies_are_full(context) {
             // If the deadline comes first, the checks further on answer `Late` without running the handler.
@@ -118,7 +123,8 @@ impl Router {
             return Answer::NoHandler;
         };
         if requests.placement.takes_task() {
-            return Box::pin(self.handle_request_in_task(requests, context.clone(), body, queued, start_limit)).await;
+            return Box::pin(self.handle_request_in_task(requests, context.clone(), body, queued, start_limit, turn))
+                .await;
         }
         self.handle_request_inline(&requests, context, body, queued).await
     }
@@ -133,6 +139,7 @@ impl Router {
         body: Bytes,
         queued: Instant,
         start_limit: Option<&StartLimit>,
+        turn: impl Send + 'static,
     ) -> Answer {
         let start = loop {
             let Some(start_limit) = start_limit else { break None };
@@ -148,7 +155,10 @@ impl Router {
         };
         let router = self.clone();
         let threads = requests.placement.threads();
-        let handling = Box::pin(async move { router.handle_request_inline(&requests, &context, body, queued).await });
+        let handling = Box::pin(async move {
+            let _turn = turn;
+            router.handle_request_inline(&requests, &context, body, queued).await
+        });
         in_task(start, Some(threads), handling)
             .await
             .unwrap_or_else(|| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned()))
@@ -272,7 +282,7 @@ impl Router {
         let answering = async {
             match self.0.memory.hold_item(link, request.body.len() + request.headers.size()) {
                 // The time that a long body took on the path was no wait in a queue.
-                Some(_memory) => self.answer_on(link, request, due, Instant::now()).await,
+                Some(_memory) => self.answer_on(link, request, due, Instant::now(), ()).await,
                 None => self.overloaded(NO_MEMORY),
             }
         };

@@ -12,13 +12,17 @@ use cluster_transport::transport::CloseCode;
 
 use super::frame::FrameError;
 use super::{
-    KIND_DETAIL, KIND_KEYED, KIND_KEYED_LANE, Pieces, byte, framed, in_pieces, len_of, numbered, split, split_head,
-    take_headers, truncate_reason,
+    KIND_DETAIL, KIND_KEYED, KIND_KEYED_LANE, KIND_WITHDRAWAL, Pieces, byte, framed, in_pieces, len_of, numbered,
+    split, split_head, take_headers, truncate_reason,
 };
 use crate::message::{Channel, Headers, OrderKey, Priority};
 
 /// The head of an item, without the length of its headers.
 const HEAD_LEN: usize = 28;
+
+/// The bits of an item's flags. The others are written as 0 and ignored.
+const PACKED: u8 = 1;
+const WITHDRAWABLE: u8 = 2;
 
 /// A message or a request with a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +30,8 @@ pub(crate) struct Item {
     pub(crate) channel: Channel,
     pub(crate) priority: Priority,
     pub(crate) is_packed: bool,
+    /// Whether it is a request that a [`withdrawal`] may follow.
+    pub(crate) is_withdrawable: bool,
     /// A hash of the application's key. It is never 0: `from_raw` reads that as `u64::MAX`.
     pub(crate) key: OrderKey,
     /// The age of the link at the sender, in milliseconds. The receiver estimates from it how long the item was
@@ -50,7 +56,7 @@ pub(crate) fn item(item: &Item) -> Pieces {
     let mut rest = &mut head[..];
     rest.put_u16_le(item.channel.0);
     rest.put_u8(byte(item.priority.index()));
-    rest.put_u8(item.is_packed.into());
+    rest.put_u8(if item.is_packed { PACKED } else { 0 } | if item.is_withdrawable { WITHDRAWABLE } else { 0 });
     rest.put_u64_le(item.key.0.get());
     rest.put_u64_le(item.stamp);
     rest.put_u32_le(item.deadline_ms);
@@ -62,12 +68,13 @@ pub(crate) fn read_item(body: Bytes) -> Result<Item, FrameError> {
     let what = "an item with a key";
     let (head, mut later, mut body) = split_head::<HEAD_LEN>(what, body)?;
     let mut head = &head[..];
+    let (channel, priority, flags) = (head.get_u16_le(), head.get_u8(), head.get_u8());
     Ok(Item {
-        channel: Channel(head.get_u16_le()),
+        channel: Channel(channel),
         // A priority of a later version is read as the default one.
-        priority: Priority::ALL.get(usize::from(head.get_u8())).copied().unwrap_or_default(),
-        // The other bits are written as 0 and ignored.
-        is_packed: head.get_u8() & 1 == 1,
+        priority: Priority::ALL.get(usize::from(priority)).copied().unwrap_or_default(),
+        is_packed: flags & PACKED != 0,
+        is_withdrawable: flags & WITHDRAWABLE != 0,
         key: OrderKey::from_raw(head.get_u64_le()),
         stamp: head.get_u64_le(),
         deadline_ms: head.get_u32_le(),
@@ -75,6 +82,11 @@ pub(crate) fn read_item(body: Bytes) -> Result<Item, FrameError> {
         headers: take_headers(what, &mut later, &mut body)?,
         body,
     })
+}
+
+/// Withdraws the request with this number. `read_number` reads it.
+pub(crate) fn withdrawal(number: u64) -> Bytes {
+    framed(KIND_WITHDRAWAL, &[&number.to_le_bytes()], &[])
 }
 
 /// As much of a reason as a detail may carry: the whole characters within `REASON_MAX` bytes.
@@ -104,6 +116,7 @@ mod tests {
             channel: Channel(5),
             priority: Priority::Normal,
             is_packed: false,
+            is_withdrawable: false,
             key: OrderKey::from_raw(7),
             stamp: 8,
             deadline_ms: 9,
@@ -118,6 +131,11 @@ mod tests {
         assert_eq!(item(&request).concat(), [&[1, 84, 0, 33, 0, 0, 0][..], &body].concat());
         assert!((0..31).all(|len| read_item(Bytes::copy_from_slice(&body[..len])).is_err()));
         assert_eq!(read_item(body.into()).unwrap(), request);
+
+        let withdrawable = item(&Item { is_withdrawable: true, ..request }).concat();
+        assert_eq!(withdrawable[7..12], [30, 5, 0, 1, 2]);
+        assert!(read_item(withdrawable[7..].to_vec().into()).is_ok_and(|read| read.is_withdrawable && !read.is_packed));
+        assert_eq!(withdrawal(6)[..], [1, 85, 0, 9, 0, 0, 0, 8, 6, 0, 0, 0, 0, 0, 0, 0]);
 
         let mut out = BytesMut::new();
         detail(&mut out, 6, CloseCode::REFUSED, b"no");

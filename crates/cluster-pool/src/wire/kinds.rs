@@ -57,9 +57,11 @@ pub(crate) const KIND_STAMP: u16 = 82;
 pub(crate) const KIND_KEYED_LANE: u16 = 83;
 /// A message or a request on that lane. `keyed::item` has its fields.
 pub(crate) const KIND_KEYED: u16 = 84;
+/// On that lane: the number of a request whose caller has gone. Older versions skip it, and go on until the deadline.
+pub(crate) const KIND_WITHDRAWAL: u16 = 85;
 
 /// Whether this version knows a kind. An unknown kind belongs to a later version; a known one is a protocol error where
 /// it is not expected.
 pub(crate) const fn is_known(kind: u16) -> bool {
-    matches!(kind, KIND_LANE..=KIND_NUMBER | KIND_REQUEST..=KIND_KEYED)
+    matches!(kind, KIND_LANE..=KIND_NUMBER | KIND_REQUEST..=KIND_WITHDRAWAL)
 }

@@ -16,6 +16,7 @@ mod hostile;
 mod hosts;
 mod interleaved;
 mod interrupted;
+mod keys;
 mod lanes;
 mod lifelines;
 mod limits;

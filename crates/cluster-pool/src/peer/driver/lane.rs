@@ -159,6 +159,7 @@ impl Lane {
                 channel: *channel,
                 priority: queued.message.priority,
                 is_packed: kind == wire::KIND_PACKED_MESSAGE,
+                is_withdrawable: queued.withdrawal.is_some(),
                 key,
                 stamp,
                 deadline_ms: timeout.map_or(0, |timeout| millis(timeout.saturating_sub(now.since(queued.queued_at)))),
@@ -180,6 +181,13 @@ impl Lane {
         // The window counts the body as it was queued, even if it was unpacked above, because `settle` subtracts that.
         self.in_flight_bytes += body.len();
         self.writing.push_back(Writing { queued: Some(queued), end: self.bytes_buffered, number });
+    }
+
+    /// Tells the receiver that the caller of a request has gone. The request still gets an outcome.
+    pub(super) fn withdraw(&mut self, number: u64) {
+        let frame = keyed::withdrawal(number);
+        self.bytes_buffered += frame.len() as u64;
+        self.batch.extend_from_slice(&frame);
     }
 
     fn flush_batch(&mut self) {

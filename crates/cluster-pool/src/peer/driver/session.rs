@@ -107,6 +107,9 @@ impl<'a> Session<'a> {
             if !self.is_winding_down {
                 self.fill();
             }
+            if let Some(lane) = &mut self.lanes[KEYED_LANE] {
+                shared.state.lock().queue.take_withdrawn().into_iter().for_each(|number| lane.withdraw(number));
+            }
             let quiet = self.lanes.iter().flatten().all(Lane::is_quiet);
             if self.is_winding_down && quiet {
                 return End::WoundDown;
@@ -173,9 +176,10 @@ impl<'a> Session<'a> {
             // are accepted, in a weighted rotation.
             let popped = state.queue.pop(|it, len| is_ready(it.index(), len));
             let popped = popped.or_else(|| state.queue.pop_keyed(|len| is_ready(KEYED_LANE, len)));
-            let Some(queued) = popped else { break };
+            let Some(mut queued) = popped else { break };
             if queued.sent.is_some_and(|sent| sent.to != life) {
                 // The process that knew the message's outcome is gone.
+                state.queue.note_outcome(&mut queued);
                 for_earlier_life.push(queued);
                 continue;
             }
@@ -183,6 +187,7 @@ impl<'a> Session<'a> {
             if let Some(lane) = &mut self.lanes[index] {
                 // A message that is sent again keeps its number, by which the receiver recognises it.
                 let number = queued.sent.map_or_else(|| state.next_number(index), |sent| sent.number);
+                state.queue.note_written(&queued, number);
                 lane.write(queued, number, now, stamp);
             }
         }
@@ -303,7 +308,7 @@ impl<'a> Session<'a> {
             cluster_sites::reachable!(crate::sites::PUT_BACK);
             let mut state = self.shared.state.lock();
             if self.shared.pool.has(Bug::ReorderAfterReconnect) {
-                state.queue.push_back_again(queued);
+                state.queue.push_back(queued);
             } else {
                 state.queue.push_front(queued);
             }

@@ -72,7 +72,7 @@ pub(crate) struct Flows {
 
 /// What a message counts against its key's limit. The overhead, 1 KiB, is larger than in the queue, because it stands
 /// for what the message takes at the receiver.
-fn weight_of(message: &Message) -> usize {
+pub(super) fn weight_at_receiver(message: &Message) -> usize {
     message.body.len() + message.headers.size() + ITEM_OVERHEAD
 }
 
@@ -90,14 +90,14 @@ impl Flows {
     /// takes any message. A sender that waits for its key asks again after each outcome of that key.
     pub(crate) fn full(&self, message: &Message) -> Option<(usize, usize)> {
         let flow = self.flows.get(&Flow::Key(message.order_key?))?;
-        (flow.bytes + weight_of(message) > KEY_BYTES_MAX).then_some((flow.channels.len(), flow.bytes))
+        (flow.bytes + weight_at_receiver(message) > KEY_BYTES_MAX).then_some((flow.channels.len(), flow.bytes))
     }
 
     pub(crate) fn add(&mut self, message: &Message, now: Instant) {
         let new = || Outstanding { channels: VecDeque::new(), bytes: 0, moved_at: now, bypass: None };
         let flow = self.flows.entry(Flow::of(message)).or_insert_with(new);
         flow.channels.push_back(channel_of(message));
-        flow.bytes += weight_of(message);
+        flow.bytes += weight_at_receiver(message);
         if message.order_key.is_some() {
             self.keys_moved_at.get_or_insert(now);
         }
@@ -110,7 +110,7 @@ impl Flows {
         // goes.
         let index = flow.channels.iter().position(|channel| *channel == channel_of(message));
         flow.channels.remove(index.unwrap_or(0));
-        flow.bytes -= weight_of(message);
+        flow.bytes -= weight_at_receiver(message);
         flow.moved_at = answered_at.unwrap_or(flow.moved_at);
         flow.bypass = flow.bypass.and_then(|(bypass, left)| Some((bypass, left.checked_sub(1)?)));
         if flow.channels.is_empty() {

@@ -25,7 +25,8 @@ fn queue(len_max: usize, bytes_max: usize) -> SendQueue {
 
 /// Queues a message without checking for room. Its ticket is dropped, since these tests read no outcomes.
 fn push(queue: &mut SendQueue, message: Message, now: Instant) {
-    queue.push(message, Ticket::new().0, now);
+    let room = message.lane();
+    queue.push(message, room, Ticket::new().0, None, now);
 }
 
 fn numbers(queued: &[QueuedMessage]) -> Vec<u16> {

@@ -33,6 +33,7 @@ use crate::peer::Peer;
 use crate::peer::admission::CountPermit;
 use crate::peer::error::{PeerError, RejectReason};
 use crate::peer::lifecycle::PeerState;
+use crate::peer::queue::WithdrawalId;
 use crate::peer::queue::flows::Flow;
 use crate::sync::deadline::after;
 use crate::sync::gauge::GaugeGuard;
@@ -40,6 +41,18 @@ use crate::sync::gauge::GaugeGuard;
 /// A wait that may be circular gets this share of the request's timeout, so that the requests in the circle still have
 /// the time to fail as not sent.
 const STUCK_WAIT_DIVISOR: u32 = 5;
+
+/// Withdraws a request with a key, unless that has its outcome already or was never queued.
+struct WithdrawOnDrop<'a> {
+    peer: &'a Peer,
+    id: WithdrawalId,
+}
+
+impl Drop for WithdrawOnDrop<'_> {
+    fn drop(&mut self) {
+        self.peer.shared().withdraw(self.id);
+    }
+}
 
 /// One request in progress.
 pub(crate) struct Call<'a> {
@@ -154,9 +167,8 @@ impl<'a> Call<'a> {
     /// bytes, adds the current trace to its headers, and repeats it on a new link like any message.
     ///
     /// `Peer::queue` waits for the request's turn and for room, and returns a ticket or a rejection. Dropping that
-    /// future leaves nothing queued. After that, the request cannot be withdrawn: the ticket only receives its outcome,
-    /// and dropping it tells neither the queue nor the receiver. The request expires in the queue by its deadline, and
-    /// the receiver stops it then if it was sent.
+    /// future leaves nothing queued. Dropping the ticket tells nobody, so after that only a [`WithdrawOnDrop`] ends the
+    /// request early. Otherwise it expires in the queue by its deadline, and the receiver stops it then if it was sent.
     pub(crate) async fn send_keyed(
         &self,
         request: Request,
@@ -167,15 +179,23 @@ impl<'a> Call<'a> {
         if self.peer.state() == PeerState::BreakerOpen {
             return Err(self.peer.breaker_open());
         }
+        let shared = self.peer.shared();
+        let (withdrawal, is_key_busy) = {
+            let mut state = shared.state.lock();
+            (request.cancel_on_drop.then(|| state.queue.next_withdrawal_id()), state.flows.has(Flow::Key(key)))
+        };
+        // Otherwise the backlog of one key would wait in a tower service's `poll_ready`, ahead of all other keys.
+        let held = held.filter(|_| !is_key_busy);
+        let _withdraws = withdrawal.map(|id| WithdrawOnDrop { peer: self.peer, id });
         let mut counted = CountPermit::default();
-        // Runs only once the request is the next of its key, so that it takes no permit that an earlier one needs. A
-        // permit in `held` is kept all along, and either kind is kept during the wait for room.
+        // Runs only once the request is the next of its key, so that it takes no permit that an earlier one needs. The
+        // permit is kept during the wait for room.
         let message = async {
             counted = self.count(held).await?;
             let message = Message::new(self.channel, request.body).with_headers(request.headers).with_order_key(key);
             Ok::<_, PeerError>(Message { compression: request.compression, is_request: true, ..message })
         };
-        let queueing = self.peer.queue(Flow::Key(key), Some(self.deadline), message);
+        let queueing = self.peer.queue(Flow::Key(key), Some(self.deadline), withdrawal, message);
         let result = match tokio::time::timeout_at(self.deadline, queueing).await {
             Err(_elapsed) => Err(self.overloaded("its queue had no room in time".to_owned())),
             // This error comes from `count`, which has recorded it already.
