@@ -11,7 +11,8 @@ export LC_ALL=C
 work=$(mktemp -d)
 forwarder='' delivered='' reported=''
 trap 'rm -r "$work"; [ -z "$forwarder" ] || kill "$forwarder" 2>/dev/null' EXIT
-trap 'fail "interrupted: run this again to resume"' INT TERM HUP
+# A second signal must not end the clean-up.
+trap 'trap "" INT TERM HUP; fail "interrupted: run this again to resume"' INT TERM HUP
 mkfifo "$work/forwarded"
 
 fail() { echo "$1" >&2; exit 1; }

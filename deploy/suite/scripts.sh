@@ -11,7 +11,7 @@ trap 'stop_pod; rm -rf "$work"' EXIT
 trap 'exit 1' INT TERM
 unset "${!CLUSTER_@}"
 
-mkdir "$work/bin" "$work/tmp"
+mkdir "$work/bin"
 # Both note their arguments, in which no token may be.
 # shellcheck disable=SC2016
 wrap() { printf '#!/bin/sh\necho "$*" >>"$STATE/arguments"\nexec %s "$@"\n' "$2" >"$work/bin/$1" && chmod +x "$work/bin/$1"; }
@@ -20,7 +20,7 @@ wrap kubectl "bash '$stand_in'"
 export PATH=$work/bin:$PATH STATE=$state TMPDIR=$work/tmp TIMEOUT=0
 
 stop_pod() { [ ! -e "$state/pid" ] || kubectl stop-pod; }
-reset() { stop_pod; rm -rf "$state"; mkdir "$state" && touch "$state"/{plan,writes,said} && echo 1 >"$state/version"; }
+reset() { stop_pod; rm -rf "$state" "$TMPDIR"; mkdir "$state" "$TMPDIR" && touch "$state"/{plan,writes,said} && echo 1 >"$state/version"; }
 
 # given file|variable FORMAT [ENCODING]: a pod that reads the Secret in this way, and the Secret's value as a format of printf.
 given() {
