@@ -138,14 +138,15 @@ async fn retries_reach_an_avoided_leader_if_the_others_reject() {
     }
 }
 
+/// Every third request has no time, so in turns they all meet one server.
 #[tokio::test(start_paused = true)]
 async fn requests_without_time_count_against_no_server() {
     for way in WAYS {
         let mut rig = Rig::in_memory(3);
-        let client = rig.connected(|_| {}).await;
-        for _ in 0..50 {
-            assert_eq!(way.call(&client, PLAIN, std::time::Duration::ZERO).await, None);
+        let client = rig.connected(|config| config.policy = Policy::RoundRobin).await;
+        for timeout in [std::time::Duration::ZERO, S, S].repeat(50) {
+            assert_eq!(way.call(&client, PLAIN, timeout).await.is_some(), timeout == S);
+            assert!(client.hosts().iter().all(|host| host.avoided_because.is_none()), "{way:?}: {:?}", client.hosts());
         }
-        assert!(client.hosts().iter().all(|host| host.avoided_because.is_none()), "{way:?}: {:?}", client.hosts());
     }
 }
