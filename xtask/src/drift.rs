@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
 use crate::shell::{self, text_of};
 use crate::{Outcome, markdown, tidy};
@@ -30,6 +31,8 @@ const USED_ALONE: [&str; 6] =
 const PROGRAMS: [(&str, &str); 2] =
     [("examples/guide/tests/programs", "tests/programs"), ("stable/guide-stable/tests/programs", "tests/stable")];
 
+const QUINN_REPRODUCER: &str = "crates/cluster-transport/tests/it/quinn_bug.rs";
+
 struct Page {
     path: PathBuf,
     text: String,
@@ -48,7 +51,8 @@ pub(crate) fn run(root: &Path) -> Outcome {
         .into_iter()
         .try_for_each(alone)
         .and_then(|()| (1..).zip(WITH_SQLITE).try_for_each(beside))
-        .and_then(|()| follow(root, &project, &pages));
+        .and_then(|()| follow(root, &project, &pages))
+        .and_then(|()| check_quinn(root, &dir.path().join("quinn-bug")));
     outcome.map_err(|why| format!("{why}\nthe project is kept in {}", dir.keep().display()))
 }
 
@@ -67,6 +71,29 @@ fn follow(root: &Path, project: &Path, pages: &[Page]) -> Outcome {
     let target = crate::target(root).join("drift");
     let test = ["test", "--no-fail-fast", "--config=profile.dev.debug=false", "--target-dir", text_of(&target)?];
     shell::run(project, "cargo", &test)
+}
+
+/// Runs the reproducer of quinn's bug on the newest quinn, and fails if the bug is gone.
+fn check_quinn(root: &Path, project: &Path) -> Outcome {
+    shell::run(root, "cargo", &["new", "--quiet", "--lib", "--vcs=none", text_of(project)?])?;
+    let features = "--features=quinn/runtime-tokio,quinn/rustls-ring,rcgen/ring,tokio/macros";
+    shell::run(project, "cargo", &["add", "--quiet", "--no-default-features", features, "quinn", "rcgen", "tokio"])?;
+    fs::copy(root.join(QUINN_REPRODUCER), project.join("src/lib.rs"))
+        .map_err(|e| format!("{QUINN_REPRODUCER}: {e}"))?;
+    let target = crate::target(root).join("drift");
+    let test = ["test", "--quiet", "--lib", "--config=profile.dev.debug=false", "--target-dir", text_of(&target)?];
+    let done = shell::announce(project, &[], "cargo", &test)?.0.stderr(Stdio::inherit()).output();
+    let done = done.map_err(|e| format!("cargo cannot be started: {e}"))?;
+    match String::from_utf8_lossy(&done.stdout) {
+        _ if done.status.success() => {
+            println!("the newest quinn still has the bug of {QUINN_REPRODUCER}");
+            Ok(())
+        }
+        said if said.contains("quinn has mended the bug") => {
+            Err(format!("the newest quinn has mended the bug of {QUINN_REPRODUCER}: require it, and delete that file"))
+        }
+        said => Err(format!("{said}{QUINN_REPRODUCER} does not run on the newest quinn")),
+    }
 }
 
 /// Runs the first example of a crate's README as a new program.

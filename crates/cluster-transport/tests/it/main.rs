@@ -3,4 +3,5 @@
 #[cfg(target_os = "linux")]
 mod batches;
 mod questions;
+mod quinn_bug;
 mod transports;
