@@ -277,16 +277,30 @@ async fn play_all(seeds: impl Iterator<Item = u64>) {
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "long")]
-async fn no_sequence_of_acts_on_one_kind_of_store_loses_data_or_lets_both_sides_be_served() {
+async fn no_sequence_of_acts_on_two_sqlite_stores_loses_data_or_lets_both_sides_be_served() {
     skip_without!(POSTGRES);
-    play_all((0..sized(4, 64)).filter(|seed| matches!(seed % 4, 0 | 3))).await;
+    play_all((0..sized(4, 64)).step_by(4)).await;
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "long")]
-async fn no_sequence_of_acts_on_two_kinds_of_store_loses_data_or_lets_both_sides_be_served() {
+async fn no_sequence_of_acts_on_postgres_and_sqlite_loses_data_or_lets_both_sides_be_served() {
     skip_without!(POSTGRES);
-    play_all((0..sized(4, 64)).filter(|seed| matches!(seed % 4, 1 | 2))).await;
+    play_all((1..sized(4, 64)).step_by(4)).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn no_sequence_of_acts_on_sqlite_and_postgres_loses_data_or_lets_both_sides_be_served() {
+    skip_without!(POSTGRES);
+    play_all((2..sized(4, 64)).step_by(4)).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn no_sequence_of_acts_on_two_postgres_stores_loses_data_or_lets_both_sides_be_served() {
+    skip_without!(POSTGRES);
+    play_all((3..sized(4, 64)).step_by(4)).await;
 }
 
 #[tokio::test]
