@@ -192,7 +192,7 @@ impl Received {
 }
 
 impl Request {
-    /// A typed request. Read the reply with [`Reply::read`].
+    /// A typed request, with its order key. Read the reply with [`Reply::read`].
     ///
     /// # Errors
     /// The value cannot be encoded.

@@ -89,7 +89,7 @@ impl Cluster {
     ///
     /// # Cancel safety
     /// Safe, as [`request`](Self::request) is. But a request with an order key that has been queued is handled all the
-    /// same, until its deadline.
+    /// same, until its deadline, unless it has [`Request::with_cancel_on_drop`].
     pub async fn call(&self, node: &NodeId, request: Request) -> Result<Reply, MessageError> {
         let span = tracing::debug_span!("request", peer = %node, channel = %request.channel);
         match self.0.peers.own(node) {

@@ -73,7 +73,8 @@ pub trait Requester: Send + Sync + Debug {
     /// with an order key.
     ///
     /// # Cancel safety
-    /// Safe: the request is cancelled, unless it has an order key. It may have been handled already.
+    /// Safe: the request is cancelled, unless it has an order key and lacks [`Request::with_cancel_on_drop`]. It may
+    /// have been handled already.
     async fn call(&self, request: Request) -> Result<Reply, CallError>;
 }
 

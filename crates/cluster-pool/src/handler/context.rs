@@ -153,7 +153,7 @@ impl Context {
     ///
     /// A handler is dropped at its deadline. That of a request without an order key is also dropped when the caller
     /// gives up or the link ends. The end of a link does not drop the handlers of messages, streams and requests with a
-    /// key.
+    /// key. The caller of such a request can [ask to cancel it](crate::Request::with_cancel_on_drop) when it gives up.
     ///
     /// To name its type, depend on `tokio-util`.
     #[must_use]
