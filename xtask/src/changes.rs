@@ -25,6 +25,7 @@ const READ_BY: &[(&str, &[&str])] = &[
     ("docs/operations/", &["cluster-agent", "guide"]),
     ("docs/operations/durable-services.md", &["cluster-durable", "wallet"]),
     ("docs/reference/", &["cluster-agent", "guide"]),
+    ("docs/reference/limits.md", &["cluster-pool"]),
     ("docs/reference/metrics.md", &["cluster-durable", "cluster-manager"]),
     ("docs/start/", &["cluster-agent", "guide"]),
     ("docs/testing/", &["guide"]),

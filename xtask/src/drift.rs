@@ -89,9 +89,9 @@ fn check_quinn(root: &Path, project: &Path) -> Outcome {
             println!("the newest quinn still has the bug of {QUINN_REPRODUCER}");
             Ok(())
         }
-        said if said.contains("quinn has mended the bug") => {
-            Err(format!("the newest quinn has mended the bug of {QUINN_REPRODUCER}: require it, and delete that file"))
-        }
+        said if said.contains("quinn has mended the bug") => Err(format!(
+            "the newest quinn has mended the bug of {QUINN_REPRODUCER}: require it, delete that file, and stop offering our own credit (`credit::IS_OFFERED`)"
+        )),
         said => Err(format!("{said}{QUINN_REPRODUCER} does not run on the newest quinn")),
     }
 }

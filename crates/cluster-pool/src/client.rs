@@ -24,6 +24,7 @@
 //! |---|---|
 //! | `table`, `health`, `outlier` | makes all decisions, without I/O |
 //! | `driver` | runs the table's dials and look-ups |
+//! | `further_links` | dials further connections for the streams that find the first one full |
 //! | `lifeline` | learns from a server's kernel that its process has exited |
 //! | `connection` | makes calls on the chosen host, and reports their outcomes to the table |
 //! | `attempts`, `retry`, `retry_budget` | retries a call |
@@ -53,6 +54,7 @@ mod config;
 mod connection;
 mod driver;
 mod error;
+mod further_links;
 mod health;
 mod lifeline;
 mod options;
@@ -271,9 +273,10 @@ impl ConnectionManager {
             host.transport.local_addr(),
         );
         let serving = Serving { streams: Arc::new(NoStreams), ..Serving::default() };
+        let limits = config.pool.clone().with_max_per_peer(config.pool.max_per_peer.max(config.connections_per_host));
         // Events come from the links that carry membership, which a client does not have.
         let (pool, _events) =
-            ConnectionPool::start_on(Arc::clone(&host.spawner), host.transport, hello, config.pool.clone(), serving);
+            ConnectionPool::start_on(Arc::clone(&host.spawner), host.transport, hello, limits, serving);
         let driver = Driver::start(&pool, &config, host.resolver, host.spawner, seed.derive("choices", 0)).await?;
         let owner = Arc::new(driver.closed.clone().drop_guard());
         let inner = Inner {

@@ -44,7 +44,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `open`, `stream` | opens and accepts streams, and counts them while they exist |
-//! | `credit`, `client_streams` | limits streams and bytes in flight |
+//! | `credit`, `client_streams`, `turns` | limits streams and bytes in flight |
 //! | `request_lane` | multiplexes small requests |
 //! | `stripes`, `stripe_assembler` | spreads a large transfer over streams, and collects them |
 //! | `clock` | estimates how long a request was delayed |
@@ -64,6 +64,7 @@ pub(crate) mod request_lane;
 mod stream;
 pub(crate) mod stripe_assembler;
 pub(crate) mod stripes;
+mod turns;
 mod unacknowledged;
 mod unread;
 
@@ -86,8 +87,9 @@ use crate::flow::read_budget::Sender;
 use crate::planted::Bug;
 use crate::wire::COUNTS_BYTES;
 use crate::wire::hello::Hello;
+pub(crate) use client_streams::StreamPermit;
 use clock::LinkClock;
-use credit::Credit;
+use credit::{Credit, Requester};
 use drain::Drain;
 use ended_streams::Writers;
 pub use error::RequestError;
@@ -279,7 +281,9 @@ impl Link {
     /// Whether both ends are members that limit requests by bytes, as they do from version 0.4 on. The peer says so
     /// with a bit in `unpacks`, its hello's byte of capabilities; this side always sets that bit.
     pub(crate) fn counts_bytes(&self) -> bool {
-        self.0.remote.unpacks & COUNTS_BYTES != 0 && !self.0.remote.client && !self.0.credit.is_client
+        self.0.remote.unpacks & COUNTS_BYTES != 0
+            && !self.0.remote.client
+            && self.0.credit.requester == Requester::Member
     }
 
     pub(crate) fn writes_stop_handlers(&self) -> bool {

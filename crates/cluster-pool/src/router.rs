@@ -88,6 +88,7 @@
 //! `Share` of each budget for messages, for items with keys and for requests, so that slow handlers of one kind do not
 //! use up the share of another.
 
+mod admission;
 mod builder;
 mod decompression;
 mod dispatch;

@@ -71,6 +71,12 @@ pub(crate) const COUNTS_BYTES: u8 = 1 << 7;
 /// Another such bit: the node lets a client hold a lifeline for each of its links.
 pub(crate) const OFFERS_LIFELINES: u8 = 1;
 
+/// Another such bit: the node answers [`admission`], and grants a client a further stream for each of its requests.
+pub(crate) const ADMITS_REQUESTS: u8 = 1 << 6;
+
+/// Where the channel ends in the body of a request's frame, after the length of the head.
+pub(crate) const CHANNEL_END: usize = 3;
+
 /// The longest text of a refusal, in bytes.
 pub(crate) const REASON_MAX: usize = 1_024;
 
@@ -206,6 +212,19 @@ pub(crate) fn wide_requests() -> Bytes {
 /// 1.
 pub(crate) const fn is_wide(body: &[u8]) -> bool {
     matches!(body, [1..=u8::MAX, 1, ..])
+}
+
+/// Asks to be told when the request that follows is admitted, or tells it.
+pub(crate) fn admission() -> Bytes {
+    framed(KIND_ADMISSION, &[], &[])
+}
+
+/// The channel of a request of which only the front has arrived.
+pub(crate) const fn channel_of(front: &[u8]) -> Option<Channel> {
+    match front {
+        [_head_len, low, high, ..] => Some(Channel(u16::from_le_bytes([*low, *high]))),
+        _ => None,
+    }
 }
 
 /// Appends the stamp of the requests that follow.

@@ -196,6 +196,7 @@ impl QuicTransport {
             judge: tls.judge(),
             tunnels,
             served: Mutex::default(),
+            clients: Arc::default(),
         });
         let transport = Self {
             endpoint,

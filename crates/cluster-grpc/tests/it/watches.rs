@@ -207,3 +207,91 @@ async fn calls_go_to_a_server_that_has_a_free_stream() {
     open.extend(watches(&client, 110).await);
     assert_eq!(client.metrics().retries, 0);
 }
+
+async fn client_with_connections(net: &TestNet, connections: usize) -> ConnectionManager {
+    let config = ConnectionConfig::new(["a:7946"]).with_connections_per_host(connections).with_deadline(3 * S);
+    net.client("app", config).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn further_connections_carry_the_calls_beyond_a_hundred_and_close_when_idle() {
+    let net = TestNet::new();
+    let _server = server(&net, "a");
+    let client = client_with_connections(&net, 3).await;
+    let connections = || client.stats().places;
+    let first = watches(&client, 100).await;
+    assert_eq!(connections(), 1);
+    grpc(&client).empty(Nothing {}).await.unwrap();
+    assert_eq!(connections(), 2);
+    let further = watches(&client, 200).await;
+    assert!(watch(&client).await.unwrap_err().message().contains(LIMIT));
+    sleep(200 * S).await;
+    assert_eq!(connections(), 3, "open calls keep them");
+    drop(further);
+    sleep(125 * S).await;
+    assert_eq!(connections(), 1);
+    grpc(&client).empty(Nothing {}).await.unwrap();
+    drop(first);
+    assert!(client.close(S).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_waits_and_its_server_is_not_avoided_if_a_further_connection_is_refused() {
+    let net = TestNet::new();
+    let _server = server(&net, "a");
+    let mut others = Vec::new();
+    for _ in 0..31 {
+        let other = client(&net, &["a"], None).await;
+        others.push((watch(&other).await.unwrap(), other));
+    }
+    let client = client_with_connections(&net, 2).await;
+    let mut open = watches(&client, 100).await;
+    assert!(watch(&client).await.unwrap_err().message().contains(LIMIT));
+    let (waited, ()) = tokio::join!(watch(&client), async {
+        sleep(S).await;
+        open.pop();
+    });
+    open.push(waited.unwrap());
+    assert_eq!((client.hosts()[0].avoided_because, client.hosts()[0].failures), (None, 0));
+    // Once the server has room again, the next dial succeeds.
+    let (other_watch, other) = others.pop().unwrap();
+    drop(other_watch);
+    other.close(S).await;
+    sleep(30 * S).await;
+    watch(&client).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_server_gets_further_connections_of_its_own() {
+    let net = TestNet::new();
+    let _server = server(&net, "a");
+    let client = client_with_connections(&net, 2).await;
+    let lost = watches(&client, 150).await;
+    net.kill("a");
+    let _restarted = server(&net, "a");
+    for mut watch in lost {
+        watch.message().await.unwrap_err();
+    }
+    watches(&client, 200).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_to_a_service_that_pauses_fails_no_other_call() {
+    let net = TestNet::new();
+    let _server = server(&net, "a");
+    let client = client(&net, &["a"], Some(S)).await;
+    let pause = Order { then: Then::Hang.into(), ..Order::default() };
+    let parts = stream::repeat(Order { payload: vec![7; 64 << 10], ..Order::default() }).take(64);
+    let mut uploader = grpc(&client.with_deadline(60 * S));
+    let beside = async {
+        for _ in 0..20 {
+            sleep(S).await;
+            grpc(&client).empty(Nothing {}).await.unwrap();
+            client.get_connection().await.unwrap().request(ECHO, "ping", S).await.unwrap();
+        }
+    };
+    tokio::select! {
+        ended = uploader.upload(stream::iter([pause]).chain(parts)) => panic!("{ended:?}"),
+        () = beside => assert_eq!(client.hosts()[0].avoided_because, None),
+    }
+}

@@ -62,6 +62,13 @@ pub struct ConnectionConfig {
     /// client of [`start_on`](super::ConnectionManager::start_on) any, because its network may be simulated.
     /// Default: `true`.
     pub lifelines: bool,
+    /// How many connections the client may have to one server. Each carries 100 streams and gRPC calls, and a further
+    /// one is dialled only for a call that finds all others full. It closes when it has been unused for the pool's
+    /// `idle_timeout`, and counts towards the pool's `max_total` until then.
+    ///
+    /// By default, a server allows 32 connections for all processes with one certificate. If it refuses a further one,
+    /// the call waits for a free stream, and the server is not avoided. Default 1. Range: 1 to 1,024.
+    pub connections_per_host: usize,
 }
 
 /// The settings that the table of hosts needs. They are copied once, when the client starts.
@@ -107,6 +114,7 @@ impl ConnectionConfig {
             deadline: None,
             retry_budget: None,
             lifelines: true,
+            connections_per_host: 1,
         }
     }
 
@@ -145,6 +153,13 @@ impl ConnectionConfig {
         self
     }
 
+    /// Sets how many [connections](Self::connections_per_host) the client may have to one server.
+    #[must_use]
+    pub const fn with_connections_per_host(mut self, connections: usize) -> Self {
+        self.connections_per_host = connections;
+        self
+    }
+
     pub(super) fn rules(&self) -> Rules {
         Rules {
             policy: self.policy,
@@ -166,6 +181,10 @@ impl ConnectionConfig {
             return Err(ClientError::Config {
                 reason: "deadline: it must be above zero, or every call fails".to_owned(),
             });
+        }
+        if !(1..=1_024).contains(&self.connections_per_host) {
+            let reason = format!("connections_per_host: it must be 1 to 1024, and is {}", self.connections_per_host);
+            return Err(ClientError::Config { reason });
         }
         self.pool.check().map_err(|e| ClientError::Config { reason: format!("pool: {e}") })?;
         self.retry_config().map(drop)

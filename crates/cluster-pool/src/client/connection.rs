@@ -22,6 +22,7 @@ use cluster_types::sync::Mutex;
 use tokio::time::Instant;
 
 use super::driver::Driver;
+use super::further_links::FurtherLinks;
 use super::health::CallOutcome;
 use super::table::{Aim, Chosen, HostId, OpenCall};
 use crate::flow::read_budget::MESSAGE_LEN_MAX;
@@ -207,7 +208,8 @@ impl ManagedConnection {
     /// Opens a stream to the handler of a channel; see [`Peer::open_stream_with`](crate::Peer::open_stream_with).
     /// `timeout` limits the opening, and `ends` is the deadline of the whole stream. The stream counts as a call on its
     /// host only if it is [tracked](Self::track). A call that ends while it waits for one of the connection's 100
-    /// streams does not count against the host.
+    /// streams does not count against the host. If the [settings](super::ConnectionConfig::connections_per_host) allow
+    /// it, the stream takes a further connection to the same process instead.
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -227,12 +229,28 @@ impl ManagedConnection {
         })?;
         let must_wait = self.lease.is_at_stream_limit();
         self.waits_for_stream.store(must_wait, Ordering::Relaxed);
-        let opened = request.open(&self.lease).await;
+        let opened = match &self.driver.further_links {
+            Some(further) => Box::pin(self.open_on_any_link(further, &request)).await,
+            None => request.open(&self.lease).await,
+        };
         self.waits_for_stream.store(false, Ordering::Relaxed);
         if must_wait && let Err(error) = &opened {
             self.note_outcome(CallOutcome::of_error(error));
         }
         opened
+    }
+
+    async fn open_on_any_link(&self, further: &FurtherLinks, request: &StreamRequest) -> Result<LinkStream, PeerError> {
+        if let Some(permit) = self.lease.try_stream_permit() {
+            return request.open_with(&self.lease, Some(permit)).await;
+        }
+        // The wait for the first link is the usual one: it ends at the deadline, and a drain lets the stream begin.
+        let (link, permit) = tokio::select! {
+            biased;
+            opened = request.open(&self.lease) => return opened,
+            free = further.free_stream(&self.driver, &self.lease, self.addr) => free,
+        };
+        request.open_with(&link, Some(permit)).await
     }
 }
 

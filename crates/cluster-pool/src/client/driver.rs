@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::config::ConnectionConfig;
 use super::error::ClientError;
+use super::further_links::FurtherLinks;
 use super::lifeline;
 use super::report::{AvoidReason, HostHealth};
 use super::table::{Choice, Chosen, Found, HostId, HostTable, MemberHost, Output};
@@ -46,10 +47,11 @@ pub(super) struct Driver {
     /// The configured hosts, as they are looked up.
     names: Vec<String>,
     /// Weak, so that the tasks do not keep the pool of a dropped client open.
-    pool: WeakPool,
+    pub(super) pool: WeakPool,
     resolver: Arc<dyn Resolver>,
     pub(super) spawner: Arc<dyn Spawner>,
     holds_lifelines: bool,
+    pub(super) further_links: Option<FurtherLinks>,
     /// Notified when a dial, a look-up or a process has ended, or the members have changed.
     changed: Notify,
     /// Ends all tasks and waits.
@@ -96,6 +98,7 @@ impl Driver {
             resolver,
             spawner,
             holds_lifelines: config.lifelines,
+            further_links: FurtherLinks::new(config),
             changed: Notify::new(),
             closed: CancellationToken::new(),
         }))

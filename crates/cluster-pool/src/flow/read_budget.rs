@@ -26,6 +26,7 @@ use std::time::Duration;
 use dashmap::DashMap;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
+use crate::message::Channel;
 use crate::sync::gauge::Gauge;
 
 /// A wait that could be circular is given up when nothing has moved for this long. It is also the interval at which
@@ -84,7 +85,8 @@ pub struct ReadLimits {
     /// Bytes per sender that may be read but not handled yet, counting bodies above 4 KiB. Messages, items with an
     /// order key, and requests each have this limit to themselves. A body that exceeds it is read alone. Default
     /// 32 MiB, but 128 MiB for the requests of a member. The sending member limits each channel to
-    /// [a part of that](crate::PeerConfig::request_bytes_max).
+    /// [a part of that](crate::PeerConfig::request_bytes_max). By default, the requests of a client's name have 32 MiB
+    /// on each channel, and 64 MiB in all.
     pub sender_bytes_max: usize,
     /// The same for all senders together, counting the bytes that have arrived. Default 256 MiB. When they are used up,
     /// one more message or request is read to its end. The last sixteenth is kept for senders that hold little.
@@ -95,7 +97,7 @@ pub struct ReadLimits {
     /// Bytes of replies that wait to be sent. Default 1 GiB. Handlers wait long before, so only many that have already
     /// begun can exceed it. Their callers get [`ReplyTooLong`](crate::PeerError::ReplyTooLong).
     pub reply_bytes_max: usize,
-    /// Tells a limit that was set to 32 MiB from the default, which is higher for the requests of members.
+    /// Tells a limit that was set to 32 MiB from the default, which is higher for requests.
     is_sender_limit_set: bool,
 }
 
@@ -157,6 +159,8 @@ pub(crate) enum Share {
     Messages,
     Keyed,
     Requests,
+    /// The part of a client's `Requests` that one channel may take.
+    Channel(Channel),
 }
 
 /// One of a router's two budgets.
@@ -247,7 +251,7 @@ impl ReadBudget {
 
     /// The budget of one sender, for one purpose.
     pub(crate) const fn of<'a>(&'a self, sender: &'a dyn Sender, share: Share) -> SenderBudget<'a> {
-        SenderBudget { budget: self, sender, share, waits: None }
+        SenderBudget { budget: self, sender, share, channel: None, waits: None }
     }
 
     /// The sender's account for this share. It is created if no frame holds one.
@@ -271,6 +275,8 @@ pub(crate) struct SenderBudget<'a> {
     budget: &'a ReadBudget,
     sender: &'a dyn Sender,
     share: Share,
+    /// That of a request. It matters only for a client, because a member limits its channels itself.
+    pub(crate) channel: Option<Channel>,
     /// The `FrameBuffer` raises this while a frame waits for memory, rather than for its bytes. `router/dispatch.rs`
     /// reads it to refuse a request whose wait may be circular.
     pub(crate) waits: Option<&'a Gauge>,
@@ -278,28 +284,38 @@ pub(crate) struct SenderBudget<'a> {
 
 impl SenderBudget<'_> {
     /// The size of this share. Unless the application has set a limit, the requests of a member get four times the
-    /// default: by default a member sends 32 MiB on each channel, so one slow channel does not fill the share.
+    /// default: by default a member sends 32 MiB on each channel, so one slow channel does not fill the share. Those of
+    /// a client get twice the default.
     fn bytes_max(self) -> usize {
         let limits = &self.budget.limits;
         // The field is public, so it may also have been set without `with_bytes_max`.
         let is_default = !limits.is_sender_limit_set && limits.sender_bytes_max == SENDER_BYTES;
-        if is_default && self.share == Share::Requests && self.sender.is_member() {
-            return 4 * SENDER_BYTES;
+        if is_default && self.share == Share::Requests {
+            return SENDER_BYTES * if self.sender.is_member() { 4 } else { 2 };
         }
         limits.sender_bytes_max
     }
 
     /// Waits until the sender may begin a frame of this length.
     pub(crate) async fn admit(self, len: usize) -> Reservation {
+        // A frame longer than a share takes all of it.
+        let mut weight = len.min(self.bytes_max());
+        let mut of_channel = None;
+        if let Some(channel) = self.channel.filter(|_| !self.sender.is_member()) {
+            let bytes_max = self.budget.limits.sender_bytes_max;
+            let share = self.budget.share_of(self.sender.sender(), Share::Channel(channel), bytes_max);
+            weight = weight.min(bytes_max);
+            of_channel = Some((acquire(&share.announced, units(weight)).await, share));
+        }
         let share = self.budget.share_of(self.sender.sender(), self.share, self.bytes_max());
-        // A frame longer than the share takes all of it.
-        let of_sender = acquire(&share.announced, units(len.min(self.bytes_max()))).await;
+        let of_sender = acquire(&share.announced, units(weight)).await;
         Reservation {
             all: Arc::clone(&self.budget.all),
             sender: share,
             of_all: 0,
             overdraft: None,
             _of_sender: of_sender,
+            _of_channel: of_channel,
         }
     }
 }
@@ -315,6 +331,8 @@ pub(crate) struct Reservation {
     overdraft: Option<OwnedSemaphorePermit>,
     /// The frame's announced length, taken from its sender's share.
     _of_sender: OwnedSemaphorePermit,
+    /// The same from the share of a client's channel, which exists only while it is held.
+    _of_channel: Option<(OwnedSemaphorePermit, Arc<Account>)>,
 }
 
 impl Reservation {

@@ -27,7 +27,7 @@ const READ_AHEAD_PAUSES: (Duration, Duration) = (Duration::from_millis(2), Durat
 const WARN_AFTER: Duration = Duration::from_secs(1);
 
 /// A stream's part of the limit. Each half holds a clone until it has ended.
-pub(super) type StreamPermit = Arc<OwnedSemaphorePermit>;
+pub(crate) type StreamPermit = Arc<OwnedSemaphorePermit>;
 
 /// The permits of a client's link.
 #[derive(Debug)]
@@ -50,11 +50,15 @@ impl ClientStreams {
 }
 
 impl Link {
+    pub(crate) fn try_stream_permit(&self) -> Option<StreamPermit> {
+        Arc::clone(&self.credit().client_streams.as_ref()?.permits).try_acquire_owned().ok().map(Arc::new)
+    }
+
     /// Waits for a permit, first come, first served. Returns `None` for a member, which needs none.
-    pub(super) async fn stream_permit(&self) -> Result<Option<StreamPermit>, ConnectionError> {
+    pub(crate) async fn stream_permit(&self) -> Result<Option<StreamPermit>, ConnectionError> {
         let Some(streams) = &self.credit().client_streams else { return Ok(None) };
-        if let Ok(permit) = Arc::clone(&streams.permits).try_acquire_owned() {
-            return Ok(Some(Arc::new(permit)));
+        if let Some(permit) = self.try_stream_permit() {
+            return Ok(Some(permit));
         }
         let waited = async {
             tokio::select! {
@@ -76,7 +80,7 @@ impl Link {
             pause = READ_AHEAD_PAUSES.1.min(2 * pause);
             self.read_ahead_to_ends().await;
             if began.elapsed() >= WARN_AFTER && !streams.has_warned.swap(true, Ordering::Relaxed) {
-                tracing::warn!(target: "cluster_pool::client", peer = %self.node(), limit = CLIENT_STREAMS_MAX, "new streams and gRPC calls wait, because this connection has as many open as a client may: end some, or add servers");
+                tracing::warn!(target: "cluster_pool::client", peer = %self.node(), limit = CLIENT_STREAMS_MAX, "new streams and gRPC calls wait, because this connection has as many open as a client may: end some, add servers, or raise `ConnectionConfig::connections_per_host`");
             }
         }
     }

@@ -6,8 +6,7 @@
 //!   client's tighter bound. One-way streams, which carry long answers, have a separate limit in QUIC.
 //! - *Inbound streams.* The pool serves `streams_served_max` at once. Lanes do not count against that. Nor do the
 //!   streams of handlers and of counted requests, for which [`Link::grant`] raises QUIC's limit. A request is *counted*
-//!   if its stream begins with a stamp of its sending time, which happens only on a link that `counts_bytes`, and so
-//!   never for a client.
+//!   if it is a client's, or if its stream begins with a stamp of its sending time, on a link that `counts_bytes`.
 //! - *Long bodies.* A [`SendWindow`] lets only some be sent at once, so that the first ones arrive early.
 //!
 //! [`Credit`] also holds the other counts that the router keeps for each link. A stream of the peer is *served* from
@@ -17,8 +16,8 @@
 //!
 //! QUIC's limit starts at [`STREAMS_AT_FIRST`] (64) and only rises. Once 48 are in use, it is the *reserve* of
 //! [`STREAMS_RESERVED`] (100), plus room for the streams of handlers and of counted requests. A client gets room for
-//! [`CLIENT_STREAMS_MAX`] (100) streams to handlers, which makes at most 225 in all. Its unread bytes are bounded
-//! separately, by one stream window for its whole connection.
+//! [`CLIENT_STREAMS_MAX`] (100) streams to handlers and [`CLIENT_REQUEST_STREAMS`] (336) requests. The transport bounds
+//! its unread bytes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -29,11 +28,14 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::Link;
 use super::client_streams::{CLIENT_STREAMS_MAX, ClientStreams};
+use super::turns::Turns;
 use crate::flow::buffer_pool::{BufferPool, WeakBufferPool};
 use crate::flow::read_budget::SHORT_LEN_MAX;
 use crate::flow::reply_backlog::ReplyBacklog;
 use crate::flow::start_limit::StartLimit;
 use crate::sync::gauge::{Gauge, GaugeGuard};
+use crate::wire::ADMITS_REQUESTS;
+use crate::wire::hello::Hello;
 pub(crate) use cluster_transport::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
 
 /// How many requests may be opening a stream of their own at once. If the peer grants no further streams for requests,
@@ -46,6 +48,32 @@ const REQUEST_STREAMS: usize = 80;
 
 /// The most streams that a member is granted for its requests. Its limits on bytes are reached long before.
 const REQUEST_STREAMS_GRANTED: usize = 1 << 17;
+
+/// The same for a client, which keeps to this number because the server grants no more.
+const CLIENT_REQUEST_STREAMS: usize = 336;
+
+/// The bytes of requests that a client may send before it knows that the server has memory for them. They may lie
+/// unread in the window of its whole connection, 1 MiB by default, of which quinn needs more than an eighth free.
+const UNADMITTED_MAX: usize = 768 << 10;
+
+/// Which limits this side keeps to in its long requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Requester {
+    Member,
+    /// Its server has `ADMITS_REQUESTS`.
+    Client,
+    ClientOfOlderServer,
+}
+
+impl Requester {
+    pub(crate) const fn of(own: &Hello, remote: &Hello) -> Self {
+        match (own.client, remote.unpacks & ADMITS_REQUESTS != 0) {
+            (false, _) => Self::Member,
+            (true, true) => Self::Client,
+            (true, false) => Self::ClientOfOlderServer,
+        }
+    }
+}
 
 /// Limits the long bodies in flight. One above `exempt_len` counts with at most `weight_max` against `total`, until the
 /// other side has received it.
@@ -63,10 +91,10 @@ struct SendWindow {
 const MEMBER_WINDOW: SendWindow =
     SendWindow { exempt_len: 64 << 10, weight_max: 1 << 20, total: 16 << 20, is_strict: false };
 
-/// QUIC gives a client's whole connection only as much credit as one stream. Requests that wait for the server's memory
-/// must not use it up before those that have the memory are complete. Those of up to `SHORT_LEN_MAX` (4 KiB) never wait
-/// for memory.
-const CLIENT_WINDOW: SendWindow =
+/// An older server does not say when it has memory for a request. Those that wait for it must not use up the window of
+/// the client's connection before the others are complete, so they are sent one after the other. Those of up to
+/// `SHORT_LEN_MAX` (4 KiB) never wait for memory.
+const WINDOW_TO_OLDER_SERVER: SendWindow =
     SendWindow { exempt_len: SHORT_LEN_MAX, weight_max: 512 << 10, total: 512 << 10, is_strict: true };
 
 /// A link that sends fewer than these bytes in this time, or in four round trips if that is longer, is not busy.
@@ -75,8 +103,7 @@ const BUSY: (u64, Duration) = (16 << 10, Duration::from_millis(100));
 /// The streams of one link.
 #[derive(Debug)]
 pub(crate) struct Credit {
-    /// Whether this side is a client.
-    pub(super) is_client: bool,
+    pub(crate) requester: Requester,
     /// `PoolConfig::open_streams_max`, which is the number of permits of `streams`.
     streams_max: usize,
     /// For the streams that this side opens to handlers.
@@ -84,11 +111,15 @@ pub(crate) struct Credit {
     /// The further limit on those, if this side is a client.
     pub(super) client_streams: Option<ClientStreams>,
     requests: Semaphore,
+    /// The free part of `UNADMITTED_MAX`.
+    unadmitted: Semaphore,
+    /// What a client has instead of a send window.
+    pub(crate) turns: Turns,
     /// The send window for this side's requests. Replies always use `MEMBER_WINDOW`.
     window: SendWindow,
     /// The free part of the send window for requests.
     unreceived: Semaphore,
-    /// The same for replies.
+    /// The free part of the send window for replies.
     unreceived_replies: Semaphore,
     /// The peer's streams that are being served.
     served: AtomicUsize,
@@ -119,14 +150,20 @@ pub(crate) struct Credit {
 }
 
 impl Credit {
-    pub(crate) fn new(streams_max: usize, is_client: bool) -> Self {
-        let window = if is_client { CLIENT_WINDOW } else { MEMBER_WINDOW };
+    pub(crate) fn new(streams_max: usize, requester: Requester) -> Self {
+        let (window, request_streams) = match requester {
+            Requester::Member => (MEMBER_WINDOW, REQUEST_STREAMS),
+            Requester::Client => (MEMBER_WINDOW, CLIENT_REQUEST_STREAMS),
+            Requester::ClientOfOlderServer => (WINDOW_TO_OLDER_SERVER, REQUEST_STREAMS),
+        };
         Self {
-            is_client,
+            requester,
             streams_max,
             streams: Arc::new(Semaphore::new(streams_max)),
-            client_streams: is_client.then(ClientStreams::new),
-            requests: Semaphore::new(REQUEST_STREAMS),
+            client_streams: (requester != Requester::Member).then(ClientStreams::new),
+            requests: Semaphore::new(request_streams),
+            unadmitted: Semaphore::new(UNADMITTED_MAX),
+            turns: Turns::default(),
             window,
             unreceived: Semaphore::new(window.total),
             unreceived_replies: Semaphore::new(MEMBER_WINDOW.total),
@@ -146,11 +183,24 @@ impl Credit {
         }
     }
 
-    /// Waits until a request may open a stream. The caller first waits in [`Link::request_permit`], and gives up both
-    /// waits at its deadline. It keeps this permit until the answer, or only until the stream is open if the link
-    /// `counts_bytes`.
+    /// Waits until a request may open a stream. It keeps this permit until the answer, or only until the stream is open
+    /// if the link `counts_bytes`.
     pub(crate) async fn request_stream(&self) -> SemaphorePermit<'_> {
         self.requests.acquire().await.expect("nobody closes it")
+    }
+
+    pub(super) fn has_request_stream(&self) -> bool {
+        self.requests.available_permits() > 0
+    }
+
+    /// Takes as many of `len` bytes as a client may now send without their admission. It never waits.
+    pub(crate) fn unadmitted(&self, len: usize) -> Option<SemaphorePermit<'_>> {
+        self.unadmitted.try_acquire_many(len.min(self.unadmitted.available_permits()) as u32).ok()
+    }
+
+    /// Whether a request may keep its part of those bytes until its reply, instead of asking for its admission.
+    pub(crate) fn has_unadmitted_to_spare(&self) -> bool {
+        self.unadmitted.available_permits() >= UNADMITTED_MAX / 2
     }
 
     /// Waits until a stream to a handler may be opened. The caller then calls [`Link::grant`], and the stream keeps the
@@ -162,17 +212,6 @@ impl Credit {
     /// The streams to handlers that this side has open or is opening.
     pub(crate) fn streams_open(&self) -> usize {
         self.streams_max - self.streams.available_permits()
-    }
-
-    /// Waits until fewer than `max` of the peer's streams are served, not counting lanes and those of handlers and of
-    /// counted requests. Only the link's task waits here, so `notify_one` suffices.
-    pub(crate) async fn wait_to_serve(&self, max: usize) {
-        // Lanes belong in the reserve. Any beyond it count, so that a peer cannot have a task for each that it opens.
-        let lanes = || self.lanes.get().min(STREAMS_RESERVED as usize);
-        let exempt = || lanes() + self.handled.load(Ordering::Acquire) + self.request_streams.get();
-        while self.served.load(Ordering::Acquire).saturating_sub(exempt()) >= max {
-            self.freed.notified().await;
-        }
     }
 }
 
@@ -206,6 +245,29 @@ impl Link {
         &self.0.credit
     }
 
+    /// Waits until fewer than `max` of the peer's streams are served, not counting lanes and those of handlers and of
+    /// counted requests. Only the link's task waits here, so `notify_one` suffices.
+    pub(crate) async fn wait_to_serve(&self, max: usize) {
+        let credit = self.credit();
+        // Lanes belong in the reserve. Any beyond it count, so that a peer cannot have a task for each that it opens.
+        let lanes = || credit.lanes.get().min(STREAMS_RESERVED as usize);
+        let exempt = || lanes() + credit.handled.load(Ordering::Acquire) + self.counted_requests();
+        while credit.served.load(Ordering::Acquire).saturating_sub(exempt()) >= max {
+            credit.freed.notified().await;
+        }
+    }
+
+    /// Whether a request that waits for memory here may be refused. Clients before 0.9 let those beyond
+    /// `REQUEST_STREAMS` wait on their own side, where none was refused.
+    pub(crate) fn may_shed_request(&self) -> bool {
+        !self.remote().client || self.counted_requests() <= REQUEST_STREAMS
+    }
+
+    fn counted_requests(&self) -> usize {
+        let max = if self.remote().client { CLIENT_REQUEST_STREAMS } else { REQUEST_STREAMS_GRANTED };
+        self.credit().request_streams.get().min(max)
+    }
+
     /// Whether a further stream to a handler would wait for one of this side's limits.
     pub(crate) fn is_at_stream_limit(&self) -> bool {
         let credit = self.credit();
@@ -218,8 +280,8 @@ impl Link {
     pub fn stream_limit_reached(&self) -> Option<String> {
         self.is_at_stream_limit().then(|| match self.credit().client_streams.as_ref() {
             Some(streams) if streams.is_full() => format!(
-                "{CLIENT_STREAMS_MAX} streams are open to it, the limit for one connection of a client: end some, or \
-                 add servers"
+                "{CLIENT_STREAMS_MAX} streams are open to it, the limit for one connection of a client: end some, \
+                 add servers, or raise `ConnectionConfig::connections_per_host`"
             ),
             _ => {
                 format!("{} streams are open to it, the limit of `[pool] open_streams_max`", self.credit().streams_max)
@@ -237,7 +299,7 @@ impl Link {
         self.acquire_window(&self.credit().unreceived, self.credit().window, len).await
     }
 
-    /// The same for a reply. Otherwise all would arrive at the end together, and the requester would hold them all.
+    /// Waits until a reply fits into its send window. Otherwise all would arrive at the end together, and the requester would hold them all.
     /// The router returns the permit early if the write takes longer than `stall_timeout`.
     pub(crate) async fn reply_permit(&self, len: usize) -> Option<SemaphorePermit<'_>> {
         self.acquire_window(&self.credit().unreceived_replies, MEMBER_WINDOW, len).await
@@ -321,10 +383,9 @@ impl Link {
         if in_use < STREAMS_AT_FIRST as usize * 3 / 4 || self.class() == LinkClass::Control {
             return;
         }
-        let requests = credit.request_streams.get().min(REQUEST_STREAMS_GRANTED);
         // There may be many clients, and they are trusted less.
         let streams_max = if self.remote().client { CLIENT_STREAMS_MAX } else { credit.streams_max };
-        let streams = peak.min(streams_max) + requests;
+        let streams = peak.min(streams_max) + self.counted_requests();
         // A quarter more, because quinn announces freed streams only once they exceed an eighth of the limit.
         let mut limit = STREAMS_RESERVED as usize + streams + streams / 4;
         if credit.granted.fetch_max(limit, Ordering::AcqRel) >= limit {

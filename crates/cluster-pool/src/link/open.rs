@@ -21,11 +21,11 @@ use std::time::Duration;
 use cluster_transport::transport::{CloseCode, ConnectionError, LinkClass};
 use tokio::io::AsyncWriteExt;
 
-use super::Link;
 use super::drain::PendingOpen;
 use super::error::RequestError;
 use super::stream::{AnyGuard, LinkRecv, LinkSend, LinkStream, OneWay, OpenStream};
 use super::stripe_assembler::StripeAssembler;
+use super::{Link, StreamPermit};
 use crate::wire::frame::{Frame, FrameError, note_end, read_frame, write_frame};
 
 impl Link {
@@ -52,12 +52,16 @@ impl Link {
         Ok(LinkStream::new(stream, &counted, None))
     }
 
-    /// The same for a stream to a handler, whose guard is dropped when it closes. A client's stream waits for a permit,
-    /// and counts as open meanwhile, so that a drain lets it begin.
-    pub(crate) async fn open_to_handler(&self, guard: AnyGuard) -> Result<LinkStream, ConnectionError> {
+    /// The same for a stream to a handler, whose guard is dropped when it closes. A client's stream waits for a permit
+    /// unless it has one, and counts as open meanwhile, so that a drain lets it begin.
+    pub(crate) async fn open_to_handler(
+        &self,
+        guard: AnyGuard,
+        permit: Option<StreamPermit>,
+    ) -> Result<LinkStream, ConnectionError> {
         let opening = self.begin_stream()?;
         let counted = OpenStream::count(self, Some(guard));
-        let permit = self.stream_permit().await?;
+        let permit = if permit.is_some() { permit } else { self.stream_permit().await? };
         let stream = self.0.connection.open_bi().await.map_err(|e| self.note_dead(e))?;
         opening.done();
         Ok(LinkStream::new(stream, &counted, permit))

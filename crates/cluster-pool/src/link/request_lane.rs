@@ -261,7 +261,7 @@ impl Link {
             || !self.is_usable()
             || state.in_flight.len() >= if is_wide { SLOTS as usize } else { IN_FLIGHT_MAX }
             || state.out.len() >= UNWRITTEN_MAX
-            || state.use_long_mark(*channel)
+            || state.use_long_mark(*channel) && self.credit().has_request_stream()
         {
             return None;
         }

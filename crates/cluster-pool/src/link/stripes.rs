@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::LinkStream;
 
 /// Streams of one transfer.
-pub(crate) const STRIPES: usize = 32;
+pub(crate) const STRIPES: usize = cluster_transport::quic::streams::STRIPES as usize;
 
 /// The bytes that go to one stream before the next is used. Both sides must agree on this and on [`STRIPES`].
 const CHUNK_LEN: usize = 64 * 1024;

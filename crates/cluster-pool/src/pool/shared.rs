@@ -29,7 +29,7 @@ use super::table::handshake_limits::HandshakeLimits;
 use super::table::permits::{Full, Limits};
 use super::table::registry::Registry;
 use super::table::slots::Slots;
-use crate::link::credit::Credit;
+use crate::link::credit::{Credit, Requester};
 use crate::link::{Link, LinkId, LinkOptions};
 use crate::message::compression;
 use crate::planted::Loss;
@@ -102,10 +102,9 @@ impl Shared {
     /// This side's hello, with the fields that the pool sets itself.
     pub(super) fn hello(&self) -> Hello {
         let hello = self.hello.read().clone();
-        // `unpacks` has one bit for each compression method that this build reads. `COUNTS_BYTES` is a further bit,
-        // which says that this node limits requests by bytes and reads time stamps.
+        // `unpacks` has one bit for each compression method that this build reads, and one for each capability.
         let lifelines = if self.offers_lifelines() { wire::OFFERS_LIFELINES } else { 0 };
-        let unpacks = compression::BUILT_IN | wire::COUNTS_BYTES | lifelines;
+        let unpacks = compression::BUILT_IN | wire::COUNTS_BYTES | wire::ADMITS_REQUESTS | lifelines;
         Hello { draining: self.shutdown.is_draining(), unpacks, ..hello }
     }
 
@@ -194,10 +193,10 @@ impl Shared {
         }
     }
 
-    pub(super) fn link_options(&self, outbound: bool) -> LinkOptions {
-        let is_client = self.hello.read().client;
+    pub(super) fn link_options(&self, outbound: bool, remote: &Hello) -> LinkOptions {
+        let requester = Requester::of(&self.hello.read(), remote);
         // The link's flow control: its limits on open streams and on bytes in flight, which are lower for a client.
-        let credit = Credit::new(self.config.open_streams_max, is_client);
+        let credit = Credit::new(self.config.open_streams_max, requester);
         LinkOptions {
             // A draining pool cancels this. A link dialled while it drains only inbound lasts until the full drain.
             winding_down: self.shutdown.token_for_link(outbound),
@@ -208,9 +207,19 @@ impl Shared {
     }
 
     /// The class whose settings the transport applies to a connection.
-    pub(super) fn settings_for(&self, class: LinkClass) -> LinkClass {
-        // The planted bug gives data links the settings of bulk links, whose streams share one flow-control window.
-        if class == LinkClass::Data && self.config.has_loss(Loss::StreamsShareCredit) { LinkClass::Bulk } else { class }
+    pub(super) fn settings_for(&self, class: LinkClass, is_outbound: bool) -> LinkClass {
+        // The planted bug gives data links the settings of bulk links, whose streams share one flow-control window
+        // unless the transport has its own credit. It has none if the link is dialled as a control link.
+        match class {
+            LinkClass::Data if self.config.has_loss(Loss::StreamsShareCredit) => {
+                if is_outbound {
+                    LinkClass::Control
+                } else {
+                    LinkClass::Bulk
+                }
+            }
+            _ => class,
+        }
     }
 
     pub(super) fn new_link_id(&self) -> LinkId {

@@ -75,7 +75,8 @@ impl Router {
         // This reference would keep the packed bytes alive after `unpack` has released their reservation. The headers,
         // if there are any, are a slice of the same frame and still do.
         request.body = Bytes::new();
-        let room = self.0.unpacked_budget.of(link, Share::Requests);
+        let mut room = self.0.unpacked_budget.of(link, Share::Requests);
+        room.channel = Some(request.channel);
         let (body, reservation) = unpack(room, packed, reservation).await.map_err(|e| e.to_string())?;
         request.body = body;
         Ok(Unpacked::Request(request, wanted, reservation))

@@ -16,17 +16,19 @@ use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_transport::transport::CloseCode;
+use cluster_transport::transport::{CloseCode, SendHalf};
 use cluster_types::envelope::EnvelopeError;
 use tokio::time::Instant;
 
+use super::admission::{Announced, read_announcement};
 use super::decompression::Unpacked;
 use super::read_ahead::ReadAhead;
 use super::{Router, after_ms, keyed_lane, message_lane, request_lane};
-use crate::flow::read_budget::{STALL_TIMEOUT, Share};
+use crate::flow::read_budget::{STALL_TIMEOUT, SenderBudget, Share};
 use crate::flow::stalls::REPORT_AFTER;
 use crate::link::stripe_assembler::PendingStripe;
 use crate::link::{Link, LinkStream};
+use crate::message::Channel;
 use crate::pool::StreamServer;
 use crate::sync::gauge::{Gauge, GaugeGuard};
 use crate::wire;
@@ -36,9 +38,18 @@ use crate::wire::frame::{FrameBuffer, FrameError};
 struct Preamble<'a> {
     router: &'a Router,
     link: &'a Link,
-    /// Set if a stamp came first, which means that a request follows. It has the time when that was due, and a guard
-    /// that counts the stream as a request's, so that the link grants its sender another stream meanwhile.
-    stamped: Option<(Instant, GaugeGuard<'a>)>,
+    /// Counts the stream as a request's, so that the link grants its sender another stream meanwhile.
+    counted: Option<GaugeGuard<'a>>,
+    /// When the request was due here, if that is before it has been read.
+    due: Option<Instant>,
+    /// Raised while the reader waits for memory, as opposed to bytes from the network.
+    waits: Gauge,
+}
+
+/// Why a request is not read to its end.
+enum Interruption {
+    GivenUp,
+    Stuck,
 }
 
 impl Preamble<'_> {
@@ -48,46 +59,72 @@ impl Preamble<'_> {
         stream: &mut LinkStream,
         reader: &mut FrameBuffer,
     ) -> Result<Option<(u16, Bytes)>, FrameError> {
-        match self.next_frame(stream, reader).await? {
+        if self.link.remote().client
+            && let Some(request) = read_announcement(&mut *stream.recv, reader, self.router.frame_len_max()).await?
+        {
+            return self.request_of_client(stream, reader, request).await;
+        }
+        match self.next_frame(stream, reader, None).await? {
             // Only members that limit their requests by bytes, as they do from version 0.4 on, send stamps.
             Some((wire::KIND_STAMP, body)) if self.link.counts_bytes() => {
                 drop(reader.take_reservation());
-                let due = self.link.clock().due(wire::read_number(body)?, Instant::now());
-                self.stamped = Some((due, self.link.begin_request()));
-                self.next_frame(stream, reader).await
+                self.due = Some(self.link.clock().due(wire::read_number(body)?, Instant::now()));
+                self.counted = Some(self.link.begin_request());
+                self.next_frame(stream, reader, None).await
             }
             first => Ok(first),
         }
+    }
+
+    async fn request_of_client(
+        &mut self,
+        stream: &mut LinkStream,
+        reader: &mut FrameBuffer,
+        Announced { channel, len, awaits_admission }: Announced,
+    ) -> Result<Option<(u16, Bytes)>, FrameError> {
+        self.counted = Some(self.link.begin_request());
+        if awaits_admission {
+            // Its timeout runs while it waits.
+            self.due = Some(Instant::now());
+            let admitted = reader.reserve_for(len, Some(self.room(Some(channel))));
+            // It is never shed, like a request that waits at its client.
+            if unless_interrupted(admitted, &mut *stream.send, std::future::pending()).await.is_err() {
+                return Ok(None);
+            }
+            stream.send.write_shared(wire::admission()).await?;
+        }
+        self.next_frame(stream, reader, Some(channel)).await
     }
 
     /// Reads one frame, with memory for it if it is long. Returns `None` if the stream has ended, or if the frame is a
     /// request that its sender has cancelled or that has been shed.
     async fn next_frame(
         &self,
-        LinkStream { send, recv }: &mut LinkStream,
+        stream: &mut LinkStream,
         reader: &mut FrameBuffer,
+        channel: Option<Channel>,
     ) -> Result<Option<(u16, Bytes)>, FrameError> {
-        let max = self.router.frame_len_max();
-        // The reader raises this while it waits for memory, as opposed to bytes from the network.
-        let waits = Gauge::default();
-        let mut room = self.router.0.read_budget.of(self.link, Share::Requests);
-        room.waits = Some(&waits);
-        let is_stuck = tokio::select! {
-            biased;
-            first = reader.next(&mut **recv, max, Some(room)) => return first,
-            // A request that waits for memory reads nothing, and would not notice that it was given up.
-            _stopped = std::future::poll_fn(|cx| send.poll_stopped(cx)) => false,
-            () = self.stuck(|| waits.get() > 0) => true,
-        };
-        if !matches!(reader.kind(), Some(wire::KIND_REQUEST | wire::KIND_PACKED_REQUEST)) {
+        let (max, room) = (self.router.frame_len_max(), Some(self.room(channel)));
+        let frame = reader.next(&mut *stream.recv, max, room);
+        let stuck = self.stuck(|| self.waits.get() > 0 && self.link.may_shed_request());
+        match unless_interrupted(frame, &mut *stream.send, stuck).await {
+            Ok(frame) => frame,
+            Err(interruption) if matches!(reader.kind(), Some(wire::KIND_REQUEST | wire::KIND_PACKED_REQUEST)) => {
+                if let Interruption::Stuck = interruption {
+                    self.router.refuse_stuck(&mut *stream.send, &mut *stream.recv).await;
+                }
+                Ok(None)
+            }
             // Only a request is given up here. Any other frame, or one whose kind has not arrived yet, is read on: its
             // sender may want no answer, and go on writing.
-            return reader.next(&mut **recv, max, Some(room)).await;
+            Err(_) => reader.next(&mut *stream.recv, max, room).await,
         }
-        if is_stuck {
-            self.router.refuse_stuck(&mut **send, &mut **recv).await;
-        }
-        Ok(None)
+    }
+
+    fn room(&self, channel: Option<Channel>) -> SenderBudget<'_> {
+        let mut room = self.router.0.read_budget.of(self.link, Share::Requests);
+        (room.channel, room.waits) = (channel, Some(&self.waits));
+        room
     }
 
     /// Returns when a wait for memory may be circular: the requests that hold it get no replies, and may themselves
@@ -115,9 +152,22 @@ impl Preamble<'_> {
         }
     }
 
-    /// When the request was due here. Without a stamp, that is now.
     fn due(&self) -> Instant {
-        self.stamped.as_ref().map_or_else(Instant::now, |(due, _)| *due)
+        self.due.unwrap_or_else(Instant::now)
+    }
+}
+
+/// A request that waits for memory reads nothing, so only its sending half tells that it was given up.
+async fn unless_interrupted<T>(
+    work: impl Future<Output = T>,
+    send: &mut dyn SendHalf,
+    stuck: impl Future<Output = ()>,
+) -> Result<T, Interruption> {
+    tokio::select! {
+        biased;
+        done = work => Ok(done),
+        _stopped = std::future::poll_fn(|cx| send.poll_stopped(cx)) => Err(Interruption::GivenUp),
+        () = stuck => Err(Interruption::Stuck),
     }
 }
 
@@ -129,7 +179,7 @@ impl StreamServer for Router {
         // `add` while stripes are missing, it ends the whole transfer. On other links it does nothing.
         let stripe = PendingStripe::of(link.stripe_assembler());
         let mut reader = FrameBuffer::reusing(link.buffers());
-        let mut preamble = Preamble { router: self, link, stamped: None };
+        let mut preamble = Preamble { router: self, link, counted: None, due: None, waits: Gauge::default() };
         let first = preamble.first_frame(&mut stream, &mut reader).await;
         let (kind, body) = match first {
             Ok(Some(frame)) => frame,

@@ -228,6 +228,29 @@ impl FrameBuffer {
         self.announced(usize::MAX).ok().flatten().map(|(kind, _)| kind)
     }
 
+    /// The kind and length of the next frame, and at least `front_len` bytes of its body, or all of a shorter one. The
+    /// frame is not taken, and no memory is reserved. `None` if the stream ends before.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub(crate) async fn front<R: AsyncRead + Unpin + ?Sized>(
+        &mut self,
+        from: &mut R,
+        max: usize,
+        front_len: usize,
+    ) -> Result<Option<(u16, usize, &[u8])>, FrameError> {
+        loop {
+            if let Some((kind, len)) = self.announced(max)?
+                && self.read.len() >= HEADER_LEN + front_len.min(len)
+            {
+                return Ok(Some((kind, len, &self.read[HEADER_LEN..self.read.len().min(HEADER_LEN + len)])));
+            }
+            if !std::future::poll_fn(|cx| self.poll_fill(cx, from)).await? {
+                return Ok(None);
+            }
+        }
+    }
+
     /// Skips the next frame as it comes. After `TooLong`, a lane of messages calls this, refuses that one message, and
     /// reads on.
     pub(crate) fn skip(&mut self) {
@@ -301,7 +324,7 @@ impl FrameBuffer {
     /// Accounts for what has arrived of a long frame, and allocates for what comes next. `next` calls it again after
     /// each read, and relies on its cancel safety: a dropped `admit` or `cover` has taken nothing, and `cover` is given
     /// the total so far, so repeating it charges nothing twice.
-    async fn reserve_for(&mut self, len: usize, budget: Option<SenderBudget<'_>>) {
+    pub(crate) async fn reserve_for(&mut self, len: usize, budget: Option<SenderBudget<'_>>) {
         // While this count is raised, the frame waits for memory and not for the network. The router then refuses a
         // request whose wait may be a deadlock.
         let _waits = budget.and_then(|budget| budget.waits).map(|waits| waits.raise(1));

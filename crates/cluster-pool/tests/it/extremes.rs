@@ -49,6 +49,7 @@ fn extremes() {
             connection.open_call::<Ping>(Headers::new(), Some(x.span), x.span).await?.1.next().await
         });
         client(|c| c.max_retries = x.u32, ask_with_a_failure);
+        client(|c| c.connections_per_host = x.usize, ask_with_a_failure);
         client(|c| c.retry_delay = x.span, ask_with_a_failure);
         client(|c| c.avoid = x.span, ask_with_a_failure);
         client(|c| c.resolve_interval = x.span, ask_with_a_failure);

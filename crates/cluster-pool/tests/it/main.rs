@@ -16,6 +16,7 @@ mod hostile;
 mod hosts;
 mod interleaved;
 mod interrupted;
+mod isolation;
 mod keys;
 mod lanes;
 mod lifelines;

@@ -19,7 +19,7 @@ use super::observed::ObservedConfig;
 use super::packet_len::{self, ETHERNET};
 use super::tls::Tls;
 use super::window::{DATAGRAMS_WAITING, FlooredConfig};
-use crate::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
+use crate::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED, STRIPES};
 use crate::transport::LinkClass;
 
 /// The wall-clock time since 1970, for checking certificates.
@@ -187,7 +187,7 @@ impl Default for QuicConfig {
     }
 }
 
-const WINDOW_MIN: u32 = 64 * 1024;
+pub(super) const WINDOW_MIN: u32 = 64 * 1024;
 const WINDOW_MAX: u32 = 1024 * 1024 * 1024;
 
 pub(super) const INITIAL_RTT_MAX: Duration = Duration::from_secs(10);
@@ -293,7 +293,8 @@ impl QuicConfig {
     }
 
     pub(super) fn client(&self, tls: &Tls, class: LinkClass, nth: u64, route_mtu: Option<u32>) -> ClientConfig {
-        let mut config = ClientConfig::new(Arc::clone(&tls.client) as _);
+        let crypto = if class == LinkClass::Control { &tls.control_client } else { &tls.data_client };
+        let mut config = ClientConfig::new(Arc::clone(crypto) as _);
         let seed = self.rng_seed;
         config.initial_dst_cid_provider(Arc::new(move || first_of_dial(class, seed, nth)));
         let mut transport = self.transport(class, Announced::of(class), route_mtu);
@@ -313,6 +314,12 @@ impl QuicConfig {
                 VarInt::from_u64(UNLIMITED).unwrap_or(VarInt::MAX)
             }
         }
+    }
+
+    /// Bytes that may be unread on one stream of a large transfer, where our own credit replaces the window of the
+    /// connection. Data that is read ahead would escape that window.
+    pub(super) fn stripe_window(&self) -> u32 {
+        (self.bulk_window / STRIPES).max(WINDOW_MIN).min(self.stream_window)
     }
 
     /// Bytes that may be unacknowledged on a connection on which each side may have so many streams. With less, full
@@ -337,7 +344,8 @@ impl QuicConfig {
         };
         config.max_concurrent_bidi_streams(VarInt::from_u32(streams));
         let one_way = if class == LinkClass::Control { CONTROL_UNI_STREAMS } else { uni_streams(streams) };
-        config.max_concurrent_uni_streams(VarInt::from_u32(one_way));
+        let for_credit = u32::from(announced == Announced::Data);
+        config.max_concurrent_uni_streams(VarInt::from_u32(one_way + for_credit));
         config.keep_alive_interval(keep_alive);
         // The shorter timeout of the two sides applies.
         let idle = IdleTimeout::try_from(idle).expect("seconds fit a variable-length integer of milliseconds");

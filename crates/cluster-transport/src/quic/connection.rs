@@ -1,5 +1,8 @@
 //! Implements [`Connection`] for quinn's connections.
 
+mod backlog;
+mod client_memory;
+pub(super) mod credit;
 mod halves;
 
 use std::collections::BTreeMap;
@@ -22,13 +25,16 @@ use super::detour::Detour;
 use super::fault::connection_error;
 use super::socket::tunnels::{Tunnels, as_known_by};
 use super::tasks::Mover;
-use super::tls::{Judge, alpn_of};
+use super::tls::{Alpn, Judge};
 use super::{packet_len, window};
 use crate::spawn::Spawner;
 use crate::transport::{
     BiStream, CertificateFault, CloseCode, ConnectError, Connection, ConnectionError, LinkClass, PathStats, RecvHalf,
     SendHalf, Side, Way,
 };
+use backlog::{Backlog, Needs};
+use client_memory::Clients;
+use credit::Credit;
 use halves::{Crowd, QuicRecv, QuicSend};
 
 /// State shared by a transport and its connections.
@@ -45,6 +51,7 @@ pub(super) struct Common {
     /// The live inbound connections that have presented a certificate, if packets may come over TCP. Locked for one
     /// read or write.
     pub(super) served: Mutex<BTreeMap<usize, quinn::Connection>>,
+    pub(super) clients: Arc<Clients>,
 }
 
 /// How long a peer that came over TCP has to make a usable connection, and how often this is checked.
@@ -93,6 +100,8 @@ pub(super) struct QuicConnection {
     /// quinn's task for this connection.
     task: Option<Mover>,
     crowd: Crowd,
+    /// `None` between members that have no credit of our own.
+    backlog: Option<Arc<Backlog>>,
     /// The extra endpoint, if the connection uses a port of its own.
     detour: Option<Arc<Detour>>,
 }
@@ -103,7 +112,37 @@ pub(super) type Connected = (quinn::Connection, Option<Mover>);
 impl QuicConnection {
     /// A connection that this side dialled.
     pub(super) fn dialled(connected: Connected, addr: SocketAddr, common: Arc<Common>) -> Result<Self, ConnectError> {
-        Self::new(connected, addr, common)
+        let mut dialled = Self::new(connected, addr, common)?;
+        dialled.start_backlog(dialled.speaks(Alpn::of(&dialled.common.judge.trust.own().role).with_credit));
+        Ok(dialled)
+    }
+
+    fn speaks(&self, protocol: &[u8]) -> bool {
+        let data = self.connection.handshake_data().and_then(|any| any.downcast::<HandshakeData>().ok());
+        data.is_some_and(|data| data.protocol.as_deref() == Some(protocol))
+    }
+
+    fn start_backlog(&mut self, has_credit: bool) {
+        let client = self.is_of_client().then(|| (self.shown.identity().uri(), &self.common.clients));
+        let stream_window = self.common.config.stream_window.into();
+        let needs = Needs { has_credit, client, stream_window };
+        self.backlog = self.task.as_ref().and_then(|task| Backlog::start(&self.connection, task, needs));
+    }
+
+    fn is_of_client(&self) -> bool {
+        matches!(self.shown.identity().role, Role::Client(_))
+    }
+
+    fn credit(&self) -> Option<&Credit> {
+        self.backlog.as_ref()?.credit.as_ref()
+    }
+
+    fn send_half(&self, stream: quinn::SendStream) -> Box<dyn SendHalf> {
+        Box::new(QuicSend::new(stream, &self.crowd, self.credit()))
+    }
+
+    fn recv_half(&self, stream: quinn::RecvStream) -> Box<dyn RecvHalf> {
+        Box::new(QuicRecv::new(stream, &self.crowd, self.backlog.as_ref()))
     }
 
     /// Sets the extra endpoint that the connection uses, if any.
@@ -114,10 +153,11 @@ impl QuicConnection {
 
     /// An inbound connection. Its ALPN protocol must match the peer's role.
     pub(super) fn accepted(connected: Connected, addr: SocketAddr, common: Arc<Common>) -> Result<Self, ConnectError> {
-        let accepted = Self::new(connected, addr, common)?;
-        let data = accepted.connection.handshake_data();
-        let protocol = data.and_then(|any| any.downcast::<HandshakeData>().ok()).and_then(|data| data.protocol);
-        if protocol.as_deref() == Some(alpn_of(&accepted.shown.identity().role)) {
+        let mut accepted = Self::new(connected, addr, common)?;
+        let alpn = Alpn::of(&accepted.shown.identity().role);
+        let has_credit = accepted.speaks(alpn.with_credit);
+        if has_credit || accepted.speaks(alpn.plain) {
+            accepted.start_backlog(has_credit);
             if accepted.common.tunnels.is_some() {
                 let connection = accepted.connection.clone();
                 accepted.common.served.lock().insert(connection.stable_id(), connection);
@@ -144,7 +184,8 @@ impl QuicConnection {
         let shows = if connection.side().is_client() { TlsRole::Server } else { TlsRole::Client };
         let shown = common.judge.shown(shows, identity, chain);
         let crowd = Crowd::new(task.clone());
-        Ok(Self { connection, fingerprint, shown, closed_with: OnceLock::new(), common, task, crowd, detour: None })
+        let closed_with = OnceLock::new();
+        Ok(Self { connection, fingerprint, shown, closed_with, common, task, crowd, backlog: None, detour: None })
     }
 
     fn note_dropped(&self, datagrams: u64) {
@@ -221,22 +262,25 @@ impl Connection for QuicConnection {
 
     async fn open_bi(&self) -> Result<BiStream, ConnectionError> {
         let (send, recv) = self.connection.open_bi().await.map_err(|e| self.error(e))?;
-        Ok((Box::new(QuicSend::new(send, &self.crowd)), Box::new(QuicRecv::new(recv, &self.crowd))))
+        Ok((self.send_half(send), self.recv_half(recv)))
     }
 
     async fn accept_bi(&self) -> Result<BiStream, ConnectionError> {
         let (send, recv) = self.connection.accept_bi().await.map_err(|e| self.error(e))?;
-        Ok((Box::new(QuicSend::new(send, &self.crowd)), Box::new(QuicRecv::new(recv, &self.crowd))))
+        Ok((self.send_half(send), self.recv_half(recv)))
     }
 
     async fn open_uni(&self) -> Result<Box<dyn SendHalf>, ConnectionError> {
         let send = self.connection.open_uni().await.map_err(|e| self.error(e))?;
-        Ok(Box::new(QuicSend::new(send, &self.crowd)))
+        Ok(self.send_half(send))
     }
 
     async fn accept_uni(&self) -> Result<Box<dyn RecvHalf>, ConnectionError> {
+        if let Some(credit) = self.credit() {
+            credit.wait_for_peers_stream().await;
+        }
         let recv = self.connection.accept_uni().await.map_err(|e| self.error(e))?;
-        Ok(Box::new(QuicRecv::new(recv, &self.crowd)))
+        Ok(self.recv_half(recv))
     }
 
     fn send_datagram(&self, bytes: Bytes) -> Result<(), ConnectionError> {
@@ -263,9 +307,10 @@ impl Connection for QuicConnection {
 
     fn set_stream_limit(&self, limit: u32) {
         self.connection.set_max_concurrent_bi_streams(VarInt::from_u32(limit));
-        self.connection.set_max_concurrent_uni_streams(VarInt::from_u32(uni_streams(limit)));
+        let for_credit = u32::from(self.credit().is_some());
+        self.connection.set_max_concurrent_uni_streams(VarInt::from_u32(uni_streams(limit) + for_credit));
         // There may be many clients, so the memory that one can fill by not acknowledging does not grow.
-        if !matches!(self.shown.identity().role, Role::Client(_)) {
+        if !self.is_of_client() {
             self.connection.set_send_window(self.common.config.send_window(limit));
         }
     }
@@ -277,8 +322,19 @@ impl Connection for QuicConnection {
         if class == LinkClass::Bulk {
             self.connection.set_send_window(self.common.config.bulk_send_window(self.rtt()));
         }
-        let is_client = matches!(self.shown.identity().role, Role::Client(_));
-        self.connection.set_receive_window(self.common.config.link_window(class, is_client));
+        // A client's window is the same in every class, and only its backlog changes it.
+        if self.is_of_client() {
+            return;
+        }
+        let config = &self.common.config;
+        let class_of_window = match &self.backlog {
+            Some(backlog) if class == LinkClass::Bulk => {
+                backlog.carry_transfer(config.stripe_window().into());
+                LinkClass::Data
+            }
+            _ => class,
+        };
+        self.connection.set_receive_window(config.link_window(class_of_window, false));
     }
 
     fn way(&self) -> Way {

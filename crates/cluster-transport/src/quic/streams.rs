@@ -7,3 +7,6 @@ pub const STREAMS_AT_FIRST: u32 = 64;
 /// Streams that the peer may then have open besides those of handlers. quinn announces freed streams only when they are
 /// an eighth of the limit, which leaves 87: for 80 long requests, four lanes of messages and one of requests.
 pub const STREAMS_RESERVED: u32 = 100;
+
+/// The streams over which a large transfer is spread. This is part of the wire format.
+pub const STRIPES: u32 = 32;

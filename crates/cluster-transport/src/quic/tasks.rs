@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::UdpSocket;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
@@ -64,6 +64,12 @@ struct State {
     works: Mutex<BTreeMap<u64, Arc<Work>>>,
 }
 
+/// Work of our own that runs in one of quinn's tasks, around each of its polls.
+pub(super) trait Companion: Send + Sync {
+    fn before_poll(&self);
+    fn after_poll(&self);
+}
+
 /// The work of a task, wherever it runs. quinn keeps the first waker that it was given. That waker is this, and it
 /// wakes the current task.
 struct Work {
@@ -76,6 +82,9 @@ struct Work {
     moves: AtomicU32,
     /// Whether its next poll lets the other ready tasks run first.
     goes_last: AtomicBool,
+    /// Weak, because quinn closes a connection only once nothing refers to it.
+    companion: OnceLock<Weak<dyn Companion>>,
+    home: Arc<dyn Runtime>,
 }
 
 impl fmt::Debug for Work {
@@ -101,8 +110,11 @@ impl Work {
     fn poll(self: &Arc<Self>, future: &mut Option<Pin<Box<dyn Future<Output = ()> + Send>>>) -> bool {
         MOVES.set(self.moves.load(Ordering::Relaxed));
         let waker = Waker::from(Arc::clone(self));
+        let companion = self.companion.get().and_then(Weak::upgrade);
+        companion.iter().for_each(|companion| companion.before_poll());
         let over =
             future.as_mut().is_none_or(|future| future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready());
+        companion.iter().for_each(|companion| companion.after_poll());
         if over {
             *future = None;
         }
@@ -138,6 +150,20 @@ impl Mover {
     pub(super) fn move_to(&self, there: Arc<dyn Spawner>) {
         *self.0.way.lock() = Some(there);
         self.0.wake_by_ref();
+    }
+
+    /// Only the first companion of a task counts.
+    pub(super) fn accompany(&self, companion: Weak<dyn Companion>) {
+        self.0.companion.get_or_init(|| companion);
+    }
+
+    pub(super) fn wake(&self) {
+        self.0.wake_by_ref();
+    }
+
+    /// A timer for the task's companion.
+    pub(super) fn timer(&self, delay: Duration) -> Pin<Box<dyn AsyncTimer>> {
+        Timer::start(&self.0.home, self.0.home.now() + delay)
     }
 
     /// Lets the tasks that are ready run before this one's next poll, so that what they write shares packets. A runtime
@@ -180,14 +206,15 @@ impl Tasks {
 
 impl Runtime for Tasks {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        Box::pin(Timer { home: Arc::clone(&self.0.home), at, timer: self.0.home.new_timer(at), moves: MOVES.get() })
+        Timer::start(&self.0.home, at)
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
         let number = self.0.next.fetch_add(1, Ordering::Relaxed);
         let (future, task, way) = (Mutex::new(Some(future)), Mutex::default(), Mutex::default());
-        let work =
-            Arc::new(Work { number, future, task, way, moves: AtomicU32::default(), goes_last: AtomicBool::default() });
+        let (moves, goes_last, companion) = Default::default();
+        let home = Arc::clone(&self.0.home);
+        let work = Arc::new(Work { number, future, task, way, moves, goes_last, companion, home });
         self.0.works.lock().insert(number, Arc::clone(&work));
         NEWEST.set(Some(Mover(Arc::clone(&work))));
         self.0.home.spawn(Box::pin(Task { work, state: Arc::clone(&self.0), place: Place::Home, has_yielded: false }));
@@ -214,6 +241,12 @@ struct Timer {
     timer: Pin<Box<dyn AsyncTimer>>,
     /// How often the task had been moved when the timer was created.
     moves: u32,
+}
+
+impl Timer {
+    fn start(home: &Arc<dyn Runtime>, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
+        Box::pin(Self { home: Arc::clone(home), at, timer: home.new_timer(at), moves: MOVES.get() })
+    }
 }
 
 impl AsyncTimer for Timer {

@@ -15,22 +15,37 @@ use rustls::server::NoServerSessionStorage;
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 use rustls::{ClientConfig, KeyLogFile, ServerConfig};
 
-/// The ALPN protocol with which members dial.
-const MEMBER_ALPN: &[u8] = b"cluster/1";
-/// The ALPN protocol with which clients dial.
-const CLIENT_ALPN: &[u8] = b"cluster-client/1";
+use super::connection::credit;
 
-/// The ALPN protocol for a role.
-pub(super) const fn alpn_of(role: &Role) -> &'static [u8] {
-    match role {
-        Role::Node(_) => MEMBER_ALPN,
-        Role::Client(_) => CLIENT_ALPN,
+/// The ALPN protocols with which one role dials.
+pub(super) struct Alpn {
+    pub(super) plain: &'static [u8],
+    /// The same protocol with [our own credit](credit).
+    pub(super) with_credit: &'static [u8],
+}
+
+const MEMBER_ALPN: Alpn = Alpn { plain: b"cluster/1", with_credit: b"cluster/1+credit" };
+const CLIENT_ALPN: Alpn = Alpn { plain: b"cluster-client/1", with_credit: b"cluster-client/1+credit" };
+
+impl Alpn {
+    pub(super) const fn of(role: &Role) -> Self {
+        match role {
+            Role::Node(_) => MEMBER_ALPN,
+            Role::Client(_) => CLIENT_ALPN,
+        }
+    }
+
+    /// In the order of preference.
+    fn offered(&self) -> Vec<Vec<u8>> {
+        credit::IS_OFFERED.then_some(self.with_credit).into_iter().chain([self.plain]).map(<[u8]>::to_vec).collect()
     }
 }
 
 pub(super) struct Tls {
     pub(super) trust: Arc<Trust>,
-    pub(super) client: Arc<QuicClientConfig>,
+    /// For control links, whose streams are read at once and so need no credit of our own.
+    pub(super) control_client: Arc<QuicClientConfig>,
+    pub(super) data_client: Arc<QuicClientConfig>,
     pub(super) server: Arc<QuicServerConfig>,
     time: Arc<dyn TimeProvider>,
 }
@@ -52,9 +67,9 @@ impl Tls {
             None => Arc::new(DefaultTimeProvider),
         };
 
-        let alpn = alpn_of(&credentials.identity().role);
+        let alpn = Alpn::of(&credentials.identity().role);
         let mut client =
-            client((Arc::clone(&provider), Arc::clone(&time)), Arc::clone(&verifier), Arc::clone(&certificate), alpn)?;
+            client((Arc::clone(&provider), Arc::clone(&time)), Arc::clone(&verifier), Arc::clone(&certificate), &alpn)?;
         let mut server = server((provider, Arc::clone(&time)), verifier, certificate)?;
         if key_log {
             let log = Arc::new(KeyLogFile::new());
@@ -62,10 +77,13 @@ impl Tls {
             server.key_log = log;
         }
 
+        let mut control_client = client.clone();
+        control_client.alpn_protocols = vec![alpn.plain.to_vec()];
         Ok(Self {
             trust,
             time,
-            client: Arc::new(QuicClientConfig::try_from(client).map_err(|e| e.to_string())?),
+            control_client: Arc::new(QuicClientConfig::try_from(control_client).map_err(|e| e.to_string())?),
+            data_client: Arc::new(QuicClientConfig::try_from(client).map_err(|e| e.to_string())?),
             server: Arc::new(QuicServerConfig::try_from(server).map_err(|e| e.to_string())?),
         })
     }
@@ -82,7 +100,7 @@ fn client(
     (provider, time): Details,
     verifier: Arc<MemberVerifier>,
     certificate: Arc<OwnCertificate>,
-    alpn: &[u8],
+    alpn: &Alpn,
 ) -> Result<ClientConfig, String> {
     let mut client = ClientConfig::builder_with_details(provider, time)
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -90,7 +108,7 @@ fn client(
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_client_cert_resolver(certificate);
-    client.alpn_protocols = vec![alpn.to_vec()];
+    client.alpn_protocols = alpn.offered();
     client.resumption = Resumption::disabled();
     client.enable_sni = false;
     Ok(client)
@@ -106,7 +124,7 @@ fn server(
         .map_err(|e| e.to_string())?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(certificate);
-    server.alpn_protocols = vec![MEMBER_ALPN.to_vec(), CLIENT_ALPN.to_vec()];
+    server.alpn_protocols = [MEMBER_ALPN.offered(), CLIENT_ALPN.offered()].concat();
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
     Ok(server)
@@ -181,7 +199,7 @@ mod tests {
         let time: Arc<dyn TimeProvider> = Arc::new(InjectedTime(Arc::new(move || now)));
         let details = || (Arc::clone(credentials.provider()), Arc::clone(&time));
 
-        let config = client(details(), Arc::clone(&verifier), Arc::clone(&certificate), MEMBER_ALPN).unwrap();
+        let config = client(details(), Arc::clone(&verifier), Arc::clone(&certificate), &MEMBER_ALPN).unwrap();
         let name = "member".try_into().unwrap();
         let dials = ClientConnection::new(Arc::new(config), Version::V1, name, Vec::new()).unwrap();
         let config = Arc::new(server(details(), verifier, certificate).unwrap());

@@ -7,13 +7,14 @@
 //! A peer's `call` and a client's connection both call [`exchange`]. It makes one attempt, and leaves admission and
 //! retries to them.
 //!
-//! On a stream of its own, a request is one frame, and the answer is one `reply` or `refusal` frame, or the end of the
-//! stream with a code. `stream_code` returns that code, and `None` for any other error, such as the end of the link.
-//! `docs/dev/wire.md` has the layouts and codes, which released versions rely on.
+//! `stream_code` returns the code with which the peer has ended a stream, and `None` for any other error, such as the
+//! end of the link. `docs/dev/wire.md` has the layouts and codes, which released versions rely on.
+
+mod own_stream;
 
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use cluster_transport::transport::{CloseCode, ConnectionError, RecvHalf, StreamEnded, stream_code};
 use cluster_types::envelope::EnvelopeError;
 use cluster_types::{Life, NodeId};
@@ -23,7 +24,7 @@ use crate::link::Link;
 use crate::link::request_lane::Answer;
 use crate::message::{Channel, Request, compression, means_unhandled};
 use crate::peer::error::PeerError;
-use crate::sync::deadline::{is_stale, millis};
+use crate::sync::deadline::millis;
 use crate::wire;
 use crate::wire::frame::{FrameBuffer, FrameError, note_end};
 
@@ -90,76 +91,7 @@ async fn send_request(link: &Link, request: &Request, deadline: Instant, len_max
         return Ok(Reply { life: link.life(), body });
     }
     // Boxed, so that the futures of short requests stay small.
-    Box::pin(send_on_own_stream(link, request, packed, deadline, len_max)).await
-}
-
-/// Sends a request on a stream of its own.
-async fn send_on_own_stream(
-    link: &Link,
-    request: &Request,
-    packed: Option<Bytes>,
-    deadline: Instant,
-    len_max: usize,
-) -> Result<Reply, PeerError> {
-    let timeout = request.timeout;
-    let began = Instant::now();
-    let (kind, body) = match &packed {
-        Some(packed) => (wire::KIND_PACKED_REQUEST, packed),
-        None => (wire::KIND_REQUEST, &request.body),
-    };
-    // Kept outside the future, so that after a timeout they tell how far the request has got.
-    let (mut opened, mut waits_for) = (None, WINDOW_FULL);
-    let exchange = async {
-        // The request waits twice: for its bytes to fit into the link's send window, and for a stream.
-        let mut window_permit = link.request_permit(body.len() + request.headers.size()).await;
-        waits_for = NO_STREAM;
-        let permit = link.credit().request_stream().await;
-        // With four fifths of its time gone, the reply would come too late. Unsent, it is still safe to retry.
-        if is_stale(began, Instant::now(), deadline) {
-            return Err(refused(link.node(), CloseCode::OVERLOADED, WINDOW_FULL.to_owned()));
-        }
-        let stream = opened.insert(link.open_internal().await.map_err(|e| open_error(link, &e))?);
-        // A member that counts bytes grants a further stream for this request, so the permit is returned at once.
-        let _permit = (!link.counts_bytes()).then_some(permit);
-        let sent_at = Instant::now();
-        // Other receivers get no stamp, and the piece stays empty.
-        let mut stamp = BytesMut::new();
-        if link.counts_bytes() {
-            wire::stamp(&mut stamp, link.clock().stamp(sent_at));
-        }
-        let [head, rest] =
-            wire::request_in_pieces(kind, request.channel, millis(deadline - sent_at), &request.headers, body);
-        for piece in [stamp.freeze(), head, rest] {
-            stream.send.write_shared(piece).await.map_err(|e| write_error(link, &e))?;
-        }
-        stream.send.finish();
-        let answer = {
-            let mut answer = std::pin::pin!(read_answer(link, &mut *stream.recv, len_max));
-            let answer = std::future::poll_fn(|cx| {
-                // The request leaves the send window once the peer has received all of it, not only with the reply.
-                window_permit.take_if(|_| stream.send.poll_stopped(cx).is_ready());
-                answer.as_mut().poll(cx)
-            });
-            answer.await
-        };
-        // Reads the end of the stream if it is there. Dropping the half before that would cost a packet.
-        note_end(&mut *stream.recv).await;
-        answer.map_err(|e| read_error(link.node(), e, timeout))
-    };
-    match tokio::time::timeout_at(deadline, exchange).await {
-        Ok(answer) => {
-            let life = link.life();
-            decode_answer(link.node(), answer?, timeout, len_max).map(|body| Reply { life, body })
-        }
-        Err(_elapsed) => match opened {
-            Some(mut stream) => {
-                stream.send.reset(CloseCode::DEADLINE);
-                stream.recv.stop(CloseCode::DEADLINE);
-                Err(PeerError::Timeout { node: link.node().clone(), timeout })
-            }
-            None => Err(wait_error(link, timeout, waits_for)),
-        },
-    }
+    Box::pin(own_stream::exchange(link, request, packed, deadline, len_max)).await
 }
 
 /// The result of a request on a lane. A long answer comes on a stream of its own. `Lost` means that the lane has ended
@@ -168,7 +100,8 @@ async fn finish_on_lane(link: &Link, answer: Answer, timeout: Duration, len_max:
     let (kind, body) = match answer {
         Answer::Frame(kind, body) => (kind, body),
         Answer::OwnStream(mut stream) => {
-            let answer = Box::pin(read_answer(link, &mut *stream.half, len_max)).await;
+            let mut reader = FrameBuffer::reusing(link.buffers());
+            let answer = Box::pin(read_answer(&mut reader, &mut *stream.half, len_max)).await;
             note_end(&mut *stream.half).await;
             let answer = answer.map_err(|e| read_error(link.node(), e, timeout))?;
             return decode_answer(link.node(), answer, timeout, len_max);
@@ -190,8 +123,11 @@ async fn finish_on_lane(link: &Link, answer: Answer, timeout: Duration, len_max:
 
 /// Reads the reply or refusal, and skips frames of a later version before it. A reply is not charged to the read
 /// budget: its caller has asked for it, and may be a handler that holds a part of that budget itself.
-async fn read_answer(link: &Link, recv: &mut dyn RecvHalf, len_max: usize) -> Result<Option<(u16, Bytes)>, FrameError> {
-    let mut reader = FrameBuffer::reusing(link.buffers());
+async fn read_answer(
+    reader: &mut FrameBuffer,
+    recv: &mut dyn RecvHalf,
+    len_max: usize,
+) -> Result<Option<(u16, Bytes)>, FrameError> {
     loop {
         // A refusal's text must fit even if replies are limited to less.
         match reader.next(recv, len_max.max(wire::REASON_MAX) + wire::HEAD_LEN_MAX, None).await? {
@@ -206,9 +142,8 @@ pub(crate) fn open_error(link: &Link, error: &ConnectionError) -> PeerError {
     PeerError::Unwritten { node: link.node().clone(), reason: error.to_string() }
 }
 
-/// This and the next constant say what a request was waiting for when its deadline passed, for [`wait_error`].
+/// What a request or a stream was waiting for when its deadline passed, for [`wait_error`].
 pub(crate) const NO_STREAM: &str = "the peer granted no stream: it has reached its limit of concurrent streams";
-const WINDOW_FULL: &str = "the long requests before this one are still being sent";
 
 /// The deadline passed before anything was sent.
 pub(crate) fn wait_error(link: &Link, timeout: Duration, why: &str) -> PeerError {

@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout_at};
 use super::exchange::{NO_STREAM, open_error, wait_error, write_error};
 use crate::handler::context;
 use crate::link::stripes::{STRIPES, join};
-use crate::link::{AnyGuard, Link, LinkStream, StreamRole};
+use crate::link::{AnyGuard, Link, LinkStream, StreamPermit, StreamRole};
 use crate::message::{Channel, Headers, HeadersTooLong};
 use crate::peer::error::PeerError;
 use crate::pool::Lease;
@@ -59,12 +59,17 @@ impl StreamRequest {
 
     /// Opens it on a link that others use, too.
     pub(crate) async fn open(&self, link: &Link) -> Result<LinkStream, PeerError> {
+        self.open_with(link, None).await
+    }
+
+    /// The same for a client that may already have one of the link's streams.
+    pub(crate) async fn open_with(&self, link: &Link, free: Option<StreamPermit>) -> Result<LinkStream, PeerError> {
         let credit = link.credit();
         let permit = timeout_at(self.deadline, credit.stream()).await.map_err(|_elapsed| self.no_stream(link))?;
         // Raises the transport's limit on the streams that the other side may open, in step with those that are in use.
         // `head` asks the other side to do the same.
         link.grant(credit.streams_open());
-        let stream = self.begin(link, AnyGuard::new(permit), || self.head(credit.streams_open())).await?;
+        let stream = self.begin(link, AnyGuard::new(permit), free, || self.head(credit.streams_open())).await?;
         // The application may keep the stream for long. The wrapper lets the link release halves that have ended, and
         // bound the bytes that are left unread.
         Ok(link.wrap_for_application(stream, StreamRole::Opener))
@@ -77,7 +82,7 @@ impl StreamRequest {
             // Only the first stripe names the handler. The others carry their index. The link has no other streams, so
             // the receiver need not raise its limit. If a stripe is never opened, the receiver ends the others.
             let head = || if index == 0 { self.head(0) } else { wire::stripe(index) };
-            stripes.push(self.begin(own.link(), AnyGuard::new(own.clone()), head).await?);
+            stripes.push(self.begin(own.link(), AnyGuard::new(own.clone()), None, head).await?);
         }
         Ok(own.link().wrap_for_application(join(stripes), StreamRole::Opener))
     }
@@ -104,8 +109,14 @@ impl StreamRequest {
 
     /// Opens one stream and writes its first frame. The guard, a permit or a lease, is dropped when the stream closes.
     /// `head` is called only once the stream is open, so the time left that it states does not include that wait.
-    async fn begin(&self, link: &Link, guard: AnyGuard, head: impl FnOnce() -> Bytes) -> Result<LinkStream, PeerError> {
-        let opened = timeout_at(self.deadline, link.open_to_handler(guard)).await;
+    async fn begin(
+        &self,
+        link: &Link,
+        guard: AnyGuard,
+        free: Option<StreamPermit>,
+        head: impl FnOnce() -> Bytes,
+    ) -> Result<LinkStream, PeerError> {
+        let opened = timeout_at(self.deadline, link.open_to_handler(guard, free)).await;
         let opened = opened.map_err(|_elapsed| self.no_stream(link))?;
         let mut stream = opened.map_err(|e| open_error(link, &e))?;
         let written = timeout_at(self.deadline, stream.send.write_all(&head())).await;

@@ -105,10 +105,10 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
             // The link raises this limit on the peer's streams later, as they are used.
             connection.set_stream_limit(STREAMS_AT_FIRST);
         }
-        connection.set_class(shared.settings_for(class));
-        let permit = admission.permit.into_inner();
         let is_outbound = false;
-        let options = shared.link_options(is_outbound);
+        connection.set_class(shared.settings_for(class, is_outbound));
+        let permit = admission.permit.into_inner();
+        let options = shared.link_options(is_outbound, &remote);
         let link = Link::new(shared.new_link_id(), connection, remote, class, is_outbound, options);
         Ok::<_, Option<String>>((link, permit, lifeline))
     };

@@ -130,7 +130,7 @@ async fn establish(shared: &Shared, class: LinkClass, target: &DialTarget) -> Re
         return Err(ConnectError::NoAnswer { addr: target.addr }.into());
     }
     // This is `class` itself, unless a bug is planted.
-    let settings = shared.settings_for(class);
+    let settings = shared.settings_for(class, true);
     let greeted = greet(shared, class, target, shared.second.connect(&*shared.transport, target, settings)).await;
     match (greeted, shared.second.of_target(target)) {
         // Another node may have the first address by now.
@@ -162,8 +162,9 @@ async fn greet(
     if let Some(limit) = limit {
         shared.addresses.note_limit(target.addr, limit);
     }
-    // Both `true`s say that the link is outbound.
-    Ok(Link::new(id, connection, greeted?, class, true, shared.link_options(true)))
+    let (remote, is_outbound) = (greeted?, true);
+    let options = shared.link_options(is_outbound, &remote);
+    Ok(Link::new(id, connection, remote, class, is_outbound, options))
 }
 
 /// Like [`run`], when it is not yet known which node will answer.

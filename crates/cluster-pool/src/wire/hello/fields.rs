@@ -11,9 +11,9 @@
 //! - A capability that other members must learn, even without a link to the node, goes into `facts`. Members forward
 //!   those unchanged, and `proof` signs them.
 //! - A capability that matters only to the other end of the link can be a bit of `unpacks`. The values 1
-//!   (`wire::OFFERS_LIFELINES`), 2 (LZ4), 4 (Zstandard) and 128 (`wire::COUNTS_BYTES`) are taken, and new compression
-//!   methods draw on 8 to 64 too. Released versions ignore the bits that they do not know. The pool's `Shared::hello`
-//!   overwrites the whole byte, so a new bit is set there. `proof` does not sign it.
+//!   (`wire::OFFERS_LIFELINES`), 2 (LZ4), 4 (Zstandard), 64 (`wire::ADMITS_REQUESTS`) and 128 (`wire::COUNTS_BYTES`)
+//!   are taken, and new compression methods draw on 8 to 32 too. Released versions ignore the bits that they do not
+//!   know. The pool's `Shared::hello` overwrites the whole byte, so a new bit is set there. `proof` does not sign it.
 //! - Any other value is appended to the encoding in `codec`, and passed beside the struct. It goes after `unpacks`,
 //!   which `encode` now leaves out if it is 0. Older versions skip the value and do not send it, so its absence must
 //!   have a meaning. `proof` does not sign it, but TLS protects the whole hello on its link.
@@ -50,7 +50,8 @@ pub struct Hello {
     /// empty for none.
     pub proof: Vec<u8>,
     /// The [compressed](crate::Compression) bodies that it can read, one bit each. The highest bit says instead that it
-    /// limits requests by bytes, and the lowest that clients may hold lifelines to it. The pool sets this itself.
+    /// limits requests by bytes, the next that it tells clients when it has room for their requests, and the lowest that
+    /// clients may hold lifelines to it. The pool sets this itself.
     pub unpacks: u8,
 }
 

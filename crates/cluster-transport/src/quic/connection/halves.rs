@@ -3,12 +3,14 @@
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::backlog::{Backlog, Reader};
+use super::credit::{Credit, WriterCredit};
 use crate::quic::tasks::Mover;
 use crate::transport::{Acknowledgement, CloseCode, RecvHalf, SendHalf, StreamEnded, StreamPriority};
 
@@ -41,14 +43,29 @@ pub(super) struct QuicSend {
     ended: bool,
     /// Created on first use.
     stopped: Option<Stopped>,
+    credit: Option<WriterCredit>,
     crowd: Crowd,
 }
 
 type Stopped = Pin<Box<dyn Future<Output = Result<Option<VarInt>, quinn::StoppedError>> + Send + Sync>>;
 
 impl QuicSend {
-    pub(super) fn new(stream: SendStream, crowd: &Crowd) -> Self {
-        Self { stream, ended: false, stopped: None, crowd: crowd.clone() }
+    pub(super) fn new(stream: SendStream, crowd: &Crowd, credit: Option<&Credit>) -> Self {
+        let credit = credit.map(|credit| credit.of_writer(stream.id()));
+        Self { stream, ended: false, stopped: None, credit, crowd: crowd.clone() }
+    }
+
+    /// How many of `len` bytes our own credit allows. A stream that has ended may try all, and gets quinn's error.
+    fn poll_allowed(&mut self, cx: &mut Context<'_>, len: usize) -> Poll<usize> {
+        match self.credit.as_mut().filter(|_| !self.ended).map(|credit| credit.poll_allowed(cx, len)) {
+            Some(Poll::Pending) => self.poll_stopped(cx).map(|_| len),
+            Some(allowed) => allowed,
+            None => Poll::Ready(len),
+        }
+    }
+
+    fn note_written(&mut self, len: usize) {
+        self.credit.iter_mut().for_each(|credit| credit.note_written(len));
     }
 }
 
@@ -80,7 +97,7 @@ impl SendHalf for QuicSend {
 
     fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>> {
         let stopped = self.stopped.get_or_insert_with(|| Box::pin(self.stream.stopped()));
-        let stopped = std::task::ready!(stopped.as_mut().poll(cx));
+        let stopped = ready!(stopped.as_mut().poll(cx));
         // The future has completed: the next call needs a new one.
         self.stopped = None;
         Poll::Ready(stopped.ok().flatten().map(code_of))
@@ -97,7 +114,11 @@ impl SendHalf for QuicSend {
     }
 
     fn poll_write_shared(&mut self, cx: &mut Context<'_>, bytes: &mut Bytes) -> Poll<io::Result<()>> {
-        pin!(self.stream.write_chunks(std::slice::from_mut(bytes))).poll(cx).map_ok(drop).map_err(unwritten)
+        let mut part = [bytes.slice(..ready!(self.poll_allowed(cx, bytes.len())))];
+        let written = ready!(pin!(self.stream.write_chunks(&mut part)).poll(cx)).map_err(unwritten)?.bytes;
+        self.note_written(written);
+        bytes.advance(written);
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -112,7 +133,10 @@ fn unwritten(error: WriteError) -> io::Error {
 
 impl AsyncWrite for QuicSend {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes).map_err(unwritten)
+        let allowed = ready!(self.poll_allowed(cx, bytes.len()));
+        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, &bytes[..allowed])).map_err(unwritten)?;
+        self.note_written(written);
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -128,14 +152,24 @@ impl AsyncWrite for QuicSend {
 /// If it is dropped before its end, the peer is told to stop sending.
 #[derive(Debug)]
 pub(super) struct QuicRecv {
-    stream: RecvStream,
+    source: Source,
     _crowd: Crowd,
     ended: bool,
 }
 
+#[derive(Debug)]
+enum Source {
+    Quinn(RecvStream),
+    Backlog(Arc<Reader>),
+}
+
 impl QuicRecv {
-    pub(super) fn new(stream: RecvStream, crowd: &Crowd) -> Self {
-        Self { stream, _crowd: crowd.clone(), ended: false }
+    pub(super) fn new(stream: RecvStream, crowd: &Crowd, backlog: Option<&Arc<Backlog>>) -> Self {
+        let source = match backlog {
+            Some(backlog) => Source::Backlog(Reader::new(stream, backlog)),
+            None => Source::Quinn(stream),
+        };
+        Self { source, _crowd: crowd.clone(), ended: false }
     }
 }
 
@@ -150,15 +184,21 @@ impl Drop for QuicRecv {
 impl RecvHalf for QuicRecv {
     fn stop(&mut self, code: CloseCode) {
         self.ended = true;
-        // Fails only if the stream has already ended.
-        let _ = self.stream.stop(VarInt::from_u32(code.0));
+        match &mut self.source {
+            // Fails only if the stream has already ended.
+            Source::Quinn(stream) => drop(stream.stop(VarInt::from_u32(code.0))),
+            Source::Backlog(reader) => reader.stop(VarInt::from_u32(code.0)),
+        }
     }
 }
 
 impl AsyncRead for QuicRecv {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        let read = std::task::ready!(self.stream.poll_read_buf(cx, buf));
+        let read = ready!(match &mut self.source {
+            Source::Quinn(stream) => stream.poll_read_buf(cx, buf),
+            Source::Backlog(reader) => reader.poll_read(cx, buf),
+        });
         self.ended |= read.is_err() || (buf.filled().len() == before && buf.remaining() > 0);
         Poll::Ready(read.map_err(|e| match e {
             ReadError::Reset(code) => StreamEnded(code_of(code)).into(),

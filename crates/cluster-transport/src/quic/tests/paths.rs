@@ -55,9 +55,10 @@ impl Link {
             let socket = Arc::new(net.bind(host, SocketAddr::from(([10, 0, host as u8, 1], 7_001))));
             QuicTransport::assemble(socket, None, Arc::new(quinn::TokioRuntime), config, &credentials).unwrap().0
         });
-        let dial = a.endpoint.connect_with(config(&a), b.local_addr, "cluster.invalid").unwrap();
+        let (dial, task) =
+            crate::quic::Mover::of(|| a.endpoint.connect_with(config(&a), b.local_addr, "cluster.invalid").unwrap());
         let (dialled, accepted) = tokio::join!(dial, super::accept(&b));
-        let dialled = QuicConnection::dialled((dialled.unwrap(), None), b.local_addr, Arc::clone(&a.common)).unwrap();
+        let dialled = QuicConnection::dialled((dialled.unwrap(), task), b.local_addr, Arc::clone(&a.common)).unwrap();
         sleep(Duration::from_secs(2)).await;
         Self { net, ends: [Arc::new(dialled), accepted], _transports: [a, b], _carrier: carrier }
     }

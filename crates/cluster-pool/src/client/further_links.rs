@@ -1,0 +1,172 @@
+//! Further connections to a server, for the streams that find its first connection full.
+//!
+//! They carry only streams to handlers, and the table of hosts does not know of them. So one that is refused says
+//! nothing about its host, and the stream goes on waiting for any connection that it has. As elsewhere in the client,
+//! only a waiting call begins a dial.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_types::sync::Mutex;
+use cluster_types::{Life, NodeId};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::config::ConnectionConfig;
+use super::driver::{Driver, sleep_until_some};
+use crate::link::{Link, StreamPermit};
+use crate::pool::{Lease, PoolError};
+
+/// The pause after a failed dial doubles from the first of these to the second. The usual cause lasts: the server has
+/// all the connections that it allows this client's name.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+
+#[derive(Debug)]
+pub(super) struct FurtherLinks {
+    links_max: usize,
+    idle_timeout: Duration,
+    /// By the server's process.
+    servers: Mutex<BTreeMap<(NodeId, Life), Server>>,
+    /// Notified when a dial or a link has ended.
+    changed: Notify,
+}
+
+#[derive(Debug)]
+struct Server {
+    links: Vec<Link>,
+    dial: Dial,
+    pause: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Dial {
+    Allowed,
+    Running,
+    PausedUntil(Instant),
+}
+
+impl Server {
+    /// Whether there is anything to remember. A pause is kept for the longest one, so that it can double.
+    fn is_in_use(&self) -> bool {
+        match self.dial {
+            Dial::Running => true,
+            Dial::PausedUntil(until) if until.elapsed() < PAUSES.1 => true,
+            Dial::Allowed | Dial::PausedUntil(_) => self.links.iter().any(Link::is_usable),
+        }
+    }
+}
+
+impl FurtherLinks {
+    /// `None` if the settings allow none.
+    pub(super) fn new(config: &ConnectionConfig) -> Option<Self> {
+        (config.connections_per_host > 1).then(|| Self {
+            links_max: config.connections_per_host - 1,
+            idle_timeout: config.pool.idle_timeout,
+            servers: Mutex::default(),
+            changed: Notify::new(),
+        })
+    }
+
+    /// Waits for a free stream on a further link to the process of `first`.
+    pub(super) async fn free_stream(
+        &self,
+        driver: &Arc<Driver>,
+        first: &Link,
+        addr: SocketAddr,
+    ) -> (Link, StreamPermit) {
+        let process = (first.node().clone(), first.life());
+        loop {
+            let changed = self.changed.notified();
+            let mut links = self.servers.lock().get(&process).map(|server| server.links.clone()).unwrap_or_default();
+            links.retain(Link::is_usable);
+            // The earliest link that has one, so that later ones can become idle.
+            if let Some(free) = links.iter().find_map(|link| Some((link.clone(), link.try_stream_permit()?))) {
+                return free;
+            }
+            let next_dial = self.dial_if_allowed(driver, &process, addr);
+            let mut permits: FuturesUnordered<_> =
+                links.iter().map(|link| link.stream_permit().map(move |permit| (link, permit))).collect();
+            tokio::select! {
+                biased;
+                Some((link, permit)) = permits.next() => {
+                    if let Ok(Some(permit)) = permit && link.is_usable() {
+                        return (link.clone(), permit);
+                    }
+                }
+                () = changed => {}
+                () = sleep_until_some(next_dial) => {}
+            }
+        }
+    }
+
+    /// Returns when a dial will be allowed, if only a pause prevents it.
+    fn dial_if_allowed(&self, driver: &Arc<Driver>, process: &(NodeId, Life), addr: SocketAddr) -> Option<Instant> {
+        let mut servers = self.servers.lock();
+        servers.retain(|_, server| server.is_in_use());
+        let unused = || Server { links: Vec::new(), dial: Dial::Allowed, pause: PAUSES.0 };
+        let server = servers.entry(process.clone()).or_insert_with(unused);
+        server.links.retain(Link::is_usable);
+        match server.dial {
+            Dial::PausedUntil(until) if Instant::now() < until => return Some(until),
+            Dial::Running => return None,
+            _ if server.links.len() >= self.links_max => return None,
+            _ => server.dial = Dial::Running,
+        }
+        drop(servers);
+        driver.spawn(dial_and_keep(Arc::clone(driver), process.clone(), addr));
+        None
+    }
+
+    fn note_dialled(&self, process: &(NodeId, Life), link: Option<&Link>) {
+        if let Some(server) = self.servers.lock().get_mut(process) {
+            server.links.extend(link.cloned());
+            (server.dial, server.pause) = match link {
+                Some(_) => (Dial::Allowed, PAUSES.0),
+                None => (Dial::PausedUntil(Instant::now() + server.pause), PAUSES.1.min(2 * server.pause)),
+            };
+        }
+        self.changed.notify_waiters();
+    }
+
+    /// Returns once no stream has been open on the link for the idle timeout.
+    async fn wait_unused(&self, link: &Link) {
+        loop {
+            link.wait_idle().await;
+            let (opened, _) = link.streams();
+            tokio::time::sleep(self.idle_timeout).await;
+            if link.streams().0 == opened {
+                return;
+            }
+        }
+    }
+}
+
+/// The link winds down when this drops its lease.
+async fn dial_and_keep(driver: Arc<Driver>, process: (NodeId, Life), addr: SocketAddr) {
+    let Some(further) = &driver.further_links else { return };
+    let (node, life) = &process;
+    let dialled = match driver.pool.upgrade() {
+        Some(pool) => pool.open_new(node, addr).await,
+        None => Err(PoolError::Closing),
+    };
+    if let Err(error) = &dialled {
+        let error = cluster_identity::in_words(error);
+        tracing::warn!(target: "cluster_pool::client", peer = %node, %error, "a further connection cannot be opened, so new streams and gRPC calls wait for those that are open");
+    }
+    let lease = dialled.ok().filter(|lease| lease.life() == *life);
+    further.note_dialled(&process, lease.as_ref().map(Lease::link));
+    let Some(lease) = lease else { return };
+    tokio::select! {
+        biased;
+        _error = lease.closed() => {}
+        () = lease.winding_down() => {}
+        () = further.wait_unused(&lease) => {}
+    }
+    drop(lease);
+    further.servers.lock().values_mut().for_each(|server| server.links.retain(Link::is_usable));
+    further.changed.notify_waiters();
+}

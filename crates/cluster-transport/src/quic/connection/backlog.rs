@@ -1,0 +1,245 @@
+//! Moves the data of streams whose readers lag out of quinn, where it would harm the whole connection.
+//!
+//! There are two such harms. Many unread packets can end the connection, which [`super::credit`] explains. And unread
+//! data uses up the window of a client's connection, which [`super::client_memory`] explains.
+//!
+//! quinn's buffers grow only while the connection's task runs, so that task does this work, between two polls of quinn.
+//! A stream is *listed* when data arrives on it, and a *pass* reads ahead on the listed streams. Passes are rare, and a
+//! reader that keeps up has left nothing for them to copy.
+//!
+//! quinn calls wakers while it holds its lock, so they take only the lock of the list, under which no other is taken.
+
+mod reader;
+
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Wake, Waker};
+use std::time::Duration;
+
+use cluster_types::sync::Mutex;
+use quinn::AsyncTimer;
+
+use super::client_memory::{ClientMemory, Clients};
+use super::credit::Credit;
+use crate::quic::tasks::{Companion, Mover};
+pub(super) use reader::Reader;
+use reader::Unread;
+
+/// A pass is due after this many frames of streams. quinn's bug needs over 1,024 in one stream, half of them short.
+const FRAMES_PER_PASS: u64 = 256;
+
+/// Or once this many streams are listed, because the list keeps some memory of those that have ended.
+const LISTED_MAX: usize = 256;
+
+/// For a client, a pass is also due after this part of its window has arrived.
+const PASSES_PER_WINDOW: u64 = 4;
+
+/// Or this long after a stream was listed. Once the window is used up nothing arrives, and data may become readable
+/// long after it was counted: behind a lost packet, or on a stream that was not accepted yet.
+const PASS_DELAY: Duration = Duration::from_millis(10);
+
+/// Without our credit, reading ahead lets the peer send as much more. So it only tells a stream that holds little from
+/// one that may be full.
+const UNCREDITED_LEN_MAX: u64 = 16 << 10;
+
+/// The lagging streams of one connection.
+#[derive(Debug)]
+pub(super) struct Backlog {
+    connection: quinn::Connection,
+    /// Set if the handshake has negotiated it.
+    pub(super) credit: Option<Credit>,
+    /// Set if the peer is a client.
+    memory: Option<ClientMemory>,
+    stream_window: AtomicU64,
+    list: Arc<List>,
+    schedule: Mutex<Schedule>,
+    has_reports: Arc<Flag>,
+}
+
+/// What the wakers of streams share with the backlog.
+#[derive(Debug)]
+struct List {
+    streams: Mutex<Vec<Weak<Reader>>>,
+    /// The streams that may have unread data in quinn. While there is none, no pass is due.
+    behind: AtomicUsize,
+    is_pass_due: Arc<Flag>,
+    /// Set for a client, and raised by the first stream that is listed after a pass.
+    needs_timer: Option<Flag>,
+    has_news: AtomicBool,
+}
+
+impl List {
+    fn add(&self, stream: Weak<Reader>) {
+        let mut streams = self.streams.lock();
+        streams.push(stream);
+        let is_long = streams.len().is_multiple_of(LISTED_MAX);
+        drop(streams);
+        if is_long {
+            self.is_pass_due.raise();
+        }
+        if let Some(needs_timer) = &self.needs_timer
+            && !self.has_news.swap(true, Ordering::AcqRel)
+        {
+            needs_timer.raise();
+        }
+    }
+}
+
+/// When the next pass is due.
+#[derive(Debug, Default)]
+struct Schedule {
+    /// What the connection had received when it was last looked at.
+    seen: Received,
+    since_pass: Received,
+    /// The stripes of a large transfer are read in turn, so most lag all the time. Their full packets are not counted.
+    is_of_transfer: bool,
+    timer: Option<Pin<Box<dyn AsyncTimer>>>,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+struct Received {
+    frames: u64,
+    bytes: u64,
+}
+
+/// Tells the connection's task why it was woken.
+#[derive(Debug)]
+struct Flag {
+    is_raised: AtomicBool,
+    task: Mover,
+}
+
+impl Flag {
+    fn raise(&self) {
+        self.is_raised.store(true, Ordering::Release);
+        self.task.wake();
+    }
+
+    fn take(&self) -> bool {
+        self.is_raised.load(Ordering::Acquire) && self.is_raised.swap(false, Ordering::AcqRel)
+    }
+}
+
+impl Wake for Flag {
+    fn wake(self: Arc<Self>) {
+        self.raise();
+    }
+}
+
+/// What a connection needs of its backlog.
+pub(super) struct Needs<'a> {
+    pub(super) has_credit: bool,
+    /// The peer's name, if it is a client.
+    pub(super) client: Option<(String, &'a Arc<Clients>)>,
+    pub(super) stream_window: u64,
+}
+
+impl Backlog {
+    /// `None` if there is nothing that it could do.
+    pub(super) fn start(connection: &quinn::Connection, task: &Mover, needs: Needs<'_>) -> Option<Arc<Self>> {
+        let Needs { has_credit, client, stream_window } = needs;
+        if !has_credit && client.is_none() {
+            return None;
+        }
+        let flag = || Flag { is_raised: AtomicBool::new(false), task: task.clone() };
+        let (has_reports, is_pass_due) = (Arc::new(flag()), Arc::new(flag()));
+        let memory = client.map(|(name, all)| all.join(name, stream_window, Arc::clone(&is_pass_due).into()));
+        let list = List {
+            streams: Mutex::default(),
+            behind: AtomicUsize::new(0),
+            is_pass_due,
+            needs_timer: memory.is_some().then(flag),
+            has_news: AtomicBool::new(false),
+        };
+        let backlog = Arc::new(Self {
+            connection: connection.clone(),
+            credit: has_credit.then(|| Credit::begin(connection, stream_window, Arc::clone(&has_reports).into())),
+            memory,
+            stream_window: AtomicU64::new(stream_window),
+            list: Arc::new(list),
+            schedule: Mutex::default(),
+            has_reports,
+        });
+        task.accompany(Arc::downgrade(&backlog) as _);
+        // The peer's reports may have arrived with the handshake.
+        backlog.has_reports.raise();
+        Some(backlog)
+    }
+
+    /// Makes this the backlog of a large transfer, each of whose streams has this window.
+    pub(super) fn carry_transfer(&self, stripe_window: u64) {
+        self.schedule.lock().is_of_transfer = true;
+        if let Some(credit) = &self.credit
+            && self.stream_window.swap(stripe_window, Ordering::Relaxed) != stripe_window
+        {
+            credit.report_window(stripe_window);
+        }
+    }
+
+    fn stream_window(&self) -> u64 {
+        self.stream_window.load(Ordering::Relaxed)
+    }
+
+    fn pass(&self) {
+        let mut schedule = self.schedule.lock();
+        (schedule.timer, schedule.since_pass) = (None, Received::default());
+        drop(schedule);
+        self.list.has_news.store(false, Ordering::Release);
+        let listed = std::mem::take(&mut *self.list.streams.lock());
+        let len_max = if self.credit.is_some() { self.stream_window() } else { UNCREDITED_LEN_MAX };
+        let is_left = |stream: &Weak<Reader>| stream.upgrade().is_some_and(|it| it.read_ahead(len_max) == Unread::Left);
+        let left = Vec::from_iter(listed.into_iter().filter(is_left));
+        if let Some(memory) = &self.memory {
+            match &self.credit {
+                // Data is left only if the name's memory is used up.
+                Some(credit) => credit.set_may_be_blocked(!left.is_empty()),
+                None => memory.make_room(&self.connection, left.len() as u64),
+            }
+        }
+        // quinn wakes nobody for a stream that has data already, so these stay listed.
+        self.list.streams.lock().extend(left);
+    }
+
+    fn has_enough_arrived(&self) -> bool {
+        let stats = self.connection.stats();
+        let now = Received { frames: stats.frame_rx.stream, bytes: stats.udp_rx.bytes };
+        let Schedule { seen, since_pass, is_of_transfer, .. } = &mut *self.schedule.lock();
+        let (frames, bytes) = (now.frames - seen.frames, now.bytes - seen.bytes);
+        let full_packets = if *is_of_transfer { bytes / u64::from(stats.path.current_mtu) } else { 0 };
+        since_pass.frames += frames.saturating_sub(full_packets);
+        since_pass.bytes += bytes;
+        *seen = now;
+        since_pass.frames >= FRAMES_PER_PASS
+            || self.memory.is_some() && since_pass.bytes > self.stream_window() / PASSES_PER_WINDOW
+    }
+
+    fn start_timer(&self, task: &Mover) {
+        let mut timer = task.timer(PASS_DELAY);
+        let waker = Waker::from(Arc::clone(&self.list.is_pass_due));
+        if timer.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+            waker.wake();
+        }
+        self.schedule.lock().timer = Some(timer);
+    }
+}
+
+impl Companion for Backlog {
+    /// By now, the readers that the last poll has woken have usually had their turn.
+    fn before_poll(&self) {
+        if self.list.is_pass_due.take() || self.list.behind.load(Ordering::Acquire) > 0 && self.has_enough_arrived() {
+            self.pass();
+        }
+    }
+
+    fn after_poll(&self) {
+        if let Some(credit) = &self.credit
+            && self.has_reports.take()
+        {
+            credit.exchange();
+        }
+        if let Some(needs_timer) = self.list.needs_timer.as_ref().filter(|flag| flag.take()) {
+            self.start_timer(&needs_timer.task);
+        }
+    }
+}
