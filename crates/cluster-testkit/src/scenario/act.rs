@@ -48,6 +48,8 @@ pub enum Load {
     Uploads,
     /// Streams on which the receiver writes without end, and which nobody reads.
     UnreadStreams,
+    /// Streams on which the receiver writes long and short events in turn, and which are read late and slowly.
+    LaggingReaders,
 }
 
 /// One act applied to a world.

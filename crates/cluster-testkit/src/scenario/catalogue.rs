@@ -169,6 +169,7 @@ pub const CATALOGUE: &[Entry] = &[
         deliveries::long_requests,
     ),
     stack_only("saturated", "links carry mixed sizes, slow handlers and unread streams", deliveries::saturated),
+    stack_only("lagging-readers", "streams of long and short events are read late", deliveries::lagging_readers),
     stack_only("half-dead", "a node's loop stops while its transport keeps running", processes::half_dead),
     stack_only("rotation", "certificates are rotated while everything runs", processes::rotation),
     stack_only("expiry", "certificates expire, and some are renewed late or never", services::expiry),

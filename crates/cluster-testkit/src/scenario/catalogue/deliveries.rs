@@ -86,3 +86,14 @@ pub(super) fn saturated(draws: &mut Draws) -> Scenario {
     }
     scenario.then_quiet(QUIET)
 }
+
+/// With the usual credit, because a smaller one holds too few packets to matter.
+pub(super) fn lagging_readers(draws: &mut Draws) -> Scenario {
+    let limits = Limits { stream_window: Some(1 << 20), ..Limits::default() };
+    let paths = LinkModel::lan().with_loss(0.01 * draws.below(2) as f64);
+    let (scenario, at) = (Scenario { limits, ..Scenario::new("").cluster(3) }.over(paths), settled(draws));
+    let bytes = 800_000 + draws.below(500_000) as usize;
+    let events = Act::Saturate { from: 0, to: 1, load: Load::LaggingReaders, count: 1 + draws.below(2), bytes };
+    let beside = Act::Saturate { from: 0, to: 1, load: Load::SlowEchoes, count: 6, bytes: 50_000 };
+    scenario.at(at, events).at(at + ms(draws.below(3_000)), beside).then_quiet(QUIET)
+}

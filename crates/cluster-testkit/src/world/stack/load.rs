@@ -1,5 +1,6 @@
 //! Loads that saturate a link: each item waits for credit, and must arrive all the same.
 
+use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -7,7 +8,8 @@ use cluster_manager::{Channel, Cluster, Message, NodeId};
 use cluster_pool::link::LinkStream;
 use cluster_pool::router::RouterBuilder;
 use cluster_pool::{HandlerError, Priority, ReadLimits, request_fn, stream_fn};
-use tokio::io::AsyncWriteExt;
+use futures_util::FutureExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::counts::Run;
 use super::ledger::{End, Kind, Ledger};
@@ -16,6 +18,14 @@ use crate::scenario::Load;
 
 const HEAVY: Channel = Channel(14);
 const ENDLESS: Channel = Channel(15);
+const EVENTS: Channel = Channel(16);
+
+/// The lengths of events, and the pause that gives each a packet of its own.
+const EVENT_LENS: [usize; 3] = [1_000, 20, 20];
+const EVENT_PAUSE: Duration = Duration::from_millis(2);
+
+/// How long a lagging reader reads nothing, which leaves thousands of packets unread.
+const LAG: Duration = Duration::from_secs(6);
 
 /// The time in which each item must arrive.
 const WITHIN: Duration = Duration::from_secs(120);
@@ -28,7 +38,7 @@ const SLOW_MS: u64 = 11_000;
 
 /// Adds the handlers of loads to a node's router, and gives it the usual memory in proportion to a stream's credit.
 pub(super) fn serve(builder: RouterBuilder, ledger: &Ledger, by: Run, stream_window: u32) -> RouterBuilder {
-    let ledger = ledger.clone();
+    let (ledger, of_events) = (ledger.clone(), ledger.clone());
     // A request begins with its number, the time that it takes and the length of its reply.
     let heavy = request_fn(move |_, mut body: Bytes| {
         ledger.counts.asked(by);
@@ -42,9 +52,25 @@ pub(super) fn serve(builder: RouterBuilder, ledger: &Ledger, by: Run, stream_win
     });
     let endless =
         stream_fn(|_, mut stream: LinkStream| async move { while stream.write_all(&[7; 4_096]).await.is_ok() {} });
+    let events = stream_fn(move |_, stream| write_events(stream, of_events.clone(), by).map(drop));
     let window = stream_window as usize;
     let limits = ReadLimits::default().with_bytes_max(32 * window, 256 * window);
-    builder.read_limits(limits).on_request(HEAVY, heavy).on_stream(ENDLESS, endless)
+    builder.read_limits(limits).on_request(HEAVY, heavy).on_stream(ENDLESS, endless).on_stream(EVENTS, events)
+}
+
+/// The stream begins with its number, and how many bytes of events are wanted.
+async fn write_events(mut stream: LinkStream, ledger: Ledger, by: Run) -> io::Result<()> {
+    ledger.take(stream.read_u64_le().await?, by);
+    let mut left = stream.read_u64_le().await? as usize;
+    for len in EVENT_LENS.into_iter().cycle() {
+        if left == 0 {
+            break;
+        }
+        stream.write_all(&vec![7; len.min(left)]).await?;
+        left = left.saturating_sub(len);
+        tokio::time::sleep(EVENT_PAUSE).await;
+    }
+    stream.shutdown().await
 }
 
 /// The sender of a load.
@@ -65,6 +91,11 @@ impl Loader {
             Load::LongReplies => self.ask(0, 0, len).await,
             Load::Messages => self.send(len).await,
             Load::Uploads => self.upload(len).await,
+            Load::LaggingReaders => {
+                let number = self.begin(Kind::Stream);
+                let read = tokio::time::timeout(WITHIN, self.read_events_late(number, len)).await;
+                self.ledger.end(number, if read == Ok(Some(len)) { End::Done } else { End::Maybe });
+            }
             Load::UnreadStreams => {
                 let _unread = self.cluster.open_stream(&self.to, ENDLESS, WITHIN).await;
                 tokio::time::sleep(UNREAD_FOR).await;
@@ -104,6 +135,19 @@ impl Loader {
         if let Some(ticket) = self.ledger.note_queued(number, self.run, queued) {
             self.ledger.note_outcome(number, self.run, ticket.await);
         }
+    }
+
+    /// Returns how many bytes the stream has carried, or `None` if it has failed.
+    async fn read_events_late(&self, number: u64, len: usize) -> Option<usize> {
+        let mut stream = self.cluster.open_stream(&self.to, EVENTS, WITHIN).await.ok()?;
+        stream.write_all(&[number, len as u64].map(u64::to_le_bytes).concat()).await.ok()?;
+        tokio::time::sleep(LAG).await;
+        let (mut read, mut part) = (0, vec![0; 2_000]);
+        while let more @ 1.. = stream.read(&mut part).await.ok()? {
+            read += more;
+            tokio::time::sleep(5 * EVENT_PAUSE).await;
+        }
+        Some(read)
     }
 
     async fn upload(&self, len: usize) {
