@@ -19,12 +19,13 @@ struct Release {
 }
 
 const AGENT: (&str, &str) = ("cluster", "cluster-agent");
-/// A program of this tree. That package has the dependencies that it needs, so the release's lock file holds.
+/// Programs of this tree. That package has the dependencies that they need, so the release's lock file holds.
 const SHARD_SERVER: (&str, &str) = ("shard_server", "counter");
+const STREAMER: (&str, &str) = ("streamer", "counter");
 const WALLET: (&str, &str) = ("wallet", "wallet");
 const DURABLE_TOOL: (&str, &str) = ("cluster-durable", "cluster-durable");
 
-const SHARD_SERVER_SOURCE: &str = "crates/cluster-agent/tests/programs/shard_server.rs";
+const OWN_PROGRAMS: &str = "crates/cluster-agent/tests/programs";
 
 const RELEASES: [Release; 8] = [
     Release { name: "0.1", commit: "a5c2d36", programs: &[AGENT] },
@@ -34,7 +35,7 @@ const RELEASES: [Release; 8] = [
     Release { name: "0.5.0", commit: "11c305e6", programs: &[AGENT, SHARD_SERVER, WALLET] },
     Release { name: "0.6.0", commit: "83466a0e", programs: &[AGENT, SHARD_SERVER, WALLET, DURABLE_TOOL] },
     Release { name: "0.7.0", commit: "bfe2eeed", programs: &[AGENT, SHARD_SERVER, WALLET, DURABLE_TOOL] },
-    Release { name: "0.8.0", commit: "2ff56070", programs: &[AGENT, SHARD_SERVER, WALLET, DURABLE_TOOL] },
+    Release { name: "0.8.0", commit: "2ff56070", programs: &[AGENT, SHARD_SERVER, STREAMER, WALLET, DURABLE_TOOL] },
 ];
 
 /// The oldest release that speaks today's wire version. It and the last one are rolled routinely.
@@ -61,10 +62,9 @@ pub(crate) fn run(root: &Path, CompatArgs { mut filter, all, keep, random }: Com
     if let Some(obstacle) = integration::obstacle() {
         return Err(obstacle);
     }
-    let server = fs::read(root.join(SHARD_SERVER_SOURCE)).map_err(|error| format!("{SHARD_SERVER_SOURCE}: {error}"))?;
     let is_taken = |name: &&str| all || [FIRST_OF_WIRE, last.name].contains(name);
     for release in RELEASES.iter().filter(|release| is_taken(&release.name)) {
-        release.build(root, &server, &built)?;
+        release.build(root, &built)?;
     }
     let (names, left_out) = RELEASES.iter().map(|release| release.name).partition(is_taken);
     let releases = Some(BuiltReleases { dir: built, names, left_out });
@@ -86,21 +86,24 @@ impl Release {
     }
 
     /// Leaves its programs in a directory of its name, unless they are there.
-    fn build(&self, root: &Path, server: &[u8], built: &Path) -> Outcome {
+    fn build(&self, root: &Path, built: &Path) -> Outcome {
         let dir = built.join(self.name);
         let failed = |error| format!("{}: {error}", dir.display());
-        let has_server = self.programs.contains(&SHARD_SERVER);
-        let has_other_server = has_server && fs::read(dir.join("shard_server.rs")).ok().as_deref() != Some(server);
-        if !has_other_server && self.programs.iter().all(|(program, _)| dir.join(program).exists()) {
+        let mut sources = Vec::new();
+        for (program, _) in [SHARD_SERVER, STREAMER].iter().filter(|own| self.programs.contains(own)) {
+            let file = format!("{program}.rs");
+            let text = fs::read(root.join(OWN_PROGRAMS).join(&file)).map_err(|error| format!("{file}: {error}"))?;
+            sources.push((file, text));
+        }
+        let is_current = sources.iter().all(|(file, text)| fs::read(dir.join(file)).is_ok_and(|built| built == *text));
+        if is_current && self.programs.iter().all(|(program, _)| dir.join(program).exists()) {
             return Ok(());
         }
         let source = built.join("source");
         self.extract(root, &source)?;
-        if has_server {
+        for (file, text) in &sources {
             let programs = source.join("examples/counter/src/bin");
-            fs::create_dir_all(&programs)
-                .and_then(|()| fs::write(programs.join("shard_server.rs"), server))
-                .map_err(failed)?;
+            fs::create_dir_all(&programs).and_then(|()| fs::write(programs.join(file), text)).map_err(failed)?;
         }
         // The releases share most of their dependencies.
         let mut build = vec!["cargo", "build", "--quiet", "--locked", "--target-dir", "../target"];
@@ -113,6 +116,6 @@ impl Release {
         for (program, _) in self.programs {
             fs::copy(built.join("target/debug").join(program), dir.join(program)).map_err(failed)?;
         }
-        if has_server { fs::write(dir.join("shard_server.rs"), server).map_err(failed) } else { Ok(()) }
+        sources.iter().try_for_each(|(file, text)| fs::write(dir.join(file), text)).map_err(failed)
     }
 }

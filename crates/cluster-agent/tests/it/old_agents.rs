@@ -8,6 +8,7 @@ mod keys;
 mod lock;
 mod rolling;
 mod shards;
+mod streams;
 mod traffic;
 
 use std::collections::BTreeSet;
