@@ -90,7 +90,7 @@ fn check_quinn(root: &Path, project: &Path) -> Outcome {
             Ok(())
         }
         said if said.contains("quinn has mended the bug") => Err(format!(
-            "the newest quinn has mended the bug of {QUINN_REPRODUCER}: require it, delete that file, and stop offering our own credit (`credit::IS_OFFERED`)"
+            "the newest quinn has mended the bug of {QUINN_REPRODUCER}: require it, delete that file, and stop offering our own credit (`tls::OFFERS_CREDIT`)"
         )),
         said => Err(format!("{said}{QUINN_REPRODUCER} does not run on the newest quinn")),
     }

@@ -47,7 +47,7 @@ async fn main() -> Outcome {
     }
     let builder = Cluster::builder(pki.load_or_issue(&"caller".parse()?, now)?, Profile::Lan);
     let cluster = builder.bind(([127, 0, 0, 1], 0).into()).start().await?;
-    cluster.join([args.server.to_string()]).await?;
+    cluster.join([args.server]).await?;
     echo(cluster.open_stream(&server, ECHO, TIMEOUT).await?).await?;
     echo(cluster.open_bulk(&server, ECHO, TIMEOUT).await?).await?;
     cluster.shutdown(TIMEOUT).await;

@@ -240,15 +240,20 @@ impl ManagedConnection {
         opened
     }
 
-    async fn open_on_any_link(&self, further: &FurtherLinks, request: &StreamRequest) -> Result<LinkStream, PeerError> {
+    async fn open_on_any_link(
+        &self,
+        further: &Arc<FurtherLinks>,
+        request: &StreamRequest,
+    ) -> Result<LinkStream, PeerError> {
         if let Some(permit) = self.lease.try_stream_permit() {
             return request.open_with(&self.lease, Some(permit)).await;
         }
+        let spawn = |task| self.driver.spawn(task);
         // The wait for the first link is the usual one: it ends at the deadline, and a drain lets the stream begin.
         let (link, permit) = tokio::select! {
             biased;
             opened = request.open(&self.lease) => return opened,
-            free = further.free_stream(&self.driver, &self.lease, self.addr) => free,
+            free = further.free_stream(&spawn, &self.lease, self.addr) => free,
         };
         request.open_with(&link, Some(permit)).await
     }

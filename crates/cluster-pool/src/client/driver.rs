@@ -47,11 +47,11 @@ pub(super) struct Driver {
     /// The configured hosts, as they are looked up.
     names: Vec<String>,
     /// Weak, so that the tasks do not keep the pool of a dropped client open.
-    pub(super) pool: WeakPool,
+    pool: WeakPool,
     resolver: Arc<dyn Resolver>,
     pub(super) spawner: Arc<dyn Spawner>,
     holds_lifelines: bool,
-    pub(super) further_links: Option<FurtherLinks>,
+    pub(super) further_links: Option<Arc<FurtherLinks>>,
     /// Notified when a dial, a look-up or a process has ended, or the members have changed.
     changed: Notify,
     /// Ends all tasks and waits.
@@ -98,7 +98,7 @@ impl Driver {
             resolver,
             spawner,
             holds_lifelines: config.lifelines,
-            further_links: FurtherLinks::new(config),
+            further_links: FurtherLinks::new(config, pool.downgrade()),
             changed: Notify::new(),
             closed: CancellationToken::new(),
         }))

@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use cluster_types::sync::Mutex;
 use cluster_types::{Life, NodeId};
+use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::config::ConnectionConfig;
-use super::driver::{Driver, sleep_until_some};
 use crate::link::{Link, StreamPermit};
-use crate::pool::{Lease, PoolError};
+use crate::pool::{Lease, PoolError, WeakPool};
 
 /// The pause after a failed dial doubles from the first of these to the second. The usual cause lasts: the server has
 /// all the connections that it allows this client's name.
@@ -27,6 +27,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_sec
 
 #[derive(Debug)]
 pub(super) struct FurtherLinks {
+    pool: WeakPool,
     links_max: usize,
     idle_timeout: Duration,
     /// By the server's process.
@@ -62,19 +63,22 @@ impl Server {
 
 impl FurtherLinks {
     /// `None` if the settings allow none.
-    pub(super) fn new(config: &ConnectionConfig) -> Option<Self> {
-        (config.connections_per_host > 1).then(|| Self {
-            links_max: config.connections_per_host - 1,
-            idle_timeout: config.pool.idle_timeout,
-            servers: Mutex::default(),
-            changed: Notify::new(),
+    pub(super) fn new(config: &ConnectionConfig, pool: WeakPool) -> Option<Arc<Self>> {
+        (config.connections_per_host > 1).then(|| {
+            Arc::new(Self {
+                pool,
+                links_max: config.connections_per_host - 1,
+                idle_timeout: config.pool.idle_timeout,
+                servers: Mutex::default(),
+                changed: Notify::new(),
+            })
         })
     }
 
     /// Waits for a free stream on a further link to the process of `first`.
     pub(super) async fn free_stream(
-        &self,
-        driver: &Arc<Driver>,
+        self: &Arc<Self>,
+        spawn: &(dyn Fn(BoxFuture<'static, ()>) + Sync),
         first: &Link,
         addr: SocketAddr,
     ) -> (Link, StreamPermit) {
@@ -87,7 +91,7 @@ impl FurtherLinks {
             if let Some(free) = links.iter().find_map(|link| Some((link.clone(), link.try_stream_permit()?))) {
                 return free;
             }
-            let next_dial = self.dial_if_allowed(driver, &process, addr);
+            let next_dial = self.dial_if_allowed(spawn, &process, addr);
             let mut permits: FuturesUnordered<_> =
                 links.iter().map(|link| link.stream_permit().map(move |permit| (link, permit))).collect();
             tokio::select! {
@@ -98,13 +102,18 @@ impl FurtherLinks {
                     }
                 }
                 () = changed => {}
-                () = sleep_until_some(next_dial) => {}
+                Some(()) = OptionFuture::from(next_dial.map(tokio::time::sleep_until)) => {}
             }
         }
     }
 
     /// Returns when a dial will be allowed, if only a pause prevents it.
-    fn dial_if_allowed(&self, driver: &Arc<Driver>, process: &(NodeId, Life), addr: SocketAddr) -> Option<Instant> {
+    fn dial_if_allowed(
+        self: &Arc<Self>,
+        spawn: &(dyn Fn(BoxFuture<'static, ()>) + Sync),
+        process: &(NodeId, Life),
+        addr: SocketAddr,
+    ) -> Option<Instant> {
         let mut servers = self.servers.lock();
         servers.retain(|_, server| server.is_in_use());
         let unused = || Server { links: Vec::new(), dial: Dial::Allowed, pause: PAUSES.0 };
@@ -117,7 +126,7 @@ impl FurtherLinks {
             _ => server.dial = Dial::Running,
         }
         drop(servers);
-        driver.spawn(dial_and_keep(Arc::clone(driver), process.clone(), addr));
+        spawn(dial_and_keep(Arc::clone(self), process.clone(), addr).boxed());
         None
     }
 
@@ -146,10 +155,9 @@ impl FurtherLinks {
 }
 
 /// The link winds down when this drops its lease.
-async fn dial_and_keep(driver: Arc<Driver>, process: (NodeId, Life), addr: SocketAddr) {
-    let Some(further) = &driver.further_links else { return };
+async fn dial_and_keep(further: Arc<FurtherLinks>, process: (NodeId, Life), addr: SocketAddr) {
     let (node, life) = &process;
-    let dialled = match driver.pool.upgrade() {
+    let dialled = match further.pool.upgrade() {
         Some(pool) => pool.open_new(node, addr).await,
         None => Err(PoolError::Closing),
     };

@@ -23,8 +23,11 @@ use crate::message::Channel;
 const BYTES: usize = 2 << 20;
 const WEIGHT_MAX: usize = 1 << 20;
 
-/// How often a request with a turn shows that it is polled. The others wait twice as long for that.
+/// How often a request with a turn shows that it is polled. The others first wait twice as long for that.
 const TICK: Duration = Duration::from_millis(50);
+
+/// Their pause doubles up to this, so that a long queue costs little.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Each channel is added on first use, and none is ever removed.
 #[derive(Debug, Default)]
@@ -48,9 +51,11 @@ impl Turns {
         let unused = || OfChannel { bytes: Arc::new(Semaphore::new(BYTES)), ticks: Arc::default() };
         let OfChannel { bytes, ticks } = self.0.lock().entry(channel).or_insert_with(unused).clone();
         let none_is_polled = async {
+            let mut pause = 2 * TICK;
             loop {
                 let before = ticks.load(Ordering::Relaxed);
-                tokio::time::sleep(2 * TICK).await;
+                tokio::time::sleep(pause).await;
+                pause = PAUSE_MAX.min(2 * pause);
                 if ticks.load(Ordering::Relaxed) == before {
                     return;
                 }

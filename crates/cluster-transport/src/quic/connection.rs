@@ -2,7 +2,7 @@
 
 mod backlog;
 mod client_memory;
-pub(super) mod credit;
+mod credit;
 mod halves;
 
 use std::collections::BTreeMap;

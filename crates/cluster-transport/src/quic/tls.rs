@@ -15,12 +15,14 @@ use rustls::server::NoServerSessionStorage;
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 use rustls::{ClientConfig, KeyLogFile, ServerConfig};
 
-use super::connection::credit;
+/// Whether this build offers the credit of `connection/credit.rs`. Set it to `false` once a mended quinn is required;
+/// that module can then go.
+const OFFERS_CREDIT: bool = true;
 
 /// The ALPN protocols with which one role dials.
 pub(super) struct Alpn {
     pub(super) plain: &'static [u8],
-    /// The same protocol with [our own credit](credit).
+    /// The same protocol with our own credit.
     pub(super) with_credit: &'static [u8],
 }
 
@@ -37,7 +39,7 @@ impl Alpn {
 
     /// In the order of preference.
     fn offered(&self) -> Vec<Vec<u8>> {
-        credit::IS_OFFERED.then_some(self.with_credit).into_iter().chain([self.plain]).map(<[u8]>::to_vec).collect()
+        OFFERS_CREDIT.then_some(self.with_credit).into_iter().chain([self.plain]).map(<[u8]>::to_vec).collect()
     }
 }
 

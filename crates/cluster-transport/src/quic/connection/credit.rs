@@ -4,9 +4,9 @@
 //! data out of quinn. But quinn grants credit for all that is taken from it, and no writer would ever wait. Hence each
 //! side reports how far its application has read, and a writer stays within a window of that.
 //!
-//! The handshake negotiates this through ALPN, so nothing above the transport knows of it. The reports travel on each
-//! side's first one-way stream, and `docs/dev/wire.md` has their bytes. Whenever they cannot be relied on, writers
-//! keep only to quinn's credit, as they do with an older peer.
+//! The handshake negotiates this through ALPN (`tls::OFFERS_CREDIT`), so nothing above the transport knows of it. The
+//! reports travel on each side's first one-way stream, and `docs/dev/wire.md` has their bytes. Whenever they cannot be
+//! relied on, writers keep only to quinn's credit, as they do with an older peer.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,9 +22,6 @@ use quinn::{SendStream, StreamId};
 use tokio::sync::Semaphore;
 
 use crate::quic::config::WINDOW_MIN;
-
-/// Whether this build offers the credit. Set it to `false` once a mended quinn is required; the module can then go.
-pub(in crate::quic) const IS_OFFERED: bool = true;
 
 /// A reader reports each time that it has read this part of its window. quinn grants credit at the same steps, so both
 /// usually share a packet.
