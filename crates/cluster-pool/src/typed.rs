@@ -91,6 +91,7 @@ fn encode_after<T: Serialize>(start: Vec<u8>, encoding: Encoding, value: &T) -> 
 fn decode<T: DeserializeOwned>(encoding: Encoding, bytes: &[u8]) -> Result<T, TypedError> {
     encoding.decode(bytes).map_err(|error| match error {
         Undecodable::Type => TypedError::NeedsSelfDescribing { type_name: name_of::<T>() },
+        Undecodable::TooDeep(reason) => TypedError::TooDeep { type_name: name_of::<T>(), reason },
         Undecodable::Bytes(reason) => TypedError::Decode { type_name: name_of::<T>(), len: bytes.len(), reason },
     })
 }

@@ -2,8 +2,10 @@
 //! is set, as it is in the gate.
 //!
 //! Tests in real time also share [`KilledOnDrop`], the waits in [`wait`], and the report to their [`stage`].
+//! Tests that may abort use [`in_child_process`], and those of parsers [`check_parser`].
 
 mod child;
+mod damage;
 pub mod openssl;
 #[cfg(feature = "postgres")]
 pub mod postgres;
@@ -21,7 +23,8 @@ use std::net::{TcpListener, UdpSocket};
 use std::process::Command;
 use std::sync::OnceLock;
 
-pub use child::KilledOnDrop;
+pub use child::{KilledOnDrop, in_child_process};
+pub use damage::check_parser;
 pub use size::{first_of, sized};
 
 /// Returns from a test unless all these tools are installed.

@@ -233,3 +233,45 @@ fn a_reply_that_could_never_be_read_fails_a_request_but_not_a_message() {
     fleet.world.run_for(10 * S);
     assert_eq!([fleet.text("k"), fleet.text("m")], ["", "x"]);
 }
+
+/// Builds a state with as many levels as its request says.
+struct Chains;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Chain(Option<Box<Self>>, ());
+
+impl Drop for Chain {
+    fn drop(&mut self) {
+        while let Some(mut next) = self.0.take() {
+            self.0 = next.0.take();
+        }
+    }
+}
+
+impl Entity for Chains {
+    const CHANNEL: Channel = Channel(100);
+    type State = Chain;
+    type Request = Vec<Step>;
+    type Reply = usize;
+
+    async fn handle(&self, _: &mut Turn<Self>, chain: &mut Chain, steps: Vec<Step>) -> Result<usize, HandlerError> {
+        let [Step::Grow(levels)] = steps[..] else { return Ok(0) };
+        *chain = (1..levels).fold(Chain(None, ()), |next, _| Chain(Some(Box::new(next)), ()));
+        Ok(levels)
+    }
+}
+
+#[test]
+fn a_state_that_is_nested_too_deeply_fails_its_request_and_ends_no_process() {
+    outside_tools::in_child_process(|| {
+        let mut fleet = Fleet::new();
+        fleet.world.leave(1);
+        fleet.start_with(2, Chains, SHARDS).unwrap();
+        fleet.world.run_for(10 * S);
+        for (levels, limit) in [(200_000, "KiB of stack"), (128, "128 levels")] {
+            let error = fleet.ask("chain", &[Step::Grow(levels)]).unwrap_err();
+            assert!(matches!(&error, DurableError::Failed(words) if words.contains(limit)), "{error}");
+        }
+        assert_eq!(fleet.ask("chain", &[Step::Grow(127)]).unwrap(), 127);
+    });
+}

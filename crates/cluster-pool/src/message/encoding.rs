@@ -7,17 +7,19 @@
 //! A new variant also needs a mark of its own in `typed.rs`. The mark is the two bytes in front of a typed body, and
 //! `mark_in` there tells only postcard from all other encodings.
 //!
-//! The input comes from other nodes, so bytes that do not fit must give an error. Only MessagePack limits the depth.
-//! postcard nests as deeply as the type allows, so with a recursive type, deep input can overflow the stack.
+//! The input comes from other nodes, so bytes that do not fit must give an error. So must a value that is nested too
+//! deeply, in either direction; `stack` sees to that.
 
 #[cfg(feature = "protobuf")]
 mod protobuf;
+mod stack;
 
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 #[cfg(feature = "protobuf")]
 pub use protobuf::Protobuf;
+use stack::Floor;
 
 /// How deeply MessagePack may nest, as for JSON in `serde_json`: deeper input could exhaust the stack.
 const DEPTH_MAX: usize = 128;
@@ -52,15 +54,14 @@ pub enum Encoding {
     /// It can decode another version of a type to wrong values, without an error. Use `MessagePack` for types that may
     /// change.
     ///
-    /// It does not limit nesting, so a deeply nested value of a recursive type overflows the receiver's stack, which
-    /// ends the process. Use `MessagePack` for such types: it refuses more than 128 levels.
+    /// A recursive type may nest as deeply as the [stack budget](Self::set_stack_budget) allows.
     #[default]
     Postcard,
     /// [MessagePack](https://docs.rs/rmp-serde) with the names of fields and variants. Unknown fields are ignored, and
     /// missing ones that are optional or have a `default` are filled in. All of serde's attributes work.
     ///
     /// `Some(None)`, `Some(())` and `Some(Value::Null)` arrive as `None`: use an enum to tell "clear" from "leave". A
-    /// `Vec<u8>` is written as a list of numbers: use `Bytes`.
+    /// `Vec<u8>` is written as a list of numbers: use `Bytes`. A value must have fewer than 128 levels.
     MessagePack,
 }
 
@@ -70,14 +71,32 @@ pub(crate) enum Undecodable {
     Type,
     /// These bytes do not fit the type.
     Bytes(String),
+    /// They are nested beyond this limit.
+    TooDeep(String),
 }
 
 impl Encoding {
+    /// Sets how much stack encoding or decoding one value may take, for the whole process. A value that needs more is
+    /// refused with an error. The default is 1,792 KiB, which suits threads with tokio's 2 MiB.
+    ///
+    /// With postcard, that allows from several hundred to over ten thousand levels, depending on the type and on the
+    /// build. Before you raise it, give every thread that handles such values at least 256 KiB more than the budget,
+    /// for example with the environment variable `RUST_MIN_STACK`. MessagePack's limit of 128 levels stays.
+    pub fn set_stack_budget(bytes: usize) {
+        stack::set_budget(bytes);
+    }
+
+    /// The [stack budget](Self::set_stack_budget), in bytes.
+    #[must_use]
+    pub fn stack_budget() -> usize {
+        stack::budget()
+    }
+
     /// Appends a value to `bytes`.
     pub(crate) fn encode<T: Serialize>(self, value: &T, bytes: Vec<u8>) -> Result<Vec<u8>, String> {
         match self {
-            Self::Postcard => postcard::to_extend(value, bytes).map_err(|error| match error {
-                postcard::Error::SerializeSeqLengthUnknown => {
+            Self::Postcard => write_postcard(value, bytes, stack::budget()).map_err(|error| match error {
+                PostcardError::Other(postcard::Error::SerializeSeqLengthUnknown) => {
                     "postcard must know the length of each map and sequence in \
                     advance, which `#[serde(flatten)]` prevents: use `Encoding::MessagePack`"
                         .to_owned()
@@ -90,12 +109,53 @@ impl Encoding {
 
     /// Decodes all of `bytes`.
     pub(crate) fn decode<T: DeserializeOwned>(self, mut bytes: &[u8]) -> Result<T, Undecodable> {
-        let (value, rest) = match self {
-            Self::Postcard => postcard::take_from_bytes(bytes).map_err(explain)?,
-            Self::MessagePack => (take_message_pack(&mut bytes, DEPTH_MAX).map_err(Undecodable::Bytes)?, bytes),
+        let value = match self {
+            Self::Postcard => take_postcard(&mut bytes, stack::budget()).map_err(explain)?,
+            Self::MessagePack => {
+                check_depth(bytes, DEPTH_MAX)?;
+                read_message_pack(&mut bytes).map_err(Undecodable::Bytes)?
+            }
         };
-        if rest.is_empty() { Ok(value) } else { Err(Undecodable::Bytes(format!("{} bytes are left over", rest.len()))) }
+        if bytes.is_empty() {
+            Ok(value)
+        } else {
+            Err(Undecodable::Bytes(format!("{} bytes are left over", bytes.len())))
+        }
     }
+}
+
+/// Why postcard has failed. `cluster-raft` uses it with the next two functions.
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+pub enum PostcardError {
+    /// It needs more than this budget.
+    #[error("{}", stack::too_deep(*.0))]
+    TooDeep(usize),
+    #[error(transparent)]
+    Other(postcard::Error),
+}
+
+/// Appends a value in postcard, with at most `budget` bytes of stack.
+#[doc(hidden)]
+pub fn write_postcard(value: &impl Serialize, bytes: Vec<u8>, budget: usize) -> Result<Vec<u8>, PostcardError> {
+    postcard::serialize_with_flavor(value, stack::Output(bytes, Floor::below_here(budget))).map_err(|error| match error
+    {
+        stack::TOO_DEEP_TO_WRITE => PostcardError::TooDeep(budget),
+        other => PostcardError::Other(other),
+    })
+}
+
+/// Takes a value in postcard from the front, with at most `budget` bytes of stack.
+#[doc(hidden)]
+pub fn take_postcard<T: DeserializeOwned>(bytes: &mut &[u8], budget: usize) -> Result<T, PostcardError> {
+    let input = stack::Input(postcard::de_flavors::Slice::new(bytes), Floor::below_here(budget));
+    let mut reader = postcard::Deserializer::from_flavor(input);
+    let value = T::deserialize(&mut reader).map_err(|error| match error {
+        stack::TOO_DEEP_TO_READ => PostcardError::TooDeep(budget),
+        other => PostcardError::Other(other),
+    })?;
+    *bytes = reader.finalize().map_err(PostcardError::Other)?;
+    Ok(value)
 }
 
 /// Appends a value in MessagePack. `cluster-raft` and `cluster-durable` store data with this.
@@ -104,6 +164,7 @@ pub fn write_message_pack(value: &impl Serialize, mut bytes: Vec<u8>) -> Result<
     // Inside `tag`, `untagged` and `flatten`, serde always reads the human-readable form of types that have two, such
     // as addresses. So that form is written everywhere.
     let mut writer = rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable();
+    let value = stack::Guarded(value, Floor::below_here(stack::budget()));
     value.serialize(&mut writer).map_err(|error| error.to_string())?;
     Ok(bytes)
 }
@@ -112,16 +173,33 @@ pub fn write_message_pack(value: &impl Serialize, mut bytes: Vec<u8>) -> Result<
 /// stored data with this.
 #[doc(hidden)]
 pub fn take_message_pack<T: DeserializeOwned>(bytes: &mut &[u8], depth_max: usize) -> Result<T, String> {
-    // The reader does not count the depth of enums, so a first pass sees them as the maps that they are.
-    let mut probe = rmp_serde::Deserializer::from_read_ref(*bytes);
+    match check_depth(bytes, depth_max) {
+        Err(Undecodable::TooDeep(reason) | Undecodable::Bytes(reason)) => Err(reason),
+        _ => read_message_pack(bytes),
+    }
+}
+
+/// The reader does not count the depth of enums, so this first pass sees them as the maps that they are.
+fn check_depth(bytes: &[u8], depth_max: usize) -> Result<(), Undecodable> {
+    let mut probe = rmp_serde::Deserializer::from_read_ref(bytes);
     // The reader subtracts before it compares, so 0 would overflow.
     probe.set_max_depth(depth_max.max(1));
-    <IgnoredAny as serde::Deserialize>::deserialize(&mut probe).map_err(|error| error.to_string())?;
+    <IgnoredAny as serde::Deserialize>::deserialize(&mut probe).map(drop).map_err(|error| match error {
+        rmp_serde::decode::Error::DepthLimitExceeded => Undecodable::TooDeep(format!(
+            "it reaches MessagePack's limit of {depth_max} levels in depth, where each struct, list and variant with \
+             data is a level: use a list instead of a chain"
+        )),
+        other => Undecodable::Bytes(other.to_string()),
+    })
+}
+
+fn read_message_pack<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, String> {
     T::deserialize(&mut rmp_serde::Deserializer::new(bytes).with_human_readable()).map_err(|error| error.to_string())
 }
 
 /// Turns an error of postcard into one that names the likely cause.
-fn explain(error: postcard::Error) -> Undecodable {
+fn explain(error: PostcardError) -> Undecodable {
+    let PostcardError::Other(error) = error else { return Undecodable::TooDeep(error.to_string()) };
     match error {
         postcard::Error::WontImplement => Undecodable::Type,
         // The type's own code refused the value.
@@ -149,6 +227,6 @@ mod tests {
         let nested = |depth: usize| [b"\x81\xa2In".repeat(depth), b"\xa4Leaf".to_vec()].concat();
         assert_eq!(Encoding::MessagePack.decode(&nested(1)).ok(), Some(Tree::In(Box::new(Tree::Leaf))));
         let refused = Encoding::MessagePack.decode::<Tree>(&nested(200_000));
-        assert!(matches!(refused, Err(Undecodable::Bytes(why)) if why.contains("depth")));
+        assert!(matches!(refused, Err(Undecodable::TooDeep(why)) if why.contains("128 levels")));
     }
 }

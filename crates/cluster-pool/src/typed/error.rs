@@ -42,6 +42,14 @@ pub enum TypedError {
         /// The error from the encoding.
         reason: String,
     },
+    /// The value is nested more deeply than its encoding or the [stack budget](Encoding::set_stack_budget) allows.
+    #[error("a {type_name} cannot be decoded: {reason}")]
+    TooDeep {
+        /// The expected type.
+        type_name: &'static str,
+        /// The limit.
+        reason: String,
+    },
     /// postcard cannot decode this type, whatever the bytes are.
     #[error(
         "a {type_name} cannot be decoded from postcard, because it contains `serde_json::Value` or uses serde's `tag`, \
@@ -80,7 +88,9 @@ impl Blamed for TypedError {
             Self::Encode { .. } | Self::NeedsSelfDescribing { .. } | Self::NeedsTypedHandler { .. } => {
                 Blame::CallerMisused
             }
-            Self::OtherType { .. } | Self::OtherEncoding { .. } | Self::Decode { .. } => Blame::PeerIncompatible,
+            Self::OtherType { .. } | Self::OtherEncoding { .. } | Self::Decode { .. } | Self::TooDeep { .. } => {
+                Blame::PeerIncompatible
+            }
         }
     }
 }

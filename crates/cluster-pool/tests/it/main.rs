@@ -25,6 +25,7 @@ mod links;
 mod long_headers;
 mod mocked;
 mod mocked_connections;
+mod nesting;
 mod node;
 mod outcomes;
 mod outlived;

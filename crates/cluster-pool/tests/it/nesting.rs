@@ -1,0 +1,163 @@
+//! A deeply nested value is refused with an error that names the limit, and ends no process.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_pool::{
+    Channel, Encoding, Headers, Message, Outcome, PeerConfig, PoolConfig, Request, Router, StreamingCall, TypedMessage,
+    TypedRequest, streaming_fn,
+};
+use cluster_testkit::{LinkModel, TestCluster, Wire};
+use outside_tools::in_child_process;
+use serde::{Deserialize, Serialize};
+
+const S: Duration = Duration::from_secs(1);
+const STACK: &str = "more than 1792 KiB of stack";
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Filter {
+    Nothing,
+    Is(u64),
+    Or(Box<Self>, Box<Self>),
+}
+
+fn filter(ids: u64) -> Filter {
+    (0..ids).fold(Filter::Nothing, |rest, id| Filter::Or(Box::new(rest), Box::new(Filter::Is(id % 100))))
+}
+
+/// The bytes of `filter(ids)` behind the mark of `start`, as a sender with a larger stack makes them.
+fn encoded(start: &Bytes, ids: usize) -> Vec<u8> {
+    [&start[..2], &vec![2; ids], &[0], &[1, 0].repeat(ids)].concat()
+}
+
+impl TypedRequest for Filter {
+    const CHANNEL: Channel = Channel(1);
+    type Reply = ();
+}
+
+impl TypedMessage for Filter {
+    const CHANNEL: Channel = Channel(1);
+}
+
+#[derive(Serialize, Deserialize)]
+struct Packed<T>(T);
+
+impl<T: Serialize + for<'de> Deserialize<'de> + Send + 'static> TypedRequest for Packed<T> {
+    const CHANNEL: Channel = Channel(2);
+    const ENCODING: Encoding = Encoding::MessagePack;
+    type Reply = ();
+}
+
+/// Asks for a reply with so many ids.
+#[derive(Serialize, Deserialize)]
+struct Build(u64);
+
+/// Dropping a very deep value would overflow the stack too.
+#[derive(Debug, Serialize, Deserialize)]
+struct Leaked(Option<Filter>);
+
+impl Drop for Leaked {
+    fn drop(&mut self) {
+        std::mem::forget(self.0.take());
+    }
+}
+
+impl TypedRequest for Build {
+    const CHANNEL: Channel = Channel(3);
+    type Reply = Leaked;
+}
+
+struct Filters;
+
+impl StreamingCall for Filters {
+    const CHANNEL: Channel = Channel(4);
+    type Request = Leaked;
+    type Reply = ();
+}
+
+/// Runs on the test's own thread, which has 2 MiB like one of tokio's.
+fn with_server(test: impl AsyncFnOnce(&cluster_pool::Peer)) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    in_child_process(|| {
+        runtime.block_on(async {
+            let router = Router::builder()
+                .answer(async |_, _: Filter| Ok(()))
+                .answer(async |_, _: Packed<Filter>| Ok(()))
+                .answer(async |_, Build(ids)| Ok(Leaked(Some(filter(ids)))))
+                .on(async |_, _: Filter| Ok(()))
+                .on_stream(Filters::CHANNEL, streaming_fn::<Filters, _, _>(async |_, _, _| Ok(())));
+            let mut cluster = TestCluster::new(Wire::simulated(1, LinkModel::lan()));
+            let server = cluster.node("server", router.build().unwrap(), PoolConfig::default());
+            let caller = cluster.node("caller", Router::new(), PoolConfig::default());
+            test(&caller.peer(&server, PeerConfig::default())).await;
+        });
+    });
+}
+
+#[test]
+fn a_receiver_refuses_a_request_or_a_message_that_would_overflow_its_stack() {
+    with_server(async |peer| {
+        let start = Request::of(&Filter::Nothing, S).unwrap().body;
+        let request = |ids| Request::new(Channel(1), encoded(&start, ids), 10 * S);
+        let error = peer.call(request(200_000)).await.unwrap_err();
+        assert!(error.to_string().contains(STACK) && error.is_mismatch(), "{error}");
+        let outcome = peer.send(Message::new(Channel(1), encoded(&start, 200_000))).await.unwrap().await;
+        assert!(matches!(outcome, Outcome::NotSent(_)), "{outcome:?}");
+        // An unoptimised build of 0.8.0 overflows at about 3,700.
+        peer.call(request(2_500)).await.unwrap();
+    });
+}
+
+#[test]
+fn encoding_a_deep_request_reply_or_item_is_an_error() {
+    with_server(async |peer| {
+        let deep = Packed(Leaked(Some(filter(200_000))));
+        assert!(Request::of(&deep, S).unwrap_err().to_string().contains(STACK));
+        assert!(Request::of(deep.0.0.as_ref().unwrap(), S).unwrap_err().to_string().contains(STACK));
+        assert!(peer.ask(&Build(200_000), S).await.unwrap_err().to_string().contains(STACK));
+        let (mut items, _replies) = peer.open_call::<Filters>(Headers::new(), None, S).await.unwrap();
+        assert!(cluster_pool::in_words(&items.send(&deep.0).await.unwrap_err()).contains(STACK));
+    });
+}
+
+/// MessagePack's encoder writes nothing of a map with unknown length until it has the whole.
+#[test]
+fn a_chain_of_flattened_structs_is_an_error_too() {
+    #[derive(Serialize, Deserialize)]
+    struct Link {
+        #[serde(flatten)]
+        next: BTreeMap<String, Self>,
+    }
+    in_child_process(|| {
+        let link = |next| Link { next };
+        let chain = Packed((0..100_000).fold(link([].into()), |next, _| link([(String::new(), next)].into())));
+        let error = Request::of(&chain, S).unwrap_err();
+        std::mem::forget(chain);
+        assert!(error.to_string().contains(STACK), "{error}");
+    });
+}
+
+/// Each id takes a variant and its list, and the innermost `Is` one more level.
+#[test]
+fn message_pack_takes_127_levels_and_names_its_limit() {
+    with_server(async |peer| {
+        peer.ask(&Packed(filter(63)), S).await.unwrap();
+        let error = peer.ask(&Packed(filter(64)), S).await.unwrap_err().to_string();
+        assert!(error.contains("limit of 128 levels") && !error.contains("same version"), "{error}");
+    });
+}
+
+#[test]
+fn a_program_with_larger_stacks_may_raise_the_budget() {
+    in_child_process(|| {
+        let encode = || {
+            let deep = filter(200_000);
+            let refused = Request::of(&deep, S).is_err();
+            Encoding::set_stack_budget(400 << 20);
+            (refused, Request::of(&deep, S).is_ok())
+        };
+        let thread = std::thread::Builder::new().stack_size(401 << 20).spawn(encode).unwrap();
+        assert_eq!(thread.join().unwrap(), (true, true));
+    });
+}
