@@ -104,7 +104,6 @@ impl ReadQuery {
         let mut entries = Vec::new();
         let mut room = size_max;
         for (node, keys) in members {
-            // Finding the start of a scan takes longer the more keys come before it, so a single key is looked up.
             let named = self.key.as_deref().filter(|key| key.starts_with(&self.prefix));
             let named = named.and_then(|key| Some((key, keys.get(key)?)));
             let scanned = self.key.is_none().then(|| keys.scan(&self.prefix));
@@ -206,4 +205,20 @@ pub(super) async fn watch(
 fn changed(KeyChange { node, version, set, removed, departed, .. }: &KeyChange) -> WatchEvent<'_> {
     let set = set.iter().map(|(key, value)| Entry::new(key, value)).collect();
     WatchEvent::Changed { node: node.as_str(), version: *version, set, removed, departed: *departed }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_answer_has_at_most_128_kib_and_any_at_most_32_mib() {
+        let value = vec![0; (32 << 10) - ENTRY_OVERHEAD - 1];
+        let keys = MemberKeys::new(cluster_manager::Life::new(1, 1)).edited(1, &[("k".into(), Some(value.into()))]);
+        let members = vec![("a".parse().unwrap(), keys); 1_025];
+        let all = ReadQuery { node: None, key: None, prefix: String::new(), limit: None };
+        for (count, max) in [(4, SHORT_READ_MAX), (1_024, READ_MAX)] {
+            assert!(all.select(&members[..count], max).is_some() && all.select(&members[..=count], max).is_none());
+        }
+    }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -33,12 +32,18 @@ pub struct MemberKeys {
 #[derive(Clone)]
 struct Step {
     to: u64,
+    /// In order.
     keys: Arc<[Arc<str>]>,
 }
 
 impl Step {
     fn len(&self) -> usize {
         self.keys.len().max(1)
+    }
+
+    fn under<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+        let first = self.keys.partition_point(|key| **key < *prefix);
+        self.keys[first..].iter().take_while(move |key| key.starts_with(prefix))
     }
 }
 
@@ -83,8 +88,18 @@ impl MemberKeys {
         self.entries_under(prefix).map(|(key, value)| (&**key, value))
     }
 
+    /// The map's own `range` visits every chunk before its start, so this descends the tree itself.
     fn entries_under<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Arc<str>, &'a Bytes)> {
-        let from_prefix = self.entries.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        let (mut ancestors, mut next) = (Vec::new(), self.entries.root());
+        let chunks = std::iter::from_fn(move || {
+            while let Some(node) = next.take() {
+                let is_before = node.pairs().last().is_none_or(|(key, _)| **key < *prefix);
+                next = if is_before { node.right() } else { node.left() };
+                ancestors.extend((!is_before).then_some(node));
+            }
+            ancestors.pop().inspect(|node| next = node.right())
+        });
+        let from_prefix = chunks.flat_map(|node| node.pairs()).skip_while(move |(key, _)| ***key < *prefix);
         from_prefix.take_while(move |(key, _)| key.starts_with(prefix))
     }
 
@@ -103,7 +118,9 @@ impl MemberKeys {
         }
         // A step from nothing does not name the keys that came and went on the way.
         if self.version > 0 {
-            next.remember(self.version, Step { to: version, keys: edits.iter().map(|edit| edit.0.clone()).collect() });
+            let mut keys = Vec::from_iter(edits.iter().map(|(key, _)| Arc::clone(key)));
+            keys.sort_unstable();
+            next.remember(self.version, Step { to: version, keys: keys.into() });
         }
         next
     }
@@ -135,22 +152,68 @@ impl MemberKeys {
         Some(keys.into_iter().map(|key| (Arc::clone(key), self.get(key).cloned())).collect())
     }
 
+    /// The steps after `before`, if the history has them. One that only spans `before` will not do, because it may leave
+    /// out a key that was changed and changed back.
+    fn steps_since(&self, before: &Self) -> Option<impl Iterator<Item = &Step>> {
+        let first = self.history.get(&before.version).filter(|_| before.life == self.life)?;
+        Some(std::iter::successors(Some(first), |step| self.history.get(&step.to).filter(|next| next.to > step.to)))
+    }
+
+    /// The keys that may differ from those of `before`, with repeats. `None` if any may.
+    #[doc(hidden)]
+    pub fn keys_changed_since(&self, before: &Self) -> Option<impl Iterator<Item = &str>> {
+        Some(self.steps_since(before)?.flat_map(|step| step.keys.iter().map(|key| &**key)))
+    }
+
     /// The edits under `prefix` that turn `before`, an earlier version of the same life, into this one. In order.
     pub(super) fn difference(&self, before: &Self, prefix: &str) -> Vec<Edit> {
-        // A step that only spans `before` may leave out a key that was changed and changed back.
-        let recent = self.history.get(&before.version).and_then(|_| self.edits_since(before.version));
-        let mut edits = recent.unwrap_or_else(|| {
-            let both = self.entries_under(prefix).chain(before.entries_under(prefix));
-            let keys: BTreeSet<&Arc<str>> = both.map(|(key, _)| key).collect();
-            keys.into_iter().map(|key| (Arc::clone(key), self.get(key).cloned())).collect()
-        });
-        edits.retain(|(key, value)| key.starts_with(prefix) && before.get(key) != value.as_ref());
-        edits
+        let under_prefix = || self.entries_under(prefix).chain(before.entries_under(prefix)).map(|(key, _)| key);
+        // Whichever are fewer: the steps, or the keys under the prefix.
+        let steps_max = usize::try_from(self.version.saturating_sub(before.version)).unwrap_or(usize::MAX);
+        let keys: BTreeSet<&Arc<str>> = match self.steps_since(before) {
+            Some(steps) if under_prefix().nth(steps_max).is_some() => {
+                steps.flat_map(|step| step.under(prefix)).collect()
+            }
+            _ => under_prefix().collect(),
+        };
+        let edits = keys.into_iter().map(|key| (Arc::clone(key), self.get(key).cloned()));
+        edits.filter(|(key, value)| before.get(key) != value.as_ref()).collect()
     }
 }
 
 impl fmt::Debug for MemberKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} keys of life {} at version {}", self.entries.len(), self.life, self.version)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn scans_and_differences_agree_with_a_plain_map(
+            batches in prop::collection::vec(prop::collection::vec(("[a-c]{1,5}", prop::option::weighted(0.8, 0..3_u8)), 1..60), 2..12),
+            prefix in "[a-d]{0,3}",
+        ) {
+            let (mut keys, mut plain, mut versions) = (MemberKeys::new(Life::new(1, 1)), BTreeMap::new(), Vec::new());
+            for (version, batch) in (1..).zip(batches) {
+                let edits = Vec::from_iter(batch.into_iter().map(|(key, value)| (Arc::from(key), value.map(|it| vec![it].into()))));
+                keys = keys.edited(version, &edits);
+                plain.extend(edits.into_iter().filter(|(key, _)| key.starts_with(&prefix)));
+                versions.push((keys.clone(), plain.clone()));
+            }
+            let present = plain.iter().filter_map(|(key, value)| Some((&**key, value.as_ref()?)));
+            prop_assert!(keys.scan(&prefix).eq(present));
+            for (before, earlier) in versions {
+                let changed = plain.clone().into_iter().filter(|(key, value)| earlier.get(key).cloned().flatten() != *value);
+                prop_assert_eq!(keys.difference(&before, &prefix), Vec::from_iter(changed));
+            }
+        }
     }
 }

@@ -129,6 +129,12 @@ impl Cursor {
         }
     }
 
+    /// What it watches.
+    #[must_use]
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
     /// The same watcher, which reports the last keys of a member before its departure, if that is still to come.
     #[must_use]
     pub fn with_last_keys(self, table: &KeyTable) -> Self {

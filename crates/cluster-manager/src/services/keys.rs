@@ -5,6 +5,7 @@ mod shared;
 mod space;
 mod task;
 mod watch;
+mod watchers;
 
 use std::sync::Arc;
 use std::time::Duration;

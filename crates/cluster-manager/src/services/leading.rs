@@ -6,6 +6,7 @@ mod candidacy;
 mod directory;
 mod error;
 mod flag;
+mod leader_watchers;
 mod notice;
 mod precedence;
 mod seats;
@@ -36,6 +37,7 @@ pub use term::{StopReason, Term};
 use crate::machine::clock::Clock;
 use crate::services::keys::Keys;
 use directory::Directory;
+use leader_watchers::LeaderWatchers;
 use seats::{Seat, Seats};
 use servers::Servers;
 
@@ -78,6 +80,7 @@ pub(crate) struct Leading {
     pub(crate) requested: Notify,
     /// Wakes those that wait for another leader or for the end of a shutdown.
     changed: Notify,
+    leader_watchers: LeaderWatchers,
 }
 
 type RecoveryCaller = oneshot::Sender<Result<(), RecoveryError>>;
@@ -128,6 +131,7 @@ impl Leading {
             servers: Servers::default(),
             requested: Notify::new(),
             changed: Notify::new(),
+            leader_watchers: LeaderWatchers::default(),
         }
     }
 
@@ -230,8 +234,9 @@ impl Leading {
     /// Waits until the leader of a name is not `known`.
     pub(crate) async fn other_leader(&self, name: &str, known: Option<&Leader>) -> Result<Option<Leader>, LeadError> {
         let mut announced = self.directory.watch_leader(name);
+        let watch = self.leader_watchers.add(name);
         loop {
-            let changed = self.changed.notified();
+            let changed = watch.notified();
             // The watch has to have seen a term in order to report its end.
             while announced.next().now_or_never().flatten().is_some() {}
             if self.state.lock().is_stopping {
@@ -263,10 +268,11 @@ impl Leading {
         state.is_stopping = true;
         for seat in state.seats.all() {
             seat.term.iter().for_each(|term| term.ask_to_stop(StopReason::Shutdown));
-            seat.wake();
+            seat.wake_all();
         }
         drop(state);
         self.changed.notify_waiters();
+        self.leader_watchers.wake_all();
     }
 
     /// The loop has ended.
@@ -322,6 +328,9 @@ impl Leading {
             state.knows_parts_at = now + self.pause_budget;
         }
         let mut is_news = std::mem::replace(&mut state.is_voting, is_voting) != is_voting || state.is_stopping;
+        if is_news {
+            self.leader_watchers.wake_all();
+        }
         for name in lease.take_changes() {
             state
                 .seats
@@ -335,15 +344,17 @@ impl Leading {
                 continue;
             }
             is_news |= match leader.map(|(node, token)| Leader { node: node.clone(), token }) {
-                Some(leader) => state.leaders.insert(name, leader.clone()) != Some(leader),
+                Some(leader) => state.leaders.insert(name.clone(), leader.clone()) != Some(leader),
                 None => state.leaders.remove(&name).is_some(),
             };
+            // The watches take the lock of the state before they look at it.
+            self.leader_watchers.wake(&name);
         }
         state.seats.renew(lease);
         state.seats.confirm_precedence(now, lease);
         state.granted_until = lease.renewed_until(u16::MAX);
         if std::mem::replace(&mut state.is_voter, lease.is_voter()) != state.is_voter {
-            state.seats.all().for_each(Seat::wake);
+            state.seats.all().for_each(Seat::wake_all);
         }
         state.seats.expire_promises(now);
         let stalled = state.seats.expel_stalled(now);

@@ -1,8 +1,9 @@
-//! What calls leave behind. These tests measure their whole process, so they take turns.
+//! What calls cost, and what they leave behind. These tests measure their whole process, so they take turns.
 #![cfg(target_os = "linux")]
 #![expect(clippy::disallowed_methods, reason = "what is real here is bounded by the real clock")]
 
 mod churn;
+mod growth;
 mod replies;
 mod traffic;
 

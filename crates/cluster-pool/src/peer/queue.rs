@@ -12,7 +12,7 @@
 //! `send` checks for room and pushes, and the driver's session pops and puts back. Both hold the peer's lock. The queue
 //! itself enforces no limit in `push`, and resolves no ticket: whoever gets a message out of it must give that an
 //! outcome or put it back. `Shared::resolve_all` gives the outcome and updates `flows`, in any order of the messages.
-//! Each change of a lane must keep `bytes`, `earliest` and `is_sorted` true.
+//! Each change of a lane must keep `bytes` and `earliest` true.
 //!
 //! A message gets its number when it is popped, and keeps it in [`Sent`]. The receiver takes a number for new only if
 //! it is above all that it has seen on that lane. So any message may be removed, but those that were sent must stay in
@@ -26,12 +26,12 @@
 //!
 //! `sometimes!` and `always!` record a condition for the simulator. They never panic, and do nothing in production.
 
+mod fifo;
 pub(super) mod flows;
 mod keyed;
 pub(super) mod wait_list;
 mod withdrawals;
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use cluster_sites::{always, sometimes};
@@ -42,6 +42,7 @@ use crate::message::{
     KEYED_LANE, LANES, Message, NotSent, Outcome, OutcomeSender, Priority, PriorityRotation, Unknown,
 };
 use crate::sites;
+use fifo::Fifo;
 use keyed::{Flight, KeyedQueue, Place};
 pub(super) use withdrawals::WithdrawalId;
 use withdrawals::Withdrawals;
@@ -161,7 +162,7 @@ impl Occupancy {
 #[derive(Debug)]
 pub(super) struct SendQueue {
     bounds: Bounds,
-    lanes: [VecDeque<QueuedMessage>; KEYED_LANE],
+    lanes: [Fifo; KEYED_LANE],
     keyed: KeyedQueue,
     withdrawals: Withdrawals,
     /// The number and the weight of the keyed items that take from [`IDLE_KEYS_ROOM`].
@@ -172,8 +173,6 @@ pub(super) struct SendQueue {
     earliest: Instant,
     /// Chooses the priority whose turn it is. The shares are in `message/priority.rs`, and apply to the inbox too.
     rotation: PriorityRotation,
-    /// Whether the lane of each priority is in the order of its expiries, as it is unless times to live differ.
-    is_sorted: [bool; KEYED_LANE],
 }
 
 impl SendQueue {
@@ -187,12 +186,11 @@ impl SendQueue {
             bytes: [0; LANES],
             earliest: Instant::END,
             rotation: PriorityRotation::default(),
-            is_sorted: [true; KEYED_LANE],
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.lanes.iter().map(VecDeque::len).sum::<usize>() + self.keyed.len()
+        self.lanes.iter().map(Fifo::len).sum::<usize>() + self.keyed.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -201,7 +199,7 @@ impl SendQueue {
 
     /// Whether a message for this lane is queued.
     pub(super) fn holds(&self, lane: usize) -> bool {
-        self.lanes.get(lane).map_or(self.keyed.len(), VecDeque::len) > 0
+        self.lanes.get(lane).map_or(self.keyed.len(), Fifo::len) > 0
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -298,8 +296,6 @@ impl SendQueue {
         if lane == KEYED_LANE {
             return self.insert_keyed(queued, KeyedQueue::push_back);
         }
-        let last = self.lanes[lane].back();
-        self.is_sorted[lane] = last.is_none_or(|last| self.is_sorted[lane] && last.expires_at <= queued.expires_at);
         self.lanes[lane].push_back(queued);
     }
 
@@ -312,7 +308,6 @@ impl SendQueue {
         }
         let next = self.lanes[lane].front();
         always!(sites::PUT_BACK_IN_ORDER, next.is_none_or(|next| queued.queued_at <= next.queued_at));
-        self.is_sorted[lane] &= next.is_none_or(|next| queued.expires_at <= next.expires_at);
         self.lanes[lane].push_front(queued);
     }
 
@@ -405,16 +400,9 @@ impl SendQueue {
         }
         let mut expired = Vec::new();
         self.earliest = Instant::END;
-        for (lane, is_sorted) in self.lanes.iter_mut().zip(self.is_sorted) {
-            if is_sorted {
-                expired.extend(lane.drain(..lane.partition_point(|queued| queued.expires_at <= now)));
-            } else if lane.iter().any(|queued| queued.expires_at <= now) {
-                let (gone, kept) = lane.drain(..).partition(|queued: &QueuedMessage| queued.expires_at <= now);
-                *lane = kept;
-                expired.extend::<VecDeque<_>>(gone);
-            }
-            let candidates = lane.iter().take(if is_sorted { 1 } else { lane.len() });
-            self.earliest = candidates.map(|queued| queued.expires_at).fold(self.earliest, Ord::min);
+        for lane in &mut self.lanes {
+            expired.extend(std::iter::from_fn(|| lane.pop_expired(now)));
+            self.earliest = lane.next_expiry().unwrap_or(Instant::END).min(self.earliest);
         }
         for queued in &expired {
             self.bytes[queued.message.lane()] -= queued.weight();
@@ -438,7 +426,7 @@ impl SendQueue {
 
     /// How long the oldest message has waited.
     pub(super) fn oldest(&self, now: Instant) -> Option<Duration> {
-        let first = self.lanes.iter().filter_map(VecDeque::front).chain(self.keyed.first().map(|(_, first)| first));
+        let first = self.lanes.iter().filter_map(Fifo::front).chain(self.keyed.first().map(|(_, first)| first));
         first.map(|queued| now.since(queued.queued_at)).max()
     }
 

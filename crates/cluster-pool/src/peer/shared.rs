@@ -188,7 +188,10 @@ impl Shared {
             queued.outcome.resolve(outcome);
         }
         self.offer_room();
-        self.ended.notify_waiters();
+        let metrics = &self.state.lock().metrics;
+        if metrics.queued == metrics.ended() {
+            self.ended.notify_waiters();
+        }
     }
 
     /// Sets the free room of each lane aside for its waiting senders, in their order, and wakes those that have got

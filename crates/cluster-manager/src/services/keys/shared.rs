@@ -10,7 +10,9 @@ use cluster_types::sync::Mutex;
 use cluster_types::{Instant, Life, NodeId};
 use tokio::sync::Notify;
 
+use super::MemberKeys;
 use super::space::KeySpace;
+use super::watchers::Watchers;
 use crate::joining::first_join::FirstJoin;
 use crate::machine::clock::Clock;
 
@@ -57,8 +59,6 @@ pub(super) struct Shared {
     pub(super) is_running: AtomicBool,
     /// Wakes the task.
     pub(super) wake: Notify,
-    /// Wakes the watches.
-    pub(super) changed: Notify,
     /// Wakes a shutdown that waits for [`State::confirmed`].
     pub(super) confirmation: Notify,
 }
@@ -70,6 +70,7 @@ pub(super) struct State {
     pub(super) written_at: Instant,
     pub(super) confirmed: u64,
     pub(super) table: KeyTable,
+    pub(super) watchers: Watchers,
     pub(super) size_max: usize,
     pub(super) status: KeyStatus,
     /// How many watches were begun, and how many of the first ones have caught up.
@@ -80,6 +81,14 @@ pub(super) struct State {
     pub(super) is_stopped: bool,
 }
 
+impl State {
+    /// Replaces or removes the keys of a member, and wakes the watches of those that change.
+    pub(super) fn put(&mut self, node: &NodeId, keys: Option<MemberKeys>) {
+        self.watchers.wake_for(self.table.get(node.as_str()), keys.as_ref());
+        self.table.put(node, keys);
+    }
+}
+
 impl Shared {
     pub(super) fn new(context: KeyContext) -> Self {
         let state = State {
@@ -87,6 +96,7 @@ impl Shared {
             written_at: Instant::ORIGIN,
             confirmed: 0,
             table: KeyTable::default(),
+            watchers: Watchers::default(),
             size_max: TOTAL_SIZE_MAX,
             status: KeyStatus::default(),
             watches: 0,
@@ -103,7 +113,6 @@ impl Shared {
             requests,
             is_running,
             wake: Notify::new(),
-            changed: Notify::new(),
             confirmation: Notify::new(),
         }
     }
@@ -123,9 +132,7 @@ impl Shared {
         if state.writer.keys().version() != before {
             state.written_at = now;
             let keys = state.writer.keys().clone();
-            state.table.put(&self.context.own, Some(keys));
-            drop(state);
-            self.changed.notify_waiters();
+            state.put(&self.context.own, Some(keys));
         }
         outcome
     }
@@ -145,10 +152,10 @@ impl Shared {
     pub(super) fn stop(&self) {
         let mut state = self.state.lock();
         state.is_stopped = true;
+        state.watchers.wake_all();
         let dropped = (std::mem::take(&mut state.table), self.take_requests());
         drop(state);
         drop(dropped);
         self.wake.notify_one();
-        self.changed.notify_waiters();
     }
 }

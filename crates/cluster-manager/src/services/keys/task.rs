@@ -203,17 +203,14 @@ impl Task {
         }
         state.status = KeyStatus { size: replica.size(), lacking, refused: replica.refused() };
         if catches_up {
+            state.watchers.wake_after(state.caught_up);
             state.caught_up = watches;
         }
-        let is_news = catches_up || !updates.is_empty();
-        updates.into_iter().for_each(|(node, keys)| state.table.put(&node, keys));
+        updates.into_iter().for_each(|(node, keys)| state.put(&node, keys));
         let is_confirmation = std::mem::replace(&mut state.confirmed, confirmed) < confirmed;
         drop(state);
         if is_confirmation {
             self.shared.confirmation.notify_one();
-        }
-        if is_news {
-            self.shared.changed.notify_waiters();
         }
     }
 }

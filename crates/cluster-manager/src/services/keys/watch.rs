@@ -6,6 +6,8 @@ use std::sync::Arc;
 use cluster_gossip::keys::{Cursor, KeyChange};
 use futures_util::stream::{self, Stream};
 
+use tokio::sync::Notify;
+
 use super::shared::Shared;
 
 /// What a watch of keys reports.
@@ -33,6 +35,8 @@ pub enum KeyEvent {
 pub struct KeyWatch {
     shared: Arc<Shared>,
     cursor: Cursor,
+    number: u64,
+    woken: Arc<Notify>,
     progress: Progress,
 }
 
@@ -56,8 +60,10 @@ impl KeyWatch {
         if shared.context.space.is_application() {
             cursor = cursor.with_last_keys(&state.table);
         }
+        let number = state.watches;
+        let woken = state.watchers.add(number, prefix);
         drop(state);
-        Self { shared, cursor, progress }
+        Self { shared, cursor, number, woken, progress }
     }
 
     /// The next event; `None` once the node has stopped.
@@ -65,9 +71,9 @@ impl KeyWatch {
     /// # Cancel safety
     /// Safe: no change is lost.
     pub async fn next(&mut self) -> Option<KeyEvent> {
-        let shared = Arc::clone(&self.shared);
+        let woken = Arc::clone(&self.woken);
         loop {
-            let mut changed = pin!(shared.changed.notified());
+            let mut changed = pin!(woken.notified());
             changed.as_mut().enable();
             if let Some(event) = self.poll_event() {
                 return Some(event);
@@ -113,8 +119,8 @@ impl KeyWatch {
 
 impl Drop for KeyWatch {
     fn drop(&mut self) {
-        if matches!(self.progress, Progress::Waiting(_)) {
-            self.shared.state.lock().waiting -= 1;
-        }
+        let mut state = self.shared.state.lock();
+        state.watchers.remove(self.number, self.cursor.prefix());
+        state.waiting -= usize::from(matches!(self.progress, Progress::Waiting(_)));
     }
 }

@@ -74,6 +74,7 @@ impl<'a> Candidacy<'a> {
             let caller = Caller { woken: Arc::clone(&self.woken), fast_failover: self.mode == Mode::FastFailover };
             seat.queue.insert(self.number, caller);
             if self.mode == Mode::Try {
+                seat.trying.insert(self.number);
                 seat.wants_holder = true;
                 seat.holder = None;
             }
@@ -99,6 +100,7 @@ impl<'a> Candidacy<'a> {
         if state.seats.get(&self.name).is_some() {
             let seat = state.seats.touch(&self.name);
             seat.queue.remove(&self.number);
+            seat.trying.remove(&self.number);
             seat.queue.values().take(1).for_each(|next| next.woken.notify_one());
             self.leading.requested.notify_one();
         }

@@ -33,6 +33,8 @@ pub(super) struct Seats {
 pub(super) struct Seat {
     /// The callers that wait, in order. The first gets the next term.
     pub(super) queue: BTreeMap<u64, Caller>,
+    /// Those of them that wait only for the name of the holder.
+    pub(super) trying: BTreeSet<u64>,
     pub(super) term: Option<Term>,
     /// Whether a caller runs its job in that term.
     pub(super) is_taken: bool,
@@ -57,7 +59,13 @@ impl Seat {
         self.queue.values().next().is_some_and(|first| first.fast_failover == self.fast_failover)
     }
 
-    pub(super) fn wake(&self) {
+    /// Wakes those that a new term or holder concerns. Each caller that leaves the queue wakes the next.
+    fn wake(&self) {
+        let trying = self.trying.iter().filter_map(|number| self.queue.get(number));
+        self.queue.values().take(1).chain(trying).for_each(|caller| caller.woken.notify_one());
+    }
+
+    pub(super) fn wake_all(&self) {
         self.queue.values().for_each(|caller| caller.woken.notify_one());
     }
 }

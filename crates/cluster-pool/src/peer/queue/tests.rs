@@ -176,3 +176,14 @@ proptest! {
         prop_assert!(rest <= 2_000 && queue.is_empty());
     }
 }
+
+#[test]
+fn keyed_items_leave_until_32_mib_are_in_flight() {
+    let mut queue = queue(100, 64 << 20);
+    for n in 0..33_u16 {
+        let item = message(Priority::Normal, n, (1 << 20) - 1_024);
+        push(&mut queue, item.with_order_key(crate::message::OrderKey::of(n)), at(0));
+    }
+    // 28 leave in order, and those of idle keys pass while twice their weight fits.
+    assert_eq!(std::iter::from_fn(|| queue.pop_keyed(|_| true)).count(), 31);
+}
