@@ -7,7 +7,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cluster_manager::pool::encoding::{take_message_pack, write_message_pack};
+use cluster_manager::pool::encoding::{
+    PostcardError, take_message_pack, take_postcard, write_message_pack, write_postcard,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -37,6 +39,53 @@ pub enum Encoding {
     MessagePack,
 }
 
+/// Why the members of a group could not read an entry.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the entry cannot be replicated: {0}")]
+pub struct UnreadableEntry(String);
+
+impl Encoding {
+    /// Checks that the other members can read an entry with this data. Call it before `client_write`, unless the type's
+    /// nesting is bounded. An entry that they cannot read stays in the leader's log, and nothing after it commits.
+    ///
+    /// It encodes and decodes the data once. In postcard it allows half of the
+    /// [stack budget](cluster_manager::Encoding::set_stack_budget), because the other members may have another build.
+    /// An append has one format for all its entries. So if postcard cannot read some entries of your type, choose
+    /// [`MessagePack`](Self::MessagePack), for the group and for this check.
+    ///
+    /// ```
+    /// use cluster_raft::Encoding;
+    /// use serde_json::json;
+    ///
+    /// assert!(Encoding::Auto.check_entry(&json!({ "colour": "blue" })).is_ok());
+    /// let deep = (0..300).fold(json!(null), |inner, _| json!([inner]));
+    /// assert!(Encoding::Auto.check_entry(&deep).unwrap_err().to_string().contains("256 levels"));
+    /// ```
+    ///
+    /// # Errors
+    /// The data is nested too deeply, or does not come back from its encoding.
+    pub fn check_entry<D: Serialize + DeserializeOwned>(self, data: &D) -> Result<(), UnreadableEntry> {
+        let budget = stack_budget() / 2;
+        let is_read_whole = || {
+            let mut unread = &*write_postcard(data, Vec::new(), budget)?;
+            take_postcard::<D>(&mut unread, budget).map(|_| unread.is_empty())
+        };
+        match (self == Self::Auto).then(is_read_whole) {
+            Some(Ok(true)) => return Ok(()),
+            Some(Err(error @ PostcardError::TooDeep(_))) => return Err(UnreadableEntry(error.to_string())),
+            Some(Ok(false) | Err(PostcardError::Other(_))) | None => {}
+        }
+        // openraft's entry, and the variant of its payload, are two more levels.
+        let entry = Format::MessagePack.write(&((data,),), Vec::new());
+        let read = entry.and_then(|entry| Format::MessagePack.read::<((D,),)>(&entry));
+        read.map(drop).map_err(|error| UnreadableEntry(error.to_string()))
+    }
+}
+
+fn stack_budget() -> usize {
+    cluster_manager::Encoding::stack_budget()
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
     Postcard,
@@ -47,6 +96,8 @@ pub(crate) enum Format {
 pub(crate) enum FormatError {
     #[error(transparent)]
     Postcard(#[from] postcard::Error),
+    #[error(transparent)]
+    Guarded(#[from] PostcardError),
     #[error("{0}")]
     MessagePack(String),
     #[error("its parts do not fit together")]
@@ -57,7 +108,7 @@ impl Format {
     /// Appends a value.
     pub(crate) fn write(self, value: &impl Serialize, bytes: Vec<u8>) -> Result<Vec<u8>, FormatError> {
         if self == Self::Postcard {
-            return Ok(postcard::to_extend(value, bytes)?);
+            return Ok(write_postcard(value, bytes, stack_budget())?);
         }
         write_message_pack(value, bytes).map_err(FormatError::MessagePack)
     }
@@ -65,9 +116,7 @@ impl Format {
     /// Takes a value from the front.
     pub(crate) fn take<T: DeserializeOwned>(self, bytes: &mut &[u8]) -> Result<T, FormatError> {
         if self == Self::Postcard {
-            let (value, rest) = postcard::take_from_bytes(bytes)?;
-            *bytes = rest;
-            return Ok(value);
+            return Ok(take_postcard(bytes, stack_budget())?);
         }
         take_message_pack(bytes, DEPTH_MAX).map_err(FormatError::MessagePack)
     }
@@ -108,10 +157,47 @@ impl Choice {
 mod tests {
     use super::*;
 
-    #[derive(Debug, serde::Deserialize)]
+    #[derive(Debug, Serialize, serde::Deserialize)]
     enum Tree {
         Leaf,
-        In(#[expect(dead_code, reason = "only its depth matters")] Box<Self>),
+        In(Box<Self>),
+    }
+
+    #[test]
+    fn a_follower_refuses_an_entry_that_would_overflow_its_stack() {
+        outside_tools::in_child_process(|| {
+            let nested = |depth: usize| [vec![1; depth], vec![0]].concat();
+            Format::Postcard.read::<Tree>(&nested(1_000)).expect("it replicates with 0.8.0");
+            let refused = Format::Postcard.read::<Tree>(&nested(1_000_000)).expect_err("too deep").to_string();
+            assert!(refused.contains("1792 KiB of stack"), "{refused}");
+        });
+    }
+
+    #[test]
+    fn the_check_passes_exactly_what_an_entry_in_message_pack_can_hold() {
+        openraft::declare_raft_types!(Types: D = Tree, R = (), NodeId = crate::RaftId, SnapshotData = std::io::Cursor<Vec<u8>>, AsyncRuntime = crate::Runtime);
+        let verdicts = Vec::from_iter((250..260).map(|depth| {
+            let data = (0..depth).fold(Tree::Leaf, |inner, _| Tree::In(Box::new(inner)));
+            let verdict = Encoding::MessagePack.check_entry(&data).is_ok();
+            assert_eq!(Encoding::Auto.check_entry(&data), Ok(()));
+            let entry =
+                openraft::Entry::<Types> { log_id: Default::default(), payload: openraft::EntryPayload::Normal(data) };
+            let sent = Format::MessagePack.write(&entry, Vec::new()).unwrap();
+            assert_eq!(Format::MessagePack.read::<openraft::Entry<Types>>(&sent).is_ok(), verdict, "{depth}");
+            verdict
+        }));
+        assert!(verdicts[0] && !verdicts[9]);
+    }
+
+    #[test]
+    fn the_check_refuses_a_chain_beyond_half_of_the_stack_budget() {
+        outside_tools::in_child_process(|| {
+            let data = (0..1_000_000).fold(Tree::Leaf, |inner, _| Tree::In(Box::new(inner)));
+            let refusals = [Encoding::Auto, Encoding::MessagePack].map(|encoding| encoding.check_entry(&data));
+            // Dropping it would overflow the stack too.
+            std::mem::forget(data);
+            assert!(refusals[0].as_ref().unwrap_err().to_string().contains("896 KiB") && refusals[1].is_err());
+        });
     }
 
     #[test]

@@ -105,6 +105,7 @@ impl Writes {
 }
 
 async fn write(raft: Raft<Types>, batch: Batch) -> Result<Vec<Outcome>, Elsewhere> {
+    cluster_raft::Encoding::Auto.check_entry(&batch).map_err(|error| Elsewhere::Failed(error.to_string()))?;
     match raft.client_write(batch).await {
         Ok(written) => Ok(written.data),
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => Err(Elsewhere::Leader(to.leader_id)),

@@ -99,6 +99,7 @@ impl Consensus for Group {
 /// # Errors
 /// This node does not lead, or stopped leading before the entry was confirmed: it may have been applied.
 pub async fn write(raft: Raft<LogTypes, Machine>, batch: Batch) -> Result<Vec<Outcome>, Elsewhere> {
+    cluster_raft::Encoding::Auto.check_entry(&batch).map_err(|error| Elsewhere::Failed(error.to_string()))?;
     match raft.client_write(batch).await {
         Ok(written) => Ok(written.data),
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to) | ClientWriteError::LogEntryDiscarded(to))) => {

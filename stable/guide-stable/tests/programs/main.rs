@@ -67,7 +67,9 @@ async fn main() -> Result<(), Failure> {
     // What the leader has acknowledged is on the disks of at least two.
     let first = leader(&nodes).await;
     let change = Change::Put("colour".into(), "blue".into());
-    nodes[first].raft.client_write(Batch(vec![Write { ticket: Ticket::default(), change }])).await?;
+    let batch = Batch(vec![Write { ticket: Ticket::default(), change }]);
+    cluster_raft::Encoding::Auto.check_entry(&batch)?; // refuses what the other nodes could not read
+    nodes[first].raft.client_write(batch).await?;
 
     let gone = nodes.remove(first);
     gone.raft.stop().await; // hands the lead to another voter
