@@ -30,7 +30,7 @@ const READ_BY: &[(&str, &[&str])] = &[
     ("docs/start/", &["cluster-agent", "guide"]),
     ("docs/testing/", &["guide"]),
     ("examples/services/", &["cluster-grpc"]),
-    ("fuzz/corpus/", &["cluster-gossip", "cluster-pool"]),
+    ("fuzz/corpus/", &["cluster-gossip", "cluster-lifeline", "cluster-transport"]),
 ];
 
 /// Packages whose programs are started by the tests of one that does not depend on them, and those tests as a filter of

@@ -47,6 +47,9 @@ pub use conformance::{check_arbitration, check_conformance, check_proofs, check_
 pub use error::{StoreError, StoreErrorKind};
 pub use heartbeat::{Arbiter, Claim, Heartbeat, NodeRow, Ruling};
 pub use options::Options;
+#[cfg(feature = "postgres")]
+#[doc(hidden)]
+pub use postgres::fuzzing;
 pub use scans::{Floor, Now, Page, Polled, Scan, Scans};
 pub use selection::{Selected, Selection};
 #[cfg(feature = "sim")]

@@ -10,6 +10,8 @@
 
 mod call;
 mod client;
+#[doc(hidden)]
+pub mod fuzzing;
 mod judged;
 mod managed;
 mod metadata;

@@ -27,6 +27,8 @@ use tokio::time::timeout;
 pub use acceptor::Acceptor;
 pub use visitors::{Magic, Visitors};
 pub use wire::Keys;
+#[doc(hidden)]
+pub use wire::check_set_up;
 
 use wire::ANSWER_LEN;
 

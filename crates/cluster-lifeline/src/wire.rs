@@ -90,6 +90,20 @@ impl Keys {
     }
 }
 
+/// The check of the fuzzer and of its test. Returns whether the bytes begin with a question, or with the answer
+/// whose key is all 2.
+#[doc(hidden)]
+#[must_use]
+pub fn check_set_up(bytes: &[u8]) -> bool {
+    let answer = [2; KEY_LEN];
+    if let Some((sent, question)) = bytes.first_chunk().and_then(|sent| Some((sent, Keys::read_question(sent)?))) {
+        assert_eq!(Keys { question, answer }.question(), *sent);
+        return true;
+    }
+    let ends = bytes.first_chunk().and_then(|sent| Keys { question: answer, answer }.read_answer(sent));
+    ends.inspect(|ends| assert_eq!(Keys::write_answer(&answer, *ends), bytes[..ANSWER_LEN])).is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -123,5 +137,10 @@ mod tests {
         let plain = Ends { observer: "10.0.0.1:1".parse().unwrap(), kept: "10.0.0.2:2".parse().unwrap() };
         assert_ne!(mapped, plain);
         assert_eq!(keys().read_answer(&Keys::write_answer(&[2; KEY_LEN], mapped)), Some(plain));
+    }
+
+    #[test]
+    fn damaged_set_ups_are_read_or_refused() {
+        outside_tools::check_parser("lifelines", check_set_up);
     }
 }

@@ -11,6 +11,9 @@ mod standing;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use leases::wire::check_lease_datagram;
+
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;

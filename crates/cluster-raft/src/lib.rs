@@ -14,6 +14,8 @@ mod asking;
 mod consensus;
 mod encoding;
 mod failed;
+#[doc(hidden)]
+pub mod fuzzing;
 mod group;
 mod hearing;
 mod id;
@@ -30,7 +32,7 @@ pub mod v0_10;
 mod wire;
 
 pub use consensus::SnapshotData;
-pub use encoding::Encoding;
+pub use encoding::{Encoding, UnreadableEntry};
 pub use id::RaftId;
 pub use network::{Network, Target};
 pub use node::{RaftBuilder, RaftNode, StartError, config};

@@ -19,7 +19,7 @@ mod runtime;
 #[cfg(openraft_stable)]
 mod stable;
 mod watch;
-mod wire;
+pub(crate) mod wire;
 
 #[cfg(not(openraft_stable))]
 use alpha as release;

@@ -24,6 +24,9 @@ mod tasks;
 mod terms;
 mod wire;
 
+#[doc(hidden)]
+pub use wire::check_wire;
+
 pub use error::ShardError;
 #[doc(hidden)]
 pub use filter::ServerFilter;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster_manager::{Channel, Cluster, Encoding, Headers, LinkStream, MessageError, NodeId, TypedRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 /// The most state that is passed with a shard.
@@ -146,15 +146,17 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
+    fn encode(self) -> Vec<u8> {
+        [&self.fingerprint[..], &self.shard.to_le_bytes(), &self.token.to_le_bytes()].concat()
+    }
+
     pub(crate) async fn make(self, stream: &mut LinkStream) -> io::Result<()> {
-        stream
-            .write_all(&[&self.fingerprint[..], &self.shard.to_le_bytes(), &self.token.to_le_bytes()].concat())
-            .await?;
+        stream.write_all(&self.encode()).await?;
         stream.flush().await?;
         stream.read_u8().await.map(drop)
     }
 
-    pub(crate) async fn read(stream: &mut LinkStream) -> io::Result<Self> {
+    pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Self> {
         let fingerprint = stream.read_u64_le().await?.to_le_bytes();
         Ok(Self { fingerprint, shard: stream.read_u32_le().await?, token: stream.read_u64_le().await? })
     }
@@ -175,13 +177,38 @@ pub(crate) async fn send_state(stream: &mut LinkStream, state: Option<&[u8]>, pa
     timeout(patience, stream.read_u8()).await?.map(drop)
 }
 
-pub(crate) async fn read_state(stream: &mut LinkStream) -> io::Result<Option<Vec<u8>>> {
+pub(crate) async fn read_state(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Vec<u8>>> {
     let is_passed = stream.read_u8().await? != 0;
     let mut state = Vec::new();
     if stream.take(STATE_LEN_MAX + 1).read_to_end(&mut state).await? as u64 > STATE_LEN_MAX {
         return Err(io::Error::other(format!("the state is longer than {STATE_LEN_MAX} bytes")));
     }
     Ok(is_passed.then_some(state))
+}
+
+/// The check of the fuzzer and of its test. The first byte says what the rest is read as. Returns whether that is
+/// accepted.
+#[doc(hidden)]
+#[must_use]
+pub fn check_wire(bytes: &[u8]) -> bool {
+    fn is_stable<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> bool {
+        let again = |bytes: &[u8]| postcard::to_stdvec(&postcard::from_bytes::<T>(bytes).ok()?).ok();
+        again(bytes).inspect(|written| assert_eq!(again(written).as_ref(), Some(written))).is_some()
+    }
+    match bytes {
+        [0, rest @ ..] => is_stable::<Purpose>(rest),
+        [1, rest @ ..] => is_stable::<RequestId>(rest),
+        [2, rest @ ..] => is_stable::<Vec<Edge>>(rest),
+        [3, rest @ ..] => is_stable::<Answer<()>>(rest),
+        [_, rest @ ..] => {
+            let mut unread = rest;
+            let hand_over = async { io::Result::Ok((Offer::read(&mut unread).await?, read_state(&mut unread).await?)) };
+            let Some(Ok((offer, state))) = futures_util::FutureExt::now_or_never(hand_over) else { return false };
+            assert!(rest.starts_with(&offer.encode()) && rest.ends_with(&state.unwrap_or_default()));
+            true
+        }
+        [] => false,
+    }
 }
 
 #[cfg(test)]
@@ -206,5 +233,10 @@ mod tests {
         }
         let edges = vec![Edge { id, node: "n".into(), channel: 9, shard: 7 }];
         assert_eq!(postcard::to_stdvec(&edges).unwrap(), b"\x01\xac\x02\x05\x01n\x09\x07");
+    }
+
+    #[test]
+    fn damaged_headers_and_hand_overs_are_read_or_refused() {
+        outside_tools::check_parser("shards", check_wire);
     }
 }

@@ -37,6 +37,8 @@ use quinn::{AsyncUdpSocket, Endpoint, Runtime, VarInt};
 
 pub use config::{Congestion, OverTcp, QuicConfig, UnixTime};
 pub use socket::tunnels::MAGIC as OVER_TCP_WORD;
+#[doc(hidden)]
+pub use socket::tunnels::carrying::check_tunnel;
 pub use socket::{NodeSocket, SocketStats};
 
 use crate::spawn::Spawner;

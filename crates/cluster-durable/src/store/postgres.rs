@@ -14,6 +14,8 @@ mod bulkhead;
 mod connector;
 mod errors;
 mod fields;
+#[doc(hidden)]
+pub mod fuzzing;
 mod inspection;
 mod packed;
 mod password;
@@ -300,7 +302,7 @@ impl Store for Postgres {
     async fn poll(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
         let inspects = self.inspection.lock().is_due(Instant::now());
         let row = self.call("durable_due_packed", packed::encode_poll(inspects, after, now), 1).await?;
-        let answer = packed::decode_poll(&row, inspects, after)?;
+        let answer = packed::decode_poll(column(&row, "a")?, inspects, after)?;
         let mut inspection = self.inspection.lock();
         if let Some((has_index, oldest)) = answer.findings {
             inspection.handle_findings(Instant::now(), has_index, oldest);
@@ -351,6 +353,6 @@ impl Store for Postgres {
     async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
         self.bulkhead.reserve_for_heartbeats();
         let row = self.call_now("durable_arbitrate_packed", packed::encode_heartbeat(heartbeat), 1).await?;
-        Ok(packed::decode_ruling(&row, heartbeat)?)
+        Ok(packed::decode_ruling(column(&row, "a")?, heartbeat)?)
     }
 }

@@ -3,7 +3,7 @@
 
 mod admission;
 mod problems;
-mod wire;
+pub(super) mod wire;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;

@@ -115,6 +115,19 @@ pub(super) fn append<C: RaftTypeConfig>(
     wire::write_append(if behind { vec![BEHIND] } else { Vec::new() }, &head, &request.entries, format)
 }
 
+/// The part of [`crate::fuzzing::request`] for this release.
+pub(crate) fn check_request(bytes: &[u8]) -> bool {
+    super::openraft::declare_raft_types!(C: D = String, R = (), NodeId = RaftId, Node = (), AsyncRuntime = super::Runtime);
+    let Ok(asked) = Asked::<C>::read(bytes) else { return false };
+    if let Asked::Append { request, behind } = asked {
+        let (written, _) = append(&request, Format::Postcard, behind).expect("it was read");
+        assert!(
+            matches!(Asked::<C>::read(&written), Ok(Asked::Append { request: again, .. }) if again.vote == request.vote)
+        );
+    }
+    true
+}
+
 pub(super) fn write_reply(reply: Result<impl Serialize, impl ToString>) -> Result<Bytes, Failed> {
     let reply = reply.map_err(|error| Failed::Stopped(error.to_string()))?;
     Ok(wire::write(&Reply::Ok(reply))?)

@@ -6,10 +6,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
-use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use super::answers::column;
 use super::arguments::Arguments;
 use crate::store::{Arbiter, Bytes, Group, Heartbeat, NodeRow, Now, Position, Ruling, StoreError, StoreErrorKind};
 
@@ -36,8 +34,12 @@ pub(super) fn encode_poll(inspects: bool, after: &[(Group, Position)], now: Now)
     Arguments::default().with(call.to_string(), Type::TEXT)
 }
 
-pub(super) fn decode_poll(row: &Row, inspects: bool, after: &[(Group, Position)]) -> Result<PollAnswer, StoreError> {
-    let mut reader = Reader::of(row)?;
+pub(super) fn decode_poll(
+    packed: &[u8],
+    inspects: bool,
+    after: &[(Group, Position)],
+) -> Result<PollAnswer, StoreError> {
+    let mut reader = Reader(packed);
     let mut answer = PollAnswer { clock: reader.bigint()?, findings: None, first: vec![None; after.len()] };
     if inspects {
         let has_index = reader.boolean()?;
@@ -78,8 +80,8 @@ pub(super) fn encode_heartbeat(heartbeat: &Heartbeat) -> Arguments<'static> {
     Arguments::default().with(call.to_string(), Type::TEXT)
 }
 
-pub(super) fn decode_ruling(row: &Row, sent: &Heartbeat) -> Result<Ruling, StoreError> {
-    let mut reader = Reader::of(row)?;
+pub(super) fn decode_ruling(packed: &[u8], sent: &Heartbeat) -> Result<Ruling, StoreError> {
+    let mut reader = Reader(packed);
     let mut ruling = Ruling { previous: reader.optional()?, revision: sent.revision.unwrap_or(0), ..Ruling::default() };
     if reader.is_empty() {
         return Ok(ruling);
@@ -122,11 +124,7 @@ fn malformed() -> StoreError {
 /// The unread part of an answer.
 struct Reader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
-    fn of(row: &'a Row) -> Result<Self, StoreError> {
-        column(row, "a").map(Self)
-    }
-
+impl Reader<'_> {
     const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

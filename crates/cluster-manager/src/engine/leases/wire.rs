@@ -109,6 +109,18 @@ impl Datagram {
     }
 }
 
+/// The check of the fuzzer and of its test. Returns whether the bytes are accepted.
+#[doc(hidden)]
+#[must_use]
+pub fn check_lease_datagram(bytes: &[u8]) -> bool {
+    let Some(written) = Datagram::decode(bytes).map(|datagram| datagram.encode()) else { return false };
+    // Fields that the input has left out may take it beyond the limit.
+    if written.len() <= DATAGRAM_LEN_MAX {
+        assert_eq!(Datagram::decode(&written).map(|again| again.encode()), Some(written));
+    }
+    true
+}
+
 fn envelope<T: Serialize>(kind: u16, body: &T) -> Vec<u8> {
     Envelope { kind, body: &postcard::to_stdvec(body).expect("numbers and texts can be encoded") }.encode()
 }
@@ -288,5 +300,10 @@ mod tests {
         let status = Datagram::Lease(Packet::Status(status, Some(read_presence((u64::MAX, true), &[0, 1]))));
         assert!(status.encode().len() <= DATAGRAM_LEN_MAX);
         assert_eq!(Datagram::decode(&status.encode()), Some(status));
+    }
+
+    #[test]
+    fn damaged_datagrams_are_read_or_refused() {
+        outside_tools::check_parser("leases", check_lease_datagram);
     }
 }

@@ -4,7 +4,7 @@
 //! A dialled peer keeps its address, over TCP as over UDP. A peer that connected here gets an unassigned address
 //! instead, so that it can never receive packets meant for others.
 
-mod carrying;
+pub(in crate::quic) mod carrying;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::IoSliceMut;

@@ -180,21 +180,40 @@ async fn reconnected(own: IpAddr, addr: SocketAddr) -> Option<TcpStream> {
 async fn receive(all: &Tunnels, from: SocketAddr, stream: OwnedReadHalf, liveness: &Liveness) -> io::Result<()> {
     let mut stream = BufReader::with_capacity(CHUNK, stream);
     loop {
-        let packet = async {
-            let len = stream.read_u16().await?;
-            if len < PACKET_LEN_MIN {
-                return Err(io::Error::other("not a QUIC packet"));
-            }
-            let mut packet = vec![0; len.into()];
-            stream.read_exact(&mut packet).await?;
-            Ok(packet)
-        };
-        let packet = tokio::time::timeout(IDLE, packet).await??;
+        let packet = tokio::time::timeout(IDLE, read_packet(&mut stream)).await??;
         liveness.note_heard();
         all.note_arrived(from, packet);
         // Yields now and then, so that a busy peer does not keep this thread from other tasks.
         tokio::task::coop::consume_budget().await;
     }
+}
+
+async fn read_packet(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    let len = stream.read_u16().await?;
+    if len < PACKET_LEN_MIN {
+        return Err(io::Error::other("not a QUIC packet"));
+    }
+    let mut packet = vec![0; len.into()];
+    stream.read_exact(&mut packet).await?;
+    Ok(packet)
+}
+
+fn write_packet(out: &mut Vec<u8>, packet: &[u8]) {
+    let len = u16::try_from(packet.len()).expect("a UDP packet states its length in 16 bits too");
+    out.extend_from_slice(&len.to_be_bytes());
+    out.extend_from_slice(packet);
+}
+
+/// The check of the fuzzer and of its test. Returns whether the bytes are whole packets of a tunnel.
+#[doc(hidden)]
+#[must_use]
+pub fn check_tunnel(bytes: &[u8]) -> bool {
+    let (mut rest, mut written) = (bytes, Vec::new());
+    while let Some(Ok(packet)) = futures_util::FutureExt::now_or_never(read_packet(&mut rest)) {
+        write_packet(&mut written, &packet);
+    }
+    assert!(bytes.starts_with(&written));
+    bytes == written
 }
 
 async fn send(
@@ -211,9 +230,7 @@ async fn send(
         liveness.note_sent();
         let mut next = Some(first);
         while let Some(packet) = next {
-            let len = u16::try_from(packet.len()).expect("a UDP packet states its length in 16 bits too");
-            written.extend_from_slice(&len.to_be_bytes());
-            written.extend_from_slice(&packet);
+            write_packet(&mut written, &packet);
             next = if written.len() < CHUNK { packets.try_recv().ok() } else { None };
         }
         stream.write_all(&written).await?;
@@ -268,5 +285,10 @@ mod tests {
         later(900).await;
         liveness.note_sent();
         assert!(!liveness.is_silent(), "not yet");
+    }
+
+    #[test]
+    fn damaged_packets_are_read_or_refused() {
+        outside_tools::check_parser("tunnels", check_tunnel);
     }
 }
