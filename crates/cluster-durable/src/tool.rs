@@ -161,7 +161,7 @@ fn failed(text: impl Into<String>) -> io::Error {
 }
 
 fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
-    move |error| failed(format!("{}: {error}", path.display()))
+    move |error| failed(format!("{}: {error}", crate::encoding::format::printable(&path.to_string_lossy())))
 }
 
 /// Set while standard error leads into the backup or the export, which any message would damage.

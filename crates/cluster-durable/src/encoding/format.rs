@@ -33,6 +33,11 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).map_or(MILLIS_MAX, |millis| millis.min(MILLIS_MAX))
 }
 
+/// A user's text for an error, with the characters escaped that would control a terminal.
+pub(crate) fn printable(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+}
+
 pub(crate) fn check_len(what: &str, text: &str) -> Result<(), String> {
     if (1..=KEY_LEN_MAX).contains(&text.len()) {
         return Ok(());

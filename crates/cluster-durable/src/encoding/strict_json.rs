@@ -21,7 +21,8 @@ const PROBE: &str = "\0cluster-durable probe\0";
 pub(crate) fn parse<T: Serialize + DeserializeOwned>(json: &str) -> Result<T, String> {
     format::check_size("the request", json.as_bytes(), LEN_MAX)?;
     let given = serde_json::from_str(json).map_err(|error| format!("the request is not valid JSON: {error}"))?;
-    let request = serde_json::from_str(json).map_err(|error| format!("the request does not fit its type: {error}"))?;
+    let request = serde_json::from_str(json)
+        .map_err(|error| format!("the request does not fit its type: {}", format::printable(&error.to_string())))?;
     let encode = |json: &Value| format::encode("", &T::deserialize(json).ok()?, usize::MAX).ok();
     without_carried(|| check_fields(&given, &encode)).map(|()| request)
 }

@@ -85,7 +85,10 @@ impl Output {
         } else if is_special || path.starts_with("/dev/fd") {
             File::options().append(true).open(path).and_then(Sink::stream).map_err(at(path))?
         } else if path.symlink_metadata().is_ok() {
-            return Err(failed(format!("{} exists: remove it, or name another file", path.display())));
+            return Err(failed(format!(
+                "{} exists: remove it, or name another file",
+                crate::encoding::format::printable(&path.to_string_lossy())
+            )));
         } else {
             Sink::new_file(directory_of(path)).map_err(at(path))?
         };

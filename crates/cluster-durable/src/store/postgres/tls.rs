@@ -247,11 +247,15 @@ fn take_versions(fields: &mut Fields) -> Result<Vec<&'static SupportedProtocolVe
     }
 }
 
+/// As for the files of a node's own certificates.
+const FILE_MIB_MAX: u64 = 16;
+
 fn read(option: &str, path: &Path) -> Result<Vec<u8>, String> {
-    let bytes = std::fs::read(path).map_err(|error| format!("cannot read the {option} {path:?}: {error}"))?;
+    let bytes =
+        input::read(path, FILE_MIB_MAX).map_err(|error| format!("cannot read the {option} {path:?}: {error}"))?;
     // A key may be in DER, which is no text.
     let pem = input::text(&bytes).ok().filter(|text| text.contains("-----BEGIN"));
-    Ok(pem.map_or(bytes, |text| text.as_bytes().to_vec()))
+    Ok(pem.map_or_else(|| bytes.to_vec(), |text| text.as_bytes().to_vec()))
 }
 
 fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
