@@ -75,3 +75,16 @@ pub(crate) fn is_timeout(error: &io::Error) -> bool {
 pub(crate) fn check_count<T>(rows: &[T], count: usize) -> io::Result<()> {
     if rows.len() == count { Ok(()) } else { Err(io::Error::other(format!("{} answers for {count}", rows.len()))) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_may_take_five_seconds() {
+        for (ms, fits) in [(4_999, true), (5_001, false)] {
+            let call = futures_util::FutureExt::map(tokio::time::sleep(Duration::from_millis(ms)), Ok);
+            assert_eq!(bounded(call).await.is_ok(), fits);
+        }
+    }
+}

@@ -122,3 +122,19 @@ async fn a_message_is_delivered_in_a_given_attempt() {
     assert!(matches!(deliver(2).await, Err(DurableError::Failed(_))));
     assert_eq!(deliver(3).await.unwrap().state, 7);
 }
+
+/// MessagePack writes a text's length in three bytes, and from 64 KiB on in five.
+#[tokio::test]
+async fn values_are_taken_up_to_their_limits() {
+    async fn fails<const N: usize>() -> [bool; 4] {
+        errors(|| "x".repeat(N)).await.map(|error| error.is_some())
+    }
+    assert_eq!(fails::<65_533>().await, [false; 4]);
+    assert_eq!(fails::<65_534>().await, [false, false, false, true]);
+    assert_eq!(fails::<1_048_571>().await, [false, false, false, true]);
+    assert_eq!(fails::<1_048_572>().await, [true; 4]);
+    // Each of these messages counts 1,025 bytes.
+    for (count, fits) in [(4_092, true), (4_093, false)] {
+        assert_eq!(ask("", &vec![tell("k", &[]); count]).await.is_ok(), fits);
+    }
+}

@@ -189,3 +189,13 @@ fn a_read_that_waits_for_a_change_holds_up_no_node_that_is_stopping() {
         assert_eq!(read.try_recv().unwrap().unwrap().state, "a");
     }
 }
+
+#[test]
+fn an_owner_takes_1_024_long_polls_for_a_shard() {
+    let mut fleet = Fleet::with_shards(1, |_| {});
+    let poll = |n: usize| fleet.spawn(move |caller| async move { caller.read(&n.to_string(), Some(0), 60 * S).await });
+    let mut polls = Vec::from_iter((0..1_025).map(poll));
+    fleet.world.run_for(2 * S);
+    polls.retain_mut(|poll| !matches!(poll.try_recv(), Ok(Err(DurableError::Overloaded(_)))));
+    assert_eq!(polls.len(), 1_024);
+}

@@ -128,3 +128,15 @@ fn a_handler_that_takes_most_of_its_time_gets_work_done_behind_a_queue() {
     }
     assert_eq!(fleet.text("k").len(), 10);
 }
+
+#[test]
+fn a_request_waits_two_seconds_for_a_busy_entity_or_half_of_its_timeout() {
+    let mut fleet = Fleet::new();
+    fleet.text("k");
+    for (timeout, busy_ms, fits) in [(8, 1_900, true), (8, 2_200, false), (2, 900, true), (2, 1_200, false)] {
+        let first = fleet.begin("k", &[Step::Wait(S / 1_000 * busy_ms)]);
+        fleet.world.run_for(S / 20);
+        assert_eq!(fleet.world.block_on(fleet.caller.ask("k", vec![append("x")], timeout * S)).is_ok(), fits);
+        fleet.world.block_on(first).unwrap().unwrap();
+    }
+}

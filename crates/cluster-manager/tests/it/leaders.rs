@@ -336,3 +336,15 @@ fn a_thousand_names_cost_the_traffic_of_one() {
     let (one, thousand) = (bytes(1), bytes(1_000));
     assert!(thousand <= one * 11 / 10, "{thousand} and {one}");
 }
+
+#[test]
+fn a_node_may_want_10_000_names() {
+    use futures_util::FutureExt;
+    Office::with(1, |_, _| {}).ask(0, |cluster| {
+        let hold = |n: usize| Box::pin(async move { cluster.hold(&n.to_string(), |_| async {}).await });
+        let mut waiting = Vec::from_iter((0..10_000).map(hold));
+        assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()));
+        assert_eq!(hold(10_000).now_or_never(), Some(Err(LeadError::TooManyNames)));
+        assert_eq!(hold(0).now_or_never(), None);
+    });
+}

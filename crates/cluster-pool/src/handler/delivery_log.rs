@@ -378,4 +378,15 @@ mod tests {
         let (told, ()) = tokio::join!(deliveries.has_outcomes(second), async { deliveries.settle(1, CloseCode::DONE) });
         assert!(told && !deliveries.has_outcomes(first).await);
     }
+
+    #[test]
+    fn replies_are_kept_for_a_broken_link_until_they_have_32_mib() {
+        let log = DeliveryLog::default();
+        let is_kept = |len| {
+            let before = log.state.lock().details.len();
+            log.explain(1, CloseCode::DONE, &vec![0; len]);
+            log.state.lock().details.len() > before
+        };
+        assert_eq!([(32 << 20) - 100, 100, 1].map(is_kept), [true, true, false]);
+    }
 }

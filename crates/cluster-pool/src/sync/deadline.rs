@@ -29,3 +29,14 @@ pub(crate) fn is_stale(since: Instant, now: Instant, deadline: Instant) -> bool 
 pub(crate) fn millis(left: Duration) -> u32 {
     u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_is_shortened_to_49_days() {
+        let (now, max, ms) = (Instant::now(), Duration::from_millis(u32::MAX.into()), Duration::from_millis(1));
+        assert_eq!([max - ms, max + ms].map(|timeout| after(now, timeout) - now), [max - ms, max]);
+    }
+}

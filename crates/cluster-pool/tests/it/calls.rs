@@ -204,3 +204,15 @@ async fn a_slow_reader_applies_backpressure_to_the_sender() {
     }
     assert_eq!(in_time("the end", sums.next()).await.unwrap(), None);
 }
+
+#[tokio::test]
+async fn an_item_may_have_4_mib() {
+    let (_a, _b, peer) = adding();
+    let (mut numbers, mut sums) = open(&peer, None).await;
+    // The mark takes two bytes, and the sum and the text's length four each.
+    let len = (4 << 20) - 10;
+    numbers.send(&len).await.unwrap();
+    assert_eq!(sums.next().await.unwrap().unwrap().1.len(), len as usize);
+    numbers.send(&(len + 1)).await.unwrap();
+    assert!(sums.next().await.unwrap_err().to_string().contains("4194305 bytes"));
+}

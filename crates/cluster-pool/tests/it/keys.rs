@@ -303,3 +303,12 @@ async fn the_backlog_of_one_key_does_not_wait_ahead_of_other_keys_in_a_tower_ser
     timeout(3 * S, rig.peer.service().oneshot(request(ECHO, 2, 0, 60 * S))).await.unwrap().unwrap();
     assert!(backlog.join_all().await.iter().all(Result::is_ok));
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_key_may_have_4_mib_unanswered() {
+    let rig = Rig::new(false, PeerConfig::default());
+    let message = |weight: usize| Message::new(WAIT, body(0, 0, weight - 1_024)).with_order_key(OrderKey::of(0_u8));
+    let _first = rig.peer.try_send(message((4 << 20) - 2_000)).unwrap();
+    sleep(S).await;
+    assert_eq!([2_001, 2_000].map(|weight| rig.peer.try_send(message(weight)).is_ok()), [false, true]);
+}

@@ -141,3 +141,18 @@ async fn a_transfer_on_a_channel_without_a_handler_is_refused_and_its_link_close
     all_end_with(CloseCode::UNSUPPORTED, vec![stream]).await;
     scene.until_nothing_is_left().await;
 }
+
+#[tokio::test]
+async fn the_fifth_transfer_shares_a_connection() {
+    let hold = cluster_pool::stream_fn(|_, stream| async move {
+        let _held = stream;
+        std::future::pending().await
+    });
+    let (mut a, b) = crate::speakers::pair(Router::builder().on_stream(WORDS, hold).build().unwrap());
+    let (peer, mut held) = (a.peer(&b), Vec::new());
+    for links in [(1, 0), (2, 0), (3, 0), (4, 0), (4, 1)] {
+        held.push(peer.open_bulk(WORDS, TIMEOUT).await.unwrap());
+        let open = |class| a.node.pool.open_links(class);
+        until("the links are open", || (open(LinkClass::Bulk), open(LinkClass::Data)) == links).await;
+    }
+}

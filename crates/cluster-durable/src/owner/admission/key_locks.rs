@@ -263,4 +263,12 @@ mod tests {
         // The messages that ran before a request arrived give it no time.
         assert_eq!(behind_request(3 * SECOND).await, (Some(Obstacle::Requests), SECOND));
     }
+
+    #[test]
+    fn a_key_has_room_for_3_000_requests_and_for_its_bytes() {
+        let locks = KeyLocks::default();
+        let _held = Vec::from_iter((0..3_000).map(|_| locks.get(b"k", 0).unwrap()));
+        assert!(matches!(locks.get(b"k", 0), Err(Refusal::Full(_))));
+        assert_eq!([BYTES_MAX, BYTES_MAX + 1].map(|len| locks.get(b"b", len).unwrap().is_crowded), [false, true]);
+    }
 }

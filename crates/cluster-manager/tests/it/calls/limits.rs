@@ -153,3 +153,19 @@ fn a_caller_in_a_hurry_costs_patient_uploads_nothing() {
     assert!(world.block_on(a.request(b.node(), WORK, "", 3 * S)).unwrap_err().is_overloaded());
     assert_eq!(load.failures(&mut world).len(), 0);
 }
+
+#[test]
+fn the_requests_of_handlers_have_twice_the_budget() {
+    let (mut world, [a, b, c]) = world_with(|config| config.peers.request_bytes_max = 10 * 1_024);
+    b.router().on_request(WORK, Count::default().answering_after(S)).unwrap();
+    let (from, to) = (a.clone(), b.node().clone());
+    let fan_out = request_fn(move |_, _| {
+        let (from, to) = (from.clone(), to.clone());
+        async move {
+            let ends = futures_util::future::join_all((0..21).map(|_| from.request(&to, WORK, "", 5 * S))).await;
+            Ok(vec![ends.iter().flatten().count() as u8].into())
+        }
+    });
+    a.router().on_request(OTHER, fan_out).unwrap();
+    assert_eq!(world.block_on(c.request(a.node(), OTHER, "", 9 * S)).unwrap().body[0], 20);
+}

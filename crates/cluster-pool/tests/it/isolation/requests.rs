@@ -110,3 +110,24 @@ async fn a_name_holds_64_mib_of_requests_and_the_others_wait_until_all_succeed()
     let (replies, ()) = tokio::join!(requests, beside);
     assert!(replies.iter().all(Result::is_ok), "{replies:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_has_256_more_short_requests_and_32_mib_on_a_channel() {
+    for (lens, begun) in [([vec![5_000; 336], vec![10; 257]].concat(), 336 + 256), (vec![2 * MIB - 1_000; 17], 16)] {
+        let mut world = World::new(1, LinkModel::lan());
+        let caller = world.caller(Role::Client, "app").await;
+        let beside = async {
+            sleep(5 * S).await;
+            assert_eq!(world.begun(), begun);
+            world.released.cancel();
+        };
+        // The short ones come later, so that they find no stream of their own.
+        let request = |len| {
+            sleep(S * u32::from(len == 10)).then({
+                let caller = &caller;
+                move |()| caller.request(SLOW, len, LONG)
+            })
+        };
+        assert!(tokio::join!(join_all(lens.into_iter().map(request)), beside).0.iter().all(Result::is_ok));
+    }
+}
