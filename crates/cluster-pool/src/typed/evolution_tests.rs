@@ -110,7 +110,8 @@ fn malformed_message_pack_is_an_error() {
     // never used in MessagePack, and `[1, 2]` is a value with a byte left over.
     let (deep, long_text, long_list) =
         (vec![0x91; 100_000], vec![0xdb, 255, 255, 255, 255], vec![0xdd, 255, 255, 255, 255]);
-    for bytes in [deep, long_text, long_list, vec![], vec![0xc1], vec![1, 2]] {
+    assert!(matches!(decode::<serde_json::Value>(MessagePack, &deep), Err(TypedError::TooDeep { .. })));
+    for bytes in [long_text, long_list, vec![], vec![0xc1], vec![1, 2]] {
         assert!(matches!(decode::<serde_json::Value>(MessagePack, &bytes), Err(TypedError::Decode { .. })));
     }
 }

@@ -150,9 +150,9 @@ async fn the_fifth_transfer_shares_a_connection() {
     });
     let (mut a, b) = crate::speakers::pair(Router::builder().on_stream(WORDS, hold).build().unwrap());
     let (peer, mut held) = (a.peer(&b), Vec::new());
-    for links in [(1, 0), (2, 0), (3, 0), (4, 0), (4, 1)] {
+    for (own, shared) in [(1, 0), (2, 0), (3, 0), (4, 0), (4, 1)] {
         held.push(peer.open_bulk(WORDS, TIMEOUT).await.unwrap());
-        let open = |class| a.node.pool.open_links(class);
-        until("the links are open", || (open(LinkClass::Bulk), open(LinkClass::Data)) == links).await;
+        until("its link is open", || a.node.pool.open_links(LinkClass::Bulk) == own).await;
+        assert_eq!(a.node.pool.lease(&b.node.name).unwrap().active_streams(), shared);
     }
 }
