@@ -16,6 +16,7 @@ use cluster_manager::pool::peer::HEADERS_LEN_MAX;
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::Status;
+use tonic::metadata::MetadataMap;
 
 /// Length of the prefix of each message and each block of metadata: its kind and its length.
 pub(crate) const PREFIX_LEN: usize = 5;
@@ -50,7 +51,17 @@ pub(crate) fn read(headers: &Headers) -> Result<HeaderMap, Status> {
         map.append(HeaderName::from_bytes(name.as_bytes()).map_err(|e| malformed(e.to_string()))?, value);
     }
     map.entry(CONTENT_TYPE).or_insert(GRPC);
+    // tonic panics on details that are not in base64. The status is of use without them.
+    if map.get(Status::GRPC_STATUS_DETAILS).is_some_and(|details| !is_base64(details)) {
+        map.remove(Status::GRPC_STATUS_DETAILS);
+    }
     Ok(map)
+}
+
+/// By tonic's own decoder.
+fn is_base64(value: &HeaderValue) -> bool {
+    let metadata = MetadataMap::from_headers(HeaderMap::from_iter([(Status::GRPC_STATUS_DETAILS, value.clone())]));
+    metadata.get_bin(Status::GRPC_STATUS_DETAILS.as_str()).is_some_and(|value| value.to_bytes().is_ok())
 }
 
 /// Writes metadata as it is sent between messages.

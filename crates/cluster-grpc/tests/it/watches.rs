@@ -238,12 +238,11 @@ async fn further_connections_carry_the_calls_beyond_a_hundred_and_close_when_idl
 #[tokio::test(start_paused = true)]
 async fn a_call_waits_and_its_server_is_not_avoided_if_a_further_connection_is_refused() {
     let net = TestNet::new();
-    let _server = server(&net, "a");
-    let mut others = Vec::new();
-    for _ in 0..31 {
-        let other = client(&net, &["a"], None).await;
-        others.push((watch(&other).await.unwrap(), other));
-    }
+    let server = net.start("a", |node| node.configure(|config| config.pool.max_total = 2)).unwrap();
+    let service = InteropServer::new(Obedient::new(mpsc::channel(1).0));
+    serve(&server, Services::new().with(service).open_to_clients(SERVICE_NAME)).unwrap();
+    let other = client(&net, &["a"], None).await;
+    let other_watch = watch(&other).await.unwrap();
     let client = client_with_connections(&net, 2).await;
     let mut open = watches(&client, 100).await;
     assert!(watch(&client).await.unwrap_err().message().contains(LIMIT));
@@ -254,7 +253,6 @@ async fn a_call_waits_and_its_server_is_not_avoided_if_a_further_connection_is_r
     open.push(waited.unwrap());
     assert_eq!((client.hosts()[0].avoided_because, client.hosts()[0].failures), (None, 0));
     // Once the server has room again, the next dial succeeds.
-    let (other_watch, other) = others.pop().unwrap();
     drop(other_watch);
     other.close(S).await;
     sleep(30 * S).await;
