@@ -129,7 +129,7 @@ impl Encoding {
 #[derive(Debug, thiserror::Error)]
 pub enum PostcardError {
     /// It needs more than this budget.
-    #[error("{}", stack::too_deep(*.0))]
+    #[error("{}, or see `Encoding::set_stack_budget`", stack::too_deep(*.0))]
     TooDeep(usize),
     #[error(transparent)]
     Other(postcard::Error),

@@ -67,7 +67,7 @@ pub(super) struct Shared {
     pub(super) flow_order: KeyOrder<Flow>,
     /// Wakes the driver's watchdog when a message is queued and none was outstanding, or a sender begins to wait.
     pub(super) queued: Notify,
-    /// Notified when a message has an outcome.
+    /// Notified when every queued message has an outcome.
     pub(super) ended: Notify,
     /// The lifecycle's state, for callers that wait for it to change.
     pub(super) status: Latest<PeerState>,

@@ -27,8 +27,7 @@ pub(super) fn set_budget(bytes: usize) {
 /// Why a value is refused that needs more than so many bytes.
 pub(super) fn too_deep(budget: usize) -> String {
     format!(
-        "it is nested so deeply that it needs more than {} KiB of stack: use a list instead of a chain, or see \
-         `Encoding::set_stack_budget`",
+        "it is nested so deeply that it needs more than {} KiB of stack: use a list instead of a chain",
         budget >> 10
     )
 }

@@ -153,6 +153,11 @@ async fn greet(
         LinkClass::Control => shared.shutdown.while_dialling_control(connecting).await.ok_or(DialError::Closing)??,
         _ => connecting.await?,
     };
+    if shared.settings_for(class, true) != class {
+        // A planted bug has dialled it as another class.
+        connection.set_stream_limit(crate::link::credit::STREAMS_AT_FIRST);
+        connection.set_class(shared.settings_for(class, false));
+    }
     // The number is assigned just before the hello, which carries it: of two links that this side has dialled, both
     // sides keep the one with the higher number.
     let id = shared.new_link_id();

@@ -110,7 +110,8 @@ async fn the_streams_of_a_large_transfer_may_lag_too() {
     let Caller::Member(peer) = world.caller(Role::Member, "caller").await else { unreachable!() };
     let ((mut recv, mut send), written) = (peer.open_bulk(SLOW, LONG).await.unwrap().into_split(), AtomicUsize::new(0));
     let read_late = async {
-        assert!((32 * MIB - 2_000..=32 * MIB).contains(&standstill(&written).await));
+        // The first stripe also carries the head, so it is full within the sixteenth round of 2 MiB.
+        assert!((30 * MIB..=32 * MIB).contains(&standstill(&written).await));
         world.released.cancel();
         assert_eq!(recv.read_u64().await.unwrap(), 33 * MIB as u64);
     };

@@ -23,6 +23,8 @@ use crate::wire::{self, Pieces};
 
 /// What a request was waiting for when its deadline passed.
 const WINDOW_FULL: &str = "the long requests before this one are still being sent";
+const NO_TURN: &str = "the long requests before this one on its channel are still being sent, or wait until the \
+                       server's handlers have finished earlier ones (`ReadLimits::sender_bytes_max`)";
 const NO_CLIENT_STREAM: &str = "as many long requests are in flight to it as one connection of a client may have";
 const NOT_ADMITTED: &str = "it has no memory for this request while it handles the long ones before it";
 
@@ -85,6 +87,7 @@ impl<'a> Exchange<'a> {
         self.waits_for = Some(WINDOW_FULL);
         let mut window_permit = None;
         let sent = if link.credit().requester == Requester::Client && len > SHORT_LEN_MAX {
+            self.waits_for = Some(NO_TURN);
             link.credit().turns.wait(request.channel, len).await.run(self.send(kind, body, began, opened)).await
         } else {
             window_permit = link.request_permit(len).await;
