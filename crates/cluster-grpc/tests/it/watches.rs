@@ -241,7 +241,8 @@ async fn a_call_waits_and_its_server_is_not_avoided_if_a_further_connection_is_r
     let server = net.start("a", |node| node.configure(|config| config.pool.max_total = 2)).unwrap();
     let service = InteropServer::new(Obedient::new(mpsc::channel(1).0));
     serve(&server, Services::new().with(service).open_to_clients(SERVICE_NAME)).unwrap();
-    let other = client(&net, &["a"], None).await;
+    // A second client of the same name would replace the first on its machine.
+    let other = net.client("other", ConnectionConfig::new(["a:7946"])).await.unwrap();
     let other_watch = watch(&other).await.unwrap();
     let client = client_with_connections(&net, 2).await;
     let mut open = watches(&client, 100).await;
