@@ -118,7 +118,11 @@ impl Fleet {
     fn kill(&mut self, traffic: &Traffic, i: usize, program: &Path) {
         traffic.restart_begins(i);
         let marks = self.marks();
-        let agent = self.agents.remove(&i).expect("it runs");
+        let mut agent = self.agents.remove(&i).expect("it runs");
+        // An agent acknowledges a message before it prints it, and the judge expects to see these.
+        for text in traffic.last_undisturbed_to(i) {
+            agent.until_from(0, &text, |line| line["text"] == text);
+        }
         agent.signal(Signal::KILL);
         self.ended.extend(agent.wait().1);
         let verdicts = self.await_event(&marks, "failed", i);

@@ -80,6 +80,13 @@ impl Traffic {
         self.shared.restarts[agent].fetch_add(1, SeqCst);
     }
 
+    /// The text of each sender's last undisturbed round with an agent whose restart has begun.
+    pub(super) fn last_undisturbed_to(&self, agent: usize) -> Vec<String> {
+        let rounds = self.shared.rounds.lock().expect("no panic");
+        let to_it = rounds.iter().filter(|round| round.to == agent && round.undisturbed);
+        BTreeMap::from_iter(to_it.map(|round| (round.from, &round.text))).into_values().cloned().collect()
+    }
+
     pub(super) fn restart_ends(&self, agent: usize) {
         self.await_all_pairs();
         self.shared.restarts[agent].fetch_add(1, SeqCst);
@@ -125,8 +132,11 @@ impl Shared {
             let delivered = post(&self.sockets[from], "/send", &body).map(drop);
             let echoed = |reply: String| if reply.contains(&text) { Ok(()) } else { Err(reply) };
             let answered = post(&self.sockets[from], "/request", &body).and_then(echoed);
+            // Decided under the lock, so that `last_undisturbed_to` misses no round.
+            let mut rounds = self.rounds.lock().expect("no panic");
             let undisturbed = before == restarts() && before.iter().all(|count| count % 2 == 0);
-            self.rounds.lock().expect("no panic").push(Round { from, to, text, delivered, answered, undisturbed });
+            rounds.push(Round { from, to, text, delivered, answered, undisturbed });
+            drop(rounds);
             rest(PAUSE);
         }
     }
