@@ -3,6 +3,7 @@
 pub(crate) mod disk;
 pub(crate) mod gate;
 pub(crate) mod machine;
+pub(crate) mod owner;
 pub(crate) mod stops;
 pub(crate) mod tap;
 

@@ -5,6 +5,7 @@ mod drawn;
 mod environment;
 mod failure;
 mod faults;
+mod logs;
 mod nemesis;
 mod recovery;
 mod run;

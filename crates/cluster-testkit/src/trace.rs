@@ -4,6 +4,8 @@
 //! Two runs of a seed are equal if their hashes are equal. If not, the checkpoints narrow the first difference down to
 //! a thousand events, and the lines of these events show it.
 
+mod remarks;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::ops::Range;
@@ -12,6 +14,8 @@ use std::time::Duration;
 
 use cluster_types::EventKind;
 use cluster_types::sync::Mutex;
+
+use remarks::Remarks;
 
 /// The number of events between two checkpoints.
 pub const CHECKPOINT_EVERY: u64 = 1_000;
@@ -46,10 +50,24 @@ struct Inner {
     events: u64,
     checkpoints: Vec<u128>,
     window: Range<u64>,
-    lines: Vec<String>,
+    lines: Vec<Line>,
+    /// Recorded only if everything is wanted.
+    remarks: Option<Remarks>,
     last_at: Duration,
     /// Packets grouped by pair, time and fate. Recorded only if a picture is wanted.
     flows: Option<BTreeMap<FlowKey, Flow>>,
+}
+
+#[derive(Debug)]
+struct Line {
+    kind: Kind,
+    text: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Packet,
+    Text,
 }
 
 /// The sender, the receiver, the tenth of a second, and whether the packets were lost.
@@ -106,7 +124,8 @@ impl Trace {
         Self::new(window, None)
     }
 
-    /// Creates a trace that keeps all lines, and the data for a picture of the packets.
+    /// Creates a trace that keeps all lines, the log lines and errors of a simulation's programs, and the data for a
+    /// picture of the packets.
     #[must_use]
     pub fn with_everything() -> Self {
         Self::new(0..u64::MAX, Some(BTreeMap::new()))
@@ -119,6 +138,7 @@ impl Trace {
             checkpoints: Vec::new(),
             window,
             lines: Vec::new(),
+            remarks: flows.is_some().then(Remarks::default),
             last_at: Duration::ZERO,
             flows,
         };
@@ -140,7 +160,7 @@ impl Trace {
             flow.packets += 1;
             flow.bytes += len as u64;
         }
-        inner.end_event(|| match arrival {
+        inner.end_event(Kind::Packet, || match arrival {
             Some(arrival) => format!("{at:?} packet {from} -> {to}, {len} B, there at {arrival:?}"),
             None => format!("{at:?} packet {from} -> {to}, {len} B, lost"),
         });
@@ -157,7 +177,28 @@ impl Trace {
         inner.last_at = at;
         inner.hash.add(nanos(at));
         inner.hash.add_text(text);
-        inner.end_event(|| format!("{at:?} {text}"));
+        inner.end_event(Kind::Text, || format!("{at:?} {text}"));
+    }
+
+    /// Whether log lines and errors are kept.
+    pub(crate) fn keeps_remarks(&self) -> bool {
+        self.0.lock().remarks.is_some()
+    }
+
+    /// Keeps a log line for the reader. It is no event, and does not change the hash.
+    pub(crate) fn note_log(&self, at: Duration, text: &str) {
+        let Inner { remarks, events, .. } = &mut *self.0.lock();
+        if let Some(remarks) = remarks {
+            remarks.add_log(*events, &format!("{at:?} {text}"));
+        }
+    }
+
+    /// Like [`note_log`](Self::note_log), for an error that fails the run.
+    pub(crate) fn note_error(&self, at: Duration, text: &str) {
+        let Inner { remarks, events, .. } = &mut *self.0.lock();
+        if let Some(remarks) = remarks {
+            remarks.add_error(*events, &format!("{at:?} {text}"));
+        }
     }
 
     /// The hash of everything so far.
@@ -191,20 +232,36 @@ impl Trace {
         flows
     }
 
-    /// The lines that this trace was asked to keep.
+    /// The lines that this trace was asked to keep. Each begins with the number of its event, or with `-` if it is a
+    /// log line or an error.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
-        self.0.lock().lines.clone()
+        self.0.lock().lines_where(|_| true)
+    }
+
+    /// The [lines](Self::lines) that are not about a packet.
+    #[must_use]
+    pub fn lines_without_packets(&self) -> Vec<String> {
+        self.0.lock().lines_where(|kind| kind != Kind::Packet)
     }
 }
 
 impl Inner {
-    fn end_event(&mut self, line: impl FnOnce() -> String) {
+    fn lines_where(&self, is_wanted: impl Fn(Kind) -> bool) -> Vec<String> {
+        let remarks = self.remarks.iter().flat_map(Remarks::all).map(|(events, text)| (events, format!("- {text}")));
+        let events = self.lines.iter().zip(self.window.clone()).filter(|(line, _)| is_wanted(line.kind));
+        let mut all = Vec::from_iter(remarks.chain(events.map(|(line, number)| (number, line.text.clone()))));
+        // The sort is stable, so a remark stays before the event that followed it.
+        all.sort_by_key(|(events_before, _)| *events_before);
+        all.into_iter().map(|(_, text)| text).collect()
+    }
+
+    fn end_event(&mut self, kind: Kind, line: impl FnOnce() -> String) {
         if self.window.contains(&self.events) {
             let mut text = format!("{} ", self.events);
             // Writing to a String does not fail.
             let _ = text.write_str(&line());
-            self.lines.push(text);
+            self.lines.push(Line { kind, text });
         }
         self.events += 1;
         if self.events.is_multiple_of(CHECKPOINT_EVERY) {
@@ -258,6 +315,19 @@ mod tests {
         assert_eq!((a.events(), a.checkpoints().len()), (2_500, 2));
         assert_eq!(a.checkpoints()[0], b.checkpoints()[0]);
         assert_ne!(a.checkpoints()[1], b.checkpoints()[1]);
+    }
+
+    #[test]
+    fn log_lines_and_errors_stand_between_the_events_and_leave_the_hash_alone() {
+        let (plain, remarked) = (Trace::default(), Trace::with_everything());
+        plain.note_text(ms(1), "a");
+        plain.note_text(ms(3), "b");
+        remarked.note_text(ms(1), "a");
+        remarked.note_log(ms(2), "log");
+        remarked.note_text(ms(3), "b");
+        remarked.note_error(ms(3), "error");
+        assert_eq!(remarked.lines(), ["0 1ms a", "- 2ms log", "1 3ms b", "- 3ms error"]);
+        assert_eq!((remarked.hash(), remarked.events()), (plain.hash(), plain.events()));
     }
 
     #[test]

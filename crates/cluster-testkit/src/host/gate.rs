@@ -19,6 +19,7 @@ use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
+use super::owner::Owner;
 use crate::panics::{ProblemLog, poll_catching};
 use crate::{reachable, sometimes};
 
@@ -42,6 +43,7 @@ struct Inner {
     troubles: ProblemLog,
     /// The owner of the tasks, for messages.
     whose: String,
+    owner: Owner,
     /// Decides which polls are put off. Without it, tasks run in the order in which they were woken.
     order: Option<Seed>,
     turns: AtomicU64,
@@ -74,6 +76,7 @@ impl Gate {
             live_transport: AtomicUsize::new(0),
             troubles,
             whose,
+            owner: Owner::Test,
             order: None,
             turns: AtomicU64::new(0),
             wakeups: Mutex::default(),
@@ -97,6 +100,14 @@ impl Gate {
             inner.order = Some(order);
         }
         gate
+    }
+
+    /// Names the owner of a new gate's tasks, for their log lines.
+    pub(crate) fn owned_by(mut self, owner: Owner) -> Self {
+        if let Some(inner) = Arc::get_mut(&mut self.0) {
+            inner.owner = owner;
+        }
+        self
     }
 
     /// Whether the task about to be polled lets the others go first.
@@ -208,6 +219,7 @@ impl Future for Gated {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         self.gate.note_awake();
+        let _owner = self.gate.0.owner.enter();
         let mode = match self.gate.0.mode.load(Ordering::Acquire) {
             HALF if self.transport => RUNNING,
             HALF => STOPPED,
@@ -220,6 +232,7 @@ impl Future for Gated {
                 Poll::Pending
             }
             RUNNING => poll_catching(self.task.as_mut(), cx).unwrap_or_else(|words| {
+                tracing::error!(target: "cluster_testkit", "a task has ended: {words}");
                 self.gate.0.troubles.add(format!("a task of {}: {words}", self.gate.0.whose));
                 Poll::Ready(())
             }),
@@ -238,6 +251,9 @@ impl Future for Gated {
 
 impl Drop for Gated {
     fn drop(&mut self) {
+        // Drops the task here, because its destructors may log, too.
+        let _owner = self.gate.0.owner.enter();
+        self.task = Box::pin(std::future::pending());
         self.gate.0.live.fetch_sub(1, Ordering::AcqRel);
         self.gate.0.live_transport.fetch_sub(usize::from(self.transport), Ordering::AcqRel);
     }

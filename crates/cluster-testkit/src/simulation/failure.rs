@@ -11,6 +11,7 @@ use super::seed_run::{PLAYABLE, Plan, Skipped};
 use super::{BROKEN_AT, Simulation};
 use crate::judge::Finding;
 use crate::picture;
+use crate::program::errors::{CLIENT, SYSTEM};
 use crate::scenario::{Level, Saved, Scenario, Step};
 use crate::shrink::{self, Attempts, Size};
 use crate::trace::Trace;
@@ -102,10 +103,11 @@ impl fmt::Display for Failure {
 
 /// A finding as a report shows it. The name of the check [`PLAYABLE`] would read as the opposite of what was found.
 fn in_words(finding: &Finding) -> String {
-    if finding.check == PLAYABLE {
-        format!("the schedule is impossible: {}", finding.what)
-    } else {
-        finding.to_string()
+    match (finding.check, finding.at_ms) {
+        (PLAYABLE, _) => format!("the schedule is impossible: {}", finding.what),
+        // The other findings have their time in their text.
+        (SYSTEM | CLIENT, Some(at_ms)) => format!("{finding} (at {:.3} s)", at_ms as f64 / 1_000.0),
+        _ => finding.to_string(),
     }
 }
 
@@ -156,7 +158,9 @@ impl Simulation {
         let dir = environment.dir.join(name);
         match self.bundle(failure, &dir) {
             Ok(repeats) => {
-                failure.notes.push(format!("saved in {}: open picture.html to see it", dir.display()));
+                failure
+                    .notes
+                    .push(format!("saved in {}: open picture.html to see it, or read events.txt", dir.display()));
                 let first = failure.findings.first().cloned().filter(|_| repeats);
                 if let Some(first) = first.filter(|_| !environment.shrink.is_zero()) {
                     failure.notes.extend(self.shrunk(failure, &first, &dir, environment.shrink));
@@ -188,6 +192,7 @@ impl Simulation {
         let title = format!("{} seed {}", failure.scenario.name, failure.seed);
         fs::write(dir.join("picture.html"), picture::page(&again.played, &again.outcome, &trace, &title, &command))?;
         fs::write(dir.join("trace.txt"), trace.lines().join("\n") + "\n")?;
+        fs::write(dir.join("events.txt"), trace.lines_without_packets().join("\n") + "\n")?;
         fs::write(dir.join("report.txt"), report(&again.outcome.peers))?;
         let same = |finding: &Finding| failure.findings.first().is_some_and(|first| is_of_a_kind(first, finding));
         Ok(again.outcome.findings.iter().any(same))
@@ -214,7 +219,7 @@ impl Simulation {
 /// Whether two findings are the same apart from numbers and times. Findings of users' checks and systems share one
 /// check name per kind, so their texts are compared, too.
 fn is_of_a_kind(one: &Finding, other: &Finding) -> bool {
-    const USERS: [&str; 7] = ["a system", "a client", "at the end", "the nemesis", "invariant", "finally", "always"];
+    const USERS: [&str; 7] = [SYSTEM, CLIENT, "at the end", "the nemesis", "invariant", "finally", "always"];
     let words = |finding: &Finding| {
         let what = finding.what.split(BROKEN_AT).next().unwrap_or_default();
         what.replace(|c: char| c.is_ascii_digit(), "")

@@ -35,6 +35,10 @@ impl Simulation {
     /// to half a minute. See [`SEED_VARIABLE`](super::SEED_VARIABLE) and the constants next to it for all environment
     /// variables.
     ///
+    /// The trace is saved twice: `trace.txt` has every packet, and `events.txt` none. Both have the errors of systems and
+    /// clients, and up to 50,000 of their `tracing` events from the level `DEBUG` up, without spans. Of this library's own
+    /// log, they have the warnings and errors.
+    ///
     /// # Panics
     /// A seed broke a promise: the message lists all findings, the schedule and the command that runs it again. Also
     /// panics if an environment variable has an invalid value.

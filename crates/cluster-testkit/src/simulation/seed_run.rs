@@ -6,12 +6,15 @@ use std::time::Duration;
 use cluster_manager::ClusterConfig;
 use cluster_types::Seed;
 
+use super::logs::Capture;
 use super::nemesis::{Nemesis, NemesisRun, Request, start_again};
 use super::{BROKEN_AT, Checks, End, Simulation};
 use crate::assertions::take_broken_here;
+use crate::host::owner::Owner;
 use crate::judge::{Checkers, Finding, check, excuse_closing_links};
 use crate::panics::catching;
 use crate::play::{Outcome, RECORDED_MAX_MS, note_sites, stack_config};
+use crate::program::errors::SYSTEM;
 use crate::program::successes::Successes;
 use crate::scenario::{Act, Effect, Scenario, Step};
 use crate::trace::Trace;
@@ -86,6 +89,7 @@ impl Simulation {
         let mut settings = ClusterConfig::new(config.profile);
         self.configure.iter().for_each(|change| change(&mut settings));
         let mut world = StackWorld::with_trace(config, seed, trace);
+        let _logs = world.trace().keeps_remarks().then(|| Capture::begin(&world));
         if schedule.until_ms <= RECORDED_MAX_MS {
             world.record_packets();
         }
@@ -244,13 +248,13 @@ impl Run<'_> {
                 continue;
             }
             let (nodes, at) = (self.world.nodes(), self.world.now().since_origin());
-            match self.world.within(|| catching(|| holds(&nodes))) {
-                Ok(true) => {}
-                Ok(false) => self.findings.push(Finding::new("invariant", format!("{name}{BROKEN_AT}{at:?}"))),
-                Err(words) => {
-                    self.findings.push(Finding::new("invariant", format!("{name}{BROKEN_AT}{at:?}: {words}")));
-                }
-            }
+            let broken = match self.world.within(|| catching(|| holds(&nodes))) {
+                Ok(true) => continue,
+                Ok(false) => Finding::new("invariant", format!("{name}{BROKEN_AT}{at:?}")),
+                Err(words) => Finding::new("invariant", format!("{name}{BROKEN_AT}{at:?}: {words}")),
+            };
+            self.world.trace().note_error(at, &format!("{} fails: {broken}", Owner::Test));
+            self.findings.push(broken);
         }
     }
 
@@ -281,7 +285,7 @@ impl Run<'_> {
             let panics = node.cluster().metrics_now().value("cluster_handled_total", "panicked").unwrap_or_default();
             if panics > 0.0 {
                 let what = format!("of node {}: its handlers panicked, {panics} in all", node.index());
-                findings.push(Finding::new("a system", what));
+                findings.push(Finding::new(SYSTEM, what));
             }
         }
         // Keeping it longer would be reported as something that stopped nodes left behind.
@@ -298,15 +302,10 @@ impl Run<'_> {
         );
         // Errors of the user's systems come first because they often explain the rest.
         let unstarted = unstarted.into_iter().map(|node| {
-            format!(
-                "of node {node}: it had not started its node by the end of the run: call `node.start(node.builder())`"
-            )
+            let what = "it had not started its node by the end of the run: call `node.start(node.builder())`";
+            Finding::new(SYSTEM, format!("of node {node}: {what}"))
         });
-        let errors = world.workload_errors().into_iter().chain(unstarted).map(|what| {
-            let check = if what.starts_with("of client") { "a client" } else { "a system" };
-            Finding::new(check, what)
-        });
-        let findings = errors.chain(findings).collect();
+        let findings = world.program_errors().into_iter().chain(unstarted).chain(findings).collect();
         let (hash, events) = world.trace_hash();
         let outcome = Outcome { findings, hash, events, reports, peers, span, left_out: 0 };
         Ran { outcome, played, skipped, successes }

@@ -42,7 +42,7 @@ use crate::host::tap::Packets;
 use crate::host::{SimHost, Values};
 use crate::net::{Guard, LinkModel, SimNet};
 use crate::panics::ProblemLog;
-use crate::program::{Live, System};
+use crate::program::{Live, ProgramErrors, System};
 use crate::scenario::Act;
 use crate::trace::Trace;
 use crate::world::{ORIGIN_UNIX_MS, cluster_name};
@@ -157,7 +157,7 @@ pub struct StackWorld {
     /// The nodes that run and were not told to stop.
     live: Live,
     clients: Vec<(Gate, Arc<AtomicBool>)>,
-    workload_errors: ProblemLog,
+    program_errors: ProgramErrors,
     troubles: ProblemLog,
     /// Reports of work on other threads.
     escaped: ProblemLog,
@@ -210,6 +210,7 @@ impl StackWorld {
         drop(runtime.spawn(net.clone().carry()));
         let authority = Authority::generate(cluster_name(), ORIGIN_UNIX_MS / 1_000)
             .unwrap_or_else(|e| panic!("the world needs an authority: {e}"));
+        let program_errors = ProgramErrors::new(trace.clone(), origin);
         let (hosts, reports, transfers) = (Vec::new(), Reports::default(), Transfers::default());
         Self {
             config,
@@ -234,7 +235,7 @@ impl StackWorld {
             shared: Values::default(),
             live: Live::default(),
             clients: Vec::new(),
-            workload_errors: ProblemLog::default(),
+            program_errors,
             troubles,
             escaped,
             runtime,

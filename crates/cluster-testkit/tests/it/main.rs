@@ -6,6 +6,7 @@ mod fault_table;
 mod kills;
 mod mocks;
 mod recovery;
+mod reports;
 mod restarts;
 mod simulation;
 mod successors;

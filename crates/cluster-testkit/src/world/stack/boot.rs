@@ -16,8 +16,10 @@ use crate::bounds::SPAN_MAX;
 use crate::host::disk::SimDisk;
 use crate::host::gate::Gate;
 use crate::host::machine::{Machine, Witness, quic_seed};
+use crate::host::owner::Owner;
 use crate::host::stops::Stops;
 use crate::host::{Lives, Process, SimHost, SimWallClock, Values};
+use crate::judge::Finding;
 use crate::program::{SimNode, System};
 use crate::world::{ORIGIN_UNIX_MS, addr_of, name_of};
 
@@ -74,11 +76,11 @@ impl StackWorld {
             Some(system) => {
                 let streams = self.config.serve.as_ref().map(|serve| serve(i));
                 let (node, errors) =
-                    (SimNode { streams, ..self.node_of(&process, seeds) }, self.workload_errors.clone());
+                    (SimNode { streams, ..self.node_of(&process, seeds) }, self.program_errors.clone());
                 let asked_to_stop = Arc::clone(&process.asked_to_stop);
                 process.workload.spawn_here(async move {
                     if let Some(error) = system(node).await.filter(|_| !asked_to_stop.load(Ordering::Relaxed)) {
-                        errors.add(format!("of node {i}: {error}"));
+                        errors.add(Owner::Node(i), &error);
                     }
                 });
             }
@@ -138,9 +140,9 @@ impl StackWorld {
         self.running().into_iter().filter(|&i| self.process(i).cluster().is_none()).collect()
     }
 
-    /// Describes the errors that the systems of nodes and the clients returned.
-    pub(crate) fn workload_errors(&self) -> Vec<String> {
-        self.workload_errors.all()
+    /// The errors of the nodes' systems and of the clients.
+    pub(crate) fn program_errors(&self) -> Vec<Finding> {
+        self.program_errors.all()
     }
 
     fn node_of(&self, process: &Process, seeds: Vec<JoinSeed>) -> SimNode {
@@ -192,7 +194,7 @@ impl StackWorld {
 
     fn boot(&mut self, i: usize) -> Process {
         let order = self.seed.derive("order", i as u64).derive("boot", self.hosts.get(i).map_or(0, |host| host.boots));
-        let gate = |what: &str| self.gate(format!("{what} {i}"), order.derive(what, 0));
+        let gate = |what: &str| self.gate(format!("{what} {i}"), order.derive(what, 0)).owned_by(Owner::Node(i));
         let (node, observer) = (gate("node"), gate("the observer of"));
         let (application, workload) = (gate("the owner of"), gate("the workload of"));
         let host = self.hosts.get_mut(i).unwrap_or_else(|| panic!("nodes are numbered from 0 without gaps"));

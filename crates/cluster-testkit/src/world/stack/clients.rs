@@ -9,6 +9,7 @@ use cluster_types::NodeId;
 
 use super::StackWorld;
 use crate::host::SimWallClock;
+use crate::host::owner::Owner;
 use crate::program::{ClientProgram, SimClient};
 use crate::world::{ORIGIN_UNIX_MS, cluster_name};
 
@@ -20,7 +21,8 @@ impl StackWorld {
         let name = NodeId::new(&format!("client{index}")).unwrap_or_else(|e| unreachable!("letters and digits: {e}"));
         let identity = Identity { cluster: cluster_name(), role: Role::Client(name) };
         let credentials = self.authority.issue_identity(identity, Validity::days(ORIGIN_UNIX_MS / 1_000, 30));
-        let tasks = self.gate(format!("client {index}"), self.seed.derive("order of client", index as u64));
+        let owner = Owner::Client(index);
+        let tasks = self.gate(owner.to_string(), self.seed.derive("order of client", index as u64)).owned_by(owner);
         let client = SimClient {
             index,
             nodes,
@@ -36,10 +38,10 @@ impl StackWorld {
             connected: Arc::default(),
         };
         let ended = Arc::new(AtomicBool::new(false));
-        let (run, errors, noted) = (program(client), self.workload_errors.clone(), Arc::clone(&ended));
+        let (run, errors, noted) = (program(client), self.program_errors.clone(), Arc::clone(&ended));
         tasks.spawn_here(async move {
             if let Some(error) = run.await {
-                errors.add(format!("of client {index}: {error}"));
+                errors.add(owner, &error);
             }
             noted.store(true, Ordering::Relaxed);
         });
@@ -51,7 +53,7 @@ impl StackWorld {
         for (index, (tasks, ended)) in self.clients.iter().enumerate() {
             if !ended.load(Ordering::Relaxed) && !tasks.is_dead() {
                 let what = "it had not ended when the run was over: give the run a longer end (`then_quiet`), or its requests a time-out";
-                self.workload_errors.add(format!("of client {index}: {what}"));
+                self.within(|| self.program_errors.add(Owner::Client(index), what));
             }
             tasks.kill();
         }

@@ -1,0 +1,127 @@
+//! The report and the saved trace of a failure lead to its cause.
+
+use std::time::Duration;
+
+use cluster_manager::{Channel, Router, request_fn};
+use cluster_testkit::{Act, SimNode, Simulation};
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+const S: Duration = Duration::from_secs(1);
+const MS: Duration = Duration::from_millis(1);
+
+/// What a failed simulation has printed and saved.
+struct Saved {
+    report: String,
+    trace: String,
+    events: String,
+}
+
+impl Saved {
+    fn of(simulation: &Simulation, shrink: Duration) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let failure = simulation.try_run_into(dir.path(), shrink).expect_err("it must fail");
+        let read = |name| std::fs::read_to_string(failure.bundle.as_ref().unwrap().join(name)).unwrap_or_default();
+        Self { report: failure.to_string(), trace: read("trace.txt"), events: read("events.txt") }
+    }
+
+    /// Requires lines with these endings, in this order, in both forms of the trace.
+    #[track_caller]
+    fn assert_lines(&self, endings: &[&str]) {
+        for text in [&self.trace, &self.events] {
+            let mut lines = text.lines();
+            for ending in endings {
+                assert!(lines.any(|line| line.ends_with(ending)), "no line ends in {ending:?}:\n{}", self.events);
+            }
+        }
+    }
+}
+
+fn failing(simulation: Simulation) -> Simulation {
+    simulation.then_quiet(5 * S).finally("it fails", |_| false)
+}
+
+#[test]
+fn errors_have_their_time_in_the_report_and_in_the_trace() {
+    let simulation = Simulation::new(2)
+        .system(|node| async move {
+            node.spawn(async {
+                tokio::time::sleep(4 * S).await;
+                panic!("a task gives up");
+            });
+            node.start_joining(node.builder())?;
+            node.sleep(1_500 * MS).await;
+            if node.index() == 1 { Err::<(), Error>("a write is lost".into()) } else { Ok(()) }
+        })
+        .client(|client| async move {
+            client.sleep(2_250 * MS).await;
+            Err::<(), _>("a read is stale")
+        })
+        .invariant("the clocks agree", |nodes| nodes[0].clock() < nodes[1].clock() + S)
+        .at(2_950 * MS, Act::StepWallClock { node: 0, by_ms: 2_000 })
+        .then_quiet(5 * S);
+    let saved = Saved::of(&simulation, Duration::ZERO);
+    for line in ["a system: of node 1: a write is lost (at 1.500 s)", "of client 0: a read is stale (at 2.250 s)"] {
+        assert!(saved.report.contains(line), "{}", saved.report);
+    }
+    saved.assert_lines(&[
+        " 1.5s node 1 fails: a write is lost",
+        " 2.25s client 0 fails: a read is stale",
+        " 3s the test fails: invariant: the clocks agree: not at 3s",
+    ]);
+    saved.assert_lines(&[" 4s node 1 ERROR cluster_testkit: a task has ended: it panicked: a task gives up"]);
+}
+
+#[test]
+fn log_lines_have_their_node_and_time() {
+    struct LogsItsEnd;
+    impl Drop for LogsItsEnd {
+        fn drop(&mut self) {
+            tracing::info!(target: "store", "dropped");
+        }
+    }
+    async fn system(node: SimNode) -> Result<(), Error> {
+        let handler = request_fn(|_, body| async {
+            tracing::debug!(target: "store", key = "colour", version = 7, "stored");
+            Ok(body)
+        });
+        let router = Router::builder().on_request(Channel(1), handler).build()?;
+        let cluster = node.start_joining(node.builder().router(router))?;
+        node.sleep(S).await;
+        if node.index() == 1 {
+            let _logs = LogsItsEnd;
+            tracing::warn!(target: "store", "two\nlines");
+            tracing::trace!(target: "store", "too fine");
+            cluster.request(&node.names()[0], Channel(1), "", S).await?;
+            node.note("answered");
+            std::future::pending::<()>().await;
+        }
+        Ok(())
+    }
+    let simulation = Simulation::new(2).system(system).at(3 * S, Act::Crash(1)).client(|client| async move {
+        client.sleep(2 * S).await;
+        tracing::info!(target: "cluster_of_mine", "asks");
+    });
+    let saved = Saved::of(&failing(simulation), Duration::ZERO);
+    saved.assert_lines(&[
+        " 1s node 1 WARN store: two\\nlines",
+        "s node 0 DEBUG store: stored key=\"colour\" version=7",
+        "s node 1: answered",
+        " 2s client 0 INFO cluster_of_mine: asks",
+        " 3s node 1 INFO store: dropped",
+    ]);
+    for noise in ["too fine", "DEBUG cluster_", "INFO cluster_manager", "DEBUG quinn"] {
+        assert!(!saved.trace.contains(noise), "{noise}:\n{}", saved.events);
+    }
+}
+
+#[test]
+fn the_events_are_the_trace_without_its_packets() {
+    let talks = Simulation::new(2).workload(|node| async move { node.note("a packet of biscuits") });
+    let saved = Saved::of(&failing(talks), Duration::ZERO);
+    let is_packet = |line: &&str| line.split(' ').nth(2) == Some("packet");
+    let (packets, others): (Vec<&str>, Vec<&str>) = saved.trace.lines().partition(is_packet);
+    assert!(!packets.is_empty());
+    assert_eq!(Vec::from_iter(saved.events.lines()), others);
+    assert!(saved.report.contains("events.txt"), "{}", saved.report);
+}
