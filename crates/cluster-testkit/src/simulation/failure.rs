@@ -4,9 +4,10 @@ use std::fmt;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use super::environment::{Environment, SCHEDULE_VARIABLE, SEED_VARIABLE};
+use super::environment::{Environment, SCHEDULE_VARIABLE, SEED_VARIABLE, SHRINK_VARIABLE};
 use super::seed_run::{PLAYABLE, Plan, Skipped};
 use super::{BROKEN_AT, Simulation};
 use crate::judge::Finding;
@@ -200,7 +201,7 @@ impl Simulation {
 
     /// Shrinks a failure, saves the result and returns the lines that describe it.
     fn shrunk(&self, failure: &Failure, first: &Finding, dir: &Path, timeout: Duration) -> Vec<String> {
-        let tries = Tries { simulation: self, seed: failure.seed, first, began: now(), timeout };
+        let tries = Tries { simulation: self, seed: failure.seed, first, began: now(), timeout, ran_out: false.into() };
         let smallest = shrink::smallest(&tries, &failure.scenario);
         let Size { acts, nodes, ms, .. } = Size::of(&smallest);
         let file = dir.join(shrink::file_name(&file_name(&smallest.name), failure.seed, first.check));
@@ -208,6 +209,10 @@ impl Simulation {
         let acts = if acts == 1 { "one act".to_owned() } else { format!("{acts} acts") };
         let mut lines = vec![format!("shrunk to {acts} on {nodes} nodes in {:.0} s:", ms as f64 / 1_000.0)];
         lines.extend(steps(&smallest));
+        if tries.ran_out.into_inner() {
+            let advice = format!("a smaller schedule may fail, too: set {SHRINK_VARIABLE} to more seconds");
+            lines.push(format!("shrinking ran out of time after {timeout:?}, so {advice}"));
+        }
         lines.push(match kept {
             Ok(()) => format!("to play that: {SCHEDULE_VARIABLE}={} {}", file.display(), command()),
             Err(error) => format!("it could not be saved in {}: {error}", file.display()),
@@ -240,6 +245,8 @@ struct Tries<'a> {
     first: &'a Finding,
     began: Instant,
     timeout: Duration,
+    /// Whether an attempt was left out for lack of time.
+    ran_out: AtomicBool,
 }
 
 impl Attempts for Tries<'_> {
@@ -253,7 +260,9 @@ impl Attempts for Tries<'_> {
     }
 
     fn is_spent(&self) -> bool {
-        self.began.elapsed() >= self.timeout
+        let is_spent = self.began.elapsed() >= self.timeout;
+        self.ran_out.fetch_or(is_spent, Ordering::Relaxed);
+        is_spent
     }
 }
 
