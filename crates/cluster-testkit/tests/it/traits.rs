@@ -10,6 +10,7 @@ mod mocked;
 mod node_registry;
 mod pool;
 mod requester;
+mod slow;
 
 use std::time::Duration;
 
