@@ -16,7 +16,6 @@ use crate::world::stack::StackWorld;
 
 /// The crates whose lines below `WARN` would bury those of the user. A prefix would also match a user's `cluster_store`.
 const LIBRARIES: &[&str] = &[
-    "cluster",
     "cluster_durable",
     "cluster_gossip",
     "cluster_grpc",
@@ -32,6 +31,9 @@ const LIBRARIES: &[&str] = &[
     "quinn_proto",
     "tower",
 ];
+
+/// The target of a node's events, which the trace has already.
+const NODE_EVENTS: &str = "cluster::events";
 
 /// Captures the events of this thread until it is dropped.
 pub(super) struct Capture {
@@ -63,8 +65,10 @@ impl Subscriber for Logs {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        let is_library = metadata.target().split("::").next().is_some_and(|name| LIBRARIES.contains(&name));
-        !metadata.is_span() && *metadata.level() <= if is_library { Level::WARN } else { Level::DEBUG }
+        let target = metadata.target();
+        let is_library = target.split("::").next().is_some_and(|name| LIBRARIES.contains(&name));
+        let finest = if is_library { Level::WARN } else { Level::DEBUG };
+        !metadata.is_span() && !target.starts_with(NODE_EVENTS) && *metadata.level() <= finest
     }
 
     fn event(&self, event: &Event<'_>) {

@@ -110,7 +110,7 @@ fn log_lines_have_their_node_and_time() {
         " 2s client 0 INFO cluster_of_mine: asks",
         " 3s node 1 INFO store: dropped",
     ]);
-    for noise in ["too fine", "DEBUG cluster_", "INFO cluster_manager", "DEBUG quinn"] {
+    for noise in ["too fine", "DEBUG cluster_", "INFO cluster_manager", "DEBUG quinn", "cluster::events"] {
         assert!(!saved.trace.contains(noise), "{noise}:\n{}", saved.events);
     }
 }
