@@ -4,6 +4,7 @@ pub(crate) mod disk;
 pub(crate) mod gate;
 pub(crate) mod machine;
 pub(crate) mod owner;
+pub(crate) mod signal;
 pub(crate) mod stops;
 pub(crate) mod tap;
 
@@ -85,15 +86,17 @@ impl Values {
     }
 }
 
-/// A process on a host.
-#[derive(Debug)]
+/// A process on a host. Clones are the same process.
+#[derive(Debug, Clone)]
 pub(crate) struct Process {
     /// The process's environment, and its node once it has started one.
     pub(crate) machine: Machine,
     /// The values that its system has exposed.
     pub(crate) exposed: Values,
-    /// Whether the process was told to stop. Errors of its system after that are not findings.
+    /// Whether the world has begun to shut its node down. Errors of its system after that are not findings.
     pub(crate) asked_to_stop: Arc<AtomicBool>,
+    /// Whether its system has returned.
+    pub(crate) has_returned: Arc<AtomicBool>,
     /// All tasks of the node: endpoint, loop and links.
     pub(crate) node: Gate,
     /// The tasks that the world runs as the node's owner: joining, stopping, sending transfers.

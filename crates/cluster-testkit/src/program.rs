@@ -7,6 +7,6 @@ pub(crate) mod successes;
 pub(crate) mod system;
 
 pub(crate) use client::{ClientProgram, SimClient};
-pub(crate) use errors::ProgramErrors;
+pub(crate) use errors::{ProgramError, ProgramErrors};
 pub(crate) use node::{Live, SimNode};
 pub(crate) use system::System;

@@ -28,6 +28,7 @@ use crate::program::node;
 use crate::scenario::{Act, Scenario};
 use crate::world::stack::{Configure, Serve};
 
+pub use crate::host::signal::StopSignal;
 use crate::program::client::ClientProgram;
 pub use crate::program::client::SimClient;
 pub use crate::program::node::{BootError, SimNode};
@@ -269,7 +270,7 @@ impl Simulation {
     /// builds its router and [starts](SimNode::start) its node with it. It pauses and crashes with its machine. An
     /// `Err` or a panic fails the seed, whether in the program itself, in a task it spawned or in a handler, because
     /// nothing would restart it. It also fails the seed if it has not started its node by the end. After it returns,
-    /// its node remains a member.
+    /// its node remains a member. To run shutdown code of its own, it awaits [`SimNode::stopping`].
     ///
     /// A handler that owns the `Cluster` of its own node keeps that node from ending, which is reported as leftover
     /// tasks. Get it from the handler's context instead (`Cluster::of`).

@@ -154,6 +154,10 @@ impl Gate {
         tasks.iter().for_each(|task| task.handle.abort());
     }
 
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.0.mode.load(Ordering::Acquire) == STOPPED
+    }
+
     pub(crate) fn is_dead(&self) -> bool {
         self.0.mode.load(Ordering::Acquire) == DEAD
     }

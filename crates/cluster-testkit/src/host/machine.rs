@@ -17,6 +17,7 @@ use tokio::time::Instant as Moment;
 
 use super::disk::{STATE_FILE, SimDisk};
 use super::gate::Gate;
+use super::signal::Signal;
 use super::tap::{Packets, Tap};
 use super::{Lives, SimWallClock, Values};
 use crate::Trace;
@@ -53,6 +54,7 @@ pub(crate) struct Machine {
     pub(crate) observer: Gate,
     pub(crate) started: Arc<OnceLock<Started>>,
     pub(crate) lives: Lives,
+    pub(crate) signal: Signal,
     /// The values that all participants of this world share.
     pub(crate) shared: Values,
     pub(crate) witness: Witness,

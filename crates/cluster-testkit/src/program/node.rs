@@ -16,6 +16,7 @@ use crate::host::Values;
 use crate::host::disk::Disk;
 use crate::host::gate::Gate;
 use crate::host::machine::Machine;
+use crate::host::signal::StopSignal;
 use crate::naming::name_of;
 use crate::program::successes::Successes;
 
@@ -126,6 +127,51 @@ impl SimNode {
     /// See [`StartError`].
     pub fn start_alone(&self, builder: ClusterBuilder) -> Result<Cluster, StartError> {
         self.machine.start(builder)
+    }
+
+    /// Waits until this process is told to stop, by [`Act::Leave`](crate::Act::Leave) or
+    /// [`Act::GoAway`](crate::Act::GoAway).
+    ///
+    /// The first call acts as a handler for SIGTERM does, even if its future is never awaited: from then on, these acts
+    /// only send the signal, and the system shuts its node down itself. Until that call they shut the node down for it,
+    /// so make it after [`start`](Self::start), which may wait for long. Any number of tasks can wait for the signal.
+    ///
+    /// The process exits once the system has returned and its node has shut down. An error of the system fails the seed.
+    /// So does a process that has not exited after running for 30 s, or by its next start, or by the end of the run; it
+    /// is then killed. A process that was paused or blocked after the signal fails only by the first rule. If the
+    /// simulation has a swarm or a nemesis, a start within 8 s of the signal kills the process without failing the seed.
+    /// A swarm that stops a node leaves it at least 9 s.
+    ///
+    /// From the signal on, invariants and the nemesis no longer see this node.
+    ///
+    /// ```
+    /// use cluster_testkit::{Act, SimNode, Simulation};
+    /// use std::time::Duration;
+    ///
+    /// const SECOND: Duration = Duration::from_secs(1);
+    ///
+    /// async fn system(node: SimNode) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    ///     let file = node.disk().open("log").await?;
+    ///     let cluster = node.start(node.builder()).await?;
+    ///     match node.stopping().await.back_within {
+    ///         Some(back_within) => cluster.shutdown_to_restart(back_within, 5 * SECOND).await,
+    ///         None => cluster.shutdown(5 * SECOND).await,
+    ///     };
+    ///     Ok(file.sync().await?)
+    /// }
+    ///
+    /// Simulation::new(3)
+    ///     .system(system)
+    ///     .at(5 * SECOND, Act::GoAway { node: 1, back_within_ms: 20_000 })
+    ///     .at(15 * SECOND, Act::Start { node: 1, seeds: vec![0] })
+    ///     .at(20 * SECOND, Act::Leave(2))
+    ///     .run();
+    /// ```
+    ///
+    /// # Cancel safety
+    /// Safe: a later call returns the signal, too.
+    pub fn stopping(&self) -> impl Future<Output = StopSignal> + Send + use<> {
+        self.machine.signal.listen()
     }
 
     /// The nodes through which the schedule lets this node join.

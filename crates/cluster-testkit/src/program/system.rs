@@ -59,7 +59,7 @@ where
     Box::pin(Caught(Box::pin(async move { make().await.error() })))
 }
 
-/// Wraps a system so that returning without having started its node is an error.
+/// Wraps a system so that returning without having started its node is an error, unless it was told to stop.
 pub(crate) fn system<F, E>(system: impl Fn(SimNode) -> F + Send + Sync + 'static) -> System
 where
     F: Future<Output = E> + Send + 'static,
@@ -71,7 +71,8 @@ where
         let run = ending(move || system(node));
         Box::pin(async move {
             let unstarted = || "it returned without starting its node: call `node.start(node.builder())`";
-            run.await.or_else(|| machine.cluster().is_none().then(unstarted).map(str::to_owned))
+            let is_unstarted = || machine.cluster().is_none() && machine.signal.received().is_none();
+            run.await.or_else(|| is_unstarted().then(unstarted).map(str::to_owned))
         })
     })
 }

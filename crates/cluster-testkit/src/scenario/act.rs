@@ -76,7 +76,8 @@ pub enum Act {
     },
     /// A process dies without warning.
     Crash(usize),
-    /// A process is told to leave the cluster and stop, with a timeout of 8 s.
+    /// A process is told to leave the cluster and stop, with a timeout of 8 s. A system that awaits
+    /// [`SimNode::stopping`](crate::SimNode::stopping) does that itself, as it does for [`Act::GoAway`].
     Leave(usize),
     /// A process is told to stop for a planned restart: it keeps its place for so long.
     GoAway {

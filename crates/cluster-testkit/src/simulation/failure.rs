@@ -8,11 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::environment::{Environment, SCHEDULE_VARIABLE, SEED_VARIABLE, SHRINK_VARIABLE};
-use super::seed_run::{PLAYABLE, Plan, Skipped};
+use super::seed_run::{CLIENT, PLAYABLE, Plan, SYSTEM, Skipped};
 use super::{BROKEN_AT, Simulation};
 use crate::judge::Finding;
 use crate::picture;
-use crate::program::errors::{CLIENT, SYSTEM};
 use crate::scenario::{Level, Saved, Scenario, Step};
 use crate::shrink::{self, Attempts, Size};
 use crate::trace::Trace;
@@ -207,7 +206,8 @@ impl Simulation {
         let file = dir.join(shrink::file_name(&file_name(&smallest.name), failure.seed, first.check));
         let kept = Saved::new(Level::L1, failure.seed, smallest.clone()).save(&file);
         let acts = if acts == 1 { "one act".to_owned() } else { format!("{acts} acts") };
-        let mut lines = vec![format!("shrunk to {acts} on {nodes} nodes in {:.0} s:", ms as f64 / 1_000.0)];
+        let nodes = if nodes == 1 { "one node".to_owned() } else { format!("{nodes} nodes") };
+        let mut lines = vec![format!("shrunk to {acts} on {nodes} in {:.0} s:", ms as f64 / 1_000.0)];
         lines.extend(steps(&smallest));
         if tries.ran_out.into_inner() {
             let advice = format!("a smaller schedule may fail, too: set {SHRINK_VARIABLE} to more seconds");

@@ -14,7 +14,7 @@ use crate::host::owner::Owner;
 use crate::judge::{Checkers, Finding, check, excuse_closing_links};
 use crate::panics::catching;
 use crate::play::{Outcome, RECORDED_MAX_MS, note_sites, stack_config};
-use crate::program::errors::SYSTEM;
+use crate::program::ProgramError;
 use crate::program::successes::Successes;
 use crate::scenario::{Act, Effect, Scenario, Step};
 use crate::trace::Trace;
@@ -26,6 +26,10 @@ const LOOK_EVERY_MS: u64 = 100;
 
 /// The name of the check that the schedule is possible.
 pub(super) const PLAYABLE: &str = "the schedule can be played";
+
+/// The names of the checks that systems and clients end without an error.
+pub(super) const SYSTEM: &str = "a system";
+pub(super) const CLIENT: &str = "a client";
 
 /// What to run: the schedule drawn from a seed, or a saved one.
 #[derive(Debug, Clone)]
@@ -77,6 +81,8 @@ struct Run<'a> {
     doomed: Vec<Step>,
     /// Nodes that the nemesis has paused or crashed and that the schedule has not touched since.
     nemesis_nodes: BTreeSet<usize>,
+    /// Nodes that were shut down although no act had told them to stop.
+    stopped_unasked: BTreeSet<usize>,
     findings: Vec<Finding>,
 }
 
@@ -92,6 +98,9 @@ impl Simulation {
         let _logs = world.trace().keeps_remarks().then(|| Capture::begin(&world));
         if schedule.until_ms <= RECORDED_MAX_MS {
             world.record_packets();
+        }
+        if self.nemesis.is_some() || !self.swarms.is_empty() {
+            world.expect_random_starts();
         }
         if self.recovering {
             world.shared().set(Successes::default());
@@ -109,6 +118,7 @@ impl Simulation {
             skipped: Vec::new(),
             doomed: if with_nemesis { self.doomed_steps() } else { Vec::new() },
             nemesis_nodes: BTreeSet::new(),
+            stopped_unasked: BTreeSet::new(),
             findings: Vec::new(),
         };
         let nemesis = self.nemesis.as_ref().filter(|_| with_nemesis);
@@ -139,7 +149,15 @@ impl Run<'_> {
     fn act(&mut self, act: &Act) {
         let at_ms = millis(self.world.now().since_origin());
         self.played.steps.push(Step { at_ms, act: act.clone() });
+        if act.outline().effect == Effect::Ends {
+            self.note_unasked_stops();
+        }
         self.world.act(act);
+    }
+
+    fn note_unasked_stops(&mut self) {
+        let stopped = self.world.nodes().into_iter().filter(|node| node.cluster().stopping().is_cancelled());
+        self.stopped_unasked.extend(stopped.map(|node| node.index()));
     }
 
     /// Applies a scheduled act unless it is impossible, for instance because the nemesis has already started the node.
@@ -259,9 +277,11 @@ impl Run<'_> {
     }
 
     /// Ends the world and runs the final checks.
-    fn end(self, budget: Duration) -> Ran {
-        let Self { checks, mut world, nemesis, played, skipped, mut findings, .. } = self;
+    fn end(mut self, budget: Duration) -> Ran {
+        self.note_unasked_stops();
+        let Self { checks, mut world, nemesis, played, skipped, stopped_unasked, mut findings, .. } = self;
         drop(nemesis);
+        let was_still_stopping = world.cut_off_all();
         let unstarted = world.unstarted();
         world.end_workloads();
         let successes = world.shared().get::<Successes>().map(|successes| successes.since(world.origin()));
@@ -290,7 +310,11 @@ impl Run<'_> {
         }
         // Keeping it longer would be reported as something that stopped nodes left behind.
         drop(end);
-        findings.extend(check(&judged(&played, &world.starts()), &world, budget, Checkers::Judge));
+        // The seed has then failed already, and the judge would blame the cluster for having had no time to settle.
+        if !was_still_stopping {
+            let judged = judged(&with_own_stops(&played, &world), &world.starts());
+            findings.extend(check(&judged, &world, budget, Checkers::Judge));
+        }
         let (reports, peers, span) = (world.reports(), world.peer_reports(), world.now().since_origin());
         note_sites(&reports);
         excuse_closing_links(&mut findings, &mut world);
@@ -305,16 +329,51 @@ impl Run<'_> {
             let what = "it had not started its node by the end of the run: call `node.start(node.builder())`";
             Finding::new(SYSTEM, format!("of node {node}: {what}"))
         });
-        let findings = world.program_errors().into_iter().chain(unstarted).chain(findings).collect();
+        // This only explains a failure: a node that is alone may shut down unnoticed.
+        let unasked = stopped_unasked.into_iter().filter(|_| !findings.is_empty()).map(|node| {
+            let what =
+                "its node was shut down without an act: schedule `Act::Leave`, and await `node.stopping()` first";
+            Finding::new(SYSTEM, format!("of node {node}: {what}"))
+        });
+        let causes = Vec::from_iter(world.program_errors().into_iter().map(finding_of).chain(unstarted).chain(unasked));
+        let findings = causes.into_iter().chain(findings).collect();
         let (hash, events) = world.trace_hash();
         let outcome = Outcome { findings, hash, events, reports, peers, span, left_out: 0 };
         Ran { outcome, played, skipped, successes }
     }
 }
 
+fn finding_of(ProgramError { owner, at, what }: ProgramError) -> Finding {
+    let what = format!("of {owner}: {what}");
+    match owner {
+        Owner::Node(node) => Finding::new(SYSTEM, what).at(millis(at)).by(node),
+        Owner::Client(_) | Owner::Test => Finding::new(CLIENT, what).at(millis(at)),
+    }
+}
+
 /// Whether an act starts, stops, pauses or resumes the process of this node.
 fn touches(act: &Act, of: usize) -> bool {
     act.outline().process() == Some(of)
+}
+
+/// The schedule with what each system did after its stop signal, in the place of the act that sent the signal.
+fn with_own_stops(played: &Scenario, world: &StackWorld) -> Scenario {
+    let mut happened = played.clone();
+    let mut boots = vec![0; played.nodes()];
+    for step in &mut happened.steps {
+        match step.act {
+            Act::Start { node, .. } | Act::StartAt { node, .. } => boots[node] += 1,
+            Act::Leave(node) | Act::GoAway { node, .. } => {
+                if let Some((at, act)) = world.stop_as_act(node, boots[node]) {
+                    *step = Step { at_ms: millis(at), act };
+                }
+            }
+            _ => {}
+        }
+    }
+    // The sort is stable, so a process that is killed for its successor ends before that one starts.
+    happened.steps.sort_by_key(|step| step.at_ms);
+    happened
 }
 
 /// The schedule as the cluster's judge must see it: a node exists from the time at which its system started it, and

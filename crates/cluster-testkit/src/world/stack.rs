@@ -19,6 +19,7 @@ pub(crate) mod numbers;
 mod paths;
 mod sending;
 mod signatures;
+mod supervisor;
 mod traffic;
 mod transfer;
 
@@ -32,6 +33,7 @@ use cluster_manager::{Authority, ClusterConfig, Profile};
 use cluster_pool::{Spawner, StreamServer};
 use cluster_sites::Storm;
 use cluster_types::Seed;
+use cluster_types::sync::Mutex;
 use tokio::runtime::Runtime;
 use tokio::time::Instant as Moment;
 
@@ -156,6 +158,9 @@ pub struct StackWorld {
     shared: Values,
     /// The nodes that run and were not told to stop.
     live: Live,
+    /// The processes that have got the stop signal, by node and boot.
+    signalled: BTreeMap<(usize, u64), Arc<Mutex<supervisor::Record>>>,
+    has_random_starts: bool,
     clients: Vec<(Gate, Arc<AtomicBool>)>,
     program_errors: ProgramErrors,
     troubles: ProblemLog,
@@ -234,6 +239,8 @@ impl StackWorld {
             has_handlers_in_application: false,
             shared: Values::default(),
             live: Live::default(),
+            signalled: BTreeMap::new(),
+            has_random_starts: false,
             clients: Vec::new(),
             program_errors,
             troubles,

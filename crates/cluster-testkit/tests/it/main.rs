@@ -9,6 +9,7 @@ mod recovery;
 mod reports;
 mod restarts;
 mod simulation;
+mod stopping;
 mod successors;
 mod systems;
 mod test_net;

@@ -8,10 +8,12 @@ use cluster_manager::{Cluster, Metadata, WallClock};
 use cluster_pool::identity::Validity;
 
 use super::game::Game;
+use super::supervisor::Cutoff;
 use super::{SHUTDOWN_TIMEOUT, StackWorld};
 use crate::bounds::SPAN_MAX;
 use crate::host::Process;
 use crate::host::gate::Gate;
+use crate::host::signal::StopSignal;
 use crate::net::LinkModel;
 use crate::panics::ProblemLog;
 use crate::scenario::{DiskFault, Phase};
@@ -27,6 +29,7 @@ impl StackWorld {
     /// departure.
     pub fn crash(&mut self, i: usize) {
         self.note(&format!("crash {i}"));
+        self.cut_off(i, Cutoff::Crash);
         if let Some(addr) = self.own_addr(i) {
             self.net.unbind(addr);
         }
@@ -140,6 +143,9 @@ impl StackWorld {
         self.hosts[i].stopping = true;
         self.hosts[i].ended = Some(self.origin_elapsed());
         self.live.remove(i);
+        if self.signal(i, StopSignal { back_within }) {
+            return;
+        }
         self.hosts[i].process.iter().for_each(|process| process.asked_to_stop.store(true, Ordering::Relaxed));
         if self.started(i).is_none() {
             // The process has not started its node yet, and now never will.
@@ -190,6 +196,7 @@ impl StackWorld {
     /// transport's own.
     fn let_go(&mut self, i: usize) -> Option<(Gate, usize)> {
         assert!(self.hosts[i].stopping, "node {i} was not told to stop");
+        self.cut_off(i, Cutoff::MachineNeeded);
         self.compare_numbers(i);
         // This also drops the world's own handle to the node.
         let Process { node, application, workload, observer, .. } = self.hosts[i].process.take()?;

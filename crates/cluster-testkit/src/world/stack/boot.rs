@@ -17,10 +17,10 @@ use crate::host::disk::SimDisk;
 use crate::host::gate::Gate;
 use crate::host::machine::{Machine, Witness, quic_seed};
 use crate::host::owner::Owner;
+use crate::host::signal::Signal;
 use crate::host::stops::Stops;
 use crate::host::{Lives, Process, SimHost, SimWallClock, Values};
-use crate::judge::Finding;
-use crate::program::{SimNode, System};
+use crate::program::{ProgramError, SimNode, System};
 use crate::world::{ORIGIN_UNIX_MS, addr_of, name_of};
 
 impl StackWorld {
@@ -77,11 +77,13 @@ impl StackWorld {
                 let streams = self.config.serve.as_ref().map(|serve| serve(i));
                 let (node, errors) =
                     (SimNode { streams, ..self.node_of(&process, seeds) }, self.program_errors.clone());
-                let asked_to_stop = Arc::clone(&process.asked_to_stop);
+                let (asked_to_stop, has_returned) =
+                    (Arc::clone(&process.asked_to_stop), Arc::clone(&process.has_returned));
                 process.workload.spawn_here(async move {
                     if let Some(error) = system(node).await.filter(|_| !asked_to_stop.load(Ordering::Relaxed)) {
                         errors.add(Owner::Node(i), &error);
                     }
+                    has_returned.store(true, Ordering::Relaxed);
                 });
             }
             None => self.start_plain(i, &process, seeds),
@@ -141,7 +143,7 @@ impl StackWorld {
     }
 
     /// The errors of the nodes' systems and of the clients.
-    pub(crate) fn program_errors(&self) -> Vec<Finding> {
+    pub(crate) fn program_errors(&self) -> Vec<ProgramError> {
         self.program_errors.all()
     }
 
@@ -226,6 +228,7 @@ impl StackWorld {
             observer: observer.clone(),
             started: Arc::new(OnceLock::new()),
             lives: Arc::clone(&host.lives),
+            signal: Signal::default(),
             shared: self.shared.clone(),
             witness: Witness {
                 origin: self.origin,
@@ -241,6 +244,7 @@ impl StackWorld {
             machine,
             exposed: Values::default(),
             asked_to_stop: Arc::default(),
+            has_returned: Arc::default(),
             node,
             application,
             workload,
