@@ -32,6 +32,7 @@ mod shards;
 mod shards_simulation;
 mod shards_timers;
 mod simulation;
+mod simulation_restarts;
 mod streams_bytes;
 mod streams_values;
 mod tower_service;

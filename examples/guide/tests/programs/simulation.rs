@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster_manager::{Channel, Context, Encoding, Router, TypedRequest};
-use cluster_testkit::{SimNode, Simulation};
+use cluster_testkit::scenario::DiskFault;
+use cluster_testkit::{Act, SimNode, Simulation};
 use serde::{Deserialize, Serialize};
 
 const S: Duration = Duration::from_secs(1);
@@ -25,6 +26,8 @@ struct Acknowledged(AtomicU64);
 /// Runs on each machine, again after each boot.
 async fn system(node: SimNode) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let file = node.disk().open("count").await?;
+    let count = file.len().await?;
+    tracing::info!(count, "opened the file");
     let router = Router::builder()
         .answer(move |_from: Context, _: CountOne| {
             let file = file.clone();
@@ -70,4 +73,40 @@ fn main() {
 #[test]
 fn runs() {
     main();
+}
+
+/// The manual shows the report of this failure, and some lines of its trace.
+#[test]
+fn the_manual_shows_a_real_report() {
+    let lying_disk = Simulation::new(3)
+        .named("counting")
+        .sharing(Acknowledged::default)
+        .system(system)
+        .at(S, Act::DiskFault { node: 0, fault: Some(DiskFault::LostSync) })
+        .restart(5 * S..7 * S, 0)
+        .split(12 * S..17 * S, [0], [1, 2])
+        .then_quiet(20 * S);
+    let dir = tempfile::tempdir().unwrap();
+    let run = || {
+        let failure = lying_disk.try_run_into(dir.path(), 600 * S).unwrap_err();
+        failure.to_string().replace(dir.path().to_str().unwrap(), "target/simulation")
+    };
+    // A report takes the name of the test from its thread.
+    let test = std::thread::Builder::new().name("counting".to_owned());
+    let report = std::thread::scope(|scope| test.spawn_scoped(scope, run).unwrap().join().unwrap());
+    let events = std::fs::read_to_string(dir.path().join("counting-0/events.txt")).unwrap();
+
+    let page = include_str!("../../../../docs/testing/simulation.md");
+    let blocks = Vec::from_iter(page.split("```text\n").skip(1).filter_map(|rest| rest.split("```").next()));
+    assert_eq!(blocks.len(), 2);
+    // As for the manual's commands, numbers and spacing may differ, and `...` stands for what is left out.
+    let words = |text: &str| text.replace(|c: char| c.is_ascii_digit() || c == '.' || c == ' ', "");
+    for (shown, real) in blocks.into_iter().zip([report, events]) {
+        let all = words(&real) + "\n";
+        let found = shown
+            .split("...")
+            .map(words)
+            .try_fold(&all[..], |rest, part| rest.split_once(part.trim_matches('\n')).map(|(_, rest)| rest));
+        assert!(found.is_some(), "the manual shows\n{shown}\nbut it is\n{real}");
+    }
 }
