@@ -16,6 +16,9 @@ use cluster_types::{Claim, Event, EventBus, EventKind, Evidence, Instant, Member
 
 pub use table::MemberTable;
 
+/// How many silent changes a reader may be behind. They are rare, and one that misses any reads the whole table.
+const SILENT_RING_LEN: usize = 32;
+
 /// Something to publish about one member.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Statement {
@@ -74,6 +77,8 @@ impl Statement {
 pub struct SharedNodeRegistry {
     own: NodeId,
     bus: EventBus<MemberTable, Event>,
+    /// The members whose records have changed without an event.
+    silent: EventBus<(), NodeId>,
     /// The last suspicion or failure of each member that is not forgotten. Locked only to read or to insert.
     verdicts: Arc<Mutex<BTreeMap<NodeId, Event>>>,
     /// How many events were published since the start, by name. Locked only to count or to read.
@@ -89,6 +94,7 @@ impl SharedNodeRegistry {
         Self {
             own,
             bus: EventBus::new(MemberTable::default(), EVENT_RING_LEN),
+            silent: EventBus::new((), SILENT_RING_LEN),
             verdicts: Arc::default(),
             counts: Arc::default(),
             #[cfg(feature = "planted")]
@@ -127,16 +133,17 @@ impl SharedNodeRegistry {
         statement: Statement,
         holds: impl FnOnce(&MemberTable) -> bool,
     ) -> Vec<EventKind> {
-        let mut published = Vec::new();
+        let (mut published, mut silent) = (Vec::new(), None);
         self.bus.publish(|table| {
             if holds(table) {
-                published = merge(&self.own, table, now, statement);
+                (published, silent) = merge(&self.own, table, now, statement);
             }
             if self.loses_events() {
                 published.retain(|kind| !matches!(kind, EventKind::Updated(_) | EventKind::Left(_)));
             }
             published.iter().map(|kind| Event { at: now, kind: kind.clone() }).collect::<Vec<_>>()
         });
+        self.silent.publish(|()| silent);
         self.count(&published);
         for kind in &published {
             if let EventKind::Suspected(member, _) | EventKind::Failed(member, _) = kind {
@@ -179,13 +186,14 @@ impl SharedNodeRegistry {
     /// Forgets a member that has been gone for long enough. Publishes and returns the event, if the member was ever
     /// introduced.
     pub fn forget(&self, now: Instant, node: &NodeId) -> Option<EventKind> {
-        let mut published = None;
+        let (mut published, mut introduced) = (None, true);
         self.bus.publish(|table| {
             let table = Arc::make_mut(&mut table.0);
-            let introduced = table.unintroduced.remove_cow(node).is_none();
+            introduced = table.unintroduced.remove_cow(node).is_none();
             published = table.members.remove_cow(node).filter(|_| introduced).map(EventKind::Reaped);
             published.iter().map(|kind| Event { at: now, kind: kind.clone() }).collect::<Vec<_>>()
         });
+        self.silent.publish(|()| (!introduced).then(|| node.clone()));
         self.verdicts.lock().remove(node);
         self.count(published.as_slice());
         published
@@ -212,6 +220,21 @@ impl SharedNodeRegistry {
         self.bus.subscribe()
     }
 
+    /// Subscribes to the names of the members whose records change without an event: this node when its metadata changes,
+    /// and members that are away, failed or left.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn silent_changes(&self) -> Subscription<(), NodeId> {
+        self.silent.subscribe()
+    }
+
+    /// Whether this is the name of the registry's own node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_own(&self, node: &NodeId) -> bool {
+        *node == self.own
+    }
+
     /// Forgets all members without publishing events, for shutdown.
     pub fn clear(&self) {
         self.bus.publish(|table| {
@@ -224,6 +247,7 @@ impl SharedNodeRegistry {
     /// Ends every subscription once its remaining events have been read.
     pub fn close(&self) {
         self.bus.close();
+        self.silent.close();
     }
 
     /// How many events slow subscribers have missed.
@@ -233,7 +257,13 @@ impl SharedNodeRegistry {
     }
 }
 
-fn merge(own: &NodeId, table: &mut MemberTable, now: Instant, statement: Statement) -> Vec<EventKind> {
+/// Returns the events, and the member's name if its record has changed without one.
+fn merge(
+    own: &NodeId,
+    table: &mut MemberTable,
+    now: Instant,
+    statement: Statement,
+) -> (Vec<EventKind>, Option<NodeId>) {
     let Statement { member: incoming, evidence, withdraws } = statement;
     let known = table.0.members.get(incoming.node()).cloned();
     let wins = known
@@ -246,8 +276,11 @@ fn merge(own: &NodeId, table: &mut MemberTable, now: Instant, statement: Stateme
     let arrives = incoming.metadata_arrived && known.as_ref().is_none_or(is_current);
     let differs = |known: &Arc<Member>| !known.metadata_arrived || known.metadata != incoming.metadata;
     let body_changed = arrives && known.as_ref().is_some_and(differs);
-    if !wins && !body_changed {
-        return Vec::new();
+    let is_proven_now =
+        |known: &Arc<Member>| !known.is_proven && incoming.is_proven && known.claim.life == incoming.claim.life;
+    let is_proven_now = known.as_ref().is_some_and(is_proven_now);
+    if !wins && !body_changed && !is_proven_now {
+        return (Vec::new(), None);
     }
     let winner = if wins { &incoming } else { known.as_ref().unwrap_or(&incoming) };
     let body = if arrives { &incoming } else { known.as_ref().unwrap_or(&incoming) };
@@ -257,12 +290,14 @@ fn merge(own: &NodeId, table: &mut MemberTable, now: Instant, statement: Stateme
     let meta_version = if metadata_arrived { body.claim.meta_version } else { 0 };
     let same_state = known.as_ref().filter(|k| k.state() == winner.state() && k.claim.life == winner.claim.life);
     let since = same_state.map_or(now, |k| k.since);
-    let member = if Arc::ptr_eq(winner, body) && winner.since == since && winner.claim.meta_version == meta_version {
+    let is_unchanged = Arc::ptr_eq(winner, body) && winner.since == since && winner.claim.meta_version == meta_version;
+    let member = if is_unchanged && !is_proven_now {
         Arc::clone(winner)
     } else {
         let claim = Claim { meta_version, ..winner.claim.clone() };
         let mut member = Member::new(claim, since).with_metadata(body.metadata.clone());
         member.metadata_arrived = metadata_arrived;
+        member.is_proven = winner.is_proven || is_proven_now;
         Arc::new(member)
     };
 
@@ -273,8 +308,13 @@ fn merge(own: &NodeId, table: &mut MemberTable, now: Instant, statement: Stateme
     if before.is_none() && !member.state().is_live() {
         table.unintroduced.insert_cow(member.node().clone(), ());
     }
+    let is_silent = match member.node() == own {
+        true => before.is_some_and(|before| moved(&before, &member)),
+        false => kinds.is_empty() && !member.state().is_live(),
+    };
+    let silent = is_silent.then(|| member.node().clone());
     table.members.insert_cow(member.node().clone(), member);
-    kinds
+    (kinds, silent)
 }
 
 /// Whether a withdrawal may replace the record that is held: it is about the same process, and its incarnation is no

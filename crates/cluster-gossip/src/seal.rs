@@ -168,8 +168,17 @@ pub fn statement_of_broadcast(broadcast: &Broadcast) -> Vec<u8> {
 #[must_use]
 pub(crate) fn same_statement(a: &Claim, b: &Claim) -> bool {
     (a.life, a.incarnation, a.meta_version, a.addr) == (b.life, b.incarnation, b.meta_version, b.addr)
-        && leaving(a.state) == leaving(b.state)
+        && announced_state(a) == announced_state(b)
         && a.facts == b.facts
+}
+
+/// The state that the subject of a claim has itself announced, before others accused it.
+pub(crate) fn announced_state(claim: &Claim) -> State {
+    match claim.state {
+        State::Failed if claim.facts.returns_within().is_some() => State::Away,
+        State::Suspect | State::Failed => State::Alive,
+        own => own,
+    }
 }
 
 #[cfg(test)]

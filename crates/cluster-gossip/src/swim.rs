@@ -72,6 +72,7 @@ use known::surge::Surge;
 use known::tombstones::Tombstones;
 use known::view::View;
 use members::bodies::Bodies;
+use members::down::DownMembers;
 use members::leave::Leave;
 use members::reaping::Merge;
 use outbox::Outbox;
@@ -134,6 +135,7 @@ pub struct Swim {
     expected: BTreeMap<NodeId, Instant>,
     tombstones: Tombstones,
     bodies: Bodies,
+    down_members: DownMembers,
     merge: Merge,
 
     // What it believes.
@@ -219,6 +221,7 @@ impl Swim {
             wall_clock: WallClock::new(origin_unix_ms),
             view: View::new(seed.derive("view", 0)),
             tombstones: Tombstones::default(),
+            down_members: DownMembers::default(),
             merge: Merge::default(),
             corrections: Corrections::default(),
             surge: Surge::default(),

@@ -94,6 +94,12 @@ impl ViewBatcher {
         self.set(now, node, state.keeps_its_place().then_some(*life));
     }
 
+    /// A member is no longer listed.
+    pub fn handle_forgotten(&mut self, now: Instant, node: &NodeId) {
+        self.suspects.remove(node);
+        self.set(now, node, None);
+    }
+
     /// Takes the latest claims about all members. Those without one are gone.
     pub fn handle_snapshot<'a>(&mut self, now: Instant, claims: impl IntoIterator<Item = &'a Claim>) {
         let mut gone: BTreeSet<NodeId> = self.reported.keys().chain(self.pending.keys()).cloned().collect();

@@ -268,6 +268,9 @@ pub struct Member {
     /// Whether `metadata` has the version that the claim names. If not, it is still being fetched, and `metadata` holds
     /// the previous version or is empty.
     pub metadata_arrived: bool,
+    /// Whether this node has proof that the member exists. It is false only for a failed member that is known by
+    /// hearsay: any member could have made that one up.
+    pub is_proven: bool,
     /// When the state last changed on this node.
     pub since: Instant,
 }
@@ -277,7 +280,7 @@ impl Member {
     #[must_use]
     pub fn new(claim: Claim, since: Instant) -> Self {
         let metadata_arrived = claim.meta_version == 0;
-        Self { claim, metadata: Metadata::default(), metadata_arrived, since }
+        Self { claim, metadata: Metadata::default(), metadata_arrived, is_proven: true, since }
     }
 
     /// The same member with its metadata.

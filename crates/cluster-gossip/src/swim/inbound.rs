@@ -93,6 +93,7 @@ impl Swim {
         });
         self.conclude(now, pending, answer);
         self.flush(now);
+        self.end_waiting_joins(now);
     }
 
     /// Handles the part of a datagram that is not gossip.

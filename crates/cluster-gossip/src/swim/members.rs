@@ -2,6 +2,7 @@
 
 pub(super) mod adopting;
 pub(super) mod bodies;
+pub(super) mod down;
 pub(super) mod leave;
 mod leaving;
 mod merging;

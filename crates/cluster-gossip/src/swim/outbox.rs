@@ -77,6 +77,12 @@ impl Outbox {
         self.requests.values().any(|pending| !matches!(pending.what, Purpose::Metadata | Purpose::Other))
     }
 
+    /// Whether a peer owes metadata or certificates.
+    pub(crate) fn awaits_details_from(&self, peer: &NodeId) -> bool {
+        let is_for_details = |pending: &Pending| matches!(pending.what, Purpose::Metadata | Purpose::Other);
+        self.requests.values().any(|pending| pending.to == *peer && is_for_details(pending))
+    }
+
     /// The request that an answer belongs to. It waits no longer.
     pub(crate) fn take_pending(&mut self, token: RequestToken) -> Option<Pending> {
         self.requests.remove(&token)

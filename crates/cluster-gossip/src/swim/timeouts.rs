@@ -43,7 +43,11 @@ impl Swim {
         let fixed = fixed.min(self.reputation.next_look()).min(self.bodies.next_deadline());
         let fixed = fixed.min(self.strangers.next_deadline()).min(self.solitude.report_at());
         let rounds = self.rounds.next_deadline().unwrap_or(Instant::END);
-        fixed.min(rounds).min(self.exits.next_deadline()).min(self.merge.next_deadline())
+        fixed
+            .min(rounds)
+            .min(self.exits.next_deadline())
+            .min(self.merge.next_deadline())
+            .min(self.down_members.next_deadline())
     }
 
     /// Does everything that is due at `now`.
@@ -69,8 +73,10 @@ impl Swim {
             }
             if let Some(members) = self.merge.poll(now) {
                 self.outbox.emit(Output::Event(EventKind::Merged { members }));
+                self.down_members.ask_soon(now);
             }
             self.ask_peers(now);
+            self.end_waiting_joins(now);
         }
         if self.has_news() && self.pace.take_tick(now) {
             self.gossip(now);
@@ -84,6 +90,7 @@ impl Swim {
         for (to, nodes) in self.bodies.poll_requests(now, &self.view, &self.links, &mut self.draws) {
             self.outbox.request(&to, &Request::Metadata(nodes));
         }
+        self.ask_about_down_members(now);
         if now >= self.strangers.next_deadline()
             && let Some((to, nodes)) = self.strangers.poll_question(now, &self.listeners(), &self.view, &mut self.draws)
         {

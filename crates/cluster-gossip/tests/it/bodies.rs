@@ -2,9 +2,9 @@
 
 use cluster_gossip::Output;
 use cluster_gossip::wire::{Answer, Entry, Request, Update};
-use cluster_types::{Claim, Metadata, NodeId};
+use cluster_types::{Claim, Life, Metadata, NodeId, State};
 
-use crate::hand::{Hand, alive, ms, node};
+use crate::hand::{Hand, alive, ms, node, state};
 
 /// A member that announces metadata of this version.
 fn saying(name: &str, version: u32) -> Claim {
@@ -122,4 +122,57 @@ fn a_member_from_a_comparison_waits_for_its_metadata_but_one_from_a_join_does_no
     let Some(Output::Request { token, .. }) = hand.read().pop() else { panic!("no request to join") };
     hand.swim.handle_answer(hand.now, token, Ok(Answer::Entries(listed()).encode()));
     assert_eq!(introduced(&mut hand), [("x".to_owned(), None)]);
+}
+
+/// A core that knows of `x`, which is down and whose metadata it lacks.
+fn with_down_member(peers: &[&str], down: State) -> Hand {
+    let mut hand = Hand::with(peers);
+    // It takes two peers to tell of a failed member.
+    peers.iter().for_each(|peer| hand.hear(peer, &[state(saying("x", 2), down)]));
+    assert_eq!(hand.state_of("x"), down);
+    hand
+}
+
+#[test]
+fn the_peers_are_asked_in_turn_about_a_member_that_is_down_and_not_for_ever() {
+    let mut hand = with_down_member(&["a", "b"], State::Failed);
+    let mut peers = String::new();
+    for _ in 0..600 {
+        hand.pass(ms(1_000), &["a", "b"]);
+        peers.extend(asked(&mut hand).into_iter().map(|(peer, ..)| peer));
+    }
+    assert_eq!(peers, "ab".repeat(8));
+}
+
+#[test]
+fn a_member_that_is_down_gets_only_the_metadata_of_its_listed_life_and_version_and_is_not_probed() {
+    for down in [State::Failed, State::Left] {
+        let mut hand = with_down_member(&["a", "b"], down);
+        let earlier_life = Claim { life: Life::new(1, 1), ..saying("x", 2) };
+        for (claim, is_taken) in [(saying("x", 1), false), (earlier_life, false), (saying("x", 2), true)] {
+            hand.pass(ms(300), &["a", "b"]);
+            let (_, _, token) = asked(&mut hand).pop().expect("it is asked for");
+            let entry = Entry { update: Update::unproven(claim), metadata: Some(body("store")), gone_for: ms(0) };
+            hand.swim.handle_answer(hand.now, token, Ok(Answer::Entries(vec![entry]).encode()));
+            let expected = is_taken.then(|| ("x".to_owned(), Some("store".to_owned())));
+            assert_eq!(introduced(&mut hand), Vec::from_iter(expected));
+        }
+        hand.pass(ms(60_000), &["a", "b"]);
+        assert!(asked(&mut hand).is_empty() && hand.state_of("x") == down);
+        assert!(hand.swim.wanted_links().iter().all(|(peer, _)| *peer != node("x")));
+    }
+}
+
+/// Each answer has room for only some of them.
+#[test]
+fn the_rounds_go_on_while_they_bring_something() {
+    let mut hand = Hand::with(&["a"]);
+    let names = Vec::from_iter((0..40).map(|number| format!("x{number}")));
+    names.iter().for_each(|name| hand.hear("a", &[state(saying(name, 1), State::Left)]));
+    for name in &names {
+        hand.pass(ms(100), &["a"]);
+        let (_, _, token) = asked(&mut hand).pop().expect("it is asked for");
+        answer(&mut hand, token, &[(name, 1, "store")]);
+    }
+    assert!(names.iter().all(|name| hand.swim.member(&node(name)).is_some_and(|member| member.metadata_arrived)));
 }

@@ -91,7 +91,7 @@ impl Strangers {
     }
 
     /// A claim was merged into this record, which `is_new` if the view did not have it before. `link` is the link to
-    /// the member. Returns whether the member was hidden until now.
+    /// the member. Returns whether to publish the member again.
     pub(crate) fn handle_record(
         &mut self,
         now: Instant,
@@ -101,7 +101,7 @@ impl Strangers {
     ) -> bool {
         let node = known.member.node();
         if !known.is_unconfirmed() || link.is_some_and(|peer| is_same_process(&peer.claim(), known.claim())) {
-            return self.admit(now, node);
+            return self.admit(now, node, known.state().is_live());
         }
         if is_new {
             self.by_name.insert(node.clone(), Stranger::default());
@@ -111,7 +111,7 @@ impl Strangers {
     }
 
     /// `peer` has answered a request for metadata, and the next question waits for `rest`. Returns the
-    /// members that were hidden until now.
+    /// members to publish again.
     pub(crate) fn handle_answer(
         &mut self,
         now: Instant,
@@ -128,7 +128,7 @@ impl Strangers {
             let node = &update.claim.node;
             let Some(stranger) = self.described_by(&update.claim, view) else { continue };
             if stranger.witness.get_or_insert_with(|| peer.clone()) != peer {
-                shown.extend(self.admit(now, node).then(|| node.clone()));
+                shown.extend(self.admit(now, node, view.is_live(node)).then(|| node.clone()));
             } else if update.proof.is_some()
                 && signatures > 0
                 && (stranger.seed.is_none() || entries.len() <= CERTIFICATES_MAX)
@@ -217,11 +217,11 @@ impl Strangers {
         view.claim(&claim.node).is_some_and(|held| is_same_process(held, claim)).then_some(stranger)
     }
 
-    /// A member is proven. Returns whether it was hidden.
-    fn admit(&mut self, now: Instant, node: &NodeId) -> bool {
+    /// A member is proven. Returns whether it was hidden, or published as unproven.
+    fn admit(&mut self, now: Instant, node: &NodeId, is_live: bool) -> bool {
         let Some(stranger) = self.by_name.remove(node) else { return false };
         self.ask_soon(now);
-        stranger.seed.is_none()
+        stranger.seed.is_none() || !is_live
     }
 }
 

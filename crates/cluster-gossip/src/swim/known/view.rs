@@ -88,7 +88,7 @@ pub(crate) struct View {
     /// The slots of the members in each bucket of the digest.
     buckets: Vec<Vec<u32>>,
     suspects: BTreeSet<NodeId>,
-    /// Members whose metadata still has to be fetched.
+    /// Live members whose metadata still has to be fetched.
     lacking: BTreeSet<NodeId>,
     /// Members that are away, failed or left, and when each is forgotten at the latest.
     gone: BTreeMap<NodeId, Instant>,

@@ -82,6 +82,9 @@ impl Swim {
             self.timers.judge_soon(now);
         }
         self.replan(now, &node, state, &zone);
+        if !state.is_live() && (!member.metadata_arrived || self.strangers.has(&node)) {
+            self.down_members.ask_soon(now);
+        }
         match state {
             State::Away => {
                 self.expected.insert(node.clone(), now + member.claim.facts.returns_within().unwrap_or_default())
@@ -152,12 +155,13 @@ impl Swim {
 
     /// Stores a member's metadata; returns whether it was missing.
     pub(crate) fn hold_metadata(&mut self, now: Instant, node: &NodeId, metadata: Metadata) -> bool {
-        let Some(known) = self.view.get(node).filter(|known| known.lacks_metadata()) else { return false };
-        let zone = metadata.value(ZONE_KEY).unwrap_or_default().to_owned();
-        let member = Member::clone(&known.member).with_metadata(metadata);
-        self.view.set(Arc::new(member), now + self.config.reap_after);
-        self.plan.insert(now, node, &zone);
-        self.bodies.ask_soon(now, &self.view);
+        let Some(known) = self.view.get(node).filter(|known| !known.member.metadata_arrived) else { return false };
+        let member = Arc::new(Member::clone(&known.member).with_metadata(metadata));
+        self.view.set(Arc::clone(&member), now + self.config.reap_after);
+        if member.state().is_live() {
+            self.plan.insert(now, node, member.metadata.value(ZONE_KEY).unwrap_or_default());
+            self.bodies.ask_soon(now, &self.view);
+        }
         true
     }
 
@@ -180,7 +184,11 @@ impl Swim {
             State::Suspect | State::Failed => evidence.or_else(|| Some(self.dossier(now, node)?.evidence())),
             State::Alive | State::Away | State::Left => None,
         };
-        let statement = Statement { member: Arc::clone(&known.member), evidence, withdraws };
+        let mut member = Arc::clone(&known.member);
+        if known.state() == State::Failed && self.strangers.has(node) {
+            Arc::make_mut(&mut member).is_proven = false;
+        }
+        let statement = Statement { member, evidence, withdraws };
         self.outbox.emit(Output::Publish(statement));
     }
 }

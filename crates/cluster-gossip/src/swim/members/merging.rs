@@ -55,7 +55,7 @@ impl Swim {
             self.stats.implausible += 1;
             return self.blame(now, from);
         }
-        if let Some(entry) = self.vet(now, entry, from) {
+        if let Some(entry) = self.vet(now, entry, from, arrival) {
             self.merge_entry(now, entry, from, arrival);
         }
     }
@@ -100,7 +100,7 @@ impl Swim {
             match arrival {
                 _ if is_join && !self.surge.note_join(now, &claim, self.view.live()) => self.adopt_in_surge(now, claim),
                 Arrival::Single | Arrival::List => self.adopt(now, claim, known.as_deref()),
-                Arrival::Bulk => self.adopt_quietly(now, claim, known.as_deref()),
+                Arrival::Bulk | Arrival::FirstList => self.adopt_quietly(now, claim, known.as_deref()),
             }
             if let Some(known) = self.view.get_mut(&node).filter(|_| is_self_declared) {
                 (known.proof, known.first_hand) = (proof.clone(), first_hand);
@@ -147,12 +147,15 @@ impl Swim {
         if wins && self.view.lacking().contains(&node) {
             self.bodies.note_announced(now, &node, from, known.is_none());
         }
+        if !state.is_live() && known.is_none() && self.strangers.has(&node) {
+            self.down_members.ask_soon(now);
+        }
         if wins || held || shown {
             self.state_publicly(now, &node, None, withdraws);
         }
     }
 
-    /// Finds out whether the record of a member is a stranger's. Returns whether the member was hidden until now.
+    /// Finds out whether the record of a member is a stranger's. Returns whether to publish it again.
     fn look_for_proof(&mut self, now: Instant, node: &NodeId, is_new: bool) -> bool {
         let lacks_proof = self.strangers.has(node) || (is_new && self.demands_proofs());
         if !lacks_proof {

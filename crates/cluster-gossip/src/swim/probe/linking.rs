@@ -39,6 +39,7 @@ impl Swim {
         self.timers.sync_soon(now, &mut self.draws);
         self.bodies.ask_soon(now, &self.view);
         self.strangers.ask_soon(now);
+        self.down_members.handle_link_up(now);
         self.settle_plan(now);
         self.flush(now);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_sites::{buggify, reachable, sometimes};
-use cluster_types::{Claim, Instant, NodeId};
+use cluster_types::{Claim, Instant, NodeId, State};
 
 use super::lists::{ALL_BUCKETS, Claims, Page, claims_of};
 use super::pace::Urgency;
@@ -14,6 +14,16 @@ use crate::swim::outbox::{Comparison, Pending, Purpose};
 use crate::swim::{Output, PeerInfo, Swim};
 use crate::wire::exchange::{CERTIFICATES_MAX, WHOLE_MAX};
 use crate::wire::{Answer, Entry, Request, Update};
+
+/// How a list has come to this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Source {
+    /// It is a page of the list of this node's seed.
+    Seed,
+    /// It answers a comparison that this node has begun.
+    Comparison,
+    Other,
+}
 
 impl Swim {
     /// Asks a linked member to let this node in. The outcome is [`Output::Joined`] or [`Output::JoinFailed`].
@@ -82,7 +92,7 @@ impl Swim {
             }
             Request::Compare { buckets, entries } => {
                 let theirs = claims_of(&entries);
-                self.learn_comparing(now, entries, &peer.node, false);
+                self.learn_comparing(now, entries, &peer.node, Source::Other);
                 // Computed after merging: some of what was learnt may be about this node, and its response to that must
                 // go back.
                 let mut page = self.lists(now).lacking_in(&theirs, buckets.into_iter());
@@ -93,7 +103,7 @@ impl Swim {
             }
             Request::Push(entries) => {
                 let forgotten = self.lists(now).forgotten_of(entries.iter().map(|entry| &entry.update.claim));
-                self.learn_comparing(now, entries, &peer.node, false);
+                self.learn_comparing(now, entries, &peer.node, Source::Other);
                 Some(if forgotten.is_empty() { Answer::Same } else { Answer::Entries(forgotten) })
             }
             Request::Probe => Some(Answer::Here),
@@ -121,7 +131,7 @@ impl Swim {
             (Purpose::Sync, Ok(Answer::Same)) => self.has_whole_view = true,
             (Purpose::Sync, Ok(Answer::Entries(entries))) => {
                 let theirs = claims_of(&entries);
-                self.has_whole_view |= !self.learn_comparing(now, entries, &to, false);
+                self.has_whole_view |= !self.learn_comparing(now, entries, &to, Source::Comparison);
                 self.push_lacking(now, &to, &theirs, ALL_BUCKETS);
             }
             (Purpose::Relist, answer) => {
@@ -148,7 +158,7 @@ impl Swim {
                 self.learn_own_claims(now, entries, &to);
                 shown.iter().for_each(|node| self.publish(now, node));
             }
-            (Purpose::Other, Ok(Answer::Entries(entries))) => self.learn_all(now, entries, &to, false),
+            (Purpose::Other, Ok(Answer::Entries(entries))) => self.learn_all(now, entries, &to, Source::Other),
             (Purpose::Other, Ok(Answer::Certificates(held))) => self.learn_certificates(now, &held),
             // The answer to a probe has served as a sign of life. A failed exchange is repeated at its next regular
             // time.
@@ -165,7 +175,7 @@ impl Swim {
         let records = self.records(now);
         let revives = |claim: &Claim| records.is_hearsay(claim) || records.solitude.is_unshared(&claim.node);
         entries.retain(|Entry { update, .. }| update.claim.node == *from || !revives(&update.claim));
-        self.learn_all(now, entries, from, false);
+        self.learn_all(now, entries, from, Source::Other);
     }
 
     /// A member has let this node in, and sent the first page of its view.
@@ -179,7 +189,7 @@ impl Swim {
     /// Merges the first page of a seed's list. Returns the buckets that are not on it.
     fn merge_list(&mut self, now: Instant, via: &NodeId, Page { entries, next }: Page) -> BTreeSet<u8> {
         let theirs = claims_of(&entries);
-        self.learn_all(now, entries, via, true);
+        self.learn_all(now, entries, via, Source::Seed);
         let mut listed: BTreeSet<u8> = ALL_BUCKETS.collect();
         let rest = split_at(&mut listed, next);
         // This node may bring a cluster of its own, whose members the other side has never heard of.
@@ -198,15 +208,15 @@ impl Swim {
         } else if joins {
             // A node that has just joined should find every member that it was told of.
             self.bodies.take_unintroduced(Instant::END).iter().for_each(|node| self.publish(now, node));
-            self.has_whole_view = true;
-            self.outbox.emit(Output::Joined { via: to.clone() });
+            self.end_join(now, to);
         }
     }
 
     /// Merges one page of a comparison, and asks for the next.
     fn merge_page(&mut self, now: Instant, to: &NodeId, comparison: Comparison, Page { entries, next }: Page) {
         let forgotten = self.lists(now).forgotten_of(entries.iter().map(|entry| &entry.update.claim));
-        let had_news = self.learn_comparing(now, entries, to, comparison.joins);
+        let source = if comparison.joins { Source::Seed } else { Source::Comparison };
+        let had_news = self.learn_comparing(now, entries, to, source);
         if !forgotten.is_empty() {
             self.outbox.request(to, &Request::Push(forgotten));
         }
@@ -220,9 +230,9 @@ impl Swim {
 
     /// Merges the result of a comparison. Where two views differ, a third may differ as well, so another comparison
     /// follows soon. (Not if the difference could not be merged.) Returns whether there was news.
-    fn learn_comparing(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId, joins: bool) -> bool {
+    fn learn_comparing(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId, source: Source) -> bool {
         let before = self.lists(now).digest();
-        self.learn_all(now, entries, from, joins);
+        self.learn_all(now, entries, from, source);
         let had_news = self.lists(now).digest() != before;
         if had_news {
             self.timers.sync_soon(now, &mut self.draws);
@@ -230,12 +240,14 @@ impl Swim {
         had_news
     }
 
-    /// `joins` if the entries are a page of the list of this node's seed.
-    fn learn_all(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId, joins: bool) {
+    fn learn_all(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId, source: Source) {
         let arrival = if entries.len() > WHOLE_MAX { Arrival::Bulk } else { Arrival::List };
+        let is_first_list = source != Source::Other && !self.has_whole_view;
         for entry in entries {
-            let listed = joins.then(|| entry.update.claim.clone());
-            self.learn_entry(now, entry, from, arrival);
+            let claim = &entry.update.claim;
+            let listed = (source == Source::Seed).then(|| claim.clone());
+            let is_first_listed = is_first_list && claim.state == State::Failed && self.view.get(&claim.node).is_none();
+            self.learn_entry(now, entry, from, if is_first_listed { Arrival::FirstList } else { arrival });
             if let Some(claim) = listed.filter(|claim| self.strangers.handle_listed(from, claim, &self.view)) {
                 self.publish(now, &claim.node);
             }

@@ -10,6 +10,7 @@ use cluster_types::{Claim, Metadata, NodeId, State};
 use crate::config::SwimConfig;
 use crate::digest::{Digest, bucket_of};
 use crate::planted::Bug;
+use crate::seal::announced_state;
 use crate::swim::known::records::Records;
 use crate::swim::known::strangers::Strangers;
 use crate::swim::known::view::MemberRecord;
@@ -174,7 +175,7 @@ impl Lists<'_> {
         let update = match &known.proof {
             // The member's own claim: the asking node may have missed it.
             Some(proof) if accused => {
-                let claim = Claim { state: State::Alive, ..known.claim().clone() };
+                let claim = Claim { state: announced_state(known.claim()), ..known.claim().clone() };
                 Update { claim, vote: None, proof: Some(proof.clone()) }
             }
             _ => known.word(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_sites::reachable;
-use cluster_types::{Instant, NodeId};
+use cluster_types::{Instant, NodeId, State};
 
 use crate::seal::{CertificateTag, Proof};
 use crate::sites;
@@ -81,6 +81,13 @@ impl Parked {
             self.wanted.entry(from.clone()).or_default().push(tag);
         }
         true
+    }
+
+    /// Whether a member's announcement of its restart waits.
+    pub(crate) fn has_away_member(&self) -> bool {
+        let is_away =
+            |waiting: &Waiting| matches!(waiting, Waiting::Entry(entry) if entry.update.claim.state == State::Away);
+        self.statements.iter().any(|(waiting, ..)| is_away(waiting))
     }
 
     /// The next request for certificates. Those that one input needs are requested together.

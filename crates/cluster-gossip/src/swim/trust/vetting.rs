@@ -12,12 +12,13 @@ use super::belief::{Belief, Facts};
 use super::ledger::Hearsay;
 use super::parked::Waiting;
 use crate::sites;
+use crate::swim::known::records::Arrival;
 use crate::swim::{Output, Swim};
 use crate::wire::{Entry, Request, Update};
 
 impl Swim {
     /// The part of an entry that can be believed now, given its sender.
-    pub(crate) fn vet(&mut self, now: Instant, mut entry: Entry, from: &NodeId) -> Option<Entry> {
+    pub(crate) fn vet(&mut self, now: Instant, mut entry: Entry, from: &NodeId, arrival: Arrival) -> Option<Entry> {
         let Self { links, strangers, config, .. } = &*self;
         let (records, dossier) = (self.records(now), self.dossier(now, &entry.update.claim.node));
         let (is_muted, seal) = (self.ledger.is_muted(now, from), &*self.seal);
@@ -35,6 +36,7 @@ impl Swim {
                 self.timers.sync_soon(now, &mut self.draws);
                 return self.ledger.note_contest(now, &claim.node, from).then_some(entry);
             }
+            Belief::Hearsay if arrival == Arrival::FirstList => return Some(entry),
             Belief::Hearsay => match self.ledger.note_hearsay(now, &claim.node, from) {
                 Hearsay::Confirmed => return Some(entry),
                 Hearsay::New => self.timers.sync_soon(now, &mut self.draws),

@@ -6,11 +6,11 @@ use std::time::Duration;
 use cluster_gossip::seal::{CertificateTag, PROOF_LEN_MAX, PROOFS, Proof, statement_of_broadcast};
 use cluster_gossip::user_broadcasts::{BROADCAST_LEN_MAX, BroadcastId};
 use cluster_gossip::wire::{Answer, Datagram, DatagramKind, DatagramWriter, Entry, Request, Update};
-use cluster_gossip::{Broadcast, Output, PeerInfo, Swim, SwimConfig};
-use cluster_types::{Claim, Facts, Instant, Life, Metadata, Seed};
+use cluster_gossip::{Broadcast, Output, PeerInfo, SharedNodeRegistry, Swim, SwimConfig};
+use cluster_types::{Claim, Facts, Instant, Life, Metadata, Seed, State};
 
 use super::{Names, PEERS, signed, tag, tell, word};
-use crate::hand::{BOOT_MS, Hand, alive, ms, node};
+use crate::hand::{BOOT_MS, Hand, alive, ms, node, state};
 
 fn current(name: &str) -> Claim {
     Claim { facts: Facts::NONE.with_feature(PROOFS), ..alive(name) }
@@ -165,4 +165,49 @@ fn a_stranger_is_shown_on_its_signature_or_the_word_of_two() {
     assert!(shown_if(far.clone(), &["a"], word(far.clone())));
     assert!(!shown_if(far, &["a"], Update { proof: Some(signed("far", b"other words")), ..hearsay.clone() }));
     assert!(!shown_if(alive("far"), &PEERS, hearsay), "it was told of as one that signs nothing");
+}
+
+/// Joins through `a`, which lists `z` as failed and answers every request for metadata with `says`. Returns whether `z` is
+/// proven when the join has ended, and a minute later.
+fn is_failed_member_proven(says: impl Fn(&str) -> Option<Update>) -> [bool; 2] {
+    let (mut hand, registry) = (demanding(0), SharedNodeRegistry::new(node("m")));
+    let entry = |update| Entry { update, metadata: None, gone_for: Duration::ZERO };
+    hand.swim.join(&node("a"));
+    let is_proven = || registry.snapshot().member("z").expect("it is listed").is_proven;
+    let mut when_joined = None;
+    for _ in 0..6_000 {
+        for output in hand.read() {
+            let (to, token, request) = match output {
+                Output::Request { to, token, kind, body } => (to, token, Request::decode(kind, &body).unwrap().value),
+                Output::Publish(statement) => {
+                    registry.apply(hand.now, statement);
+                    continue;
+                }
+                Output::Joined { .. } => {
+                    when_joined = Some(is_proven());
+                    continue;
+                }
+                _ => continue,
+            };
+            let answer = match request {
+                Request::Join(_) => Answer::Entries(vec![entry(Update::unproven(state(current("z"), State::Failed)))]),
+                Request::Metadata(_) => Answer::Entries(says(to.as_str()).map(entry).into_iter().collect()),
+                Request::Certificates(_) => Answer::Certificates(vec![b"z".to_vec()]),
+                _ => continue,
+            };
+            hand.swim.handle_answer(hand.now, token, Ok(answer.encode()));
+        }
+        hand.pass(ms(10), &PEERS);
+    }
+    assert_eq!(hand.state_of("z"), State::Failed);
+    [when_joined.expect("the join ends"), is_proven()]
+}
+
+#[test]
+fn a_failed_member_is_proven_by_its_signature_or_the_word_of_two_but_not_by_the_seed_alone() {
+    let unsigned = || Update::unproven(state(current("z"), State::Failed));
+    assert_eq!(is_failed_member_proven(|_| None), [false; 2]);
+    assert_eq!(is_failed_member_proven(|peer| (peer == "a").then(unsigned)), [false; 2]);
+    assert_eq!(is_failed_member_proven(|peer| (peer == "a").then(|| word(current("z")))), [true; 2]);
+    assert!(is_failed_member_proven(|peer| ["a", "c"].contains(&peer).then(unsigned))[1]);
 }
