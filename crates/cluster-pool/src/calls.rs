@@ -384,7 +384,7 @@ impl ConnectionManager {
         timeout: Duration,
     ) -> Result<R::Reply, RetryError<CallError>> {
         let body = request_body(request).map_err(|e| RetryError::Operation { attempts: 1, source: e.into() })?;
-        let asked = self.execute_needing(Need::Requests, retry, |node| {
+        let asked = self.execute_needing(Need::Requests(R::CHANNEL), retry, |node| {
             let body = body.clone();
             async move { Ok(node.request(R::CHANNEL, body, timeout).await?.read::<R>()?) }
         });

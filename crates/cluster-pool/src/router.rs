@@ -90,6 +90,7 @@
 
 mod admission;
 mod builder;
+mod client_hold;
 mod decompression;
 mod dispatch;
 mod keyed_lane;
@@ -136,6 +137,8 @@ use crate::sync::deadline::after;
 use crate::sync::rate_limited_log::RateLimitedLog;
 use crate::wire;
 pub use builder::RouterBuilder;
+#[doc(hidden)]
+pub use client_hold::ClientHold;
 use memory::Memory;
 pub(crate) use requests::Answer;
 use table::Handlers;
@@ -378,6 +381,13 @@ impl Router {
     #[must_use]
     pub fn owned_by(&self, owner: Arc<dyn Any + Send + Sync>) -> Self {
         Self(Arc::clone(&self.0), Some(owner), Arc::default())
+    }
+
+    /// What holds back the clients of the node that owns this router.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn client_hold(&self) -> Arc<ClientHold> {
+        Arc::clone(&self.2.client_hold)
     }
 
     /// Drops the replies that are kept for the next link of members' processes which have ended.

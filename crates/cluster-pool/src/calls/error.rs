@@ -16,6 +16,9 @@ use crate::handler::traits::HandlerError;
 use crate::peer::{Fate, PeerError, Rejected};
 use crate::typed::TypedError;
 
+/// How the reason begins for which a streaming call without a handler is refused.
+const NO_HANDLER: &str = "the peer has no handler for";
+
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -65,6 +68,17 @@ impl CallError {
             _ => Fate::MaybeDelivered,
         }
     }
+
+    /// Whether the other side has no handler for the call: see [`PeerError::is_unsupported`].
+    #[must_use]
+    pub fn is_unsupported(&self) -> bool {
+        match self {
+            Self::Peer(error) => error.is_unsupported(),
+            // The variant is released, and has no room for a code.
+            Self::Refused(reason) => reason.starts_with(NO_HANDLER),
+            _ => false,
+        }
+    }
 }
 
 impl Blamed for CallError {
@@ -89,6 +103,10 @@ impl MaybeUnsent for CallError {
     fn is_callers_fault(&self) -> bool {
         self.blame() == Blame::CallerMisused
     }
+
+    fn has_no_handler(&self) -> bool {
+        self.is_unsupported()
+    }
 }
 
 /// For a handler that makes calls of its own and has one fail. The handler may already have done part of its work.
@@ -104,7 +122,7 @@ impl From<CallError> for HandlerError {
 pub(super) fn cut_short(name: &str, error: io::Error) -> CallError {
     match stream_code(&error) {
         Some(CloseCode::DEADLINE) => CallError::Late,
-        Some(CloseCode::UNSUPPORTED) => CallError::Refused(format!("the peer has no handler for {name}")),
+        Some(CloseCode::UNSUPPORTED) => CallError::Refused(format!("{NO_HANDLER} {name}")),
         Some(CloseCode::DRAINING) => CallError::Refused("the peer is shutting down".into()),
         Some(code) => CallError::CutShort(code.to_string()),
         None => CallError::CutShort(error.to_string()),

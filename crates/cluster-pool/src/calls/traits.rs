@@ -118,7 +118,7 @@ impl Requester for Own {
 #[async_trait]
 impl Requester for ConnectionManager {
     async fn call(&self, request: Request) -> Result<Reply, CallError> {
-        let attempts = self.execute_needing(Need::Requests, Retry::WhenUnsent, |connection| {
+        let attempts = self.execute_needing(Need::Requests(request.channel), Retry::WhenUnsent, |connection| {
             let request = request.clone();
             async move { connection.call(request).await }
         });

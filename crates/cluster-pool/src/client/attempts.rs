@@ -135,8 +135,12 @@ impl<'a> Attempts<'a> {
             }
             Err(source) => source,
         };
+        if source.has_no_handler() {
+            connection.note_unserved(self.need.channel());
+        }
+        let is_hosts_fault = !source.is_callers_fault() && !source.has_no_handler();
         // If the operation's last request has failed, `finish` reports that request's outcome instead.
-        tracked.finish(if source.is_callers_fault() { CallOutcome::Inconclusive } else { CallOutcome::Failed });
+        tracked.finish(if is_hosts_fault { CallOutcome::Failed } else { CallOutcome::Inconclusive });
         self.handle_failure(host, source).map(ControlFlow::Continue)
     }
 

@@ -163,12 +163,20 @@ impl ManagedConnection {
             // would claim that the host has been silent for the whole timeout.
             tokio::time::sleep_until(times_out_at).await;
         }
+        if reply.as_ref().is_err_and(|error| error.is_unsupported() || error.is_mismatch()) {
+            self.note_unserved(Some(request.channel));
+        }
         let outcome = reply.as_ref().map_or_else(CallOutcome::of_error, |_| CallOutcome::Succeeded);
         match tracked {
             Some(tracked) => tracked.finish(outcome),
             None => self.note_outcome(outcome),
         }
         reply
+    }
+
+    /// The host does not serve a channel, which is `None` if it is not known.
+    pub(super) fn note_unserved(&self, channel: Option<Channel>) {
+        self.driver.update(|table, now| table.note_unserved(now, self.host, channel));
     }
 
     /// Lets a call over a [stream](Self::open_stream) count towards the host's load and health. Requests do so by
@@ -359,6 +367,8 @@ impl CallOutcome {
             // A host that shuts down is not at fault, and the end of its link will steer the calls away.
             PeerError::Refused { code: CloseCode::DRAINING, .. } => Self::Inconclusive,
             PeerError::Refused { code: CloseCode::TOO_LARGE, .. } => Self::Inconclusive,
+            // A host of another version serves its other channels well.
+            PeerError::Refused { code: CloseCode::UNSUPPORTED | CloseCode::MISMATCH, .. } => Self::Inconclusive,
             PeerError::Refused { .. } | PeerError::HandlerFailed { .. } | PeerError::Malformed { .. } => Self::Failed,
             // The rest arise on this side or from a limit on length, such as `TooLong`, `ReplyTooLong` and `Busy`.
             _ => Self::Inconclusive,

@@ -32,6 +32,7 @@ use super::report::{AvoidReason, HostHealth};
 use super::table::{Choice, Chosen, Found, HostId, HostTable, MemberHost, Output};
 use crate::link::Link;
 use crate::link::lifeline::LifelineState;
+use crate::message::Channel;
 use crate::pool::{ConnectionPool, Lease, WeakPool};
 use crate::resolver::Resolver;
 
@@ -61,10 +62,19 @@ pub(super) struct Driver {
 /// What a call may need of its host's link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// It makes only requests, for which a link always has room.
-    Requests,
+    /// It makes only requests on this channel. A link always has room for them.
+    Requests(Channel),
     /// It may open a stream to a handler, as each gRPC call does, and so prefers a link that has one free.
     Stream,
+}
+
+impl Need {
+    pub(crate) const fn channel(self) -> Option<Channel> {
+        match self {
+            Self::Requests(channel) => Some(channel),
+            Self::Stream => None,
+        }
+    }
 }
 
 /// Returns a host to the table when it is dropped. The table counts a caller as a user of each host that its `Choice`
@@ -158,7 +168,9 @@ impl Driver {
             let changed = self.changed.notified();
             let choice = self.update(|table, now| {
                 // The search remembers, across the waits, when this caller began and which dials have failed since.
-                let search = search.get_or_insert_with(|| table.begin_search(now, preferred, tried, time_left));
+                let search = search.get_or_insert_with(|| {
+                    table.begin_search(now, preferred, tried, time_left).on_channel(need.channel())
+                });
                 table.choose(now, search)
             });
             match choice {

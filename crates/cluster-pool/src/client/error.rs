@@ -207,4 +207,10 @@ impl<E: MaybeUnsent> RetryError<E> {
             Self::Operation { .. } | Self::Deadline { .. } => Fate::MaybeDelivered,
         }
     }
+
+    /// Whether the host of the last attempt has no handler for the call: see
+    /// [`PeerError::is_unsupported`](crate::PeerError::is_unsupported).
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Operation { source, .. } if source.has_no_handler())
+    }
 }

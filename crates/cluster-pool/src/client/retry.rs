@@ -32,6 +32,11 @@ pub trait MaybeUnsent {
     fn is_callers_fault(&self) -> bool {
         false
     }
+
+    /// Whether the host has no handler for the operation. That does not count against the host.
+    fn has_no_handler(&self) -> bool {
+        false
+    }
 }
 
 impl MaybeUnsent for PeerError {
@@ -41,5 +46,9 @@ impl MaybeUnsent for PeerError {
 
     fn is_callers_fault(&self) -> bool {
         self.blame() == Blame::CallerMisused
+    }
+
+    fn has_no_handler(&self) -> bool {
+        self.is_unsupported()
     }
 }

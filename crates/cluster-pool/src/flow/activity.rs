@@ -12,11 +12,14 @@
 //!
 //! So a gauge that is too low leaves a deadlock in place, and one that is too high refuses work that is only slow.
 
+use std::sync::Arc;
+
 use cluster_types::NodeId;
 
 use super::key_order::KeyOrder;
 use super::stalls::Stalls;
 use crate::message::OrderKey;
+use crate::router::ClientHold;
 use crate::sync::gauge::Gauge;
 
 /// Shared by a node's router and its peers. `Router::owned_by` begins a new one, so nodes that share handlers do not
@@ -38,4 +41,5 @@ pub(crate) struct Activity {
     pub(crate) keys: KeyOrder<(NodeId, OrderKey)>,
     /// The work that makes no progress, as the router and the peers have reported it.
     pub(crate) stalls: Stalls,
+    pub(crate) client_hold: Arc<ClientHold>,
 }

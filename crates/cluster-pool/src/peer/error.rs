@@ -260,6 +260,13 @@ impl PeerError {
     pub const fn is_mismatch(&self) -> bool {
         matches!(self, Self::Refused { code: CloseCode::MISMATCH, .. })
     }
+
+    /// Whether the peer has no handler for the request, for example because it runs an older version of your program.
+    /// The request was not handled, and another peer may take it.
+    #[must_use]
+    pub const fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Refused { code: CloseCode::UNSUPPORTED, .. })
+    }
 }
 
 impl Blamed for PeerError {

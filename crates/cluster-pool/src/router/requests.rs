@@ -114,6 +114,9 @@ impl Router {
         start_limit: Option<&StartLimit>,
         turn: impl Send + 'static,
     ) -> Answer {
+        if self.activity().client_hold.applies_to(context) {
+            Box::pin(self.activity().client_hold.wait(context)).await;
+        }
         if replies_are_full(context) {
             // If the deadline comes first, the checks further on answer `Late` without running the handler.
             Box::pin(room_for_reply(context)).await;

@@ -24,6 +24,7 @@ use super::outcomes::Aim;
 use super::sources::LookUp;
 use super::{HostTable, Output};
 use crate::client::config::{Policy, Rules};
+use crate::message::Channel;
 use crate::planted::Loss;
 
 /// How long a call waits for a dial or a look-up if it could use another host's link. It also waits for at most a
@@ -37,6 +38,8 @@ const PREFERRED_WAIT_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Search<'a> {
     preferred: Option<&'a NodeId>,
+    /// `None` if the call is an operation, which may use any.
+    channel: Option<Channel>,
     /// The hosts of the call's earlier attempts.
     tried: &'a [HostId],
     /// From its second retry on, or in its last, a call tries an avoided host rather than one that has failed it.
@@ -95,6 +98,7 @@ struct Rank {
     tries: usize,
     is_stalled: bool,
     preference: Preference,
+    is_unserved: bool,
     is_outside_subset: bool,
     /// Whether its link is `Down`, or is being dialled after it was.
     is_reconnecting: bool,
@@ -115,6 +119,19 @@ enum Preference {
 }
 
 impl Search<'_> {
+    pub(crate) fn on_channel(self, channel: Option<Channel>) -> Self {
+        Self { channel, ..self }
+    }
+
+    /// Whether the host has refused the call's channel. It may serve it by now, so first attempts soon try it again.
+    fn is_unserved_by(&self, now: Instant, host: &Host, rules: &Rules) -> bool {
+        let is_retry = !self.tried.is_empty();
+        match self.channel {
+            None => is_retry && !host.unserved.is_empty(),
+            channel => host.unserved.get(&channel).is_some_and(|at| is_retry || now < *at + rules.avoid),
+        }
+    }
+
     /// Notes that the chosen host has no free stream, and returns whether the call should choose again. It should not
     /// if that was known, because then no host is better.
     pub(crate) fn note_full(&mut self, host: HostId) -> bool {
@@ -144,6 +161,7 @@ impl Search<'_> {
                 (Some(preferred), Some(node)) if preferred != node => Preference::OtherNode,
                 _ => Preference::Preferred,
             },
+            is_unserved: self.is_unserved_by(now, host, rules),
             is_outside_subset: !host.is_in_subset,
             is_reconnecting: host.is_reconnecting(),
             is_full: self.full.contains(&host.id),
@@ -179,6 +197,7 @@ impl HostTable {
         let awaits_look_up = has_begun_look_up && !has_look_up_failed && self.members.is_none();
         Search {
             preferred,
+            channel: None,
             tried,
             needs_untried_host: tried.len() >= self.rules.max_retries.min(2) as usize,
             began: now,

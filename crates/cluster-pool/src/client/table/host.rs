@@ -4,6 +4,7 @@
 //! [`LinkState`] from dials and the ends of links, and its [`Health`] from calls and failed dials. The table reports
 //! the events, and ranks the hosts by the queries here. Nothing here does I/O or reads a clock.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use crate::client::error::HostFailure;
 use crate::client::health::Health;
 use crate::client::outlier::ErrorRate;
 use crate::client::report::{AvoidReason, HostHealth};
+use crate::message::Channel;
 use crate::planted::Loss;
 use crate::pool::{DialError, PoolError};
 use crate::wire::hello::ConnectionLimit;
@@ -92,6 +94,8 @@ pub(super) struct Host {
     pub(super) open_calls: usize,
     pub(super) health: Health,
     pub(super) error_rate: ErrorRate,
+    /// When its process last refused each channel, for lack of a handler of the right type.
+    pub(super) unserved: BTreeMap<Option<Channel>, Instant>,
     /// The reason to avoid it that was last logged.
     pub(super) logged_reason: Option<AvoidReason>,
 }
@@ -120,6 +124,7 @@ impl Host {
             open_calls: 0,
             health: Health::default(),
             error_rate: ErrorRate::default(),
+            unserved: BTreeMap::new(),
             logged_reason: None,
         }
     }
@@ -208,6 +213,7 @@ impl Host {
                 self.health.handle_connected(is_new_process, rules);
                 if is_new_process {
                     self.error_rate = ErrorRate::default();
+                    self.unserved.clear();
                 }
                 self.is_process_gone &= !is_new_process;
                 self.process = Some(process);

@@ -5,6 +5,7 @@ use cluster_types::{Instant, Life};
 use super::HostTable;
 use super::host::{Host, HostId, LinkState};
 use crate::client::health::{CallOutcome, CallStart};
+use crate::message::Channel;
 use crate::planted::Loss;
 
 /// Why a call has gone to its host.
@@ -71,6 +72,10 @@ impl HostTable {
                 self.change(now, preferred, |host, _| host.health.handle_substitute_outcome(now, outcome));
             }
         }
+    }
+
+    pub(crate) fn note_unserved(&mut self, now: Instant, id: HostId, channel: Option<Channel>) {
+        self.change(now, id, |host, _| host.unserved.insert(channel, now));
     }
 
     pub(super) fn open_calls(&self) -> usize {
