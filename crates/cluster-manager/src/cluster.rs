@@ -8,9 +8,11 @@ mod ending;
 mod joining;
 mod leaders;
 mod live;
+mod member_changes;
 mod members;
 mod messages;
 mod observer;
+mod quorum;
 mod seats;
 mod service;
 #[doc(hidden)]
@@ -49,6 +51,7 @@ pub use live::{Change, Watch};
 pub use members::MemberInfo;
 pub use messages::Outcomes;
 pub use observer::{FollowConfig, Observer, follow_members, follow_members_with};
+pub use quorum::{NoQuorum, OtherOutcomes, QuorumCaller, QuorumReplies};
 pub use seats::PLACE_KEY;
 pub use service::MemberService;
 pub use views::{View, ViewChanges};
@@ -59,6 +62,7 @@ struct Inner {
     held: Handles,
     problems: Slots,
     layers: Layers,
+    stragglers: Arc<quorum::Stragglers>,
     /// The address of the process that has this node's name, once the name is lost.
     name_lost: Arc<SetOnce<SocketAddr>>,
     /// Locked for the whole shutdown: a second call waits and gets the same report.
@@ -103,6 +107,7 @@ impl std::ops::Deref for Inner {
 /// | a stream | [`open_stream`](Self::open_stream), [`open_stream_with`](Self::open_stream_with) | [`open_call`](Self::open_call) | both directions |
 /// | a large transfer | [`open_bulk`](Self::open_bulk) | | a stream on a connection of its own |
 /// | many members | [`send_to_all`](Self::send_to_all), [`send_to`](Self::send_to) | [`ask_where`](Self::ask_where) | an outcome or a reply for each |
+/// | a key's replicas | [`quorum_caller`](Self::quorum_caller) | the same | the first good replies |
 /// | all members, by gossip | [`broadcast`](Self::broadcast) | | no outcome |
 /// | a handle to keep | [`peer`](Self::peer); for tower, [`service`](Self::service); the bare [`link`](Self::link) | | |
 ///
@@ -136,6 +141,7 @@ impl Cluster {
             held,
             problems: Slots::default(),
             layers: Layers::default(),
+            stragglers: Arc::default(),
             name_lost,
             shutdown: AsyncMutex::new(None),
             running: Mutex::new(Some((release, running))),
@@ -225,8 +231,11 @@ impl Cluster {
         &self.0.own.node
     }
 
-    /// The spawner that runs this node's handlers. Tasks spawned on it belong to the node as they do: they stop and end
-    /// with it, in a simulated world, too.
+    /// The spawner that runs this node's handlers, for tasks that must run in production and in a simulated world alike.
+    ///
+    /// In a simulated world, its tasks pause and end with the node's process. **On a real node they outlive the node**:
+    /// they run on the runtime that started it, and a shutdown neither waits for them nor cancels them. So let each task
+    /// end by itself, for example when its [`Watch`] ends.
     #[must_use]
     pub fn spawner(&self) -> Arc<dyn Spawner> {
         self.0.pool.spawner()
@@ -274,13 +283,21 @@ impl Cluster {
         self.0.registry.subscribe()
     }
 
-    /// Replaces this node's metadata and announces it to all members.
+    /// Replaces this node's metadata and announces it to all members. When this returns, this node's own member list
+    /// shows the change.
     ///
     /// # Cancel safety
     /// Safe.
     pub async fn set_metadata(&self, metadata: Metadata) {
+        // The metadata is checked already.
+        let _ = self.apply_to_metadata(MetadataChange::All(metadata)).await;
+    }
+
+    async fn apply_to_metadata(&self, change: MetadataChange) -> Result<(), MetadataError> {
+        let (done, outcome) = oneshot::channel();
         // An error means that the node has stopped.
-        let _ = self.command(Command::SetMetadata(MetadataChange::All(metadata))).await;
+        let _ = self.command(Command::SetMetadata { change, done }).await;
+        outcome.await.unwrap_or(Ok(()))
     }
 
     /// Changes some keys of this node's metadata and announces it to all members: each key gets a new value, or is
@@ -298,11 +315,8 @@ impl Cluster {
         &self,
         changes: impl IntoIterator<Item = (String, Option<String>)>,
     ) -> Result<(), MetadataError> {
-        let (done, outcome) = oneshot::channel();
         let changes = changes.into_iter().collect();
-        // An error means that the node has stopped.
-        let _ = self.command(Command::SetMetadata(MetadataChange::Changed(changes, done))).await;
-        outcome.await.unwrap_or(Ok(()))
+        self.apply_to_metadata(MetadataChange::Changed(changes)).await
     }
 
     /// As [`change_metadata`](Self::change_metadata), with borrowed texts: `&[("role", Some("db")), ("rack", None)]`.

@@ -304,11 +304,11 @@ impl Driver {
             Command::Discovered { seeds } => self.engine.discovered(now, seeds),
             Command::Withdrawn { seeds } => self.engine.withdrawn(&seeds),
             Command::Queried { is_first, is_answered } => self.join_progress.note_query(is_first, is_answered),
-            Command::SetMetadata(metadata_change) => {
-                let finished = metadata_change.begin(&mut self.engine, now);
+            Command::SetMetadata { change, done } => {
+                let outcome = change.apply(&mut self.engine, now);
                 self.dispatch();
                 // The caller may have gone away.
-                finished.into_iter().for_each(|(done, outcome)| drop(done.send(outcome)));
+                let _ = done.send(outcome);
             }
             Command::Broadcast { payload, done } => {
                 // The caller may have gone away.

@@ -313,7 +313,9 @@ impl Engine {
     /// # Errors
     /// See [`Swim::forget`].
     pub fn forget(&mut self, now: Instant, node: &NodeId) -> Result<(), ForgetError> {
-        self.swim.forget(now, node)
+        let outcome = self.swim.forget(now, node);
+        self.drain_swim(now);
+        outcome
     }
 
     /// Sets whether the application is healthy.

@@ -180,6 +180,16 @@ pub enum MessageError {
     /// The request failed, or the peer could not be created.
     #[error(transparent)]
     Peer(#[from] PeerError),
+    /// A request of a [quorum call](crate::QuorumCaller) was cancelled after the call had returned. It may have been
+    /// handled.
+    #[error(
+        "the request to {node} was cancelled after its quorum call: that replica is too far behind, or this node has ended"
+    )]
+    #[non_exhaustive]
+    Abandoned {
+        /// The replica.
+        node: NodeId,
+    },
 }
 
 impl MessageError {
@@ -188,7 +198,7 @@ impl MessageError {
     pub const fn fate(&self) -> Fate {
         match self {
             Self::Peer(error) => error.fate(),
-            Self::Unreadable { .. } => Fate::MaybeDelivered,
+            Self::Unreadable { .. } | Self::Abandoned { .. } => Fate::MaybeDelivered,
             Self::NotAMember { .. }
             | Self::InvalidName(_)
             | Self::Myself
@@ -240,6 +250,13 @@ impl MessageError {
             _ => false,
         }
     }
+
+    /// Whether the member has no handler for the request, for example because it runs an older version of your program.
+    /// The request was not handled, and another member may take it.
+    #[must_use]
+    pub const fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Peer(error) if error.is_unsupported())
+    }
 }
 
 impl Blamed for MessageError {
@@ -249,6 +266,7 @@ impl Blamed for MessageError {
             Self::Rejected(e) => e.blame(),
             Self::Typed(e) | Self::Unreadable { source: e, .. } => e.blame(),
             Self::Peer(e) => e.blame(),
+            Self::Abandoned { .. } => Blame::EnvironmentFailed,
         }
     }
 }

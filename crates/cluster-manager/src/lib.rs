@@ -47,8 +47,9 @@ pub use services::keys;
 pub use state::state_file;
 
 pub use cluster::{
-    Change, Cluster, ClusterBuilder, Events, FollowConfig, LeaderWatch, MemberInfo, MemberService, Observer, Outcomes,
-    PLACE_KEY, Replies, View, ViewChanges, Watch, WeakCluster, follow_members, follow_members_with,
+    Change, Cluster, ClusterBuilder, Events, FollowConfig, LeaderWatch, MemberInfo, MemberService, NoQuorum, Observer,
+    OtherOutcomes, Outcomes, PLACE_KEY, QuorumCaller, QuorumReplies, Replies, View, ViewChanges, Watch, WeakCluster,
+    follow_members, follow_members_with,
 };
 pub use config::{ClusterConfig, InvalidConfig, Profile};
 #[cfg(feature = "dns")]

@@ -211,6 +211,8 @@ pub(crate) fn assemble(
     let name_lost = Arc::new(SetOnce::new());
     let (pool, pool_events) = base.pool(credentials, &options, Arc::clone(&name_lost));
     let mut engine = base.engine(&seal);
+    let remembers_members = peer_cache.remembered().iter().any(|member| !member.left);
+    let join_progress = JoinProgress::new(&options, base.config.expect, remembers_members);
     let joins_by_itself = options.seeds.is_some() || !options.discoveries.is_empty();
     let (whereabouts, watched) = base.begin_joining(&mut engine, options.seeds, &peer_cache);
     let keys_of = |space| base.keys(space, &pool, &seal, &options.first_join);
@@ -240,11 +242,7 @@ pub(crate) fn assemble(
         lifelines: base.host.lifelines.clone(),
         is_second_spare: base.is_second_spare,
         whereabouts,
-        join_progress: JoinProgress::new(
-            Arc::clone(&options.first_join),
-            base.config.expect,
-            options.discoveries.len(),
-        ),
+        join_progress,
         rejoin_warning: RejoinWarning::new(base.clock.now(), joins_by_itself),
         name_lost: Arc::clone(&name_lost),
     });

@@ -189,8 +189,8 @@ impl ClusterBuilder {
     /// join: [`Cluster::ready`] does.
     ///
     /// The node retries at least every 2 s, or less often if a seed is overloaded. Until it has joined, it reads and
-    /// writes its own keys, but no watch reports `CaughtUp`. Calls that reach a restarted node wait for up to 2 s, so
-    /// that its handlers do not run before it knows the members.
+    /// writes its own keys, but no watch reports `CaughtUp`. The calls of members and clients wait meanwhile, for 2 s
+    /// in all, so that its handlers do not run before it knows the members. Operators' calls do not wait.
     ///
     /// After the join, the node polls its seeds about every 12 s. Polling a load balancer costs a TLS handshake, so
     /// clusters of eight or more members do it less often. When the only seed of a small cluster leaves, the others poll

@@ -154,6 +154,7 @@ impl Cluster {
             peers_now: peers.now,
             breakers_open: peers.breakers_open,
             peer_events_missed: peers.events_missed,
+            quorum_requests_abandoned: self.0.stragglers.abandoned(),
             router: self.0.peers.router().stats(),
         });
         for layer in self.0.layers.all() {

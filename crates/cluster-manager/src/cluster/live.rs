@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 
 use cluster_gossip::MemberTable;
-use cluster_types::{Delivery, Event, EventBus, EventKind, Member, NodeId};
+use cluster_types::{Delivery, Event, Member, NodeId, State};
 use futures_util::stream::{self, Stream};
 
-use super::seats::by_place;
-use super::{Cluster, Events, MemberInfo};
+use super::member_changes::{MemberChange, MemberChanges};
+use super::seats::{by_place, placement_of};
+use super::{Cluster, MemberInfo};
 use crate::services::placement::Placement;
 
 /// A change of the live set. A test makes one from [`MemberInfo::new`].
@@ -17,7 +18,8 @@ use crate::services::placement::Placement;
 pub enum Change {
     /// A member has appeared, or is back as another process.
     Up(MemberInfo),
-    /// Its address, metadata or features have changed.
+    /// Its address, metadata or features have changed. In a watch [with failed members](Watch::with_failed), it may also
+    /// have failed or recovered.
     Updated(MemberInfo),
     /// It has failed or left, or no longer matches the filter. This is its last known description.
     Down(MemberInfo),
@@ -87,8 +89,10 @@ impl LiveSet {
 /// A watch does not keep the node alive. Its members have no round-trip times, because these change all the time.
 #[must_use = "nothing happens unless it is read"]
 pub struct Watch {
-    events: Events,
+    /// `None` in a watch that plays a list.
+    changes: Option<MemberChanges>,
     filter: Filter,
+    has_failed_members: bool,
     set: LiveSet,
 }
 
@@ -99,18 +103,21 @@ impl std::fmt::Debug for Watch {
 }
 
 impl Watch {
-    fn new(events: Events, filter: Filter) -> Self {
-        Self { events, filter, set: LiveSet::default() }
+    fn new(changes: Option<MemberChanges>, filter: Filter) -> Self {
+        Self { changes, filter, has_failed_members: false, set: LiveSet::default() }
+    }
+
+    /// Keeps a failed member until it is forgotten or reaped, as [`Placement::with_failed`] does. Call this before the
+    /// first read. That placement is then out of date only after a change of this watch.
+    pub fn with_failed(mut self) -> Self {
+        self.has_failed_members = true;
+        self
     }
 
     /// A watch for a test, which returns these changes and then ends. From the start, its [`members`](Self::members)
     /// are those that all the changes leave.
     pub fn from_changes(changes: impl IntoIterator<Item = Change>) -> Self {
-        let bus = EventBus::new(MemberTable::default(), 1);
-        let mut watch = Self::new(bus.subscribe(), Box::new(|_| true));
-        bus.close();
-        // The subscription begins with an empty snapshot, which would take all members down.
-        let _ = watch.events.try_recv();
+        let mut watch = Self::new(None, Box::new(|_| true));
         for change in changes {
             match &change {
                 Change::Up(member) | Change::Updated(member) => {
@@ -132,17 +139,13 @@ impl Watch {
             if let Some(change) = self.set.take_change() {
                 return Some(change);
             }
-            match self.events.recv().await? {
-                Delivery::Snapshot { state, .. } => {
-                    self.set.lose_others(|node| state.member(node.as_str()).is_some());
-                    state.iter().for_each(|member| self.look_at(member));
+            match self.changes.as_mut()?.next().await? {
+                MemberChange::All(members) => {
+                    self.set.lose_others(|node| members.member(node.as_str()).is_some());
+                    members.iter().for_each(|member| self.look_at(member));
                 }
-                Delivery::Event { event, .. } => match &event.kind {
-                    EventKind::Reaped(member) => self.set.lose(member.node()),
-                    kind => changed_member(kind).into_iter().for_each(|member| self.look_at(member)),
-                },
-                // A snapshot follows.
-                Delivery::Lagged { .. } => {}
+                MemberChange::One(member) => self.look_at(&member),
+                MemberChange::Forgotten(node) => self.set.lose(&node),
             }
         }
     }
@@ -158,9 +161,14 @@ impl Watch {
         self.set.members()
     }
 
+    pub(super) fn has(&self, node: &NodeId) -> bool {
+        self.set.there.contains_key(node)
+    }
+
     fn look_at(&mut self, member: &Member) {
         let now = MemberInfo::of(member);
-        if now.state.keeps_its_place() && (self.filter)(&now) {
+        let is_present = if self.has_failed_members { now.keeps_its_keys() } else { now.state.keeps_its_place() };
+        if is_present && (self.filter)(&now) {
             self.set.see(now);
         } else {
             self.set.lose(&now.node);
@@ -168,23 +176,10 @@ impl Watch {
     }
 }
 
-/// The new record of a member, if the event changes one.
-pub(super) fn changed_member(kind: &EventKind) -> Option<&Member> {
-    match kind {
-        EventKind::Joined(member)
-        | EventKind::Alive(member)
-        | EventKind::Suspected(member, _)
-        | EventKind::Failed(member, _)
-        | EventKind::Away(member)
-        | EventKind::Left(member)
-        | EventKind::Updated(member) => Some(member),
-        _ => None,
-    }
-}
-
 /// Suspicion and incarnation do not matter to the application.
 fn is_equivalent(a: &MemberInfo, b: &MemberInfo) -> bool {
     (a.addr, &a.metadata, a.metadata_arrived, &a.features) == (b.addr, &b.metadata, b.metadata_arrived, &b.features)
+        && (a.state == State::Failed) == (b.state == State::Failed)
 }
 
 impl Cluster {
@@ -206,7 +201,11 @@ impl Cluster {
     /// For a moment, a restarted member has the metadata of its former process. So a filter that reads metadata should
     /// also require [`MemberInfo::metadata_arrived`].
     pub fn watch_where(&self, filter: impl Fn(&MemberInfo) -> bool + Send + Sync + 'static) -> Watch {
-        Watch::new(self.subscribe(), Box::new(filter))
+        Watch::new(Some(self.member_changes()), Box::new(filter))
+    }
+
+    pub(super) fn member_changes(&self) -> MemberChanges {
+        MemberChanges::new(self.0.registry.clone())
     }
 
     /// Waits until there are at least `count` live members, including this node. Returns `false` if the node has ended.
@@ -222,14 +221,20 @@ impl Cluster {
     /// # Cancel safety
     /// Safe.
     pub async fn wait_until(&self, holds: impl Fn(&[MemberInfo]) -> bool) -> bool {
-        let mut events = self.subscribe();
+        let (mut events, mut silent) = (self.subscribe(), self.0.registry.silent_changes());
         loop {
             let mut members = self.members();
             members.retain(|member| member.state.is_live());
             if holds(&members) {
                 return true;
             }
-            if events.recv().await.is_none() {
+            // Any event wakes it, because the condition may also read round-trip times or the node.
+            let has_ended = tokio::select! {
+                biased;
+                delivery = events.recv() => delivery.is_none(),
+                Some(_) = silent.recv() => false,
+            };
+            if has_ended {
                 return false;
             }
         }
@@ -244,13 +249,17 @@ impl Cluster {
     /// A node that has yet to join knows only itself, and so owns every key: wait until it is [`ready`](Self::ready).
     ///
     /// If `weight` checks [`MemberInfo::metadata_arrived`], a member has weight 0 for a moment after its restart.
+    /// Otherwise it keeps its keys, by the metadata of its former process.
     #[must_use]
     pub fn placement(&self, weight: impl Fn(&MemberInfo) -> u32) -> Placement {
-        let place = |(place, member): (String, MemberInfo)| {
-            let (zone, weight) = (member.metadata.value("zone").unwrap_or_default().to_owned(), weight(&member));
-            (place, (member.node, zone, weight))
-        };
-        by_place(self.members()).into_iter().map(place).collect()
+        placement_of(by_place(self.members()), weight)
+    }
+
+    /// As [`placement`](Self::placement), but a failed member keeps its keys until it is [forgotten](Self::forget) or
+    /// reaped. Use it for stored data: see [`Placement::with_failed`].
+    #[must_use]
+    pub fn placement_with_failed(&self, weight: impl Fn(&MemberInfo) -> u32) -> Placement {
+        Placement::with_failed(self.members(), weight)
     }
 
     /// Waits until the node has ended: by its [`shutdown`](Self::shutdown), or by itself.
@@ -267,7 +276,7 @@ mod tests {
     use super::*;
     use cluster_gossip::SharedNodeRegistry;
     use cluster_gossip::registry::Statement;
-    use cluster_types::{Claim, Facts, Incarnation, Instant, Life, Metadata, State};
+    use cluster_types::{Claim, Facts, Incarnation, Instant, Life, Metadata};
     use futures_util::FutureExt;
     use std::sync::Arc;
 
@@ -282,7 +291,7 @@ mod tests {
         fn new() -> Self {
             let registry = SharedNodeRegistry::new("me".parse().unwrap());
             let filter = Box::new(|member: &MemberInfo| member.metadata.value("role") != Some("spare"));
-            let watch = Watch::new(registry.subscribe(), filter);
+            let watch = Watch::new(Some(MemberChanges::new(registry.clone())), filter);
             Self { registry, heard: 0, watch }
         }
 

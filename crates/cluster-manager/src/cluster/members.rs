@@ -41,6 +41,15 @@ pub struct MemberInfo {
     pub metadata_version: u32,
     /// The features that it supports.
     pub features: Features,
+    /// Whether this node has proof that the member exists: a link to it, its signature, or the word of two members. It is
+    /// false only for a failed member, which any member could have made up.
+    pub is_proven: bool,
+}
+
+impl From<Member> for MemberInfo {
+    fn from(member: Member) -> Self {
+        Self::of(&member)
+    }
 }
 
 impl MemberInfo {
@@ -67,7 +76,13 @@ impl MemberInfo {
             metadata_arrived: member.metadata_arrived,
             metadata_version: meta_version,
             features: reported_features(&facts),
+            is_proven: member.is_proven,
         }
+    }
+
+    /// Whether it counts in a placement with failed members.
+    pub(super) fn keeps_its_keys(&self) -> bool {
+        self.is_proven && self.state != State::Left
     }
 }
 
@@ -107,5 +122,15 @@ impl Cluster {
     #[must_use]
     pub fn features_on(&self) -> Features {
         self.0.registry.snapshot().features_on()
+    }
+
+    /// As [`features_on`](Self::features_on), but a failed member that lacks a feature keeps it off too, until that member
+    /// is [forgotten](Self::forget) or reaped. It may only be cut off, and later get what was written meanwhile. A member
+    /// that is not [proven](MemberInfo::is_proven) does not count.
+    ///
+    /// No event announces these features, so call this wherever you decide.
+    #[must_use]
+    pub fn features_on_with_failed(&self) -> Features {
+        self.0.registry.snapshot().features_on_with_failed()
     }
 }

@@ -11,6 +11,7 @@ use cluster_pool::{
     StreamingCall, Ticket, TypedMessage, TypedRequest,
 };
 use cluster_types::NodeId;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
 use tokio::time::Instant;
 use tracing::Instrument;
@@ -96,6 +97,20 @@ impl Cluster {
             Some(own) => Ok(own.call(request).instrument(span).await?),
             None => Ok(self.0.peers.get(node)?.call(request).instrument(span).await?),
         }
+    }
+
+    /// As [`call`](Self::call), but the future does not keep the node alive.
+    pub(super) fn call_owned(
+        &self,
+        node: &NodeId,
+        request: Request,
+    ) -> BoxFuture<'static, Result<Reply, MessageError>> {
+        let span = tracing::debug_span!("request", peer = %node, channel = %request.channel);
+        if let Some(own) = self.0.peers.own(node) {
+            return Box::pin(async move { Ok(own.call(request).await?) }.instrument(span));
+        }
+        let peer = self.0.peers.get(node);
+        Box::pin(async move { Ok(peer?.call(request).await?) }.instrument(span))
     }
 
     /// The router that serves what members send: to add and remove handlers while the node runs.

@@ -32,6 +32,9 @@ const OBSERVE: Channel = ObserveKeys::CHANNEL;
 /// The header of an observer that wants no list from an isolated node. Its value is empty.
 const IN_TOUCH_HEADER: &str = "members-in-touch";
 
+/// The header of an observer that wants the failed members too. Its value is empty.
+const WITH_FAILED_HEADER: &str = "members-with-failed";
+
 /// The time between two attempts to reach a node.
 const AGAIN: Duration = Duration::from_secs(1);
 
@@ -60,6 +63,8 @@ enum Update {
     Gone(String, u64),
     /// All present members were sent: members known before and not named are gone.
     Complete,
+    /// A failed member, only for an observer that has asked for those.
+    Failed(Seen),
 }
 
 /// A member as sent to an observer.
@@ -90,14 +95,14 @@ impl Seen {
     }
 
     /// `None` if the fields are invalid.
-    fn read(self) -> Option<MemberInfo> {
+    fn read(self, state: State) -> Option<MemberInfo> {
         let facts = Facts::decode(&self.facts).ok()?;
         Some(MemberInfo {
             node: self.node.parse().ok()?,
             life: Life::from_raw(self.life),
             addr: self.addr,
             also_at: facts.also_at(),
-            state: State::Alive,
+            state,
             state_for: None,
             incarnation: Incarnation::from_raw(self.incarnation),
             rtt: None,
@@ -105,6 +110,7 @@ impl Seen {
             metadata_arrived: self.metadata_arrived,
             metadata_version: self.metadata_version,
             features: facts.features(),
+            is_proven: true,
         })
     }
 }
@@ -148,6 +154,10 @@ async fn send_updates(
 ) -> Result<(), HandlerError> {
     // The call must not keep the node alive.
     let mut watch = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this node is shutting down"))?.watch();
+    let has_failed_members = context.headers().get(WITH_FAILED_HEADER).is_some();
+    if has_failed_members {
+        watch = watch.with_failed();
+    }
     let mut number = 0;
     let mut is_complete = false;
     loop {
@@ -171,7 +181,12 @@ async fn send_updates(
             return Ok(());
         }
         let news = match change {
+            Some(Change::Up(member) | Change::Updated(member)) if member.state == State::Failed => {
+                Update::Failed(Seen::of(&member))
+            }
             Some(Change::Up(member) | Change::Updated(member)) => Update::There(Seen::of(&member)),
+            // Its next process follows, and its keys must not move in between.
+            Some(Change::Down(member)) if has_failed_members && watch.has(&member.node) => continue,
             Some(Change::Down(member)) => Update::Gone(member.node.to_string(), member.life.get()),
             None => return Ok(()),
         };
@@ -241,7 +256,16 @@ impl Observer {
     /// Sets whether it [takes no list from an isolated node](FollowConfig::ignore_isolated). Call this before the first
     /// read, which then waits for a node that is in touch with its cluster. Default: `false`.
     pub fn with_ignore_isolated(mut self, ignore_isolated: bool) -> Self {
+        let had_failed_members = self.headers.get(WITH_FAILED_HEADER).is_some();
         self.headers = FollowConfig::new().with_ignore_isolated(ignore_isolated).headers();
+        if had_failed_members { self.with_failed() } else { self }
+    }
+
+    /// Keeps a failed member until it is forgotten or reaped, for [`Placement::with_failed`](crate::Placement::with_failed).
+    /// Its `state` says that it has failed. Call this before the first read. Nodes before version 0.9 ignore it, and
+    /// list only the live members.
+    pub fn with_failed(mut self) -> Self {
+        self.headers.insert(WITH_FAILED_HEADER, "").expect("the name is valid, and the header short");
         self
     }
 
@@ -381,13 +405,8 @@ impl Known {
 
     fn take(&mut self, now: Instant, update: Update) {
         match update {
-            Update::There(seen) => {
-                let Some(member) = seen.read() else { return };
-                self.named.iter_mut().for_each(|named| _ = named.insert(member.node.clone()));
-                if !self.set.members().any(|known| known.node == member.node && is_before(&member, known)) {
-                    self.set.see(member);
-                }
-            }
+            Update::There(seen) => self.see(seen, State::Alive),
+            Update::Failed(seen) => self.see(seen, State::Failed),
             Update::Gone(node, life) => {
                 let Ok(node) = node.parse() else { return };
                 self.named.iter_mut().for_each(|named| _ = named.remove(&node));
@@ -397,6 +416,14 @@ impl Known {
                 }
             }
             Update::Complete => (self.named_by, self.is_complete) = (Some(now + CATCHES_UP), true),
+        }
+    }
+
+    fn see(&mut self, seen: Seen, state: State) {
+        let Some(member) = seen.read(state) else { return };
+        self.named.iter_mut().for_each(|named| _ = named.insert(member.node.clone()));
+        if !self.set.members().any(|known| known.node == member.node && is_before(&member, known)) {
+            self.set.see(member);
         }
     }
 

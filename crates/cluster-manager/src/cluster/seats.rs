@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use cluster_gossip::swim::ZONE_KEY;
+
 use super::MemberInfo;
+use crate::services::placement::Placement;
 
 /// The metadata key with which a member takes the place of another one; its value is the other's name. When that member
 /// leaves, the new one gets its keys, and no other keys move. While both are there, the older process has the place.
@@ -26,24 +29,62 @@ use super::MemberInfo;
 #[doc(hidden)]
 pub const PLACE_KEY: &str = "place";
 
-/// The member in each place, by the name of the place.
+impl Placement {
+    /// Assigns keys to these members in proportion to their weights, as [`Cluster::placement`](crate::Cluster::placement)
+    /// does, but also to those that have failed. So a crash or a partition moves no key: only a join, a leave, a change of
+    /// metadata, and [forgetting](crate::Cluster::forget) or reaping a member do.
+    ///
+    /// The members may be those of a node, of a [`NodeRegistry`](crate::cluster::traits::NodeRegistry), or of an
+    /// [observer with failed members](crate::Observer::with_failed). A member that has left gets no keys, nor does one
+    /// that is not [proven](MemberInfo::is_proven). A member that names another as its `place` gets that member's keys
+    /// once the other has left or is forgotten.
+    #[must_use]
+    pub fn with_failed(
+        members: impl IntoIterator<Item = impl Into<MemberInfo>>,
+        weight: impl Fn(&MemberInfo) -> u32,
+    ) -> Self {
+        let members = members.into_iter().map(Into::into).filter(MemberInfo::keeps_its_keys);
+        // The state must not count, and a restart must not hand a member's own place to its replacement.
+        placement_of(first_in_place(members, |member| place_of(member) != member.node.as_str()), weight)
+    }
+}
+
+pub(super) fn placement_of(places: BTreeMap<String, MemberInfo>, weight: impl Fn(&MemberInfo) -> u32) -> Placement {
+    let place = |(place, member): (String, MemberInfo)| {
+        let (zone, weight) = (member.metadata.value(ZONE_KEY).unwrap_or_default().to_owned(), weight(&member));
+        (place, (member.node, zone, weight))
+    };
+    places.into_iter().map(place).collect()
+}
+
+/// The member in each place, by the name of the place. Live members go before those that are away.
 pub(super) fn by_place(members: impl IntoIterator<Item = MemberInfo>) -> BTreeMap<String, MemberInfo> {
+    let present = members.into_iter().filter(|member| member.state.keeps_its_place());
+    first_in_place(present, |member| !member.state.is_live())
+}
+
+/// Of several members with one place, the oldest process has it, among those that `goes_last` is false for.
+fn first_in_place(
+    members: impl Iterator<Item = MemberInfo>,
+    goes_last: impl Fn(&MemberInfo) -> bool,
+) -> BTreeMap<String, MemberInfo> {
     let mut places: BTreeMap<String, MemberInfo> = BTreeMap::new();
-    for member in members.into_iter().filter(|member| member.state.keeps_its_place()) {
-        let place = member.metadata.value(PLACE_KEY).unwrap_or(member.node.as_str()).to_owned();
-        // Live members go before those that are away, then older ones before newer ones.
-        let rank = |member: &MemberInfo| (!member.state.is_live(), member.life);
-        if places.get(&place).is_none_or(|held| rank(&member) < rank(held)) {
-            places.insert(place, member);
+    for member in members {
+        let rank = |member: &MemberInfo| (goes_last(member), member.life);
+        if places.get(place_of(&member)).is_none_or(|held| rank(&member) < rank(held)) {
+            places.insert(place_of(&member).to_owned(), member);
         }
     }
     places
 }
 
+fn place_of(member: &MemberInfo) -> &str {
+    member.metadata.value(PLACE_KEY).unwrap_or(member.node.as_str())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::placement::Placement;
     use cluster_types::{Features, Incarnation, Life, Metadata, State};
 
     /// A new machine replaces an old one: nothing moves while both are there, and then the new one gets all keys of the
@@ -63,6 +104,7 @@ mod tests {
             metadata_arrived: true,
             metadata_version: 0,
             features: Features::NONE,
+            is_proven: true,
         };
         let owners = |old: State| {
             let others = [member("a", State::Alive, 1, None), member("b", State::Alive, 2, None)];

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use cluster_gossip::views::{ViewBatcher, ViewChange, ViewId};
 use cluster_pool::anywhere::anywhere;
-use cluster_types::Delivery;
 
-use super::live::changed_member;
-use super::{Cluster, Events, MemberInfo};
+use super::member_changes::{MemberChange, MemberChanges};
+use super::{Cluster, MemberInfo};
 use crate::machine::clock::Clock;
 
 /// The default time for which changes are collected.
@@ -53,7 +52,7 @@ pub struct View {
 #[derive(Debug)]
 #[must_use = "nothing happens unless it is read"]
 pub struct ViewChanges {
-    events: Events,
+    changes: MemberChanges,
     batcher: ViewBatcher,
     clock: Clock,
 }
@@ -69,20 +68,15 @@ impl ViewChanges {
                 return Some(change);
             }
             let due = self.clock.at(self.batcher.next_deadline());
-            let in_time = std::pin::pin!(async { tokio::time::timeout_at(due, self.events.recv()).await });
-            let Ok(delivery) = anywhere(in_time).await else { continue };
+            let in_time = std::pin::pin!(async { tokio::time::timeout_at(due, self.changes.next()).await });
+            let Ok(change) = anywhere(in_time).await else { continue };
             let now = self.clock.now();
-            match delivery? {
-                Delivery::Snapshot { state, .. } => {
-                    self.batcher.handle_snapshot(now, state.iter().map(|member| &member.claim));
+            match change? {
+                MemberChange::All(members) => {
+                    self.batcher.handle_snapshot(now, members.iter().map(|member| &member.claim));
                 }
-                Delivery::Event { event, .. } => {
-                    if let Some(member) = changed_member(&event.kind) {
-                        self.batcher.handle_claim(now, &member.claim);
-                    }
-                }
-                // A snapshot follows.
-                Delivery::Lagged { .. } => {}
+                MemberChange::One(member) => self.batcher.handle_claim(now, &member.claim),
+                MemberChange::Forgotten(node) => self.batcher.handle_forgotten(now, &node),
             }
         }
     }
@@ -106,6 +100,6 @@ impl Cluster {
     /// As [`view_changes`](Self::view_changes), collected for `window`.
     pub fn view_changes_within(&self, window: Duration) -> ViewChanges {
         let batcher = ViewBatcher::new(window, self.0.config.swim.budget.period() * 2);
-        ViewChanges { events: self.subscribe(), batcher, clock: self.0.clock.clone() }
+        ViewChanges { changes: self.member_changes(), batcher, clock: self.0.clock.clone() }
     }
 }

@@ -87,7 +87,7 @@ impl StreamServer for Served {
     async fn serve(&self, link: &Link, stream: LinkStream) {
         // If the start was cancelled, the pool ends, and this task with it.
         self.handle.wait().await;
-        // A client's call does not show that there is a cluster, and may be the one that tells this node to join.
+        // A client's call does not show that there is a cluster, so the router holds it by another rule.
         if !link.remote().client && link.class() != LinkClass::Private {
             self.first_join.hold_call().await;
         }

@@ -62,7 +62,12 @@ impl Driver {
         let all_retry = self.joining.iter().all(|(retries, _)| *retries);
         let timeout = if all_retry { LOOKUP_TIMEOUT } else { ONLY_LOOKUP_TIMEOUT };
         self.spawner.spawn(Box::pin(self.tasks.track_future(async move {
-            let found = lookups.resolve(&name, timeout).await;
+            // A name server that hangs must not keep a task beyond the node's end.
+            let found = tokio::select! {
+                biased;
+                found = lookups.resolve(&name, timeout) => found,
+                () = resolved.closed() => return,
+            };
             let found = found.map_err(|why| name.parse::<Seed>().map_or_else(|invalid| invalid.to_string(), |_| why));
             // As below.
             let _ = resolved.send((name, found)).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_gossip::swim::LeaveProgress;
 use cluster_gossip::{BroadcastError, ForgetError, Grounds};
-use cluster_types::{Instant, NodeId};
+use cluster_types::{Instant, MetadataError, NodeId};
 use tokio::sync::oneshot;
 
 use super::metadata_change::MetadataChange;
@@ -35,7 +35,11 @@ pub(crate) enum Command {
         is_first: bool,
         is_answered: bool,
     },
-    SetMetadata(MetadataChange),
+    /// Answered once this node's own list shows the change.
+    SetMetadata {
+        change: MetadataChange,
+        done: oneshot::Sender<Result<(), MetadataError>>,
+    },
     SetHealth(bool),
     Broadcast {
         payload: Vec<u8>,

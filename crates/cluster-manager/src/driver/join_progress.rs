@@ -2,13 +2,19 @@
 
 use std::sync::Arc;
 
+use cluster_pool::router::ClientHold;
+
 use crate::engine::Engine;
 use crate::joining::first_join::FirstJoin;
 use crate::services::keys::Keys;
+use crate::start::Options;
 
 pub(crate) struct JoinProgress {
     first_join: Arc<FirstJoin>,
+    clients: Arc<ClientHold>,
     expect: Option<usize>,
+    /// Whether the state file names members that had not left.
+    remembers_members: bool,
     /// The number of discoveries that have not ended a query, and of those that have not had an answer.
     untried: usize,
     unanswered: usize,
@@ -16,8 +22,16 @@ pub(crate) struct JoinProgress {
 }
 
 impl JoinProgress {
-    pub(crate) const fn new(first_join: Arc<FirstJoin>, expect: Option<usize>, discoveries: usize) -> Self {
-        Self { first_join, expect, untried: discoveries, unanswered: discoveries, is_done: false }
+    pub(crate) fn new(options: &Options, expect: Option<usize>, remembers_members: bool) -> Self {
+        Self {
+            first_join: Arc::clone(&options.first_join),
+            clients: options.router.client_hold(),
+            expect,
+            remembers_members,
+            untried: options.discoveries.len(),
+            unanswered: options.discoveries.len(),
+            is_done: false,
+        }
     }
 
     /// A discovery that had no answer before has ended a query.
@@ -46,6 +60,10 @@ impl JoinProgress {
         if self.first_join.set_pending(is_pending) {
             keys.into_iter().for_each(Keys::wake);
         }
+        // With `expect` alone, nobody has told the node where its cluster is, and a client's call may be about to.
+        let is_looking = is_pending && (self.unanswered > 0 || engine.awaits_seeds());
+        let is_about_to_look = !self.is_done && self.remembers_members && !engine.has_tried_to_join();
+        self.clients.set(is_looking || is_about_to_look);
         if self.is_done || !is_pending && engine.swim().has_admitted() {
             self.first_join.release_calls();
         }

@@ -66,6 +66,10 @@ impl Engine {
         self.join.is_none() || !self.seeds_failed.is_empty()
     }
 
+    pub(crate) const fn has_tried_to_join(&self) -> bool {
+        self.joins_since.is_some()
+    }
+
     /// Whether this node was told of members that it must find before it counts as the first one.
     pub(crate) fn awaits_seeds(&self) -> bool {
         let waited = self.joins_since.map_or(Duration::ZERO, |since| self.last_turn.since(since));

@@ -6,12 +6,12 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use cluster_pool::router::ClientHold;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// How long members' calls wait in all. A join takes a few round trips, and a node without seeds needs two comparisons,
-/// each within half a second.
-const HOLD_MAX: Duration = Duration::from_secs(2);
+/// How long members' calls wait in all.
+const HOLD_MAX: Duration = ClientHold::WAIT_MAX;
 
 /// Written by the loop after it has published the members.
 #[derive(Debug, Default)]

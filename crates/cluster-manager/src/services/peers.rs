@@ -307,6 +307,20 @@ impl Shared {
         }
     }
 
+    /// No event says that a member has failed which was already away when this node first heard of it.
+    fn handle_silent_change(&self, change: Delivery<(), NodeId>) {
+        let is_gone = |node: &NodeId| {
+            !self.registry.snapshot().member(node.as_str()).is_some_and(|member| member.state().keeps_its_place())
+        };
+        let changed = match change {
+            Delivery::Event { event: node, .. } => vec![NodeId::clone(&node)],
+            Delivery::Snapshot { .. } => self.peers.lock().keys().cloned().collect(),
+            // A snapshot follows.
+            Delivery::Lagged { .. } => Vec::new(),
+        };
+        changed.iter().filter(|node| self.peer(node).is_some() && is_gone(node)).for_each(|node| self.remove(node));
+    }
+
     /// Frees what the ended processes of a member have left here, and the rest once it is reaped.
     fn free(&self, of_event: &Member) {
         let node = of_event.node();
@@ -380,12 +394,16 @@ fn has_ended(member: &Member, life: Life) -> bool {
 
 /// Follows membership until the peers are closed.
 async fn follow(shared: Arc<Shared>) {
-    let mut events = shared.registry.subscribe();
+    let (mut silent, mut events) = (shared.registry.silent_changes(), shared.registry.subscribe());
     loop {
         let delivery = tokio::select! {
             biased;
             () = shared.stop.cancelled() => return,
             delivery = events.recv() => delivery,
+            Some(change) = silent.recv() => {
+                shared.handle_silent_change(change);
+                continue;
+            }
         };
         match delivery {
             Some(Delivery::Event { event, .. }) => {

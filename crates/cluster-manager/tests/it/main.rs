@@ -23,6 +23,7 @@ mod leaving;
 mod live;
 mod lives;
 mod majorities;
+mod member_list;
 mod messages;
 mod metadata;
 mod mocked_lifelines;
@@ -31,6 +32,7 @@ mod observed;
 mod observers;
 mod only_seed;
 mod origins;
+mod quorums;
 mod readiness;
 mod refused;
 mod rejoining;
@@ -43,6 +45,7 @@ mod standings;
 mod token;
 mod typed;
 mod versions;
+mod with_failed;
 mod worst;
 
 /// Simulated worlds run faster with it.

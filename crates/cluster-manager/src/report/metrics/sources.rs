@@ -31,6 +31,7 @@ pub(crate) struct Sources {
     pub(crate) peers_now: usize,
     pub(crate) breakers_open: usize,
     pub(crate) peer_events_missed: u64,
+    pub(crate) quorum_requests_abandoned: u64,
     pub(crate) router: RouterStats,
 }
 

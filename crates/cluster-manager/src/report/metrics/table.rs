@@ -191,4 +191,5 @@ limits! { |m|
     "request_len" "requests not sent because they were too large" => m.peers.requests_too_long;
     "reply_len" "replies not sent because they were too large" => m.router.replies_too_long;
     "peer_events" "changes of circuit breakers and links missed because 64 were waiting; the node reads the current state instead" => m.peer_events_missed;
+    "quorum_requests" "requests cancelled when their quorum call returned, because that replica was 32 MiB behind" => m.quorum_requests_abandoned;
 }

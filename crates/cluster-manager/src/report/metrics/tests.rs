@@ -57,6 +57,7 @@ fn sources() -> Sources {
         peers_now: 0,
         breakers_open: 0,
         peer_events_missed: 0,
+        quorum_requests_abandoned: 0,
         router: RouterStats::default(),
     }
 }
@@ -129,6 +130,7 @@ fn each_limit_has_the_number_of_its_own_count() {
     only("request_len", |from| from.peers.requests_too_long = 3);
     only("reply_len", |from| from.router.replies_too_long = 3);
     only("peer_events", |from| from.peer_events_missed = 3);
+    only("quorum_requests", |from| from.quorum_requests_abandoned = 3);
     assert_eq!(read.len(), LIMITS.len());
 }
 
