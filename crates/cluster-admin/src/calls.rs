@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use cluster_manager::pool;
 use cluster_manager::pool::router::ADMIN_HEADER;
-use cluster_manager::pool::{self, CloseCode};
-use cluster_manager::{Cluster, Headers, MessageError, NodeId, PeerError, Reply, Request, TypedRequest};
+use cluster_manager::{Cluster, Headers, MessageError, NodeId, Reply, Request, TypedRequest};
 
 /// Concurrent calls to members: each may need a new connection.
 pub(crate) const AT_ONCE: usize = 64;
@@ -34,14 +34,9 @@ pub(crate) async fn ask<R: TypedRequest + Sync>(
     reply.read::<R>().map_err(|source| MessageError::Unreadable { node: node.clone(), source })
 }
 
-/// Whether the member has answered that it has no such handler.
-pub(crate) fn is_unserved(error: &MessageError) -> bool {
-    matches!(error, MessageError::Peer(PeerError::Refused { code: CloseCode::UNSUPPORTED, .. }))
-}
-
 /// An error with its causes. A missing handler is not one that the application could add to its router.
 pub(crate) fn in_words(node: &NodeId, error: &MessageError) -> String {
-    if is_unserved(error) { unserved(node) } else { pool::in_words(error) }
+    if error.is_unsupported() { unserved(node) } else { pool::in_words(error) }
 }
 
 pub(crate) fn unserved(node: &NodeId) -> String {

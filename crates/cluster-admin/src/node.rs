@@ -7,8 +7,10 @@ mod replica;
 pub(crate) mod start;
 mod stop;
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_manager::types::sync::Mutex;
 use cluster_manager::{Cluster, ClusterBuilder, NodeId, ProblemSlot};
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
@@ -79,7 +81,11 @@ pub struct Node {
     early_stop: Option<early_stop::EarlyStop>,
     drain_timeout: Duration,
     shutdown_timeout: Duration,
+    restart_on_signal: RestartOnSignal,
 }
+
+/// The time within which the node returns after a signal, if it does. Shared with the thread that handles an early signal.
+type RestartOnSignal = Arc<Mutex<Option<Duration>>>;
 
 impl Node {
     /// Starts a node from the variables `CLUSTER_TOKEN`, `CLUSTER_JOIN`, `CLUSTER_ADMIN`, `CLUSTER_METRICS`,
@@ -162,6 +168,13 @@ impl Node {
     /// Sets the timeout of [`Cluster::shutdown`], which moves the shards and leaves; 20 s by default.
     pub const fn with_shutdown_timeout(mut self, timeout: Duration) -> Self {
         self.shutdown_timeout = timeout;
+        self
+    }
+
+    /// At SIGTERM or SIGINT, the node [announces a restart](Cluster::shutdown_to_restart) instead of leaving for good, and so
+    /// keeps its keys. `cluster leave` does as it says all the same.
+    pub fn with_restart_on_signal(self, back_within: Duration) -> Self {
+        *self.restart_on_signal.lock() = Some(back_within);
         self
     }
 

@@ -189,7 +189,7 @@ pub(super) async fn status(
 }
 
 fn why_silent(node: &NodeId, error: &cluster_manager::MessageError) -> String {
-    if calls::is_unserved(error) {
+    if error.is_unsupported() {
         return format!("{node} has no admin interface, or one that is older than 0.6");
     }
     calls::in_words(node, error)
@@ -250,10 +250,10 @@ async fn pass_on(
             }
             Ok(Some(Err(error))) => return Err(refusal(error)),
             // A node of 0.6.0 takes no name, so it is asked only if no newer one answers.
-            Err(error) if is_named && calls::is_unserved(&error) => attempts.push_back((node, None)),
+            Err(error) if is_named && error.is_unsupported() => attempts.push_back((node, None)),
             Err(error) => {
                 refused = Refused::new(StatusCode::BAD_GATEWAY, why_silent(&node, &error));
-                let may_be_at_work = error.fate() != Fate::NotSent && !calls::is_unserved(&error);
+                let may_be_at_work = error.fate() != Fate::NotSent && !error.is_unsupported();
                 if may_be_at_work {
                     break;
                 }

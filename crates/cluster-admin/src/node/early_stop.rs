@@ -14,7 +14,8 @@ use cluster_manager::WeakCluster;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Node, SHUTDOWN_TIMEOUT};
+use super::stop::shut_down;
+use super::{Node, RestartOnSignal, SHUTDOWN_TIMEOUT};
 use crate::logging;
 use trap::Trap;
 
@@ -34,6 +35,7 @@ pub(super) struct EarlyStop {
 struct Started {
     cluster: WeakCluster,
     stopping: CancellationToken,
+    restart_on_signal: RestartOnSignal,
 }
 
 impl EarlyStop {
@@ -60,9 +62,11 @@ impl EarlyStop {
 
     pub(super) fn watch(&self, node: &Node) {
         // The thread has ended if the application has set handlers meanwhile.
-        let _ = self
-            .started
-            .try_send(Started { cluster: node.cluster().downgrade(), stopping: node.stopping.token().clone() });
+        let _ = self.started.try_send(Started {
+            cluster: node.cluster().downgrade(),
+            stopping: node.stopping.token().clone(),
+            restart_on_signal: Arc::clone(&node.restart_on_signal),
+        });
     }
 }
 
@@ -82,7 +86,7 @@ fn watch(trap: &Trap, started: &Receiver<Started>) {
     }
 }
 
-async fn stop(trap: &Trap, Started { cluster, stopping }: Started) {
+async fn stop(trap: &Trap, Started { cluster, stopping, restart_on_signal }: Started) {
     tracing::info!(target: "cluster::node", "a signal has come before `Node::run`: the node is stopping");
     stopping.cancel();
     cluster.upgrade().inspect(|cluster| cluster.stopping().cancel());
@@ -94,7 +98,8 @@ async fn stop(trap: &Trap, Started { cluster, stopping }: Started) {
     if timeout(TIME_TO_RUN, taken_over).await.is_err()
         && let Some(cluster) = cluster.upgrade()
     {
-        cluster.shutdown(SHUTDOWN_TIMEOUT).await;
+        let restart_within = *restart_on_signal.lock();
+        shut_down(&cluster, restart_within, SHUTDOWN_TIMEOUT).await;
         logging::finish();
     }
 }

@@ -7,7 +7,7 @@ use cluster_manager::pool::BindError;
 use cluster_manager::{Cluster, ClusterBuilder, ClusterConfig, ProblemKind, Profile, Severity, StartError};
 use tokio_util::sync::CancellationToken;
 
-use super::{DRAIN_TIMEOUT, Node, SHUTDOWN_TIMEOUT};
+use super::{DRAIN_TIMEOUT, Node, RestartOnSignal, SHUTDOWN_TIMEOUT};
 use crate::cli::EventFormat;
 use crate::discover::Discover;
 use crate::events::{Ready, Writer};
@@ -110,6 +110,7 @@ pub(crate) async fn start(builder: ClusterBuilder, settings: Settings) -> Result
         early_stop: None,
         drain_timeout: DRAIN_TIMEOUT,
         shutdown_timeout: SHUTDOWN_TIMEOUT,
+        restart_on_signal: RestartOnSignal::default(),
     })
 }
 

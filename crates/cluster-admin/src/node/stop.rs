@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_manager::{NodeId, ProblemKind, Severity, ShutdownReport};
+use cluster_manager::{Cluster, NodeId, ProblemKind, Severity, ShutdownReport};
 use futures_util::FutureExt as _;
 use futures_util::future::maybe_done;
 use tokio::task::unconstrained;
@@ -65,7 +65,7 @@ impl Node {
             if has_ended {
                 return (Err(ended_otherwise()), None);
             }
-            (output, Some(self.shut_down().await))
+            (output, Some(self.shut_down(by_signal).await))
         };
         let (output, report) = tokio::select! {
             biased;
@@ -79,12 +79,21 @@ impl Node {
         output.map(Some)
     }
 
-    async fn shut_down(&self) -> ShutdownReport {
-        let restart_within = self.leave.borrow().and_then(|leave| leave.restart_within);
-        match restart_within {
-            Some(within) => self.cluster().shutdown_to_restart(within, self.shutdown_timeout).await,
-            None => self.cluster().shutdown(self.shutdown_timeout).await,
-        }
+    async fn shut_down(&self, by_signal: bool) -> ShutdownReport {
+        let on_signal = self.restart_on_signal.lock().filter(|_| by_signal);
+        let restart_within = self.leave.borrow().map_or(on_signal, |leave| leave.restart_within);
+        shut_down(self.cluster(), restart_within, self.shutdown_timeout).await
+    }
+}
+
+pub(super) async fn shut_down(
+    cluster: &Cluster,
+    restart_within: Option<Duration>,
+    timeout: Duration,
+) -> ShutdownReport {
+    match restart_within {
+        Some(within) => cluster.shutdown_to_restart(within, timeout).await,
+        None => cluster.shutdown(timeout).await,
     }
 }
 

@@ -130,6 +130,29 @@ fn its_listeners_answer_while_its_runtime_hangs_and_say_so() {
 }
 
 #[test]
+fn a_signal_can_announce_a_restart_also_during_the_start_while_the_command_still_leaves() {
+    for (is_starting, event) in [(false, "away"), (true, "away"), (false, "left")] {
+        let site = Site::new("prod");
+        let mut seed = site.agent("n1", &[]);
+        tell(&site, "restarts", true);
+        if is_starting {
+            tell(&site, "starting", true);
+        }
+        let (app, admin) = start(&site, &[("CLUSTER_JOIN", &seed.bind)]);
+        seed.until_event("joined", "app");
+        if !is_starting {
+            until_ready(&admin);
+        }
+        if event == "away" {
+            app.signal(Signal::TERM);
+        } else {
+            assert!(cluster(&["leave", "--admin", &admin]).status.success());
+        }
+        seed.until_event(event, "app");
+    }
+}
+
+#[test]
 fn it_turns_unready_and_drains_before_it_leaves() {
     for event in ["left", "away"] {
         let site = Site::new("prod");

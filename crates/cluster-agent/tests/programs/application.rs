@@ -23,7 +23,10 @@ async fn wait_while(what: &str) {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let drain_timeout = if is_told("impatient") { LOOK } else { Duration::from_secs(60) };
-    let node = Node::from_env().await?.with_drain_timeout(drain_timeout);
+    let mut node = Node::from_env().await?.with_drain_timeout(drain_timeout);
+    if is_told("restarts") {
+        node = node.with_restart_on_signal(Duration::from_secs(60));
+    }
     node.admin().add_readiness_check("store", || async {
         while is_told("hang") {
             std::thread::park_timeout(LOOK);
