@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::pool::{HandlerError, request_fn};
-use cluster_manager::{Channel, Cluster, Router};
+use cluster_manager::{Channel, Cluster, Request, Router};
 use cluster_testkit::{Disk, DiskFile, SimNode, Simulation};
-use futures_util::stream::{FuturesUnordered, StreamExt};
 
 type Fails = Box<dyn std::error::Error + Send + Sync>;
 
@@ -67,13 +66,12 @@ impl Replica {
     }
 }
 
-/// Offers a value to all replicas; returns the highest value of the first majority that answers.
+/// Offers a value to all replicas; returns the highest value of the first majority that answers. The other requests go
+/// on, so the slowest replica gets the value too.
 async fn offer(node: &SimNode, cluster: &Cluster, value: u64) -> Option<u64> {
-    let (names, body) = (node.names(), Bytes::copy_from_slice(&value.to_le_bytes()));
-    let asked: FuturesUnordered<_> = names.iter().map(|name| cluster.request(name, OFFER, body.clone(), S)).collect();
-    let majority = names.len() / 2 + 1;
-    let replies: Vec<_> = asked.filter_map(|reply| std::future::ready(reply.ok())).take(majority).collect().await;
-    replies.iter().map(|reply| last_value(&reply.body)).max().filter(|_| replies.len() == majority)
+    let (names, request) = (node.names(), Request::new(OFFER, value.to_le_bytes().to_vec(), S));
+    let majority = cluster.quorum_caller().call(&names, names.len() / 2 + 1, request).await.ok()?;
+    majority.replies.iter().map(|(_, reply)| last_value(&reply.body)).max()
 }
 
 async fn read(node: &SimNode, cluster: &Cluster, write_back: bool) -> Option<u64> {

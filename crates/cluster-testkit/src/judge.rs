@@ -14,6 +14,7 @@ mod locks;
 mod merges;
 mod oracle;
 mod packets;
+mod placements;
 mod reach;
 mod span;
 mod truth;

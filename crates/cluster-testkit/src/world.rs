@@ -88,6 +88,11 @@ pub trait World {
         let _ = (i, j);
         None
     }
+    /// The members that node `i` lists, in the order of their names; `None` if it has no list or is not running.
+    fn members(&self, i: usize) -> Option<Vec<Member>> {
+        let _ = i;
+        None
+    }
     /// The lives of a node's processes so far, in order.
     fn lives(&self, node: usize) -> Vec<Life> {
         let _ = node;

@@ -205,7 +205,12 @@ impl Spawner for Gate {
 /// The nearest frames of a backtrace that are in this project's code.
 fn places(origin: &Backtrace) -> String {
     let text = origin.to_string();
-    let ours = |line: &&str| line.contains("cluster-") && !line.contains("host/gate.rs");
+    let ours = |line: &&str| {
+        // Without debug information, a frame has no path but only its function.
+        (line.contains("cluster-") || line.contains("cluster_"))
+            && !line.contains("host/gate.rs")
+            && !line.contains("host::gate")
+    };
     let lines: Vec<&str> = text.lines().map(str::trim).filter(ours).take(4).collect();
     lines.join(" < ")
 }

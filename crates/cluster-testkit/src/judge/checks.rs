@@ -14,7 +14,7 @@ use super::packets::Packets;
 use super::reach::Reach;
 use super::truth::Truth;
 use super::verdicts::Verdicts;
-use super::{deliveries, merges, views};
+use super::{deliveries, merges, placements, views};
 use crate::bounds::SPAN_MAX;
 use crate::scenario::{Act, Expect, Scenario};
 use crate::world::{Reported, World};
@@ -79,6 +79,9 @@ pub(crate) fn check(
     merges::check(&truth, &reach, &story, &reports, &mut findings);
     deliveries::check(scenario, &truth, stage, &mut findings);
     views::check(&truth, stage, &mut findings);
+    if checkers == Checkers::OracleAndJudge {
+        placements::check(scenario, &truth, stage, &mut findings);
+    }
     Locks::of(scenario).check(&truth, &reports, &mut findings);
     findings.only_who_leaves_has_left(&truth, &story, &reports);
     findings.states_follow_in_order(&truth, &reports);

@@ -160,6 +160,11 @@ pub const CATALOGUE: &[Entry] = &[
     small("clogged", "packets to one node are held for three seconds, then all arrive", network::clogged),
     stack_only("narrow", "long packets vanish on some paths", network::narrow),
     small("metadata", "every node repeatedly changes its metadata and zone", processes::metadata),
+    small(
+        "overlapping-restarts",
+        "nodes restart while members with metadata are down",
+        processes::overlapping_restarts,
+    ),
     small("broadcasts", "everybody broadcasts, while some come and go", processes::broadcasts),
     stack_only("bursts-of-messages", "more messages at once than a queue holds, while links end", processes::bursts),
     stack_only("restarts", "a node is killed or goes away, may move, and is sent to at once", deliveries::restarts),

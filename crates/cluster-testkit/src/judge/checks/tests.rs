@@ -238,6 +238,35 @@ fn a_return_that_is_seen_late_or_not_reported_as_a_merge_is_found() {
 }
 
 #[test]
+fn the_same_view_with_other_metadata_or_owners_is_found() {
+    let scenario = three().at(Duration::ZERO, Act::Metadata { node: 2, zone: "a".to_owned(), version: 2 });
+    let down = |version: Option<u64>, is_proven| {
+        let claim = cluster_types::Claim::alive(
+            crate::world::name_of(2),
+            Life::new(1, 1),
+            Incarnation::from_raw(1),
+            ([10, 0, 0, 3], 1).into(),
+        );
+        let mut member = cluster_types::Member::new(
+            cluster_types::Claim { state: State::Failed, ..claim },
+            cluster_types::Instant::ORIGIN,
+        );
+        (member.metadata, member.is_proven) =
+            (version.map(|it| crate::world::metadata("a", it)).unwrap_or_default(), is_proven);
+        vec![member]
+    };
+    let check = |first, second| {
+        let told = ScriptedWorld { members: [(0, first), (1, second)].into(), ..ScriptedWorld::three() };
+        checks(&scenario, &told)
+    };
+    assert!(check(down(Some(2), true), down(Some(2), true)).is_empty());
+    assert_eq!(check(down(Some(2), true), down(None, true)), [placements::METADATA]);
+    assert_eq!(check(down(Some(1), true), down(Some(2), true)), [placements::METADATA]);
+    assert_eq!(check(down(Some(2), true), down(Some(2), false)), [placements::OWNERS]);
+    assert!(check(down(Some(1), true), down(None, true)).is_empty(), "nobody has the last version");
+}
+
+#[test]
 fn views_that_differ_are_found() {
     let view = |metadata: &str, host: u8| View {
         addr: ([10, 0, 0, host], 1).into(),

@@ -146,6 +146,27 @@ pub(super) fn metadata(draws: &mut Draws) -> Scenario {
     scenario.then_quiet(secs(40)).expecting(|e| e.calm = true)
 }
 
+/// The last node stays down, and the others restart in turn. Each must learn what the last one said about itself.
+pub(super) fn overlapping_restarts(draws: &mut Draws) -> Scenario {
+    let nodes = few(draws);
+    let (down, mut at) = (nodes - 1, settled(draws));
+    // A list carries only short metadata.
+    let zone = "z".repeat([1, 600][draws.below(2) as usize]);
+    let end = [Act::Crash(down), Act::GoAway { node: down, back_within_ms: 1_000 + draws.below(30_000) }];
+    let mut scenario = Scenario::new("")
+        .cluster(nodes)
+        .at(at, Act::Metadata { node: down, zone, version: 1 })
+        .at(at + secs(3), end[draws.below(2) as usize].clone());
+    at += secs(3);
+    for node in 0..down {
+        at += ms(8_000 + draws.below(4_000));
+        let seeds = vec![(node + 1) % down];
+        scenario =
+            scenario.at(at, Act::GoAway { node, back_within_ms: 30_000 }).at(at + secs(2), Act::Start { node, seeds });
+    }
+    scenario.then_quiet(secs(60))
+}
+
 pub(super) fn broadcasts(draws: &mut Draws) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_failure::LifelineEnd;
-use cluster_types::{Instant, Life, State};
+use cluster_types::{Instant, Life, Member, State};
 
 use super::EngineWorld;
 use crate::scenario::Act;
@@ -69,6 +69,11 @@ impl World for EngineWorld {
     fn view(&self, i: usize, j: usize) -> Option<View> {
         let member = self.member(i, j).filter(|_| self.is_running(i))?;
         Some(View::of(&member))
+    }
+
+    fn members(&self, i: usize) -> Option<Vec<Member>> {
+        let registry = self.nodes[i].registry.as_ref().filter(|_| self.is_running(i))?;
+        Some(cluster_gossip::traits::NodeRegistry::list_members(registry))
     }
 
     fn lives(&self, node: usize) -> Vec<Life> {

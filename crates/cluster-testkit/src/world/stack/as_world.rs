@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_types::{Instant, Life, State};
+use cluster_types::{Instant, Life, Member, State};
 
 use super::StackWorld;
 use crate::host::tap::Packets;
@@ -81,6 +81,11 @@ impl World for StackWorld {
     fn view(&self, i: usize, j: usize) -> Option<View> {
         let member = self.member(i, j).filter(|_| self.is_running(i))?;
         Some(View::of(&member))
+    }
+
+    fn members(&self, i: usize) -> Option<Vec<Member>> {
+        let (_, cluster) = self.started(i).filter(|_| self.is_running(i))?;
+        Some(cluster_gossip::traits::NodeRegistry::list_members(cluster))
     }
 
     fn lives(&self, node: usize) -> Vec<Life> {

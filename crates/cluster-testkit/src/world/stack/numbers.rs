@@ -59,7 +59,7 @@ impl StackWorld {
     }
 }
 
-/// The number of a node's last event; `None` if its event bus has closed.
+/// The number of a node's last event.
 fn last_number(cluster: &Cluster) -> Option<u64> {
     match cluster.subscribe().try_recv() {
         Ok(Delivery::Snapshot { seq, .. }) => Some(seq),

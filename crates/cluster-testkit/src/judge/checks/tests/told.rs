@@ -18,6 +18,7 @@ pub(super) struct ScriptedWorld {
     pub(super) bytes: u64,
     pub(super) loose: Vec<String>,
     pub(super) views: BTreeMap<(usize, usize), View>,
+    pub(super) members: BTreeMap<usize, Vec<Member>>,
     pub(super) subscribers: Vec<String>,
     pub(super) packets: Option<Vec<Packet>>,
 }
@@ -41,6 +42,9 @@ impl World for ScriptedWorld {
     }
     fn view(&self, i: usize, j: usize) -> Option<View> {
         self.views.get(&(i, j)).cloned()
+    }
+    fn members(&self, i: usize) -> Option<Vec<Member>> {
+        self.members.get(&i).cloned()
     }
     fn subscribers_disagree(&self) -> Vec<String> {
         self.subscribers.clone()
