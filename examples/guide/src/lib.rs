@@ -30,6 +30,10 @@ struct GuideMembers;
 struct GuidePlacement;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/replication.md")]
+struct GuideReplication;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/streams.md")]
 struct GuideStreams;
 

@@ -27,6 +27,7 @@ mod member_keys;
 mod placement;
 mod recipe_history;
 mod recipe_progress;
+mod replication;
 mod requests;
 mod shards;
 mod shards_simulation;

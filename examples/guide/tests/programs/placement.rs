@@ -13,7 +13,7 @@ async fn start(name: &str, about: &[(&str, &str)], authority: &Authority) -> Res
 
 /// The weight of each member. Members with another role get no keys.
 fn share(member: &MemberInfo) -> u32 {
-    u32::from(member.metadata_arrived && member.metadata.value("role") == Some("store"))
+    u32::from(member.metadata.value("role") == Some("store"))
 }
 
 #[tokio::main]
