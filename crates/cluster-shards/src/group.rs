@@ -38,6 +38,8 @@ pub(crate) struct Group {
     pub(crate) weight: AtomicU32,
     /// Whether the service leaves this node's share to the other servers.
     pub(crate) is_yielding: AtomicBool,
+    /// Whether the node is ready without a first shard while no other member owns one.
+    pub(crate) is_ready_unserved: AtomicBool,
     /// Numbers the requests of handlers, from a start that differs between nodes and groups.
     pub(crate) requests: AtomicU64,
     /// It is locked before the table.
@@ -76,6 +78,7 @@ impl Group {
             host,
             weight: AtomicU32::new(0),
             is_yielding: AtomicBool::new(false),
+            is_ready_unserved: AtomicBool::new(false),
             requests: AtomicU64::new(hash(format!("{} {name}", cluster.node()).as_bytes())),
             filter: Mutex::new(filter.map(Filter::new)),
             table: Mutex::new(Table::new(name, count, cluster.node().clone())),

@@ -178,6 +178,20 @@ impl<R: TypedRequest + Sync> Shards<R> {
         self.group.changed.notify_one();
     }
 
+    /// From now on, this node needs a first shard to be ready only while [another member owns one](Self::has_other_owner).
+    #[doc(hidden)]
+    pub fn await_first_shard_only_if_served(&self) {
+        self.group.is_ready_unserved.store(true, Ordering::Relaxed);
+        self.group.changed.notify_one();
+    }
+
+    /// Whether another member says that it serves a shard, even one that this node would not call.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_other_owner(&self) -> bool {
+        self.group.table.lock().has_other_owner()
+    }
+
     /// Whether the assignment counts a member, and it has a weight.
     #[doc(hidden)]
     #[must_use]

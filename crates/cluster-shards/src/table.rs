@@ -265,6 +265,12 @@ impl Table {
         self.members.iter().any(|(member, said)| **member != self.own && said.weight > 0 && !said.owned.is_empty())
     }
 
+    /// Whether another member says that it serves a shard, whether or not it is counted.
+    pub(crate) fn has_other_owner(&self) -> bool {
+        let counted = self.members.iter().map(|(member, said)| (&**member, said));
+        counted.chain(&self.uncounted).any(|(member, said)| *member != self.own && !said.owned.is_empty())
+    }
+
     /// Whether the assignment counts this node.
     pub(crate) fn is_server(&self) -> bool {
         self.servers.iter().any(|member| **member == self.own)

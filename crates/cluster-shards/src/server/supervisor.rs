@@ -149,6 +149,9 @@ impl<S: Service> Supervisor<S> {
         if self.slots.probation.lock().has_served() || !self.has_share() {
             return None;
         }
+        if group.is_ready_unserved.load(Ordering::Relaxed) && !group.table.lock().has_other_owner() {
+            return None;
+        }
         if let Some(problem) = self.slots.probation.lock().problem() {
             return Some(format!("this node cannot load any shard of the group {:?}: {problem}", group.name));
         }
