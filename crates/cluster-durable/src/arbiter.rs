@@ -47,6 +47,7 @@ use cluster_manager::Cluster;
 use cluster_manager::shards::Arbiter;
 
 use crate::owner::database::identity::StoreIdentity;
+use crate::readiness::StoreReadiness;
 use crate::store::{Group, Heartbeat, Store};
 use allowlist::Allowlist;
 pub(crate) use context::ArbiterContext;
@@ -66,7 +67,9 @@ pub(crate) fn add_group(
     name: &str,
     group: Group,
     identity: Arc<StoreIdentity>,
+    readiness: StoreReadiness,
 ) -> Arc<dyn Arbiter> {
+    context.state().health.add_group(readiness);
     let arbiter = GroupArbiter::new(Arc::clone(&context), name, group, Allowlist::new(identity));
     if !context.has_started.swap(true, Ordering::Relaxed) {
         let host = Arc::new(cluster.shard_host(name).expect("the shards have checked the name"));

@@ -19,6 +19,7 @@ mod error;
 mod node;
 mod owner;
 mod planted;
+mod readiness;
 mod settings;
 pub mod store;
 mod sync;
@@ -38,4 +39,5 @@ pub use node::start::{start, start_with};
 #[cfg(feature = "planted")]
 #[doc(hidden)]
 pub use planted::Bug;
+pub use readiness::StoreReadiness;
 pub use settings::Settings;

@@ -41,6 +41,7 @@ use cluster_shards::{Service, Shard, ShardError};
 use futures_util::future::BoxFuture;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::readiness::UsableStore;
 use crate::wire::extension::Extension;
 use crate::wire::{Answer, Ask, Call, Operation, Refusal};
 use commit::hints::Hints;
@@ -60,6 +61,8 @@ struct Owner {
     group: Arc<GroupContext>,
     /// Ends the background loops with the service.
     _loops: DropGuard,
+    /// Counts the store for readiness, unless an arbiter does.
+    _usable: Option<UsableStore>,
 }
 
 /// Serves a group until the node stops. The `arbiter` grants each shard to one node at a time. Without it, the
@@ -69,12 +72,13 @@ pub(crate) fn start(
     group: &Arc<GroupContext>,
     poller: Arc<Poller>,
     arbiter: Option<Arc<dyn Arbiter>>,
+    usable: Option<UsableStore>,
 ) -> Result<(), ShardError> {
     let context = || Arc::clone(group);
     let hints = Arc::new(Hints::new(context()));
     let writer = CommitWriter::new(context(), Arc::clone(&hints));
     let ended = CancellationToken::new();
-    let owner = Owner { group: context(), _loops: ended.clone().drop_guard() };
+    let owner = Owner { group: context(), _loops: ended.clone().drop_guard(), _usable: usable };
     group.address.shards.serve_under(arbiter, owner, group.settings.weight)?;
 
     let inspector = Arc::new(Inspector::new(cluster, context()));

@@ -3,12 +3,14 @@
 //! A new setting needs a default that keeps the released behaviour, and a rule in `Settings::check` if some values are
 //! invalid.
 //!
-//! `node/opening.rs` applies `arbiter` and `waits_for_store`, and passes the settings on as `GroupContext::settings`.
+//! `node/opening.rs` applies `arbiter`, `readiness` and `waits_for_store`, and passes the settings on as
+//! `GroupContext::settings`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::planted::Bug;
+use crate::readiness::StoreReadiness;
 use crate::store::Arbiter;
 
 /// How a node serves a group.
@@ -85,6 +87,8 @@ pub struct Settings {
     /// What decides which node serves each shard. It must be the same on all nodes, and the store records it. Default: `None`,
     /// which means the store on a node from `start`, and the voters on any other.
     pub arbiter: Option<Arbiter>,
+    /// Whether a node with several stores stays ready while it cannot use this group's. Default: it does not.
+    pub readiness: StoreReadiness,
     /// A planted bug stays active for as long as this handle or a clone of it lives.
     _planted: Option<Arc<Bug>>,
 }
@@ -100,6 +104,7 @@ impl Default for Settings {
             message_drain_time: Duration::from_secs(15),
             waits_for_store: false,
             arbiter: None,
+            readiness: StoreReadiness::Required,
             _planted: None,
         }
     }

@@ -29,6 +29,7 @@ use super::startup::Startup;
 use super::timing::Timing;
 use crate::encoding::format::millis;
 use crate::planted::Bug;
+use crate::readiness::UsableStores;
 
 pub(crate) struct ArbiterContext {
     pub(super) cluster: WeakCluster,
@@ -103,7 +104,13 @@ impl State {
 }
 
 impl ArbiterContext {
-    pub(crate) fn new(cluster: &Cluster, host: ArbiterHost, handle: u32, startup: Startup) -> Self {
+    pub(crate) fn new(
+        cluster: &Cluster,
+        host: ArbiterHost,
+        handle: u32,
+        startup: Startup,
+        usable_stores: Arc<UsableStores>,
+    ) -> Self {
         let timing = Timing { budget: cluster.config().swim.budget.total() };
         let also_at = cluster.member(cluster.node().as_str()).and_then(|own| own.also_at);
         let description = Description {
@@ -127,7 +134,7 @@ impl ArbiterContext {
             diallers: Vec::new(),
             join_failure: None,
             store_failure: None,
-            health: HealthReport::new(cluster, timing),
+            health: HealthReport::new(cluster, timing, usable_stores),
         };
         Self {
             cluster: cluster.downgrade(),

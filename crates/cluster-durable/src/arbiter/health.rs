@@ -3,13 +3,14 @@
 //! A *row* is a process's entry in the store's membership table. A *term* is this node's ownership of one shard under
 //! one fencing token.
 //!
-//! An *obstacle* keeps this node from serving, and makes it unready. Two problems are only warnings: an *outsider* has
-//! a row but cannot reach this node, and a *stranger* is a member that serves without a row. Users' alerts name the
-//! kinds, which `docs/reference/problems.md` lists, so they must stay.
+//! An *obstacle* keeps this node from serving, and by default makes it unready. Two problems are only warnings: an
+//! *outsider* has a row but cannot reach this node, and a *stranger* is a member that serves without a row. Users' alerts
+//! name the kinds, which `docs/reference/problems.md` lists, so they must stay.
 //!
 //! `Registration::obstacle` finds an obstacle, and the heartbeat loop passes it here. A `ProblemSlot` shows one problem
 //! in health until it is cleared or dropped.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::{Cluster, MemberInfo, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
@@ -19,6 +20,7 @@ use super::description::Description;
 use super::registration::Obstacle;
 use super::timing::Timing;
 use crate::caller::affinity::OTHER_DATABASE;
+use crate::readiness::{StoreReadiness, UsableStore, UsableStores};
 
 const AWAITED: ProblemKind = ProblemKind::new("durable_store_awaited");
 const STORE_LOST: ProblemKind = ProblemKind::new("durable_store_lost");
@@ -108,6 +110,11 @@ pub(super) struct HealthReport {
     /// An obstacle is logged only once it has lasted this long, because every start meets some for a moment.
     log_after: Duration,
     obstacle: Option<ShownObstacle>,
+    /// The highest that any group of this store gives to an obstacle.
+    severity: Severity,
+    usable_stores: Arc<UsableStores>,
+    /// Counts this store while it has no obstacle.
+    usable: Option<UsableStore>,
     outsider: ProblemSlot,
     stranger: ProblemSlot,
     /// The last text about a stranger that the log has got.
@@ -123,20 +130,28 @@ struct ShownObstacle {
 }
 
 impl HealthReport {
-    pub(super) fn new(cluster: &Cluster, timing: Timing) -> Self {
+    pub(super) fn new(cluster: &Cluster, timing: Timing, usable_stores: Arc<UsableStores>) -> Self {
         Self {
             cluster: cluster.downgrade(),
             node: cluster.node().clone(),
             log_after: timing.interval(),
             obstacle: None,
+            severity: Severity::Warning,
+            usable_stores,
+            usable: None,
             outsider: cluster.problem_slot(APART),
             stranger: cluster.problem_slot(OTHER_DATABASE),
             logged_stranger: String::new(),
         }
     }
 
-    /// Keeps the node unready while there is a cause.
+    pub(super) fn add_group(&mut self, readiness: StoreReadiness) {
+        self.severity = self.severity.max(readiness.severity());
+    }
+
+    /// Shows the cause for as long as there is one.
     pub(super) fn show_obstacle(&mut self, cause: Option<Cause>) {
+        self.usable = cause.is_none().then(|| self.usable.take().unwrap_or_else(|| self.usable_stores.add()));
         let Some((Cause { kind, text }, cluster)) = cause.zip(self.cluster.upgrade()) else {
             if self.obstacle.take().is_some_and(|shown| shown.logged.is_some()) {
                 // The default filter lets this target through.
@@ -148,7 +163,7 @@ impl HealthReport {
         let _former = self.obstacle.take_if(|shown| shown.kind != kind);
         let new = || ShownObstacle { kind, slot: cluster.problem_slot(kind), since: Instant::now(), logged: None };
         let shown = self.obstacle.get_or_insert_with(new);
-        shown.slot.set(Severity::Unready, &*text);
+        shown.slot.set(self.severity, &*text);
         if shown.since.elapsed() >= self.log_after && shown.logged.as_ref() != Some(&text) {
             // Users' log filters name this target, so it does not follow the module's path.
             tracing::warn!(target: "cluster_durable::arbiter::notice", node = %self.node, kind = kind.as_str(), problem = text, "this node serves no durable state");

@@ -3,6 +3,7 @@
 //! Three things can keep a group from being served: the store is down, a restore or a move has closed the group's name,
 //! or a later `Entity::VERSION` has written it. A node with `Settings::waits_for_store` then stays unready, and keeps
 //! trying in the background. Any other node returns an error after five seconds, and only warns of a later version.
+//! With `StoreReadiness::Any`, a store that is down or closed makes the node unready only while others serve the group.
 //!
 //! The *arbiter* decides which node owns each shard, and is either the cluster's voters or the store. A *replica* is a
 //! node that `crate::start` has started. The groups of one store share the arbiter's context and a `Poller`, which
@@ -29,6 +30,7 @@ use crate::owner;
 use crate::owner::context::GroupContext;
 use crate::owner::database::{Database, Opened};
 use crate::owner::messages::poller::Poller;
+use crate::readiness::StoreReadiness;
 use crate::settings::Settings;
 use crate::store::calls::{TIMEOUT, bounded};
 use crate::store::closure::Closure;
@@ -43,6 +45,9 @@ const OUTDATED: ProblemKind = ProblemKind::new("durable_program_outdated");
 /// In the background, the pause between two attempts doubles between these.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The pause between two looks at whether others serve the group. A rollout must not take a node for ready meanwhile.
+const OWNERS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A group that is about to be served.
 pub(crate) struct Opening {
@@ -77,6 +82,7 @@ impl Opening {
         let address = Arc::clone(&self.address);
         let mut health = HealthReport::new(cluster, &address.name);
         let may_wait = self.settings.waits_for_store;
+        let severity = self.settings.readiness.severity();
         loop {
             match self.open(life).await.map(|opened| (opened, self.later_version(opened))) {
                 Ok((opened, None)) => return self.start(cluster, opened),
@@ -88,12 +94,27 @@ impl Opening {
                     spawn_until_draining(cluster, &address, health.keep());
                     return self.start(cluster, opened);
                 }
-                Err(error) if may_wait && may_pass(&error) => break health.show(&error),
+                Err(error) if may_wait && may_pass(&error) => break health.show(severity, &error),
                 Err(error) if Instant::now() >= give_up => return Err(DurableError::Store(error)),
                 Err(_) => sleep(PAUSE_MIN).await,
             }
         }
-        spawn_until_draining(cluster, &address, self.wait(cluster.downgrade(), life, health));
+        if self.settings.readiness == StoreReadiness::Required {
+            spawn_until_draining(cluster, &address, self.wait(cluster.downgrade(), life, health));
+            return Ok(());
+        }
+        NodeState::of(cluster).usable_stores.require_one(cluster);
+        // Otherwise the store's return would make all instances unready at once that have started during its outage.
+        address.shards.await_first_shard_only_if_served();
+        let behind = show_while_others_serve(Arc::clone(&address), cluster.problem_slot(AWAITED));
+        let wait = self.wait(cluster.downgrade(), life, health);
+        spawn_until_draining(cluster, &address, async {
+            tokio::select! {
+                biased;
+                () = wait => {}
+                () = behind => {}
+            }
+        });
         Ok(())
     }
 
@@ -106,13 +127,13 @@ impl Opening {
                 _ if cluster.upgrade().is_none() => return,
                 Ok((opened, None)) => break opened,
                 Ok((_, Some(later))) => health.show_outdated(Severity::Unready, later, self.address.entity.version),
-                Err(error) => health.show(&error),
+                Err(error) => health.show(self.settings.readiness.severity(), &error),
             }
         };
         let Some(Err(error)) = cluster.upgrade().map(|cluster| self.start(&cluster, opened)) else { return };
         // No caller is left to tell, so the node stays unready. Its program takes it for a server, so it also keeps
         // holding requests back, which could otherwise reach another database.
-        health.show(&error);
+        health.show(Severity::Unready, &error);
         health.keep().await;
     }
 
@@ -156,17 +177,47 @@ impl Opening {
             tracing::warn!(target: LOG_TARGET, node = %cluster.node(), group = &**name, shards = count, "created an empty group in the store");
         }
         let node = NodeState::of(cluster);
+        if settings.readiness == StoreReadiness::Any {
+            node.usable_stores.require_one(cluster);
+        }
         let poller = node.pollers.get_or_create(&store, |_| Poller::start(cluster, &store));
         let database = Database::new(cluster, poller.clock(), name, opened, &settings);
         let arbiter = (settings.arbiter == Some(Arbiter::Store)).then(|| {
             let host = ArbiterHost::replace_voters(host);
             let startup = node.startup.get().cloned().unwrap_or_default();
-            let create = |handle| Arc::new(ArbiterContext::new(cluster, host, handle, startup));
+            let create =
+                |handle| Arc::new(ArbiterContext::new(cluster, host, handle, startup, Arc::clone(&node.usable_stores)));
             let context = node.arbiters.get_or_create(&store, create);
-            arbiter::add_group(cluster, context, store, name, opened.group, Arc::clone(&database.identity))
+            arbiter::add_group(
+                cluster,
+                context,
+                store,
+                name,
+                opened.group,
+                Arc::clone(&database.identity),
+                settings.readiness,
+            )
         });
+        // With voters, an outage after the start makes no node unready.
+        let usable = arbiter.is_none().then(|| node.usable_stores.add());
         let group = GroupContext::new(address, entity, settings, database, Arc::clone(&node.directory));
-        Ok(owner::start(cluster, &Arc::new(group), poller, arbiter)?)
+        Ok(owner::start(cluster, &Arc::new(group), poller, arbiter, usable)?)
+    }
+}
+
+/// Keeps the node unready while other members serve a group whose store it has not opened. Never returns.
+async fn show_while_others_serve(address: Arc<Address>, slot: ProblemSlot) {
+    let name = &address.name;
+    loop {
+        if address.shards.has_other_owner() {
+            let problem = format!(
+                "others serve the group {name:?}, and this node cannot: check its URL and its way to the store"
+            );
+            slot.set(Severity::Unready, problem);
+        } else {
+            slot.clear();
+        }
+        sleep(OWNERS_INTERVAL).await;
     }
 }
 
@@ -206,9 +257,9 @@ impl HealthReport {
         }
     }
 
-    fn show(&mut self, error: &dyn std::error::Error) {
+    fn show(&mut self, severity: Severity, error: &dyn std::error::Error) {
         let problem = in_words(error);
-        self.awaited.set(Severity::Unready, format!("the group {:?} waits for its store: {problem}", self.group));
+        self.awaited.set(severity, format!("the group {:?} waits for its store: {problem}", self.group));
         if problem != self.logged {
             tracing::warn!(target: LOG_TARGET, group = &*self.group, problem, "durable state waits for its store");
             self.logged = problem;

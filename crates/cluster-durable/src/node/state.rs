@@ -17,6 +17,7 @@ use crate::caller::Caller;
 use crate::caller::address::Directory;
 use crate::entity::EntityType;
 use crate::owner::messages::poller::Poller;
+use crate::readiness::UsableStores;
 use crate::store::Store;
 
 #[derive(Default)]
@@ -32,6 +33,7 @@ pub(crate) struct NodeState {
     pub(super) pollers: PerStore<Poller>,
     /// The node's membership and leases in each store that decides who owns the shards.
     pub(super) arbiters: PerStore<ArbiterContext>,
+    pub(super) usable_stores: Arc<UsableStores>,
 }
 
 impl NodeState {

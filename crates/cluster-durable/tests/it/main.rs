@@ -41,6 +41,7 @@ mod replicas;
 mod rights;
 mod row_security;
 mod search_paths;
+mod several_stores;
 mod slow_connections;
 mod stale;
 mod standbys;
