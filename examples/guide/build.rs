@@ -3,20 +3,24 @@
 //! A file is named after its section and its position there: the first block below "Live updates" is
 //! `live-updates-1.rust`. For an excerpt, the file has the whole program.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-const PAGE: &str = "../../docs/durable/recipes.md";
+const PAGES: [&str; 2] = ["../../docs/durable/recipes.md", "../../docs/durable/several-databases.md"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    println!("cargo::rerun-if-changed={PAGE}");
     let dir = PathBuf::from(env::var("OUT_DIR")?).join("recipes");
     // A file from an earlier build would let a test pass on a block that the page no longer has.
     if dir.exists() {
         fs::remove_dir_all(&dir)?;
     }
     fs::create_dir(&dir)?;
-    for section in fs::read_to_string(PAGE)?.split("\n## ").skip(1) {
+    PAGES.iter().try_for_each(|page| write_blocks(page, &dir))
+}
+
+fn write_blocks(page: &str, dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
+    println!("cargo::rerun-if-changed={page}");
+    for section in fs::read_to_string(page)?.split("\n## ").skip(1) {
         let name = section.lines().next().unwrap_or_default().to_lowercase().replace(' ', "-");
         let parts = Vec::from_iter(section.split("```"));
         for (number, (prose, block)) in (1..).zip(parts.iter().zip(&parts[1..]).step_by(2)) {

@@ -94,6 +94,10 @@ struct DurableChangingTypes;
 struct DurableDatabases;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/durable/several-databases.md")]
+struct DurableSeveralDatabases;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/operations/deployment.md")]
 struct OperationsDeployment;
 

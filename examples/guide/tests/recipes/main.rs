@@ -1,4 +1,4 @@
-//! Runs the recipes of `docs/durable/recipes.md` through faults, on real nodes and databases.
+//! Runs the recipes of `docs/durable/recipes.md` and `several-databases.md` through faults, on real nodes and databases.
 //!
 //! The module of a recipe includes its code, which `build.rs` has taken from the page, and so shares its imports.
 #![cfg(unix)]
@@ -10,6 +10,7 @@ macro_rules! block {
     };
 }
 
+mod databases;
 mod fixtures;
 mod history;
 mod live;
