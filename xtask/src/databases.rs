@@ -50,6 +50,7 @@ fn on_version(root: &Path, wallet: &str, package: &str) -> Outcome {
         "--",
         "bad_days::",
         "migrations::",
+        "named_timers::",
         "passwords::",
         "postgres::",
         "rights::",

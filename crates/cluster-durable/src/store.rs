@@ -426,6 +426,8 @@ pub struct Commit {
     pub forwarded: Vec<(Group, Message)>,
     /// Each deletes the messages of a key whose ids begin with these bytes, before the new ones are added.
     pub cancelled: BTreeSet<(String, Bytes)>,
+    /// For some named timers in `cancelled`, an id before which the timer has no row.
+    pub(crate) cancelled_from: BTreeMap<Bytes, Vec<u8>>,
     /// Each deletes all messages of a key, and empties the bodies of its receipts, before the new ones are added. If there are
     /// thousands of receipts, [`Store::expire`] may finish that.
     pub erased: BTreeSet<String>,
@@ -445,6 +447,13 @@ impl Commit {
     pub(crate) fn withdrawn(&self) -> impl Iterator<Item = (&str, &[u8])> {
         let erased = self.erased.iter().map(|key| (&**key, &[][..]));
         erased.chain(self.cancelled.iter().map(|(key, prefix)| (&**key, &prefix[..])))
+    }
+
+    /// If a withdrawn prefix is that of a named timer, the ids among which its rows are.
+    #[cfg(any(feature = "postgres", feature = "sqlite"))]
+    pub(crate) fn settings_of(&self, prefix: &[u8]) -> Option<std::ops::Range<Vec<u8>>> {
+        let end = crate::encoding::message_id::after_settings(prefix)?;
+        Some(self.cancelled_from.get(prefix).map_or(prefix, Vec::as_slice).to_vec()..end)
     }
 
     /// All new messages, each with its receiver's group.

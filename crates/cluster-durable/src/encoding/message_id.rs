@@ -59,6 +59,18 @@ pub(crate) fn is_after_0_6_0(id: &[u8]) -> bool {
     id.get(turn_at..).and_then(<[u8]>::first_chunk).is_some_and(|turn| u64::from_be_bytes(*turn) & AFTER_0_6_0 != 0)
 }
 
+/// The [`timer_name`] with which an id begins, if it is that of a named timer.
+pub(crate) fn name_in(id: &[u8]) -> Option<&[u8]> {
+    id.get(..NAME_LEN).filter(|name| name[0] == NAMED_TIMER)
+}
+
+/// If `name` is a [`timer_name`], the least id behind all that begin with it.
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(crate) fn after_settings(name: &[u8]) -> Option<Vec<u8>> {
+    let last = name_in(name).filter(|whole| *whole == name)?.iter().rposition(|byte| *byte < u8::MAX)?;
+    Some([&name[..last], &[name[last] + 1]].concat())
+}
+
 /// Whether an id is that of the same timer as a [`named`] one, and of an earlier turn.
 pub(crate) fn is_earlier_setting(id: &[u8], named: &[u8]) -> bool {
     id.starts_with(&named[..NAME_LEN]) && id < named

@@ -283,7 +283,7 @@ impl Store for Postgres {
     }
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
-        let row = self.call("durable_commit_checked", arguments::of_commits(group, commits), 1).await?;
+        let row = self.call("durable_commit_ranged", arguments::of_commits(group, commits), 1).await?;
         let heads = heads(&row, "_heads")?;
         let have_all_applied = heads.is_empty();
         Ok(if have_all_applied { commits.iter().map(|commit| commit.head).collect() } else { heads })
@@ -301,11 +301,12 @@ impl Store for Postgres {
 
     async fn poll(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
         let inspects = self.inspection.lock().is_due(Instant::now());
-        let row = self.call("durable_due_packed", packed::encode_poll(inspects, after, now), 1).await?;
+        let procedure = if inspects { "durable_inspect" } else { "durable_due_packed" };
+        let row = self.call(procedure, packed::encode_poll(inspects, after, now), 1).await?;
         let answer = packed::decode_poll(column(&row, "a")?, inspects, after)?;
         let mut inspection = self.inspection.lock();
-        if let Some((has_index, oldest)) = answer.findings {
-            inspection.handle_findings(Instant::now(), has_index, oldest);
+        if let Some(findings) = answer.findings {
+            inspection.handle_findings(Instant::now(), findings);
         }
         let hindrance = self.pool.hindrance().into_iter().chain(inspection.hindrance()).reduce(|a, b| a + "; " + &b);
         Ok(Polled {

@@ -44,12 +44,13 @@ const BUSY_WAITS_MAX: i32 = 4_000;
 /// checkpoint, so that the usual log is not cut and extended again and again.
 const LOG_BYTES_KEPT: i64 = 8 * 1024 * 1024;
 
-static MIGRATIONS: [Migration; 5] = [
+static MIGRATIONS: [Migration; 6] = [
     Migration { file: "0001_format_1.sql", sql: include_str!("../../migrations/sqlite/0001_format_1.sql") },
     Migration { file: "0002_migrations.sql", sql: include_str!("../../migrations/sqlite/0002_migrations.sql") },
     Migration { file: "0003_mailboxes.sql", sql: include_str!("../../migrations/sqlite/0003_mailboxes.sql") },
     Migration { file: "0004_arbiter.sql", sql: include_str!("../../migrations/sqlite/0004_arbiter.sql") },
     Migration { file: "0005_services.sql", sql: include_str!("../../migrations/sqlite/0005_services.sql") },
+    Migration { file: "0006_named_timers.sql", sql: include_str!("../../migrations/sqlite/0006_named_timers.sql") },
 ];
 
 struct Sqlite {

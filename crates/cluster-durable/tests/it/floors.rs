@@ -23,10 +23,10 @@ const PLAIN: &str = "03";
 const TIMER: &str = "04";
 
 /// A transaction of `psql` that stays open until it is committed or dropped.
-struct Transaction(Child);
+pub(crate) struct Transaction(Child);
 
 impl Transaction {
-    async fn begin(server: &Postgres, statements: &str) -> Self {
+    pub(crate) async fn begin(server: &Postgres, statements: &str) -> Self {
         let mut psql = server.program("psql");
         psql.args(["-Xqo/dev/null", "-vON_ERROR_STOP=1"]).stdin(Stdio::piped()).kill_on_drop(true);
         let mut child = psql.spawn().unwrap();

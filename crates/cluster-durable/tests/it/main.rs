@@ -22,6 +22,7 @@ mod lists;
 mod load;
 mod long_messages;
 mod migrations;
+mod named_timers;
 mod newcomers;
 mod node;
 mod once;

@@ -75,7 +75,9 @@ async fn use_one_key(store: &dyn Store, group: Group) -> io::Result<()> {
         assert_eq!(store.messages(group, &selection).await?.messages.len(), 2);
     }
 
-    commit(store, group, |commit| commit.cancelled.extend([("k".into(), "can".into())])).await?;
+    // The second prefix is that of a named timer.
+    let cancelled = [&b"can"[..], &[5; 17]].map(|prefix| ("k".into(), prefix.into()));
+    commit(store, group, |commit| commit.cancelled.extend(cancelled)).await?;
     let remove = |commit: &mut Commit| {
         commit.consumed.push(position("applied"));
         commit.erased.insert("k".into());

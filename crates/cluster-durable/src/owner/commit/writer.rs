@@ -20,6 +20,7 @@ use cluster_manager::failure::backoff::Doubling;
 use tokio::time::{Instant, sleep};
 
 use super::hints::Hints;
+use super::timer_bounds::TimerBounds;
 use crate::owner::admission::batch_size::{BatchSizer, Size};
 use crate::owner::context::GroupContext;
 use crate::owner::health::monitor::Problem;
@@ -47,6 +48,7 @@ pub(crate) struct CommitWriter {
     group: Arc<GroupContext>,
     hints: Arc<Hints>,
     sizer: BatchSizer,
+    timer_bounds: TimerBounds,
     failed: VecDeque<Batch>,
     successes: u64,
     outage: Option<Outage>,
@@ -78,7 +80,16 @@ struct Pending {
 impl CommitWriter {
     pub(crate) fn new(group: Arc<GroupContext>, hints: Arc<Hints>) -> Self {
         let sizer = BatchSizer::new(KIB_FIRST, KIB_MAX);
-        let writer = Self { group, hints, sizer, failed: VecDeque::new(), successes: 0, outage: None, give_ups: 0 };
+        let writer = Self {
+            group,
+            hints,
+            sizer,
+            timer_bounds: TimerBounds::default(),
+            failed: VecDeque::new(),
+            successes: 0,
+            outage: None,
+            give_ups: 0,
+        };
         writer.resize_budget();
         writer
     }
@@ -102,13 +113,15 @@ impl CommitWriter {
         }
     }
 
-    fn new_batch(&self) -> Option<Batch> {
+    fn new_batch(&mut self) -> Option<Batch> {
         let mut shards = Vec::new();
         // A shard that has closed yields no commit, so a round may find nothing.
         while shards.is_empty() {
             let dirty = Some(self.group.commit_queue.take_dirty(SHARDS_MAX)).filter(|dirty| !dirty.is_empty())?;
-            let begin =
-                |loaded: Arc<LoadedShard>| loaded.begin_commit().map(|(commit, size)| Pending { loaded, commit, size });
+            let begin = |loaded: Arc<LoadedShard>| {
+                let (commit, size) = loaded.begin_commit(|commit| self.timer_bounds.apply(commit))?;
+                Some(Pending { loaded, commit, size })
+            };
             shards.extend(dirty.into_iter().filter_map(begin));
         }
         shards.sort_by_key(|pending| pending.commit.shard);

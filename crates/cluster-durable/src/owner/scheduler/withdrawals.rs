@@ -4,7 +4,7 @@
 //! until its commit, so each withdrawal leaves a tombstone here. A tombstone must stay until no read can return those
 //! rows.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use bytes::Bytes;
 
@@ -14,8 +14,8 @@ use crate::owner::shard::effects::Withdrawal;
 /// The messages that one withdrawal takes back.
 #[derive(Debug, Clone)]
 pub(super) enum Scope {
-    /// The earlier settings of a timer, with the id that this turn's would have.
-    Before(Vec<u8>),
+    /// The settings of these timers from before this turn.
+    Before { names: BTreeSet<Bytes>, token: u64, turn: u64 },
     /// The message with this id, which an operator has dropped or run.
     Only(Bytes),
     /// All messages of a key that is erased.
@@ -43,7 +43,7 @@ impl Scope {
     /// A named timer's id has its name, the owner's fencing `token` and the `turn`, so later settings sort higher.
     pub(super) fn of(withdrawal: &Withdrawal, token: u64, turn: u64) -> Self {
         match withdrawal {
-            Withdrawal::Timer(name) => Self::Before(message_id::named(name, token, turn)),
+            Withdrawal::Timers(names) => Self::Before { names: names.clone(), token, turn },
             Withdrawal::Message(id) => Self::Only(id.clone()),
             Withdrawal::All => Self::All,
         }
@@ -51,7 +51,9 @@ impl Scope {
 
     pub(super) fn covers(&self, id: &[u8]) -> bool {
         match self {
-            Self::Before(setting) => message_id::is_earlier_setting(id, setting),
+            Self::Before { names, token, turn } => message_id::name_in(id)
+                .filter(|name| names.contains(*name))
+                .is_some_and(|name| message_id::is_earlier_setting(id, &message_id::named(name, *token, *turn))),
             Self::Only(own) => own == id,
             Self::All => true,
         }
@@ -76,7 +78,7 @@ impl Withdrawals {
     pub(super) fn status(&self, key: &str, id: &[u8]) -> Status {
         match self.tombstones.get(key).into_iter().flatten().find(|(_, scope)| scope.covers(id)) {
             None => Status::Valid,
-            Some((_, Scope::Before(_) | Scope::Only(_))) => Status::Withdrawn,
+            Some((_, Scope::Before { .. } | Scope::Only(_))) => Status::Withdrawn,
             Some((_, Scope::All)) => Status::Uncertain,
         }
     }

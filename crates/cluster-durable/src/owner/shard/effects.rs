@@ -2,6 +2,8 @@
 //! next commit, so it applies as a whole or not at all. A new kind of effect needs a field here, its share of `weight`,
 //! and a step in `Journal::stage`.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use crate::encoding::format::ROW_OVERHEAD;
@@ -34,8 +36,8 @@ pub(crate) struct Effects {
 /// Pending messages of the key that must no longer run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Withdrawal {
-    /// A named timer, by the prefix of its id.
-    Timer(Bytes),
+    /// Named timers, by the prefixes of their ids. They come together, so that a turn passes the key's other messages once.
+    Timers(BTreeSet<Bytes>),
     /// A message that an operator has dropped or run, by its id. The turn also consumes its row.
     Message(Bytes),
     /// An erasure, which also empties the key's receipts.
@@ -92,6 +94,8 @@ impl Effects {
         let receipt = self.receipt.as_ref().map_or(0, |(_, receipt)| receipt.body.len());
         let postponed = self.postponed.as_ref().map_or(0, |message| message.body.len());
         let sent: usize = self.sent.iter().map(|message| message.value.len()).sum();
-        ROW_OVERHEAD * (1 + self.sent.len() + self.withdrawn.len()) + state + pinned + receipt + postponed + sent
+        let rows = |withdrawal: &Withdrawal| if let Withdrawal::Timers(names) = withdrawal { names.len() } else { 1 };
+        let withdrawn: usize = self.withdrawn.iter().map(rows).sum();
+        ROW_OVERHEAD * (1 + self.sent.len() + withdrawn) + state + pinned + receipt + postponed + sent
     }
 }

@@ -137,11 +137,13 @@ impl Journal {
         turn
     }
 
-    /// `clock` counts the milliseconds in which the shard was served. Receipts and attempts expire by it.
-    pub(crate) fn begin_commit(&mut self, clock: u64) -> Arc<Commit> {
+    /// `clock` counts the milliseconds in which the shard was served. Receipts and attempts expire by it. `finish` may add
+    /// hints for the store to the commit.
+    pub(crate) fn begin_commit(&mut self, clock: u64, finish: impl FnOnce(&mut Commit)) -> Arc<Commit> {
         assert!(self.in_flight.is_none() && self.has_staged(), "commits follow each other, and each moves the head");
         assert!(clock >= self.staged.head.clock, "an id that may have been forgotten stays expired");
         self.staged.head.clock = clock;
+        finish(&mut self.staged);
         let next = Commit::after(self.staged.shard, self.staged.head);
         Arc::clone(self.in_flight.insert(Arc::new(std::mem::replace(&mut self.staged, next))))
     }
@@ -166,9 +168,11 @@ impl Journal {
 /// removed here.
 fn withdraw(staged: &mut Commit, key: &str, withdrawal: Withdrawal) {
     match withdrawal {
-        Withdrawal::Timer(name) => {
-            staged.sent.retain(|message| !message.position.id.starts_with(&name));
-            staged.cancelled.insert((key.to_owned(), name));
+        Withdrawal::Timers(names) => {
+            staged
+                .sent
+                .retain(|message| message_id::name_in(&message.position.id).is_none_or(|name| !names.contains(name)));
+            staged.cancelled.extend(names.into_iter().map(|name| (key.to_owned(), name)));
         }
         // The turn deletes this message's row through `Effects::consumed`.
         Withdrawal::Message(_) => {}
@@ -200,13 +204,13 @@ mod tests {
     fn a_hot_key_has_one_row_in_a_commit_and_is_known_until_the_store_has_it() {
         let mut journal = Journal::new(0, HEAD, 0);
         assert_eq!([journal.stage("k", set("a")), journal.stage("k", set("b"))], [11, 12]);
-        let first = journal.begin_commit(101);
+        let first = journal.begin_commit(101, |_| {});
         assert_eq!((first.expected, first.states.len()), (10, 1));
         assert_eq!(journal.state("k"), Some(record(12, "b")));
         journal.stage("k", set("c"));
         assert_eq!(journal.state("k"), Some(record(13, "c")));
         assert_eq!(journal.end_commit(first.head), Ok(12));
-        let second = journal.begin_commit(101);
+        let second = journal.begin_commit(101, |_| {});
         assert_eq!((second.expected, journal.end_commit(second.head), journal.state("k")), (12, Ok(13), None));
     }
 
@@ -217,7 +221,7 @@ mod tests {
         {
             let mut journal = Journal::new(0, HEAD, 0);
             journal.stage("k", Effects::default());
-            journal.begin_commit(100);
+            journal.begin_commit(100, |_| {});
             assert_eq!(journal.end_commit(Head { token, sequence, ..HEAD }), Err(conflict));
         }
     }

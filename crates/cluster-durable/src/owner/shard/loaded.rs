@@ -203,12 +203,15 @@ impl LoadedShard {
 
     /// Returns the commit with its size in bytes and turns, or `None` if the shard has closed. A turn that only stores
     /// the clock has no weight, and does not count.
-    pub(crate) fn begin_commit(&self) -> Option<(Arc<Commit>, Size)> {
+    pub(crate) fn begin_commit(&self, finish: impl FnOnce(&mut Commit)) -> Option<(Arc<Commit>, Size)> {
         let mut state = self.state.lock();
         let State { journal, waiting, .. } = state.as_mut()?;
         self.sent.store(journal.last_turn(), Ordering::Relaxed);
         let weights = waiting.iter().map(|waiter| waiter.permit.weight()).filter(|weight| *weight > 0);
-        Some((journal.begin_commit(self.clock()), Size { items: weights.clone().count(), weight: weights.sum() }))
+        Some((
+            journal.begin_commit(self.clock(), finish),
+            Size { items: weights.clone().count(), weight: weights.sum() },
+        ))
     }
 
     /// Answers the turns that are now committed, and returns whether more have been staged meanwhile.

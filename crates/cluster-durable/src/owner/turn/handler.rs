@@ -43,7 +43,8 @@ pub(super) async fn run(group: &GroupContext, input: Input<'_>) -> Result<(Effec
     // go.
     let withdrawn = match actions.removal {
         Some(Removal::All) => vec![Withdrawal::All],
-        _ => actions.cancelled.iter().map(|name| Withdrawal::Timer(message_id::timer_name(key, name))).collect(),
+        _ if actions.cancelled.is_empty() => Vec::new(),
+        _ => vec![Withdrawal::Timers(actions.cancelled.iter().map(|name| message_id::timer_name(key, name)).collect())],
     };
     if !withdrawn.is_empty() {
         group.database.require_services("named timers and erasures").map_err(RunError::Failed)?;

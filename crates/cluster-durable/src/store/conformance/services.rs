@@ -7,6 +7,7 @@
 use std::io;
 
 use super::{Case, TOKEN, commit, message, start_of};
+use crate::encoding::message_id::{named, timer_name};
 use crate::store::{Bytes, Commit, Group, Lookup, Message, Receipt, Selection, Store};
 
 /// Tests [`Store::find`], [`Store::list`], [`Store::messages`] and the fields of a [`Commit`] that they stand for, as
@@ -24,6 +25,7 @@ pub async fn check_services(store: &dyn Store) -> io::Result<()> {
     versions(&Case::new(store, "versions").await?).await?;
     forwarding(&Case::new(store, "sender").await?, &Case::new(store, "receiver").await?).await?;
     withdrawals(&one, &other).await?;
+    named_timers(&Case::new(store, "timers").await?, &Case::new(store, "other timers").await?).await?;
     selections(&Case::new(store, "selections").await?).await
 }
 
@@ -113,6 +115,29 @@ fn for_key(key: &str, id: &'static [u8]) -> Message {
 fn remember(commit: &mut Commit, id: &'static str, key: &str) {
     commit.receipts.insert(id.into(), Receipt { expires: 99, body: "reply".into() });
     commit.receipt_keys.insert(id.into(), key.into());
+}
+
+/// A store may find named timers by the range of their ids, whose end has a carry if the name ends with 255.
+async fn named_timers(case: &Case<'_>, other: &Case<'_>) -> io::Result<()> {
+    let name = |end: [u8; 2]| [&timer_name("k", "t")[..15], &end].concat();
+    let setting = |key: &str, end, turn| {
+        let mut message = for_key(key, b"");
+        message.position.id = named(&name(end), TOKEN, turn).into();
+        message
+    };
+    let kept = [setting("k", [1, 254], 1), setting("l", [1, 255], 1), setting("k", [2, 0], 1)];
+    let cancelled = [setting("k", [1, 255], 2), setting("k", [1, 255], 3)];
+    let first = Commit { sent: [&kept[..], &cancelled].concat(), ..commit(0, 0) };
+    case.commit(&[&first]).await?;
+    other.commit(&[&first]).await?;
+    case.commit(&[&Commit { cancelled: [("k".into(), name([1, 255]).into())].into(), ..commit(0, 1) }]).await?;
+    assert_eq!(
+        case.due(&[start_of(0)], 9, 9).await?,
+        kept,
+        "all settings of a key's timer are cancelled, and no others"
+    );
+    assert_eq!(other.due(&[start_of(0)], 9, 9).await?.len(), 5, "groups are kept apart");
+    Ok(())
 }
 
 async fn withdrawals(case: &Case<'_>, other: &Case<'_>) -> io::Result<()> {

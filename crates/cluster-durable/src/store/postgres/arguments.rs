@@ -83,22 +83,25 @@ fn rows<'a, I: IntoIterator>(commits: &'a [Arc<Commit>], of: impl Fn(&'a Commit)
     (1..).zip(commits).flat_map(|(index, commit)| of(commit).into_iter().map(move |row| (index, row))).unzip()
 }
 
-/// The arguments of `durable_commit_checked`. *Pointers* are further rows among the receipts, which index them by key.
+/// The arguments of `durable_commit_ranged`. *Pointers* are further rows among the receipts, which index them by key.
 pub(super) fn of_commits(group: Group, commits: &[Arc<Commit>]) -> Arguments<'_> {
     let (state_of, states) = rows(commits, |commit| &commit.states);
     let (receipt_of, receipts) = rows(commits, pointers::rows);
     let (consumed_of, consumed) = rows(commits, |commit| &commit.consumed);
     // Each row deletes a key's messages whose ids have the prefix. An empty prefix is an erasure, which also needs the
-    // bound of the key's pointers to empty its receipts.
+    // bound of the key's pointers to empty its receipts. A named timer has a range of ids, for its index.
     let (withdrawn_of, withdrawn) = rows(commits, |commit| {
-        commit
-            .withdrawn()
-            .map(|(key, prefix)| (key, prefix, prefix.is_empty().then(|| pointers::head(commit, key).to_vec())))
+        commit.withdrawn().map(|(key, prefix)| {
+            let pointers = prefix.is_empty().then(|| pointers::head(commit, key).to_vec());
+            (key, prefix, commit.settings_of(prefix), pointers)
+        })
     });
     // The sweep locks the pointers of erased keys in the order of their ids. Any other order could deadlock with it.
     let mut withdrawals = Vec::from_iter(withdrawn_of.into_iter().zip(withdrawn));
     withdrawals.sort_by(|(_, (.., one)), (_, (.., other))| one.cmp(other));
     let (withdrawn_of, withdrawn): (Vec<_>, Vec<_>) = withdrawals.into_iter().unzip();
+    let ranges = withdrawn.iter().map(|(_, _, ids, _)| ids.clone().map(|ids| (ids.start, ids.end)).unzip());
+    let (withdrawn_from, withdrawn_before): (Vec<_>, Vec<_>) = ranges.unzip();
     let (sent_of, sent) = rows(commits, |commit| commit.messages(group));
     let (sent_groups, sent): (Vec<_>, Vec<_>) = sent.into_iter().unzip();
     // The server checks that each other group that gets a message is still the same.
@@ -123,8 +126,10 @@ pub(super) fn of_commits(group: Group, commits: &[Arc<Commit>]) -> Arguments<'_>
         .byteas(consumed.iter().map(|position| &position.id[..]))
         .ints(withdrawn_of.into_iter())
         .byteas(withdrawn.iter().map(|(key, ..)| key.as_bytes()))
-        .byteas(withdrawn.iter().map(|(_, prefix, _)| *prefix))
+        .byteas(withdrawn.iter().map(|(_, prefix, ..)| *prefix))
         .with(Vec::from_iter(withdrawn.into_iter().map(|(.., pointers)| pointers)), Type::BYTEA_ARRAY)
+        .with(withdrawn_from, Type::BYTEA_ARRAY)
+        .with(withdrawn_before, Type::BYTEA_ARRAY)
         .ints(sent_of.into_iter())
         .ints(sent_groups.iter().map(|group| group.id))
         .positions(sent.iter().map(|message| &message.position))

@@ -9,13 +9,14 @@ use serde_json::json;
 use tokio_postgres::types::Type;
 
 use super::arguments::Arguments;
+use super::inspection::Findings;
 use crate::store::{Arbiter, Bytes, Group, Heartbeat, NodeRow, Now, Position, Ruling, StoreError, StoreErrorKind};
 
-/// The answer of `durable_due_packed`.
+/// The answer of `durable_due_packed` or `durable_inspect`.
 pub(super) struct PollAnswer {
     pub(super) clock: u64,
-    /// If the poll has inspected: whether the index of messages exists, and who holds the oldest snapshot.
-    pub(super) findings: Option<(bool, Option<String>)>,
+    /// `None` unless the poll has inspected.
+    pub(super) findings: Option<Findings>,
     /// The position and the key of the first due message behind each position of the call.
     pub(super) first: Vec<Option<(Position, String)>>,
 }
@@ -42,9 +43,13 @@ pub(super) fn decode_poll(
     let mut reader = Reader(packed);
     let mut answer = PollAnswer { clock: reader.bigint()?, findings: None, first: vec![None; after.len()] };
     if inspects {
-        let has_index = reader.boolean()?;
+        let [indexes] = reader.array()?;
         let oldest = reader.text()?;
-        answer.findings = Some((has_index, (!oldest.is_empty()).then_some(oldest)));
+        answer.findings = Some(Findings {
+            has_key_index: indexes & 1 != 0,
+            has_name_index: indexes & 2 != 0,
+            oldest: (!oldest.is_empty()).then_some(oldest),
+        });
     }
     while !reader.is_empty() {
         let index = reader.int()? as usize;

@@ -21,10 +21,11 @@ const TABLES: [(&str, &str); 7] = [
 ];
 
 /// The routines that serve only older nodes, a trigger or reports.
-const NEVER_CALLED: [&str; 15] = [
+const NEVER_CALLED: [&str; 16] = [
     "durable_check_fence",
     "durable_commit",
     "durable_commit_all",
+    "durable_commit_checked",
     "durable_commit_indexed",
     "durable_due",
     "durable_due_in_shard",

@@ -52,7 +52,7 @@ pub(super) fn tables_of(procedure: &str) -> &'static [&'static str] {
         "durable_fence" => &["durable_shards", "durable_owners"],
         "durable_list" => &["durable_states"],
         "durable_sweep" => &["durable_receipts", "durable_shards"],
-        "durable_due_packed" => &["durable_messages"],
+        "durable_due_packed" | "durable_inspect" => &["durable_messages"],
         "durable_arbitrate_packed" => &["durable_nodes", "durable_owners", "durable_revision"],
         _ => &[],
     }

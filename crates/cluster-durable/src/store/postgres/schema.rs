@@ -19,7 +19,7 @@ use crate::store::{StoreError, StoreErrorKind, leftovers};
 
 /// Append a new migration here, and never edit a released one. Its SQL must be repeatable, and insert its own number
 /// into `durable_migrations`.
-pub(super) static MIGRATIONS: [Migration; 7] = [
+pub(super) static MIGRATIONS: [Migration; 8] = [
     Migration { file: "0001_format_1.sql", sql: include_str!("../../../migrations/postgres/0001_format_1.sql") },
     Migration {
         file: "0002_proven_reads.sql",
@@ -33,6 +33,10 @@ pub(super) static MIGRATIONS: [Migration; 7] = [
         sql: include_str!("../../../migrations/postgres/0006_bounded_calls.sql"),
     },
     Migration { file: "0007_floors.sql", sql: include_str!("../../../migrations/postgres/0007_floors.sql") },
+    Migration {
+        file: "0008_named_timers.sql",
+        sql: include_str!("../../../migrations/postgres/0008_named_timers.sql"),
+    },
 ];
 
 /// PostgreSQL would cut a longer name.

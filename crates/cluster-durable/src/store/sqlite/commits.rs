@@ -12,6 +12,12 @@ use rusqlite::{Connection, OptionalExtension as _, Result, ffi, params};
 use super::{blob, head, set_head};
 use crate::store::{Commit, Group, Head, Message, pointers};
 
+const DELETE_BY_NAME: &str = "DELETE FROM durable_messages INDEXED BY durable_messages_by_name
+    WHERE group_id = ?1 AND id >= ?3 AND id < ?4 AND substr(id, 1, 1) = x'05' AND key = ?2";
+
+const DELETE_BY_KEY: &str = "DELETE FROM durable_messages INDEXED BY durable_messages_by_key
+    WHERE key = ?2 AND group_id = ?1 AND (length(?3) = 0 OR substr(id, 1, length(?3)) = ?3)";
+
 /// Returns the head afterwards.
 pub(super) fn apply(db: &Connection, group: Group, commit: &Commit) -> Result<Head> {
     let before = head(db, group, commit.shard)?;
@@ -21,11 +27,10 @@ pub(super) fn apply(db: &Connection, group: Group, commit: &Commit) -> Result<He
     set_head(db, group, commit.shard, commit.head)?;
     // A cancelled timer gives the prefix of its ids. An erased key gives an empty one, which matches all its messages.
     for (key, prefix) in commit.withdrawn() {
-        db.prepare_cached(
-            "DELETE FROM durable_messages INDEXED BY durable_messages_by_key
-             WHERE key = ?2 AND group_id = ?1 AND (length(?3) = 0 OR substr(id, 1, length(?3)) = ?3)",
-        )?
-        .execute((group.id, key, prefix))?;
+        match commit.settings_of(prefix) {
+            Some(ids) => db.prepare_cached(DELETE_BY_NAME)?.execute((group.id, key, ids.start, ids.end))?,
+            None => db.prepare_cached(DELETE_BY_KEY)?.execute((group.id, key, prefix))?,
+        };
     }
     commit.erased.iter().try_for_each(|key| empty_receipts(db, group, &pointers::head(commit, key)))?;
     for (key, state) in &commit.states {
@@ -78,4 +83,46 @@ fn check_receiver(db: &Connection, Group { id, shards, origin }: Group) -> Resul
         let text = "the group that a message is for is no longer in the store";
         rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_CONSTRAINT), Some(text.into()))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use rusqlite::StatementStatus;
+
+    use super::super::{migrate, number, open_group};
+    use super::*;
+    use crate::encoding::message_id;
+    use crate::store::{Bytes, Position};
+
+    /// Sets 100 named timers of a key that has `others` messages, renews them and cancels them. Returns the steps of
+    /// SQLite's virtual machine in all deletions.
+    fn steps_beside(others: u64) -> i32 {
+        let mut db = Connection::open_in_memory().unwrap();
+        migrate(&mut db, "memory").unwrap();
+        let group = open_group(&db, "g", 1, 0).unwrap();
+        let message = |id: Vec<u8>| {
+            let position = Position { shard: 0, due: 9, id: id.into() };
+            Message { position, key: "k".into(), failures: 0, body: Bytes::new() }
+        };
+        let names = Vec::from_iter((0..100).map(|name| message_id::timer_name("k", &name.to_string())));
+        let settings = |turn| Vec::from_iter(names.iter().map(|name| message(message_id::named(name, 0, turn))));
+        let unnamed = (0..others).map(|turn| message(message_id::numbered(message_id::TIMER, 0, 0, turn, 0)));
+        for (expected, sent) in (0..).zip([unnamed.chain(settings(1)).collect(), settings(2), Vec::new()]) {
+            let head = Head { sequence: expected + 1, ..Head::default() };
+            let cancelled = names.iter().map(|name| ("k".to_owned(), name.clone())).collect();
+            let commit = Commit { expected, head, sent, cancelled, ..Commit::default() };
+            assert_eq!(apply(&db, group, &commit).unwrap(), head);
+        }
+        let left = db.query_row("SELECT count(*) FROM durable_messages", [], |row| number(row, 0));
+        assert_eq!(left.unwrap(), others);
+        let steps = |text| db.prepare_cached(text).unwrap().get_status(StatementStatus::VmStep);
+        steps(DELETE_BY_NAME) + steps(DELETE_BY_KEY)
+    }
+
+    #[test]
+    fn a_named_timer_costs_the_same_whatever_other_messages_its_key_has() {
+        let alone = steps_beside(0);
+        assert!(alone > 0, "the deletions are counted");
+        assert_eq!(steps_beside(1_000), alone);
+    }
 }
