@@ -19,6 +19,9 @@ use crate::key_text;
 
 const ROUTES: &str = "/layers/durable";
 
+/// The most keys that a node lists or examines for one request.
+const PAGE_LEN_MAX: u32 = 1_000;
+
 /// The agent's own wait for the member that it asks.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -95,12 +98,21 @@ fn for_terminal(json: &str) -> String {
 
 async fn keys(agent: &Agent, args: KeysArgs) -> Result<(), Failure> {
     let KeysArgs { group, prefix, state, after: mut next, limit, output } = args;
-    let query = [("group", Some(group)), ("prefix", prefix), ("state", state), ("limit", Some(limit.to_string()))];
-    let limit = limit as usize;
+    // A request examines only as many keys as its limit. A limit that is out of range goes to the node, which explains it.
+    let mut page_len = if state.is_some() && (1..PAGE_LEN_MAX).contains(&limit) { PAGE_LEN_MAX } else { limit };
+    let query = [("group", Some(group)), ("prefix", prefix), ("state", state)];
     let mut keys = Vec::new();
     // A search by state can leave a page short or empty, although more keys follow.
     loop {
-        let page: Keys = parsed(&read(agent, "keys", &[&query[..], &[("after", next)]].concat()).await?)?;
+        let range = [("limit", Some(page_len.to_string())), ("after", next.clone())];
+        let page: Keys = match read(agent, "keys", &[&query[..], &range].concat()).await {
+            // A long page of large states can take longer than the node waits.
+            Err(_) if page_len > limit => {
+                page_len = limit;
+                continue;
+            }
+            answer => parsed(&answer?)?,
+        };
         keys.extend(page.keys);
         next = page.next;
         if let Some(misfit) = page.misfit.filter(|_| next.is_none() && keys.is_empty()) {
@@ -109,12 +121,12 @@ async fn keys(agent: &Agent, args: KeysArgs) -> Result<(), Failure> {
                 plain(&misfit)
             )));
         }
-        if next.is_none() || keys.len() >= limit {
+        if next.is_none() || keys.len() >= limit as usize {
             break;
         }
     }
-    if keys.len() > limit {
-        keys.truncate(limit);
+    if keys.len() > limit as usize {
+        keys.truncate(limit as usize);
         next = keys.last().cloned();
     }
     if output.json {
