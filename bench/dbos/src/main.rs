@@ -1,5 +1,5 @@
-//! Places orders for some seconds. Its arguments are a URL, a name for the run, and the numbers of connections, callers and
-//! seconds. It prints how many orders have ended, and their median time in microseconds.
+//! Places orders in several runs of one process. Its arguments are a URL, a name, and the numbers of connections, callers, seconds
+//! and runs. For each run, it prints how many orders have ended, and their median time in microseconds.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -35,8 +35,8 @@ async fn place(pool: PgPool, id: String, item: i64) -> dbos::Result<()> {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments = Vec::from_iter(std::env::args().skip(1));
-    let [url, run, connections, callers, seconds] = &arguments[..] else {
-        return Err("give a URL, a name, and the numbers of connections, callers and seconds".into());
+    let [url, run, connections, callers, seconds, runs] = &arguments[..] else {
+        return Err("give a URL, a name, and the numbers of connections, callers, seconds and runs".into());
     };
     let pool = PgPoolOptions::new().max_connections(connections.parse()?).connect(url).await?;
     sqlx::raw_sql(TABLES).execute(&pool).await?;
@@ -47,24 +47,26 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let order = dbos.register_workflow("order", move |(id, item)| place(pool.clone(), id, item))?;
     dbos.launch().await?;
 
-    let end = Instant::now() + Duration::from_secs(seconds.parse()?);
-    let times = RefCell::new(Vec::new());
-    let caller = async |caller: i64| {
-        for number in 0.. {
-            let (id, began) = (format!("{run}/{caller}/{number}"), Instant::now());
-            let options = RunOptions { workflow_id: Some(&id), ..RunOptions::default() };
-            order.run_with((id.clone(), (caller * 7_919 + number) % ITEMS), options).await?;
-            if Instant::now() >= end {
-                break;
+    for round in 0..runs.parse::<u32>()? {
+        let end = Instant::now() + Duration::from_secs(seconds.parse()?);
+        let times = RefCell::new(Vec::new());
+        let caller = async |caller: i64| {
+            for number in 0.. {
+                let (id, began) = (format!("{run}/{round}/{caller}/{number}"), Instant::now());
+                let options = RunOptions { workflow_id: Some(&id), ..RunOptions::default() };
+                order.run_with((id.clone(), (caller * 7_919 + number) % ITEMS), options).await?;
+                if Instant::now() >= end {
+                    break;
+                }
+                times.borrow_mut().push(began.elapsed());
             }
-            times.borrow_mut().push(began.elapsed());
-        }
-        dbos::Result::<()>::Ok(())
-    };
-    try_join_all((0..callers.parse()?).map(caller)).await?;
+            dbos::Result::<()>::Ok(())
+        };
+        try_join_all((0..callers.parse()?).map(caller)).await?;
+        let mut times = times.into_inner();
+        times.sort();
+        println!("{} {}", times.len(), times.get(times.len() / 2).ok_or("no order has ended")?.as_micros());
+    }
     dbos.shutdown().await;
-    let mut times = times.into_inner();
-    times.sort();
-    println!("{} {}", times.len(), times.get(times.len() / 2).ok_or("no order has ended")?.as_micros());
     Ok(())
 }

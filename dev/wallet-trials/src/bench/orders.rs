@@ -24,6 +24,8 @@ const SHARDS: u32 = 32;
 const ITEMS: u64 = 1_000;
 const CALLERS: u64 = 256;
 const SECONDS: u64 = 10;
+/// Each side first makes one more run, which only warms it up.
+const RUNS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Stock;
@@ -93,6 +95,15 @@ struct Figures {
     median: Duration,
 }
 
+impl Figures {
+    /// Leaves out the first run, and takes the median of each figure in the others.
+    fn after_warm_up(runs: &[Self]) -> Self {
+        let mut counts = Vec::from_iter(runs[1..].iter().map(|run| run.count));
+        counts.sort_unstable();
+        Self { count: counts[counts.len() / 2], median: median(runs[1..].iter().map(|run| run.median).collect()) }
+    }
+}
+
 impl Shop {
     /// `host` is the directory of the database's socket.
     async fn start(host: &Path) -> Result<Self, Failure> {
@@ -115,6 +126,14 @@ impl Shop {
         let reserve = self.stock.ask_with_id(&item, Some(id), id.to_owned(), TIMEOUT);
         let ((), order) = tokio::try_join!(reserve, self.orders.read(id, Some(0), TIMEOUT))?;
         order.state.map(drop).ok_or_else(|| format!("the order {id} was not confirmed").into())
+    }
+
+    async fn measure_warm(&self, name: &str, callers: u64) -> Result<Figures, Failure> {
+        let mut runs = Vec::new();
+        for run in 0..=RUNS {
+            runs.push(self.measure(&format!("{name}/{run}"), callers).await?);
+        }
+        Ok(Figures::after_warm_up(&runs))
     }
 
     async fn measure(&self, run: &str, callers: u64) -> Result<Figures, Failure> {
@@ -147,11 +166,22 @@ fn url(host: &Path) -> String {
 /// Each `run` on a database needs a name of its own, or DBOS would answer from its history.
 async fn dbos(program: &Path, host: &Path, run: &str, connections: u32, callers: u64) -> Result<Figures, Failure> {
     let url = url(host).replacen("@/", "@localhost/", 1);
-    let arguments = [url, run.to_owned(), connections.to_string(), callers.to_string(), SECONDS.to_string()];
+    let arguments = [
+        url,
+        run.to_owned(),
+        connections.to_string(),
+        callers.to_string(),
+        SECONDS.to_string(),
+        (1 + RUNS).to_string(),
+    ];
     let output = tokio::process::Command::new(program).args(arguments).env_clear().kill_on_drop(true).output().await?;
     let failure = || format!("{}: {}", program.display(), String::from_utf8_lossy(&output.stderr));
-    let (count, median) = str::from_utf8(&output.stdout)?.trim().split_once(' ').ok_or_else(failure)?;
-    Ok(Figures { count: count.parse()?, median: Duration::from_micros(median.parse()?) })
+    let figures = |line: &str| {
+        let (count, median) = line.split_once(' ')?;
+        Some(Figures { count: count.parse().ok()?, median: Duration::from_micros(median.parse().ok()?) })
+    };
+    let runs: Option<Vec<_>> = str::from_utf8(&output.stdout)?.lines().map(figures).collect();
+    Ok(Figures::after_warm_up(&runs.filter(|runs| runs.len() == 1 + RUNS).ok_or_else(failure)?))
 }
 
 /// The rows and bytes of the tables in some schemas, with their indexes, for each row of `orders`.
@@ -168,8 +198,8 @@ async fn stored(database: &Postgres, schemas: &str, orders: &str) -> Result<Stri
 pub(super) async fn run(peer: Option<&Path>) -> Result<(), Failure> {
     let database = Rig::database().await?;
     let shop = Shop::start(database.host()).await?;
-    shop.measure("warm", CALLERS).await?;
-    let (rate, time) = (shop.measure("many", CALLERS).await?.count / SECONDS, shop.measure("one", 1).await?.median);
+    let rate = shop.measure_warm("many", CALLERS).await?.count / SECONDS;
+    let time = shop.measure_warm("one", 1).await?.median;
     shop.cluster.shutdown(TIMEOUT).await;
     let size = stored(&database, "'ours'", "ours.durable_json_states WHERE group_name = 'orders'").await?;
     println!("orders: {rate} a second; one caller's median {time:.1?}; {size} for each");

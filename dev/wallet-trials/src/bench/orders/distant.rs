@@ -35,7 +35,7 @@ pub(in crate::bench) async fn run(peer: Option<&Path>) -> Result<(), Failure> {
 
 async fn compare(host: &Path, run: &str, peer: Option<&Path>) -> Result<(), Failure> {
     let shop = Shop::start(host).await?;
-    let ours = shop.measure(run, 1).await?.median;
+    let ours = shop.measure_warm(run, 1).await?.median;
     shop.cluster.shutdown(TIMEOUT).await;
     println!("  one caller's median order takes {ours:.1?}");
     if let Some(program) = peer {
