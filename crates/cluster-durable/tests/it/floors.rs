@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use cluster_durable::Settings;
-use cluster_durable::store::{self, Floor, Group, Now, Page, Scan, Scans, Store};
+use cluster_durable::store::{self, Commit, Floor, Group, Message, Now, Page, Position, Scan, Scans, Store};
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 use tokio::io::AsyncWriteExt as _;
@@ -37,7 +37,7 @@ impl Transaction {
         Self(child)
     }
 
-    async fn commit(mut self) {
+    pub(crate) async fn commit(mut self) {
         self.0.stdin.take().unwrap().write_all(b"COMMIT;\n").await.unwrap();
         assert!(self.0.wait().await.unwrap().success());
     }
@@ -262,6 +262,40 @@ async fn without_its_guard_there_is_no_floor_and_an_older_one_never_holds_again(
         assert_eq!(reader.dues(floor).await, [LONG_AGO], "{removal}");
     }
     assert!(reader.renew(None).await.is_some());
+}
+
+#[tokio::test]
+async fn a_start_names_each_setting_that_hides_a_late_message_and_its_remedy_helps() {
+    skip_without!(POSTGRES);
+    let (server, _) = server_and_reader().await;
+    let warnings = async || {
+        let (log, _guard) = Log::capture_at(tracing::Level::WARN);
+        (Reader::connect(&server.url()).await, log.text())
+    };
+    for setting in [
+        "ALTER SEQUENCE durable_late_inserts CACHE 20",
+        "ALTER DATABASE postgres SET session_replication_role = replica",
+    ] {
+        server.sql(setting).await.unwrap();
+        let (_, warning) = warnings().await;
+        server.sql(warning.split('`').nth(1).expect(setting)).await.unwrap();
+        let (reader, warning) = warnings().await;
+        assert_eq!(warning, "", "{setting}");
+
+        // With a cache, the second late insert of a session would leave the epoch as it is.
+        let mut commit = Commit::default();
+        commit.head = reader.store.fence(reader.group, 0, 0).await.unwrap();
+        for _ in 0..2 {
+            server.sql("DELETE FROM durable_messages").await.unwrap();
+            let floor = reader.renew(None).await;
+            commit.expected = commit.head.sequence;
+            commit.head.sequence += 1;
+            let position = Position { shard: 0, due: LONG_AGO, id: vec![3].into() };
+            commit.sent = vec![Message { position, key: "k".into(), failures: 0, body: "m".into() }];
+            reader.store.commit(reader.group, &[Arc::new(commit.clone())]).await.unwrap();
+            assert_eq!((floor.is_some(), reader.dues(floor).await), (true, vec![LONG_AGO]), "{setting}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -160,6 +160,7 @@ pub(super) async fn migrate(client: &Client, schema: Schema, store: &str) -> Res
     }
     floors::add_trigger_or_warn(client, &schema, store, &pending).await?;
     floors::warn_of_missing_grants(client, &schema, store).await?;
+    floors::warn_of_unsafe_settings(client, &schema, store).await?;
     view::warn_if_row_security_is_bypassed(client, &schema, store).await?;
     tracing::info!(store, database, schema = schema.0, "the store is PostgreSQL");
     Ok(())

@@ -1,5 +1,6 @@
 //! What a start does if the messages' table lacks the trigger that guards floors, or the trigger lacks its rights. Only speed depends
-//! on them, so either is a warning.
+//! on them, so either is a warning. So is a setting that hides a late message from the trigger, which can change the order of a key's
+//! messages but loses none.
 
 use tokio_postgres::Client;
 
@@ -15,6 +16,22 @@ const TRIGGER: &str =
 const MISSING_GRANTS: &str = "SELECT format('`GRANT %s ON %I.%s TO PUBLIC`', privilege, current_schema(), name)
     FROM (VALUES ('SELECT', 'durable_horizon'), ('USAGE', 'durable_late_inserts')) AS needed (privilege, name)
     WHERE NOT has_sequence_privilege('public', to_regclass(name), privilege)";
+
+/// The remedy for each setting with which a late insert leaves the epoch as it is. Other users' sessions may have another role.
+const UNSAFE_SETTINGS: &str = "SELECT format('`ALTER SEQUENCE %I.durable_late_inserts CACHE 1`', current_schema())
+        FROM pg_sequence WHERE seqrelid = to_regclass('durable_late_inserts') AND seqcache > 1
+    UNION ALL SELECT format('`ALTER TABLE %I.durable_messages ENABLE ALWAYS TRIGGER durable_guard_floors`', current_schema())
+        FROM pg_trigger WHERE tgrelid = to_regclass('durable_messages') AND tgname = 'durable_guard_floors' AND tgenabled = 'O'
+            AND current_setting('session_replication_role') = 'replica'";
+
+pub(super) async fn warn_of_unsafe_settings(client: &Client, schema: &Schema, store: &str) -> Result<(), StoreError> {
+    let remedies = texts(client, Some(schema), UNSAFE_SETTINGS).await?;
+    if !remedies.is_empty() {
+        let problem = format!("a message whose commit is late can run out of order: run {}", remedies.join(" and "));
+        tracing::warn!(store, problem, "a setting hides late messages from the trigger durable_guard_floors");
+    }
+    Ok(())
+}
 
 /// Whether the owner has revoked them on purpose cannot be known, so they are not granted again.
 pub(super) async fn warn_of_missing_grants(client: &Client, schema: &Schema, store: &str) -> Result<(), StoreError> {
