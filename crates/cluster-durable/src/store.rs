@@ -55,6 +55,9 @@ pub use selection::{Selected, Selection};
 #[cfg(feature = "sim")]
 pub use simulated::Tables;
 
+/// The bytes of a probe's question or answer, which are more than even a jumbo frame holds.
+const PROBE_LEN: usize = 16 * 1024;
+
 /// Opens a database, and creates or migrates its tables. Several groups can share the result.
 ///
 /// - `sqlite:PATH` is a file, which the processes of one machine can share. With `?mode=rw`, it must exist.
@@ -322,6 +325,16 @@ pub trait Store: Send + Sync + 'static {
     /// [long messages](crate::Entity::MESSAGE_LEN_MAX) asks for fewer rows in each call, however short they are.
     fn limits_bytes(&self) -> bool {
         false
+    }
+
+    /// Tests whether this node's way to the database carries its reads and commits, and changes no row. A node calls it after
+    /// a timeout, and leaves its shards to other nodes while only its own probe fails. So it must not depend on any one row.
+    ///
+    /// The default looks up 16 KiB of keys. If you can, also get a large answer and make an empty commit, as the store
+    /// of PostgreSQL does. Otherwise a node keeps its shards while only those are lost.
+    async fn probe_reads_and_commits(&self, group: Group) -> io::Result<()> {
+        let lookups = (0..PROBE_LEN / 1024).map(|number| Lookup::State(format!("{number:01024}")));
+        self.read_proven(group, &[], &Vec::from_iter(lookups), 0).await.map(drop)
     }
 
     /// Says that an answer was out of date, so that later calls should use new connections.

@@ -108,10 +108,9 @@ const LOCAL_URL: &str = "sqlite:durable.db";
 ///   same holds while the others cannot dial it, as behind a NAT.
 /// - An instance that loses 70 % of its packets gives up its shards as in a partition. If its paths have broken
 ///   repeatedly, it serves again only after they have worked for 13 s. Milder loss takes longer to notice.
-/// - If one instance's large packets to the database are lost, as with a wrong MTU, the others have its shards within 20 s
-///   of its first lost commit. Nothing moves if the database is equally slow or lossy for all instances.
-/// - An instance keeps its shards while the database answers its polls and one large look-up. That holds even if its
-///   commits hang, or if the database's large answers are lost.
+/// - If large packets between one instance and the database are lost, as with a wrong MTU, or if all its commits hang, the
+///   others have its shards after about 20 s. Nothing moves if the database is equally slow or lossy for all instances.
+/// - An instance keeps its shards if only those of its commits hang that write a state. Drain it.
 /// - An instance that starts while the database is down forwards no request until the database has answered, even if it
 ///   has joined through a seed node.
 /// - If the database is restored by its own tools while instances run, they divide the shards again within about 6 s.

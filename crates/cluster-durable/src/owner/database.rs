@@ -38,9 +38,6 @@ use clock_sync::ClockSync;
 use identity::StoreIdentity;
 use responsiveness::{LARGE_CALLS_FAIL, Responsiveness};
 
-/// A large probe looks up this many keys of 1 KiB, which is more than even a jumbo frame holds.
-const LARGE_PROBE_KEYS: usize = 16;
-
 pub(crate) struct Database {
     store: Arc<dyn Store>,
     group: Group,
@@ -170,6 +167,9 @@ impl Database {
         self.latency_ms.store(millis(began.elapsed()), Ordering::Relaxed);
         let problem = error.map(|error| format!("the store cannot {what}: {}", in_words(error)));
         self.responsiveness().handle_call(Instant::now(), began.elapsed(), problem.as_deref());
+        if error.is_some_and(is_timeout) {
+            self.responsiveness().doubt_large_calls();
+        }
         let Some(problem) = problem else {
             self.answers.fetch_add(1, Ordering::Relaxed);
             return None;
@@ -322,13 +322,12 @@ impl Database {
         let _recorded = self.call("write", self.store.expire(self.group, &[0], 1)).await;
     }
 
-    /// If large calls are in doubt, makes one. It is not recorded as other calls are, since those stay prompt beside it.
+    /// If large calls are in doubt, probes them. That is not recorded as other calls are, since those stay prompt beside it.
     pub(crate) async fn probe_large_calls(&self) {
         if !self.responsiveness().poll_large_probe(Instant::now()) {
             return;
         }
-        let lookups = Vec::from_iter((0..LARGE_PROBE_KEYS).map(|number| Lookup::State(format!("{number:01024}"))));
-        if bounded(self.store.read_proven(self.group, &[], &lookups, 0)).await.is_ok() {
+        if bounded(self.store.probe_reads_and_commits(self.group)).await.is_ok() {
             self.responsiveness().handle_large_success();
         } else if self.responsiveness().loses_only_large_calls(Instant::now()) {
             self.monitor.report(Problem::StoreHindered, LARGE_CALLS_FAIL);

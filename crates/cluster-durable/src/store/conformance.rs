@@ -53,7 +53,10 @@ pub async fn check_conformance(store: &dyn Store) -> io::Result<()> {
 /// # Panics
 /// The store breaks a rule, which the message names.
 pub async fn check_proofs(store: &dyn Store) -> io::Result<()> {
-    Case::new(store, "proofs").await?.proofs().await?;
+    let proofs = Case::new(store, "proofs").await?;
+    // The checks below also show that it has changed no head.
+    store.probe_reads_and_commits(proofs.group).await?;
+    proofs.proofs().await?;
     let by_key = Case::new(store, "by key").await?;
     Case::new(store, "polls").await?.polls(&by_key).await?;
     by_key.by_key().await?;

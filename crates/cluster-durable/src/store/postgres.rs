@@ -48,8 +48,8 @@ use tokio_postgres::types::Type;
 
 use super::sql::{self, Dialect, Sql, Statement};
 use super::{
-    Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Options, Page, Polled, Position, Proven,
-    Ruling, Scans, Selected, Selection, Store, StoreError, StoreErrorKind, async_trait,
+    Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Options, PROBE_LEN, Page, Polled, Position,
+    Proven, Ruling, Scans, Selected, Selection, Store, StoreError, StoreErrorKind, async_trait,
 };
 use answers::{column, heads};
 use arguments::Arguments;
@@ -341,6 +341,13 @@ impl Store for Postgres {
 
     async fn has_withdrawn_group(&self, group: Group) -> io::Result<bool> {
         sql::has_withdrawn_group(self, group).await
+    }
+
+    async fn probe_reads_and_commits(&self, group: Group) -> io::Result<()> {
+        // Each look-up takes about 8 bytes in both directions. No entity has the empty key, so no row's versions are read.
+        let lookups = vec![Lookup::State(String::new()); PROBE_LEN / 8];
+        // Together, so that the probe is as prompt as a single call is.
+        tokio::try_join!(biased; self.read_proven(group, &[], &lookups, 0), self.commit(group, &[])).map(drop)
     }
 
     fn reconnect(&self) {

@@ -1,9 +1,9 @@
-//! A way to the store that loses large calls and passes small ones, as one with a wrong MTU does.
+//! A way to the store that passes polls, and loses large calls or answers, as with a wrong MTU, or all commits.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use cluster_durable::store::{
@@ -16,9 +16,12 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{UnixListener, UnixStream};
+use tokio::time::Instant;
 
 use crate::fleet::S;
+use crate::floors::Transaction;
 use crate::late_answers::replica_on;
 use crate::load::offer;
 use crate::postgres::{SOCKET, until};
@@ -171,25 +174,45 @@ fn no_shard_moves_for_commits_that_would_fail_on_every_replica() {
     }
 }
 
-/// Passes connections on to PostgreSQL. While `is_narrow` is set, each stalls at its first large request. Never returns.
-async fn relay(listener: UnixListener, server: &Path, is_narrow: &AtomicBool) {
+/// What the way of one replica to PostgreSQL loses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Loss {
+    LargeRequests,
+    LargeAnswers,
+    Commits,
+}
+
+/// Copies bytes, and discards all from the first piece on that `is_lost`.
+async fn copy_until(
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
+    is_lost: impl Fn(&[u8]) -> bool,
+) -> io::Result<()> {
+    let mut bytes = vec![0; 65_536];
+    while let len @ 1.. = from.read(&mut bytes).await? {
+        if is_lost(&bytes[..len]) {
+            return tokio::io::copy(&mut from, &mut tokio::io::sink()).await.map(drop);
+        }
+        to.write_all(&bytes[..len]).await?;
+    }
+    Ok(())
+}
+
+/// Passes connections on to PostgreSQL. Each stalls at the first piece that the present `loss` concerns. Never returns.
+async fn relay(listener: UnixListener, server: &Path, loss: &Mutex<Option<Loss>>) {
+    let is_request_lost = |bytes: &[u8]| match *loss.lock().unwrap() {
+        Some(Loss::LargeRequests) => bytes.len() > PACKET_LEN,
+        Some(Loss::Commits) => String::from_utf8_lossy(bytes).contains("CALL durable_commit"),
+        Some(Loss::LargeAnswers) | None => false,
+    };
+    let is_answer_lost = |bytes: &[u8]| *loss.lock().unwrap() == Some(Loss::LargeAnswers) && bytes.len() > PACKET_LEN;
     let pass_on = async |client: UnixStream| -> io::Result<()> {
-        let (mut from_client, mut to_client) = client.into_split();
-        let (mut from_server, mut to_server) = UnixStream::connect(server.join(SOCKET)).await?.into_split();
-        let requests = async {
-            let mut bytes = vec![0; 65_536];
-            while let len @ 1.. = from_client.read(&mut bytes).await? {
-                if len > PACKET_LEN && is_narrow.load(Ordering::Relaxed) {
-                    return tokio::io::copy(&mut from_client, &mut tokio::io::sink()).await.map(drop);
-                }
-                to_server.write_all(&bytes[..len]).await?;
-            }
-            Ok(())
-        };
+        let (from_client, to_client) = client.into_split();
+        let (from_server, to_server) = UnixStream::connect(server.join(SOCKET)).await?.into_split();
         tokio::select! {
             biased;
-            ended = requests => ended,
-            ended = tokio::io::copy(&mut from_server, &mut to_client) => ended.map(drop),
+            ended = copy_until(from_client, to_server, is_request_lost) => ended,
+            ended = copy_until(from_server, to_client, is_answer_lost) => ended,
         }
     };
     let mut connections = FuturesUnordered::new();
@@ -202,32 +225,93 @@ async fn relay(listener: UnixListener, server: &Path, is_narrow: &AtomicBool) {
     }
 }
 
-#[tokio::test]
-#[cfg_attr(not(long_tests), ignore = "long")]
-async fn on_postgres_the_shards_of_a_replica_whose_large_packets_are_lost_go_to_another_and_return() {
-    skip_without!(POSTGRES);
+/// Two replicas serve, then only the one whose way loses nothing, and then both again.
+async fn shards_leave_and_return(lost: Loss, advice: &str) {
     let server = Postgres::new().await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     let listener = UnixListener::bind(dir.path().join(SOCKET)).unwrap();
-    let is_narrow = AtomicBool::new(false);
+    let loss = Mutex::new(None);
     let trial = async {
         let relayed = server.url().replace(server.host().to_str().unwrap(), dir.path().to_str().unwrap());
-        let (narrow, _marks) = replica_on(&relayed, 0, Profile::Lan).await;
+        let (broken, _marks) = replica_on(&relayed, 0, Profile::Lan).await;
         let (_other, marks) = replica_on(&server.url(), 1, Profile::Lan).await;
+        // Each state is a list of 3,000 zeros, and is used once, so that its owner has to read it.
+        let states = "INSERT INTO durable_states SELECT id, convert_to(lpad(n::text, 600, '0'), 'UTF8'),
+            decode('00000001' || '0000000000000001' || 'dc0bb8' || repeat('00', 3000), 'hex')
+            FROM durable_groups, generate_series(0, 19999) n";
+        server.sql(states).await.unwrap();
+        let unused = AtomicU32::new(0);
         let servers = async || {
-            let write = async |number| marks.ask(&long_key(number), 0, 5 * S).await;
+            let write = async |_| marks.ask(&long_key(unused.fetch_add(1, Ordering::Relaxed)), 0, 5 * S).await;
             try_join_all((0..32).map(write)).await.map(BTreeSet::from_iter).ok()
         };
         until(async || servers().await == Some([0, 1].into())).await;
-        is_narrow.store(true, Ordering::Relaxed);
+        *loss.lock().unwrap() = Some(lost);
         until(async || servers().await == Some([1].into())).await;
-        assert!(narrow.health().await.problems().iter().any(|problem| problem.contains("MTU")));
-        is_narrow.store(false, Ordering::Relaxed);
+        let problems = broken.health().await.problems();
+        assert!(problems.iter().any(|problem| problem.contains(advice)), "{problems:?}");
+        *loss.lock().unwrap() = None;
         until(async || servers().await == Some([0, 1].into())).await;
     };
     tokio::select! {
         biased;
-        () = relay(listener, server.host(), &is_narrow) => unreachable!(),
+        () = relay(listener, server.host(), &loss) => unreachable!(),
         () = trial => {}
     }
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn on_postgres_the_shards_of_a_replica_whose_large_packets_are_lost_go_to_another_and_return() {
+    skip_without!(POSTGRES);
+    shards_leave_and_return(Loss::LargeRequests, "MTU").await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn on_postgres_the_shards_of_a_replica_whose_large_answers_are_lost_go_to_another_and_return() {
+    skip_without!(POSTGRES);
+    shards_leave_and_return(Loss::LargeAnswers, "MTU").await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn on_postgres_the_shards_of_a_replica_whose_commits_hang_go_to_another_and_return() {
+    skip_without!(POSTGRES);
+    shards_leave_and_return(Loss::Commits, "its commits").await;
+}
+
+/// Writes to a key whose commit a lock holds up, for as long as a server would need to yield twice.
+async fn no_server_yields_for(lock: &str) {
+    let server = Postgres::new().await.unwrap();
+    let (first, marks) = replica_on(&server.url(), 0, Profile::Lan).await;
+    let (second, _marks) = replica_on(&server.url(), 1, Profile::Lan).await;
+    let write = async |number| marks.ask(&long_key(number), 0, S).await;
+    let do_both_serve =
+        async || try_join_all((0..32).map(write)).await.map(BTreeSet::from_iter).ok() == Some([0, 1].into());
+    until(do_both_serve).await;
+
+    let holder = Transaction::begin(&server, lock).await;
+    let end = Instant::now() + 4 * P;
+    while Instant::now() < end {
+        assert!(write(0).await.is_err(), "{lock}");
+        for node in [&first, &second] {
+            let problems = node.health().await.diagnose();
+            assert!(problems.iter().all(|it| it.kind.as_str() != "durable_shards_yielded"), "{lock}: {problems:?}");
+        }
+    }
+    holder.commit().await;
+    until(do_both_serve).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn on_postgres_no_server_yields_for_a_locked_table_or_row() {
+    skip_without!(POSTGRES);
+    // Only one server has the key, so the other learns of a table's lock from its probe alone.
+    tokio::join!(
+        no_server_yields_for("LOCK durable_states"),
+        no_server_yields_for("LOCK durable_states IN SHARE MODE"),
+        no_server_yields_for("SELECT FROM durable_states ORDER BY key LIMIT 1 FOR UPDATE"),
+    );
 }

@@ -3,8 +3,9 @@
 //! A call is *prompt* if it succeeds within a quarter of the pause budget. Any prompt call ends the *trouble* that
 //! others have begun, so one damaged row or one long commit does not count against the way to the store.
 //!
-//! But a way with a wrong MTU loses only *large* calls, while polls stay prompt. So a commit that keeps failing puts large
-//! calls in doubt, and a probe settles that. It tells the way from the rows, because it writes none.
+//! But polls stay prompt on a way that loses only *large* calls: long questions or answers, as with a wrong MTU, or commits.
+//! So any timeout puts large calls in doubt, as does a commit that keeps failing, and a probe settles that. It tells the
+//! way from the rows, because it writes none.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use tokio::time::Instant;
 /// A request waits only this long for the call before its own, whatever the pause budget.
 const PROMPT_MAX: Duration = Duration::from_secs(2);
 
-pub(super) const LARGE_CALLS_FAIL: &str = "the store cannot be reached by large calls, although small ones pass: look for a \
-    wrong MTU between this node and the store, or for a locked table";
+pub(super) const LARGE_CALLS_FAIL: &str = "the store cannot be reached by large calls or by commits, although small \
+    calls pass: look for a wrong MTU between this node and the store, for a locked table, or for what holds up its commits";
 
 pub(crate) struct Responsiveness {
     limit: Duration,
