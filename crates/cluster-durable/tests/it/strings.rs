@@ -125,7 +125,8 @@ impl Rig {
         let string =
             if option.is_empty() { case.string.clone() } else { format!("{}{separator}{option}", case.string) };
         let mut child = self.command(std::env::current_exe().unwrap(), case);
-        child.args(["--exact", "strings::each_string_leads_where_it_leads_psql_or_names_its_change", "--nocapture"]);
+        child.args(["--exact", "strings::each_string_leads_where_it_leads_psql_or_names_its_change"]);
+        child.args(["--include-ignored", "--nocapture"]);
         let output = child.env(TO_TRY, format!("{} {string}", self.cases)).output().unwrap();
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert!(!said.contains(SECRET), "the password was shown: {said}");
