@@ -13,7 +13,7 @@ use super::{blob, head, set_head};
 use crate::store::{Commit, Group, Head, Message, pointers};
 
 const DELETE_BY_NAME: &str = "DELETE FROM durable_messages INDEXED BY durable_messages_by_name
-    WHERE group_id = ?1 AND id >= ?3 AND id < ?4 AND substr(id, 1, 1) = x'05' AND key = ?2";
+    WHERE group_id = ?1 AND id >= ?3 AND id < ?4 AND +id >= x'05' AND key = ?2";
 
 const DELETE_BY_KEY: &str = "DELETE FROM durable_messages INDEXED BY durable_messages_by_key
     WHERE key = ?2 AND group_id = ?1 AND (length(?3) = 0 OR substr(id, 1, length(?3)) = ?3)";
@@ -94,7 +94,7 @@ mod tests {
     use crate::encoding::message_id;
     use crate::store::{Bytes, Position};
 
-    /// Sets 100 named timers of a key that has `others` messages, renews them and cancels them. Returns the steps of
+    /// Sets 100 named timers of a key that has `others` timers, renews them and cancels them. Returns the steps of
     /// SQLite's virtual machine in all deletions.
     fn steps_beside(others: u64) -> i32 {
         let mut db = Connection::open_in_memory().unwrap();
@@ -106,8 +106,13 @@ mod tests {
         };
         let names = Vec::from_iter((0..100).map(|name| message_id::timer_name("k", &name.to_string())));
         let settings = |turn| Vec::from_iter(names.iter().map(|name| message(message_id::named(name, 0, turn))));
-        let unnamed = (0..others).map(|turn| message(message_id::numbered(message_id::TIMER, 0, 0, turn, 0)));
-        for (expected, sent) in (0..).zip([unnamed.chain(settings(1)).collect(), settings(2), Vec::new()]) {
+        let other = |turn: u64| match turn % 2 {
+            0 => message(message_id::numbered(message_id::TIMER, 0, 0, turn, 0)),
+            _ => message(message_id::named(&message_id::timer_name("k", &format!("other {turn}")), 0, 0)),
+        };
+        for (expected, sent) in
+            (0..).zip([(0..others).map(other).chain(settings(1)).collect(), settings(2), Vec::new()])
+        {
             let head = Head { sequence: expected + 1, ..Head::default() };
             let cancelled = names.iter().map(|name| ("k".to_owned(), name.clone())).collect();
             let commit = Commit { expected, head, sent, cancelled, ..Commit::default() };
@@ -123,6 +128,7 @@ mod tests {
     fn a_named_timer_costs_the_same_whatever_other_messages_its_key_has() {
         let alone = steps_beside(0);
         assert!(alone > 0, "the deletions are counted");
-        assert_eq!(steps_beside(1_000), alone);
+        // Each of the 300 deletions may look at one more entry, to find the end of its range.
+        assert!(steps_beside(1_000) <= alone + 300 * 2, "{alone} steps became {}", steps_beside(1_000));
     }
 }
