@@ -8,10 +8,10 @@ cluster_sites::sites! {
     STAND_INS: Reachable "substitutes replace observers that are themselves suspected";
     // swim/trust/parked.rs
     CERTIFICATE_FETCHED: Reachable "a signed claim waits for the signer's certificate";
-    // swim/spread/packing.rs
+    // swim/dissemination/packing.rs
     DATAGRAM_FULL: Reachable "an update waits because the datagram is full";
     SMALL_DATAGRAM: Buggify "a datagram carries only one update";
-    // swim/spread/exchange.rs
+    // swim/dissemination/exchange.rs
     BUCKETS_EVEN_IF_SMALL: Buggify "small views are compared bucket by bucket";
     COMPARED_BY_BUCKETS: Sometimes "large views are compared bucket by bucket";
     JOIN_EXCHANGE_FAILED: Reachable "a join receives no member list";

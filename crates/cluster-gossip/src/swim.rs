@@ -10,26 +10,26 @@
 //! | `probe` | whether a member answers |
 //! | `verdict` | votes, and when they make a member `failed` |
 //! | `trust` | what is believed from whom |
-//! | `spread` | gossip, and comparing views |
+//! | `dissemination` | gossip, and comparing views |
 //! | `members` | how records change: merging, leaving, reaping |
 //! | `standing` | whether the other members still hear this node |
 //! | `known` | the state that all of these read |
 //! | `explaining` | what is known about a member, and why |
 //!
-//! Decisions are made by parts that cannot reach the whole, such as `Dossier`, `Facts` and `Solitude`. The methods of
+//! Decisions are made by parts that cannot reach the whole, such as `Assessment`, `TrustContext` and `Isolation`. The methods of
 //! [`Swim`] carry them out, and call each other in one direction: from the inputs down to sending.
 
+mod contexts;
+mod dissemination;
 mod explaining;
 mod inbound;
 mod known;
-mod lending;
 mod members;
 mod outbox;
 mod output;
 mod own;
 mod prejoined;
 mod probe;
-mod spread;
 mod standing;
 mod timeouts;
 mod timers;
@@ -58,28 +58,28 @@ pub use output::{Output, PeerInfo, RequestToken, SwimStats};
 pub use prejoined::Prejoined;
 pub use probe::round::Probing;
 pub use standing::newcomers::Welcome;
-pub use standing::reputation::Standing;
+pub use standing::quorum::Standing;
 pub use trust::clocks::ClockOffset;
 
 #[doc(hidden)]
 pub use {LeaveProgress as FarewellProgress, Prejoined as Acquainted};
 
+use dissemination::corrections::Corrections;
+use dissemination::pace::Pace;
 use known::exits::Exits;
+use known::isolation::Isolation;
 use known::links::Links;
-use known::solitude::Solitude;
-use known::strangers::Strangers;
 use known::surge::Surge;
 use known::tombstones::Tombstones;
+use known::unproven::UnprovenMembers;
 use known::view::View;
-use members::bodies::Bodies;
 use members::down::DownMembers;
 use members::leave::Leave;
+use members::metadata::MetadataFetches;
 use members::reaping::Merge;
 use outbox::Outbox;
 use probe::round::Rounds;
-use spread::corrections::Corrections;
-use spread::pace::Pace;
-use standing::reputation::Reputation;
+use standing::quorum::QuorumTracker;
 use timers::Timers;
 use trust::clocks::WallClock;
 use trust::ledger::Ledger;
@@ -132,9 +132,9 @@ pub struct Swim {
     // What it knows of the others.
     view: View,
     /// Members that are away for a moment, and when each is due back.
-    expected: BTreeMap<NodeId, Instant>,
+    away_until: BTreeMap<NodeId, Instant>,
     tombstones: Tombstones,
-    bodies: Bodies,
+    metadata_fetches: MetadataFetches,
     down_members: DownMembers,
     merge: Merge,
 
@@ -143,7 +143,7 @@ pub struct Swim {
     seal: Arc<dyn Seal>,
     ledger: Ledger,
     parked: Parked,
-    strangers: Strangers,
+    unproven: UnprovenMembers,
 
     // Failure detection.
     plan: Box<dyn ProbePlan>,
@@ -153,8 +153,8 @@ pub struct Swim {
     silent_helpers: BTreeMap<NodeId, usize>,
     health: LocalHealth,
     exits: Exits,
-    solitude: Solitude,
-    reputation: Reputation,
+    isolation: Isolation,
+    quorum: QuorumTracker,
 
     // Dissemination.
     queue: BroadcastQueue,
@@ -211,9 +211,9 @@ impl Swim {
         let mut draws = seed.derive("swim", 0).stream();
         let mut swim = Self {
             timers: Timers::new(now, &config, &mut draws),
-            solitude: Solitude::new(now, config.budget),
+            isolation: Isolation::new(now, config.budget),
             ledger: Ledger::new(config.budget.total()),
-            bodies: Bodies::new(config.probe_timeout),
+            metadata_fetches: MetadataFetches::new(config.probe_timeout),
             pace: Pace::new(now, config.gossip_interval),
             config,
             own,
@@ -229,10 +229,10 @@ impl Swim {
             seal: Arc::new(NoSeal),
             own_proof: None,
             parked: Parked::default(),
-            strangers: Strangers::default(),
+            unproven: UnprovenMembers::default(),
             silent_helpers: BTreeMap::new(),
             exits: Exits::default(),
-            reputation: Reputation::default(),
+            quorum: QuorumTracker::default(),
             links: Links::default(),
             plan,
             queue: BroadcastQueue::default(),
@@ -241,7 +241,7 @@ impl Swim {
             rounds: Rounds::default(),
             rivals: Rivals::default(),
             leaving: None,
-            expected: BTreeMap::new(),
+            away_until: BTreeMap::new(),
             outbox: Outbox::default(),
             draws,
             stats: SwimStats::default(),

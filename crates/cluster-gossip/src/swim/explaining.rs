@@ -10,7 +10,7 @@ use super::known::view::MemberRecord;
 use super::members::reaping::reap_at;
 use super::probe::round::Probing;
 use super::trust::clocks::ClockOffset;
-use super::verdict::dossier::Dossier;
+use super::verdict::assessment::Assessment;
 use crate::wire::Vote;
 
 /// What the core knows about one member. Durations are as of the moment of the call.
@@ -110,7 +110,7 @@ impl Swim {
         let contact = known.and_then(MemberRecord::contact);
         let suspect = known.filter(|known| known.state() == State::Suspect);
         let votes = contact.filter(|_| suspect.is_some()).map(|contact| contact.suspicion.votes(now));
-        let dossier = suspect.and_then(|_| self.dossier(now, node));
+        let assessment = suspect.and_then(|_| self.assessment(now, node));
         Grounds {
             member: Arc::clone(member),
             held_for: now.since(member.since),
@@ -118,7 +118,7 @@ impl Swim {
             linked: self.links.has(node),
             last_sign: contact.map(|contact| now.since(contact.last_sign)),
             rtt: contact.and_then(|contact| contact.rtt.smoothed()),
-            phi_milli: contact.and_then(|contact| contact.beats.as_ref()).map(|beats| beats.phi_milli(now)),
+            phi_milli: contact.and_then(|contact| contact.heartbeat.as_ref()).map(|heartbeat| heartbeat.phi_milli(now)),
             unhealthy: contact.is_some_and(|contact| contact.unhealthy),
             deaf: contact.is_some_and(|contact| contact.deaf),
             clock_offset: match known {
@@ -127,9 +127,9 @@ impl Swim {
             },
             unreachable: self.links.is_unreachable(node),
             probing: self.rounds.values().filter(|round| round.target == *node).map(|round| round.probing()).max(),
-            evidence: dossier.as_ref().map(Dossier::evidence),
+            evidence: assessment.as_ref().map(Assessment::evidence),
             votes: votes.unwrap_or_default(),
-            fails_in: dossier.and_then(|dossier| dossier.due()).map(|due| due.at.since(now)),
+            fails_in: assessment.and_then(|assessment| assessment.due()).map(|due| due.at.since(now)),
             local_health: self.health.score(),
             forgotten_in: reap_at(&self.view, &self.config, node).map(|at| at.since(now)),
         }

@@ -71,7 +71,7 @@ impl Swim {
             self.note_sign(now, from);
         } else {
             self.stats.malformed += 1;
-            self.blame(now, from);
+            self.note_violation(now, from);
         }
     }
 
@@ -91,7 +91,7 @@ impl Swim {
                 Err(error.to_string())
             }
         });
-        self.conclude(now, pending, answer);
+        self.finish_request(now, pending, answer);
         self.flush(now);
         self.end_waiting_joins(now);
     }
@@ -111,7 +111,7 @@ impl Swim {
             DatagramKind::Ack | DatagramKind::Gossip => {}
             DatagramKind::PingReq => {
                 if let Some(target) = target {
-                    self.help(now, from, seq, &target);
+                    self.handle_ping_req(now, from, seq, &target);
                 }
             }
             DatagramKind::Relayed => self.handle_relayed(now, seq, from),

@@ -1,9 +1,9 @@
 //! How the records of members change: by merging, leaving and reaping.
 
 pub(super) mod adopting;
-pub(super) mod bodies;
 pub(super) mod down;
 pub(super) mod leave;
 mod leaving;
 mod merging;
+pub(super) mod metadata;
 pub(super) mod reaping;

@@ -40,8 +40,8 @@ impl Swim {
             .min(self.timers.next_upkeep)
             .min(self.timers.next_sync)
             .min(self.timers.next_judgement);
-        let fixed = fixed.min(self.reputation.next_look()).min(self.bodies.next_deadline());
-        let fixed = fixed.min(self.strangers.next_deadline()).min(self.solitude.report_at());
+        let fixed = fixed.min(self.quorum.next_check()).min(self.metadata_fetches.next_deadline());
+        let fixed = fixed.min(self.unproven.next_deadline()).min(self.isolation.report_at());
         let rounds = self.rounds.next_deadline().unwrap_or(Instant::END);
         fixed
             .min(rounds)
@@ -60,15 +60,15 @@ impl Swim {
             self.advance_rounds(now);
             self.settle_exit_checks(now);
             if now >= self.timers.next_judgement {
-                self.pronounce_verdicts(now);
+                self.judge_suspects(now);
             }
             self.take_turns(now);
             if now >= self.timers.next_upkeep {
                 self.run_upkeep(now);
-            } else if now >= self.reputation.next_look() {
+            } else if now >= self.quorum.next_check() {
                 self.judge_standing(now, true);
             }
-            if let Some(silence) = self.solitude.poll_report(now).filter(|_| self.view.live() > 0) {
+            if let Some(silence) = self.isolation.poll_report(now).filter(|_| self.view.live() > 0) {
                 self.outbox.emit(Output::Event(EventKind::Isolated { silence }));
             }
             if let Some(members) = self.merge.poll(now) {
@@ -84,15 +84,16 @@ impl Swim {
         self.flush(now);
     }
 
-    /// Sends the requests that are due: for metadata, for proofs of strangers, and to compare views.
+    /// Sends the requests that are due: for metadata, for proof of unproven members, and to compare views.
     fn ask_peers(&mut self, now: Instant) {
-        self.bodies.take_unintroduced(now).iter().for_each(|node| self.publish(now, node));
-        for (to, nodes) in self.bodies.poll_requests(now, &self.view, &self.links, &mut self.draws) {
+        self.metadata_fetches.take_unpublished(now).iter().for_each(|node| self.publish(now, node));
+        for (to, nodes) in self.metadata_fetches.poll_requests(now, &self.view, &self.links, &mut self.draws) {
             self.outbox.request(&to, &Request::Metadata(nodes));
         }
         self.ask_about_down_members(now);
-        if now >= self.strangers.next_deadline()
-            && let Some((to, nodes)) = self.strangers.poll_question(now, &self.listeners(), &self.view, &mut self.draws)
+        if now >= self.unproven.next_deadline()
+            && let Some((to, nodes)) =
+                self.unproven.poll_request(now, &self.gossip_peers(), &self.view, &mut self.draws)
         {
             self.outbox.request(&to, &Request::Metadata(nodes));
         }
@@ -111,7 +112,7 @@ impl Swim {
     fn run_upkeep(&mut self, now: Instant) {
         self.timers.next_upkeep = now + self.config.budget.period();
         self.check_heartbeats(now);
-        self.keep_in_touch(now);
+        self.check_isolation(now);
         // A node that misses this too has been deaf for so long that it compares views.
         for node in self.merge.take_returned(now - self.config.budget.period() * 2) {
             self.queue.push(Rank::Membership, News::Claim(node));
@@ -121,7 +122,7 @@ impl Swim {
         self.ledger.expire(now, |node| self.view.get(node).is_some());
         // Votes that were gossiped to the end, and votes against members that are back.
         let has_failed = |node: &NodeId| self.view.claim(node).is_some_and(|claim| claim.state == State::Failed);
-        self.exits.retain_witnesses(|subject| has_failed(subject) && self.queue.has_votes(subject));
+        self.exits.retain_votes(|subject| has_failed(subject) && self.queue.has_votes(subject));
         self.judge_standing(now, true);
     }
 
@@ -144,7 +145,7 @@ impl Swim {
             return neighbours.iter().for_each(|node| self.accuse(now, node, now - gap, Helpers::default()));
         }
         self.health.note_late();
-        self.solitude.shift(now, gap);
+        self.isolation.shift(now, gap);
         self.timers.excused_until = now;
         sometimes!(sites::GAP_MOVES_ROUNDS, !self.rounds.is_empty());
         self.rounds.shift(now, gap, self.config.probe_timeout_min);

@@ -26,8 +26,8 @@ pub(crate) struct Timers {
     pub(crate) next_upkeep: Instant,
     /// The next time at which all linked members may be probed at once.
     pub(crate) sweep_after: Instant,
-    /// Before this, no subject can be overdue by its rhythm.
-    pub(crate) beats_quiet_until: Instant,
+    /// Before this, no subject's heartbeat can be overdue.
+    pub(crate) heartbeats_due_at: Instant,
     pub(crate) next_sync: Instant,
 }
 
@@ -38,7 +38,7 @@ impl Timers {
         Self {
             next_upkeep: now + phase,
             sweep_after: now,
-            beats_quiet_until: now,
+            heartbeats_due_at: now,
             judge_after: now,
             next_judgement: Instant::END,
             excused_until: now,

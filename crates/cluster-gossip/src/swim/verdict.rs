@@ -1,9 +1,9 @@
-//! From votes to `failed`. `dossier` decides; the other modules gather its evidence and carry out its decision.
+//! From votes to `failed`. `assessment` decides; the other modules gather its evidence and carry out its decision.
 
-pub(super) mod dossier;
-pub(super) mod doubting;
+pub(super) mod assessment;
 mod exits;
 mod isolation;
 mod judging;
 mod relaying;
+pub(super) mod reported;
 mod voting;

@@ -31,8 +31,8 @@ pub(crate) struct Contact {
     pub(crate) refusals: u8,
     /// What the kernel of its machine reported, if it was asked since the last sign of life.
     pub(crate) finding: Option<Finding>,
-    /// The rhythm of its answers, if this node probes it.
-    pub(crate) beats: Option<Heartbeat>,
+    /// The intervals of its answers, if this node probes it.
+    pub(crate) heartbeat: Option<Heartbeat>,
     /// Whether it says that its application is unhealthy.
     pub(crate) unhealthy: bool,
     /// Whether it has said, since the last sign of life, that it hears no member.
@@ -60,7 +60,7 @@ impl Contact {
             vouched: None,
             refusals: 0,
             finding: None,
-            beats: None,
+            heartbeat: None,
             unhealthy: false,
             deaf: false,
             origin_unix_s: None,
@@ -77,8 +77,8 @@ impl Contact {
         self.note_indirect_sign(now);
         (self.waiting_since, self.bad_path_since, self.vouched) = (None, None, None);
         (self.refusals, self.finding, self.deaf) = (0, None, false);
-        if let Some(beats) = &mut self.beats {
-            beats.sign(now);
+        if let Some(heartbeat) = &mut self.heartbeat {
+            heartbeat.sign(now);
         }
     }
 
@@ -120,8 +120,8 @@ impl Contact {
         self.bad_path_since = None;
         self.refusals = 0;
         self.suspicion.shift(own, now, gap);
-        if let Some(beats) = &mut self.beats {
-            beats.excuse(now);
+        if let Some(heartbeat) = &mut self.heartbeat {
+            heartbeat.excuse(now);
         }
     }
 }

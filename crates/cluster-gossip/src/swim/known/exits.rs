@@ -1,4 +1,4 @@
-//! Open inquiries to kernels, and the votes that led to verdicts on their word.
+//! Open exit checks, and the votes behind the verdicts that they have led to.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ pub(crate) struct Exits {
     checks: BTreeMap<NodeId, ExitCheck>,
     /// For each member that failed because of what kernels said: the votes behind the verdict, while they are being
     /// gossiped.
-    witnesses: BTreeMap<NodeId, Vec<(Vote, Option<Proof>)>>,
+    votes: BTreeMap<NodeId, Vec<(Vote, Option<Proof>)>>,
 }
 
 impl Exits {
@@ -23,7 +23,7 @@ impl Exits {
         self.checks.values().filter_map(ExitCheck::next_deadline).min().unwrap_or(Instant::END)
     }
 
-    /// Begins an inquiry about a member, unless there is one. Returns whether it did.
+    /// Begins an exit check of a member, unless there is one. Returns whether it did.
     pub(crate) fn begin(&mut self, now: Instant, node: &NodeId, timeout: Duration) -> bool {
         !self.is_checking(node) && self.checks.insert(node.clone(), ExitCheck::new(now, timeout)).is_none()
     }
@@ -36,8 +36,8 @@ impl Exits {
         self.checks.get_mut(node)
     }
 
-    /// Ends the inquiry about a process without a finding. Returns whether there was one.
-    pub(crate) fn void(&mut self, node: &NodeId) -> bool {
+    /// Ends the check of a process without a finding. Returns whether there was one.
+    pub(crate) fn cancel(&mut self, node: &NodeId) -> bool {
         self.checks.remove(node).is_some()
     }
 
@@ -46,22 +46,22 @@ impl Exits {
         self.checks.iter_mut().filter_map(|(node, check)| check.asks_again(now).then(|| node.clone())).collect()
     }
 
-    /// Removes an inquiry that is over.
-    pub(crate) fn pop_over(&mut self, now: Instant) -> Option<(NodeId, ExitCheck)> {
+    /// Removes an exit check that is over.
+    pub(crate) fn pop_finished(&mut self, now: Instant) -> Option<(NodeId, ExitCheck)> {
         let (node, _) = self.checks.iter().find(|(_, check)| check.over_at().is_some_and(|at| at <= now))?;
         self.checks.remove_entry(&node.clone())
     }
 
     /// The vote of one of the accusers behind a verdict.
-    pub(crate) fn witness(&self, subject: &NodeId, accuser: &NodeId) -> Option<(Vote, Option<Proof>)> {
-        self.witnesses.get(subject)?.iter().find(|(vote, _)| vote.accuser == *accuser).cloned()
+    pub(crate) fn vote_of(&self, subject: &NodeId, accuser: &NodeId) -> Option<(Vote, Option<Proof>)> {
+        self.votes.get(subject)?.iter().find(|(vote, _)| vote.accuser == *accuser).cloned()
     }
 
-    pub(crate) fn keep_witnesses(&mut self, subject: &NodeId, votes: Vec<(Vote, Option<Proof>)>) {
-        self.witnesses.insert(subject.clone(), votes);
+    pub(crate) fn keep_votes(&mut self, subject: &NodeId, votes: Vec<(Vote, Option<Proof>)>) {
+        self.votes.insert(subject.clone(), votes);
     }
 
-    pub(crate) fn retain_witnesses(&mut self, is_wanted: impl Fn(&NodeId) -> bool) {
-        self.witnesses.retain(|subject, _| is_wanted(subject));
+    pub(crate) fn retain_votes(&mut self, is_wanted: impl Fn(&NodeId) -> bool) {
+        self.votes.retain(|subject, _| is_wanted(subject));
     }
 }

@@ -3,8 +3,8 @@
 use cluster_types::{Claim, Instant, Member, NodeId, State};
 
 use super::exits::Exits;
-use super::solitude::Solitude;
-use super::suspicion::{Sign, VoteRecord};
+use super::isolation::Isolation;
+use super::suspicion::{SignOfLife, VoteRecord};
 use super::tombstones::Tombstones;
 use super::view::{MemberRecord, View};
 use crate::seal::{Proof, same_statement};
@@ -20,9 +20,9 @@ pub(crate) enum Arrival {
     /// In a long list. Its changes are not gossiped one by one; comparing views passes them on. Otherwise a thousand
     /// members that have just met would gossip about each other for a minute.
     Bulk,
-    /// An unknown failed member, in a list for which this node has asked before it knew its cluster. One peer's word is
+    /// An unknown failed member, in a list for which this node has asked before it knew its cluster. One report is
     /// enough then: waiting for a second would leave the member out of the placement for half a minute in a small cluster.
-    /// It is not gossiped, and stays a stranger until there is proof of it.
+    /// It is not gossiped, and counts as unproven.
     FirstList,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Records<'a> {
     pub(crate) own_proof: Option<&'a Proof>,
     pub(crate) view: &'a View,
     pub(crate) tombstones: &'a Tombstones,
-    pub(crate) solitude: &'a Solitude,
+    pub(crate) isolation: &'a Isolation,
     pub(crate) exits: &'a Exits,
     /// Whether members demand signatures.
     pub(crate) is_sealed: bool,
@@ -47,7 +47,7 @@ impl<'a> Records<'a> {
 
     /// The record of a member, unless it is an unshared conclusion.
     pub(crate) fn shared(&self, node: &NodeId) -> Option<&'a MemberRecord> {
-        self.view.get(node).filter(|_| !self.solitude.is_unshared(node))
+        self.view.get(node).filter(|_| !self.isolation.is_unshared(node))
     }
 
     /// The claim in the record or the tombstone of a member.
@@ -60,13 +60,15 @@ impl<'a> Records<'a> {
         if *node == self.own.node {
             return Some(self.own_update());
         }
-        self.shared(node).map(MemberRecord::word).or_else(|| self.tombstones.get(node).cloned().map(Update::unproven))
+        self.shared(node)
+            .map(MemberRecord::to_update)
+            .or_else(|| self.tombstones.get(node).cloned().map(Update::unproven))
     }
 
     /// A record as an update. A suspicion has one vote if there is any, preferably this node's own.
     pub(crate) fn update_of(&self, known: &MemberRecord) -> Update {
         if known.state() != State::Suspect {
-            return known.word();
+            return known.to_update();
         }
         let any_vote = || {
             let suspicion = &known.contact()?.suspicion;
@@ -89,7 +91,7 @@ impl<'a> Records<'a> {
         let held =
             self.view.suspicion(subject).filter(|held| held.votes.get(accuser).is_some_and(VoteRecord::is_dated));
         let held = held.and_then(|suspicion| suspicion.vote_of(accuser, self.now));
-        let vote = held.or_else(|| self.exits.witness(subject, accuser));
+        let vote = held.or_else(|| self.exits.vote_of(subject, accuser));
         vote.filter(|(vote, proof)| vote.accuser == self.own.node || self.can_relay(proof.as_ref()))
     }
 
@@ -104,13 +106,13 @@ impl<'a> Records<'a> {
         let Some(known) = self.view.get(&subject.node) else { return false };
         let same = (known.claim().life, known.claim().incarnation) == (subject.life, subject.incarnation);
         let held = known.contact().and_then(|contact| contact.suspicion.votes.get(accuser));
-        let is_same = |held: &VoteRecord| held.sign == Sign { life: *life, ms: *sign_ms } && held.ended == *ended;
+        let is_same = |held: &VoteRecord| held.sign == SignOfLife { life: *life, ms: *sign_ms } && held.ended == *ended;
         // The subject may have been declared failed on the strength of this vote meanwhile.
-        let is_witness = || {
-            let witness = self.exits.witness(&subject.node, accuser);
-            witness.is_some_and(|(held, _)| held.ended == *ended && (held.life, held.sign_ms) == (*life, *sign_ms))
+        let is_exit_vote = || {
+            let exit_vote = self.exits.vote_of(&subject.node, accuser);
+            exit_vote.is_some_and(|(held, _)| held.ended == *ended && (held.life, held.sign_ms) == (*life, *sign_ms))
         };
-        same && held.map_or_else(is_witness, is_same)
+        same && held.map_or_else(is_exit_vote, is_same)
     }
 
     /// Whether a member's own claim is the one that is recorded.
@@ -138,13 +140,13 @@ impl<'a> Records<'a> {
     }
 
     /// Whether a member's own claim, if it is signed or came over its own link, replaces a record that came from others.
-    pub(crate) fn outweighs_hearsay(&self, claim: &Claim) -> bool {
-        self.is_sealed && claim.state == State::Alive && self.is_hearsay(claim)
+    pub(crate) fn overrides_unconfirmed(&self, claim: &Claim) -> bool {
+        self.is_sealed && claim.state == State::Alive && self.has_newer_unconfirmed(claim)
     }
 
     /// Whether the record or tombstone of a member goes beyond its own claim `incoming`, and there is no proof that the
     /// member ever said so.
-    pub(crate) fn is_hearsay(&self, incoming: &Claim) -> bool {
+    pub(crate) fn has_newer_unconfirmed(&self, incoming: &Claim) -> bool {
         let held = self.view.get(&incoming.node).filter(|held| held.is_unconfirmed()).map(MemberRecord::claim);
         let held = held.or_else(|| self.tombstones.unconfirmed(&incoming.node));
         held.is_some_and(|held| held.life == incoming.life && held.incarnation > incoming.incarnation)

@@ -16,7 +16,7 @@ const BURST_WITHIN: Duration = Duration::from_secs(3);
 const NEAR_BURST: usize = BURST * 3 / 4;
 
 /// After this long without a join, the next one is gossiped again.
-const LULL: Duration = Duration::from_secs(2);
+const JOIN_GAP_MAX: Duration = Duration::from_secs(2);
 
 /// A surge outlasts its last join, because comparisons and handshakes are still to come: so long for each member.
 const TAIL_A_MEMBER: Duration = Duration::from_millis(60);
@@ -75,7 +75,7 @@ impl Surge {
     /// A new member has joined so many others. Returns whether that is worth gossiping.
     pub(crate) fn note_join(&mut self, now: Instant, claim: &Claim, members: usize) -> bool {
         self.gossiped.retain(|(at, ..)| now < *at + BURST_WITHIN);
-        let goes_on = self.is_on(now) && now < self.last_join + LULL;
+        let goes_on = self.is_on(now) && now < self.last_join + JOIN_GAP_MAX;
         if !goes_on && self.gossiped.len() < BURST {
             self.gossiped.push_back((now, claim.node.clone(), claim.incarnation));
             return true;

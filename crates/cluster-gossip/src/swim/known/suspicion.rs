@@ -11,12 +11,12 @@ use crate::wire::Vote;
 /// The last sign of life that an accuser heard. Signs are ordered by the run of the accuser's process, then by the
 /// accuser's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Sign {
+pub(crate) struct SignOfLife {
     pub(crate) life: Life,
     pub(crate) ms: u64,
 }
 
-impl Sign {
+impl SignOfLife {
     /// A sign of life that this node heard at `heard`.
     pub(crate) fn own(life: Life, heard: Instant) -> Self {
         Self { life, ms: u64::try_from(heard.since_origin().as_millis()).unwrap_or(u64::MAX) }
@@ -27,7 +27,7 @@ impl Sign {
 #[derive(Debug, Clone)]
 pub(crate) struct VoteRecord {
     /// The sign of life that the accuser counts from.
-    pub(crate) sign: Sign,
+    pub(crate) sign: SignOfLife,
     /// How long ago that sign was, and the first unanswered probe, when the accusation was signed.
     pub(crate) silence: Duration,
     pub(crate) unanswered: Duration,
@@ -37,13 +37,13 @@ pub(crate) struct VoteRecord {
     pub(crate) proof: Option<Proof>,
     /// When it was signed, on this node's clock, as far as that is certain.
     pub(crate) signed_at: Instant,
-    /// When it was signed according to the teller that says it is oldest, which may be wrong.
+    /// When it was signed according to the forwarder that says it is oldest, which may be wrong.
     pub(crate) earliest: Option<(NodeId, Instant)>,
     pub(crate) source: Source,
     /// When this node first heard an accusation by this accuser.
     pub(crate) accuses_since: Instant,
     /// The last sign that was gossiped to others.
-    pub(crate) relayed_sign: Sign,
+    pub(crate) relayed_sign: SignOfLife,
     /// For this node's own accusation: the helpers that it asked.
     pub(crate) helpers: Helpers,
 }
@@ -51,15 +51,15 @@ pub(crate) struct VoteRecord {
 /// From whom a vote has come, in the order of how well that dates it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Source {
-    OneTeller,
-    TwoTellers,
+    OneForwarder,
+    TwoForwarders,
     Accuser,
 }
 
 /// An accuser's new accusation is gossiped if it has heard the subject this much later than it had said.
 pub(crate) const RENEWED: Duration = Duration::from_millis(250);
 
-/// A vote that one teller says is this much older than it is known to be waits for a second teller.
+/// A vote that one forwarder says is this much older than it is known to be waits for a second forwarder.
 const UNDATED: Duration = Duration::from_secs(2);
 
 /// How many observers were asked to probe, and how many of them got no answer either.
@@ -73,7 +73,7 @@ pub(crate) struct Helpers {
 
 impl VoteRecord {
     /// This node's own accusation at `now`, not signed yet.
-    pub(crate) fn own(now: Instant, sign: Sign, silent_since: Instant, unanswered_since: Instant) -> Self {
+    pub(crate) fn own(now: Instant, sign: SignOfLife, silent_since: Instant, unanswered_since: Instant) -> Self {
         Self {
             sign,
             silence: now.since(silent_since),
@@ -89,13 +89,13 @@ impl VoteRecord {
         }
     }
 
-    /// An accusation that `teller` sent at `now`. If the teller is the accuser itself, the stated age counts. Otherwise
-    /// the accusation counts as signed now, or earlier if a second teller confirms it: a single teller could make a
+    /// An accusation that `sender` sent at `now`. If the sender is the accuser itself, the stated age counts. Otherwise
+    /// the accusation counts as signed now, or earlier if a second forwarder confirms it: a single one could make a
     /// vote look as old as it likes.
-    pub(crate) fn sent_by(teller: &NodeId, now: Instant, vote: &Vote, proof: Option<Proof>) -> Self {
-        let sign = Sign { life: vote.life, ms: vote.sign_ms };
+    pub(crate) fn sent_by(sender: &NodeId, now: Instant, vote: &Vote, proof: Option<Proof>) -> Self {
+        let sign = SignOfLife { life: vote.life, ms: vote.sign_ms };
         let claimed = now - vote.age;
-        let first_hand = *teller == vote.accuser;
+        let first_hand = *sender == vote.accuser;
         Self {
             sign,
             silence: vote.silence,
@@ -103,8 +103,8 @@ impl VoteRecord {
             ended: vote.ended,
             proof,
             signed_at: if first_hand { claimed } else { now },
-            earliest: (!first_hand).then(|| (teller.clone(), claimed)),
-            source: if first_hand { Source::Accuser } else { Source::OneTeller },
+            earliest: (!first_hand).then(|| (sender.clone(), claimed)),
+            source: if first_hand { Source::Accuser } else { Source::OneForwarder },
             accuses_since: now,
             relayed_sign: sign,
             helpers: Helpers::default(),
@@ -116,7 +116,7 @@ impl VoteRecord {
         self.signed_at - self.silence
     }
 
-    /// The same, if the teller is believed that says the vote is oldest: it could as well have kept the vote to itself. A
+    /// The same, if the forwarder is believed that says the vote is oldest: it could as well have dropped the vote. A
     /// verdict that does not need the vote waits only for this.
     pub(crate) fn likely_silent_since(&self) -> Instant {
         let told = self.earliest.as_ref().filter(|_| self.source != Source::Accuser);
@@ -125,7 +125,7 @@ impl VoteRecord {
 
     /// Whether its age is known well enough to pass it on. Otherwise it would look recent, and put verdicts off.
     pub(crate) fn is_dated(&self) -> bool {
-        self.source != Source::OneTeller || self.silent_since().since(self.likely_silent_since()) < UNDATED
+        self.source != Source::OneForwarder || self.silent_since().since(self.likely_silent_since()) < UNDATED
     }
 
     /// Since when its first unanswered probe has been in flight.
@@ -135,7 +135,7 @@ impl VoteRecord {
 
     /// What distinguishes this accusation from a previous one: a later sign of life or, with the same sign, that the
     /// process has ended since.
-    fn word(&self) -> (Sign, bool) {
+    fn version(&self) -> (SignOfLife, bool) {
         (self.sign, self.ended)
     }
 
@@ -143,14 +143,14 @@ impl VoteRecord {
         !other.ended && self.silent_since() > other.silent_since()
     }
 
-    /// Merges another copy of the same accusation. What two tellers agree on is certain.
+    /// Merges another copy of the same accusation. What two forwarders agree on is certain.
     fn confirm(&mut self, copy: Self) {
         let mut sure = self.signed_at.min(copy.signed_at);
         self.source = self.source.max(copy.source);
         self.earliest = match (self.earliest.take(), copy.earliest) {
             (Some((a, at)), Some((b, other))) if a == b => Some((a, at.min(other))),
             (Some((a, at)), Some((b, other))) => {
-                (sure, self.source) = (sure.min(at.max(other)), self.source.max(Source::TwoTellers));
+                (sure, self.source) = (sure.min(at.max(other)), self.source.max(Source::TwoForwarders));
                 Some(if at <= other { (a, at) } else { (b, other) })
             }
             (one, other) => one.or(other),
@@ -175,15 +175,15 @@ impl VoteRecord {
 pub(crate) struct Suspicion {
     pub(crate) votes: BTreeMap<NodeId, VoteRecord>,
     /// When to judge the member again, if the evidence stays the same.
-    pub(crate) look_at: Instant,
+    pub(crate) judge_at: Instant,
     /// When this node last asked the suspect itself whether it is alive.
     pub(crate) asked_at: Option<Instant>,
     /// When this node last tried its other ways to the suspect.
-    pub(crate) called_at: Option<Instant>,
+    pub(crate) final_check_at: Option<Instant>,
     /// When this node heard the first accusation.
     pub(crate) began: Option<Instant>,
-    /// Up to two nodes that say that the member has failed, which this node doubts.
-    pub(crate) verdict_by: Vec<NodeId>,
+    /// Up to two nodes that say that the member has failed, which this node does not believe yet.
+    pub(crate) reporters: Vec<NodeId>,
     /// When this node believes them, unless the member refutes it.
     pub(crate) believed_at: Option<Instant>,
     /// The accusers that say that the process has ended, and when this node learnt of each.
@@ -195,11 +195,11 @@ pub(crate) struct Suspicion {
 /// The suspicion of a member that nobody accuses.
 pub(crate) static NO_SUSPICION: Suspicion = Suspicion {
     votes: BTreeMap::new(),
-    look_at: Instant::ORIGIN,
+    judge_at: Instant::ORIGIN,
     asked_at: None,
-    called_at: None,
+    final_check_at: None,
     began: None,
-    verdict_by: Vec::new(),
+    reporters: Vec::new(),
     believed_at: None,
     ended: BTreeMap::new(),
     withheld: BTreeSet::new(),
@@ -218,7 +218,7 @@ pub(crate) enum Heard {
 
 impl Suspicion {
     pub(crate) fn clear(&mut self) {
-        *self = Self { look_at: self.look_at, ..Self::default() };
+        *self = Self { judge_at: self.judge_at, ..Self::default() };
     }
 
     /// The accuser was stopped for `gap`, so its silence counts from that much later. Its accusation has to be signed
@@ -228,8 +228,8 @@ impl Suspicion {
             let later = |since: Instant| now.since((since + gap).min(now));
             (record.silence, record.unanswered) = (later(record.silent_since()), later(record.unanswered_since()));
             (record.signed_at, record.proof) = (now, None);
-            record.sign = Sign::own(record.sign.life, record.silent_since());
-            self.look_at = Instant::ORIGIN;
+            record.sign = SignOfLife::own(record.sign.life, record.silent_since());
+            self.judge_at = Instant::ORIGIN;
         }
     }
 
@@ -237,7 +237,7 @@ impl Suspicion {
     /// accusation has to be signed again.
     pub(crate) fn renew(&mut self, accuser: &NodeId, now: Instant) -> bool {
         let Some(record) = self.votes.get_mut(accuser) else { return false };
-        let sign = Sign::own(record.sign.life, now);
+        let sign = SignOfLife::own(record.sign.life, now);
         let mut renewed = VoteRecord {
             relayed_sign: record.relayed_sign,
             helpers: record.helpers,
@@ -247,7 +247,7 @@ impl Suspicion {
         if news {
             self.ended.remove(accuser);
             *record = renewed;
-            self.look_at = Instant::ORIGIN;
+            self.judge_at = Instant::ORIGIN;
         }
         news
     }
@@ -275,13 +275,13 @@ impl Suspicion {
             None => (Heard::New, record),
             // An accuser that has restarted has forgotten what it heard.
             Some(held) if held.sign.life != record.sign.life && held.knows_more_than(&record) => return Heard::Known,
-            Some(held) if held.word() < record.word() => {
+            Some(held) if held.version() < record.version() => {
                 let differs = held.ended != record.ended;
                 let mut record =
                     VoteRecord { relayed_sign: held.relayed_sign, accuses_since: held.accuses_since, ..record };
                 (if record.note_sent() || differs { Heard::Renewed } else { Heard::Known }, record)
             }
-            Some(held) if held.word() == record.word() => {
+            Some(held) if held.version() == record.version() => {
                 let mut held = held.clone();
                 held.helpers = record.helpers;
                 held.confirm(record);
@@ -295,14 +295,14 @@ impl Suspicion {
             self.ended.remove(&accuser);
         }
         self.votes.insert(accuser, record);
-        self.look_at = Instant::ORIGIN;
+        self.judge_at = Instant::ORIGIN;
         heard
     }
 
     /// An accuser's vote in wire form, with its signature.
     pub(crate) fn vote_of(&self, accuser: &NodeId, now: Instant) -> Option<(Vote, Option<Proof>)> {
         let record = self.votes.get(accuser)?;
-        let Sign { life, ms: sign_ms } = record.sign;
+        let SignOfLife { life, ms: sign_ms } = record.sign;
         let (silence, unanswered, age) = (record.silence, record.unanswered, now.since(record.signed_at));
         let vote = Vote { accuser: accuser.clone(), life, sign_ms, silence, unanswered, age, ended: record.ended };
         Some((vote, record.proof.clone()))

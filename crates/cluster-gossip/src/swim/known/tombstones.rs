@@ -39,7 +39,7 @@ impl Tombstones {
     }
 
     /// Keeps the last claim about a member that is reaped.
-    pub(crate) fn bury(&mut self, now: Instant, claim: Claim, is_unconfirmed: bool) {
+    pub(crate) fn add(&mut self, now: Instant, claim: Claim, is_unconfirmed: bool) {
         let node = claim.node.clone();
         self.insert(now, claim);
         self.unconfirmed.extend(is_unconfirmed.then_some(node));

@@ -36,13 +36,13 @@ impl MemberRecord {
     }
 
     /// The update to send to others about this member, with its signature if it made the claim itself.
-    pub(crate) fn word(&self) -> Update {
+    pub(crate) fn to_update(&self) -> Update {
         let is_self_declared = self.state().is_self_declared();
         let proof = if is_self_declared { self.proof.clone() } else { None };
         Update { claim: self.claim().clone(), vote: None, proof }
     }
 
-    /// Whether this node has only the word of others that the member has ever announced this incarnation.
+    /// Whether this node has only heard from others that the member has ever announced this incarnation.
     pub(crate) const fn is_unconfirmed(&self) -> bool {
         self.proof.is_none() && !self.first_hand
     }

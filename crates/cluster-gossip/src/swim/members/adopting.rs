@@ -10,7 +10,7 @@ use crate::config::SwimConfig;
 use crate::planted::Bug;
 use crate::registry::Statement;
 use crate::sites;
-use crate::swim::spread::pace::Urgency;
+use crate::swim::dissemination::pace::Urgency;
 use crate::swim::{Output, Swim};
 
 /// The metadata key that names a failure domain.
@@ -28,14 +28,14 @@ impl Swim {
         // If it had been suspected for long, verdicts may be moments away, and the refutation has to overtake them.
         let is_late = |before: &Member| now.since(before.since) >= self.config.budget.total() / 4;
         if state == State::Alive && before.is_some_and(|before| before.state() == State::Suspect && is_late(before)) {
-            self.pace.hurry(Urgency::Repeat);
+            self.pace.raise_urgency(Urgency::Repeat);
             self.pace.speed_up(now);
         }
     }
 
     /// As [`adopt`](Self::adopt), but the change is not queued for gossip.
     pub(crate) fn adopt_quietly(&mut self, now: Instant, claim: Claim, before: Option<&Member>) {
-        self.pace.hurry(urgency_of(&self.config, before.map(Member::state), claim.state));
+        self.pace.raise_urgency(urgency_of(&self.config, before.map(Member::state), claim.state));
         self.set_record(now, claim, before);
     }
 
@@ -68,11 +68,11 @@ impl Swim {
             // Its silence matters from now on. It counts from the last known sign of life, not from the suspicion.
             known.ensure_contact();
         }
-        self.reputation.note_record(now, &member.claim, before);
+        self.quorum.note_record(now, &member.claim, before);
         // Unless its kernel confirmed a verdict, it may just as well be this node that is isolated.
-        if state == State::Failed && self.dossier(now, &node).and_then(|it| it.ended_at()).is_none() {
+        if state == State::Failed && self.assessment(now, &node).and_then(|it| it.ended_at()).is_none() {
             let was_present = before.is_some_and(|before| before.state().keeps_its_place());
-            self.reputation.note_missing(now, &node, was_present, self.config.gossip_interval / 2);
+            self.quorum.note_missing(now, &node, was_present, self.config.gossip_interval / 2);
         }
         let member = Arc::new(member);
         self.view.set(Arc::clone(&member), now + self.config.reap_after);
@@ -82,14 +82,14 @@ impl Swim {
             self.timers.judge_soon(now);
         }
         self.replan(now, &node, state, &zone);
-        if !state.is_live() && (!member.metadata_arrived || self.strangers.has(&node)) {
+        if !state.is_live() && (!member.metadata_arrived || self.unproven.has(&node)) {
             self.down_members.ask_soon(now);
         }
         match state {
             State::Away => {
-                self.expected.insert(node.clone(), now + member.claim.facts.returns_within().unwrap_or_default())
+                self.away_until.insert(node.clone(), now + member.claim.facts.returns_within().unwrap_or_default())
             }
-            _ => self.expected.remove(&node),
+            _ => self.away_until.remove(&node),
         };
         if state == State::Failed && self.links.has(&node) {
             self.outbox.emit(Output::Disconnect { node: node.clone() });
@@ -119,14 +119,14 @@ impl Swim {
                 contact.suspicion.clear();
             }
             if same_life.is_none() {
-                contact.beats = None;
+                contact.heartbeat = None;
                 contact.unhealthy = false;
                 contact.finding = None;
             }
         }
         if same_life.is_none() {
             // What a kernel says about the former process must not count against this one.
-            self.exits.void(node);
+            self.exits.cancel(node);
         }
         if new_incarnation || state != State::Suspect {
             self.queue.remove_votes(node);
@@ -135,7 +135,7 @@ impl Swim {
 
     /// Probes a member while it is live, and stops waiting for it when it is not.
     fn replan(&mut self, now: Instant, node: &NodeId, state: State, zone: &str) {
-        self.plan.set_impaired(now, node, state == State::Suspect && !self.solitude.is_unshared(node));
+        self.plan.set_impaired(now, node, state == State::Suspect && !self.isolation.is_unshared(node));
         if state.is_live() {
             if !(self.config.has(Bug::RingMissesMember) && node.as_str().ends_with(['0', '2', '4', '6', '8'])) {
                 self.plan.insert(now, node, zone);
@@ -145,47 +145,47 @@ impl Swim {
             self.links.forget_failed_dial(node);
             self.silent_helpers.remove(node);
             self.forget_rounds(now, node);
-            self.exits.void(node);
+            self.exits.cancel(node);
             // Members that have left or died will not acknowledge anything.
             if let Some(leave) = &mut self.leaving {
-                if state.is_leave() { leave.note_acked(node) } else { leave.waive(node) }
+                if state.is_leave() { leave.note_acked(node) } else { leave.stop_waiting_for(node) }
             }
         }
     }
 
     /// Stores a member's metadata; returns whether it was missing.
-    pub(crate) fn hold_metadata(&mut self, now: Instant, node: &NodeId, metadata: Metadata) -> bool {
+    pub(crate) fn store_metadata(&mut self, now: Instant, node: &NodeId, metadata: Metadata) -> bool {
         let Some(known) = self.view.get(node).filter(|known| !known.member.metadata_arrived) else { return false };
         let member = Arc::new(Member::clone(&known.member).with_metadata(metadata));
         self.view.set(Arc::clone(&member), now + self.config.reap_after);
         if member.state().is_live() {
             self.plan.insert(now, node, member.metadata.value(ZONE_KEY).unwrap_or_default());
-            self.bodies.ask_soon(now, &self.view);
+            self.metadata_fetches.ask_soon(now, &self.view);
         }
         true
     }
 
     /// Publishes the record of a member to the registry.
     pub(crate) fn publish(&mut self, now: Instant, node: &NodeId) {
-        self.state_publicly(now, node, None, false);
+        self.publish_with(now, node, None, false);
     }
 
     /// `withdraws` if the record takes back something that this node has published before.
-    pub(crate) fn state_publicly(&mut self, now: Instant, node: &NodeId, evidence: Option<Evidence>, withdraws: bool) {
-        if self.bodies.is_unintroduced(now, node, &self.view) {
+    pub(crate) fn publish_with(&mut self, now: Instant, node: &NodeId, evidence: Option<Evidence>, withdraws: bool) {
+        if self.metadata_fetches.delays_publishing(now, node, &self.view) {
             return;
         }
         let Some(known) = self.view.get(node) else { return };
-        // A failed stranger is listed, so that it can be forgotten; but not on a verdict that may be taken back.
-        if self.strangers.hides(node) && (known.state().keeps_its_place() || self.solitude.is_unshared(node)) {
+        // An unproven member that has failed is listed, so that it can be forgotten; but not on an unshared verdict.
+        if self.unproven.hides(node) && (known.state().keeps_its_place() || self.isolation.is_unshared(node)) {
             return;
         }
         let evidence = match known.state() {
-            State::Suspect | State::Failed => evidence.or_else(|| Some(self.dossier(now, node)?.evidence())),
+            State::Suspect | State::Failed => evidence.or_else(|| Some(self.assessment(now, node)?.evidence())),
             State::Alive | State::Away | State::Left => None,
         };
         let mut member = Arc::clone(&known.member);
-        if known.state() == State::Failed && self.strangers.has(node) {
+        if known.state() == State::Failed && self.unproven.has(node) {
             Arc::make_mut(&mut member).is_proven = false;
         }
         let statement = Statement { member, evidence, withdraws };

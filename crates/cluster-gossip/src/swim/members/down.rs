@@ -78,7 +78,7 @@ impl DownMembers {
 impl Swim {
     fn incomplete_down_members(&self) -> Vec<NodeId> {
         let lacks_metadata = |node| self.view.get(node).is_some_and(|known| !known.member.metadata_arrived);
-        self.view.gone().keys().filter(|node| lacks_metadata(node) || self.strangers.has(node)).cloned().collect()
+        self.view.gone().keys().filter(|node| lacks_metadata(node) || self.unproven.has(node)).cloned().collect()
     }
 
     fn ask_about_down(&mut self, peer: &NodeId, mut nodes: Vec<NodeId>) {
@@ -92,7 +92,7 @@ impl Swim {
     pub(crate) fn ask_about_down_members(&mut self, now: Instant) {
         if now >= self.down_members.ask_at {
             let nodes = self.incomplete_down_members();
-            if let Some(peer) = self.down_members.begin_round(now, nodes.len(), &self.listeners()) {
+            if let Some(peer) = self.down_members.begin_round(now, nodes.len(), &self.gossip_peers()) {
                 self.ask_about_down(&peer, nodes);
             }
         }

@@ -57,7 +57,7 @@ impl Leave {
     }
 
     /// A member that was waited for is gone, so it need not be told any more.
-    pub(crate) fn waive(&mut self, node: &NodeId) {
+    pub(crate) fn stop_waiting_for(&mut self, node: &NodeId) {
         self.waiting.remove(node);
     }
 

@@ -22,16 +22,16 @@ use crate::wire::DatagramKind;
 impl Swim {
     /// Leaves for good. From now on this node does not probe or refute; it announces its leave and answers others.
     pub fn leave(&mut self, now: Instant) {
-        self.part(now, None);
+        self.begin_leave(now, None);
     }
 
     /// Leaves for a moment, for example to restart. The others keep its place until `back_within` has passed. If it is
     /// not back by then, it has failed.
     pub fn go_away(&mut self, now: Instant, back_within: Duration) {
-        self.part(now, Some(back_within));
+        self.begin_leave(now, Some(back_within));
     }
 
-    fn part(&mut self, now: Instant, back_within: Option<Duration>) {
+    fn begin_leave(&mut self, now: Instant, back_within: Option<Duration>) {
         if self.leaving.is_some() {
             return;
         }
@@ -101,14 +101,14 @@ impl Swim {
     /// Declares members failed that are away and were due back by now.
     pub(crate) fn fail_overdue_away(&mut self, now: Instant) {
         let overdue: Vec<NodeId> =
-            self.expected.iter().filter(|(_, by)| now >= **by).map(|(node, _)| node.clone()).collect();
+            self.away_until.iter().filter(|(_, by)| now >= **by).map(|(node, _)| node.clone()).collect();
         for node in overdue {
             reachable!(sites::NOT_BACK);
-            self.expected.remove(&node);
+            self.away_until.remove(&node);
             let Some(member) = self.view.get(&node).map(|known| Arc::clone(&known.member)) else { continue };
             let silence = now.since(member.since);
             self.adopt(now, Claim { state: State::Failed, ..member.claim.clone() }, Some(&member));
-            self.state_publicly(now, &node, Some(Evidence { silence, ..Evidence::bare(Accusation::NotBack) }), false);
+            self.publish_with(now, &node, Some(Evidence { silence, ..Evidence::bare(Accusation::NotBack) }), false);
         }
     }
 

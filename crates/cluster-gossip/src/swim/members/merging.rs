@@ -11,10 +11,10 @@ use super::reaping::retention;
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
 use crate::sites;
+use crate::swim::dissemination::pace::Urgency;
 use crate::swim::known::records::Arrival;
-use crate::swim::spread::pace::Urgency;
 use crate::swim::trust::parked::Waiting;
-use crate::swim::verdict::doubting::{Teller, is_doubtful};
+use crate::swim::verdict::reported::{Reporter, is_reported_verdict};
 use crate::swim::{PeerInfo, Swim};
 use crate::wire::{Entry, Update};
 
@@ -27,7 +27,7 @@ fn is_old_news(incoming: &Claim, held: &Claim) -> bool {
 }
 
 /// Only for the planted bug.
-fn moved(mut claim: Claim) -> Claim {
+fn with_wrong_port(mut claim: Claim) -> Claim {
     if claim.node.as_str().ends_with('1') {
         claim.addr.set_port(claim.addr.port() + 1);
     }
@@ -53,7 +53,7 @@ impl Swim {
         if !self.records(now).is_plausible(&entry.update.claim, self.wall_clock.latest_unix_ms(now)) {
             reachable!(sites::IMPLAUSIBLE);
             self.stats.implausible += 1;
-            return self.blame(now, from);
+            return self.note_violation(now, from);
         }
         if let Some(entry) = self.vet(now, entry, from, arrival) {
             self.merge_entry(now, entry, from, arrival);
@@ -65,36 +65,36 @@ impl Swim {
         let Entry { update: Update { claim, vote, proof }, metadata, gone_for } = entry;
         let first_hand = self.links.is_from_subject(from, &claim);
         let is_proven = first_hand || proof.is_some();
-        self.weigh_doubt(now, &claim, arrival);
+        self.reconcile_unshared(now, &claim, arrival);
         let known = self.view.get(&claim.node).map(|known| Arc::clone(&known.member));
         let claim = self.records(now).share_facts(claim, known.as_deref());
-        let claim = if known.is_none() && self.config.has(Bug::WrongAddress) { moved(claim) } else { claim };
+        let claim = if known.is_none() && self.config.has(Bug::WrongAddress) { with_wrong_port(claim) } else { claim };
         // A member that still takes part here must first be declared gone.
         let takes_part = known.as_deref().is_some_and(|known| known.state().keeps_its_place());
         if gone_for >= retention(&self.config, claim.state) && !takes_part {
             return self.forget_with_others(now, &claim);
         }
-        if known.is_none() && is_proven && self.records(now).outweighs_hearsay(&claim) {
+        if known.is_none() && is_proven && self.records(now).overrides_unconfirmed(&claim) {
             self.tombstones.remove(&claim.node);
         }
         if known.is_none() && !self.may_enter(now, &claim, from) {
             return;
         }
-        let teller = Teller::new(from, arrival, self.config.budget.total());
-        let doubtful = known.as_deref().is_some_and(|known| is_doubtful(&claim, known));
-        if doubtful {
+        let reporter = Reporter::new(from, arrival, self.config.budget.total());
+        let is_reported = known.as_deref().is_some_and(|known| is_reported_verdict(&claim, known));
+        if is_reported {
             reachable!(sites::VERDICT_DOUBTED);
         }
-        let claim = if doubtful { Claim { state: State::Suspect, ..claim } } else { claim };
+        let claim = if is_reported { Claim { state: State::Suspect, ..claim } } else { claim };
         let (node, incoming) = (claim.node.clone(), claim.clone());
         let wins = known.as_ref().is_none_or(|known| claim.supersedes(&known.claim));
-        let withdraws = !wins && is_proven && self.records(now).outweighs_hearsay(&claim);
+        let withdraws = !wins && is_proven && self.records(now).overrides_unconfirmed(&claim);
         let wins = wins || withdraws;
         let wins =
             wins || (self.config.has(Bug::AcceptEqualIncarnation) && is_equally_recent(&claim, known.as_deref()));
         sometimes!(sites::OLD_NEWS, !wins);
         if wins {
-            self.solitude.release(&node);
+            self.isolation.clear_unshared(&node);
             let is_self_declared = claim.state.is_self_declared();
             let is_join = known.is_none() && claim.state == State::Alive;
             match arrival {
@@ -109,21 +109,21 @@ impl Swim {
         } else if self.records(now).is_recorded(&incoming) {
             self.view.confirm(&node, proof.clone(), first_hand);
         } else if known.as_ref().is_some_and(|known| is_old_news(&incoming, &known.claim)) {
-            self.corrections.owe(from, &node);
+            self.corrections.schedule(from, &node);
             self.check_disputed_life(now, &incoming, from);
         }
         let shown = self.look_for_proof(now, &node, known.is_none());
-        if doubtful {
-            self.doubt_verdict(now, &incoming, teller);
+        if is_reported {
+            self.handle_reported_verdict(now, &incoming, reporter);
             // A leaving node does not wait for members that may be dead.
-            self.leaving.iter_mut().for_each(|leave| leave.waive(&node));
+            self.leaving.iter_mut().for_each(|leave| leave.stop_waiting_for(&node));
         }
         let can_relay_vote = vote.is_some() && self.records(now).can_relay(proof.as_ref());
         if wins && incoming.state == State::Suspect && !can_relay_vote {
             // There is no vote, or none that can be passed on. Gossip the suspicion itself, so that the member's
             // observers probe it and the member hears of it.
             self.queue.push(Rank::Membership, News::Claim(node.clone()));
-            self.pace.hurry(Urgency::Fanout);
+            self.pace.raise_urgency(Urgency::Fanout);
         }
         let Some(current) = self.view.claim(&node) else { return };
         let (life, incarnation, version, state) =
@@ -136,32 +136,32 @@ impl Swim {
                 }
                 self.handle_vote(now, &node, (vote, proof), from);
             }
-            self.second(now, &node);
+            self.confirm_suspicion(now, &node);
             if wins {
                 self.probe_accused(now, &node);
             }
         }
         // Metadata belongs to the version with which it was sent, and to no other.
         let of_this_version = (incoming.life, incoming.meta_version) == (life, version);
-        let held = metadata.is_some_and(|metadata| of_this_version && self.hold_metadata(now, &node, metadata));
+        let held = metadata.is_some_and(|metadata| of_this_version && self.store_metadata(now, &node, metadata));
         if wins && self.view.lacking().contains(&node) {
-            self.bodies.note_announced(now, &node, from, known.is_none());
+            self.metadata_fetches.note_announced(now, &node, from, known.is_none());
         }
-        if !state.is_live() && known.is_none() && self.strangers.has(&node) {
+        if !state.is_live() && known.is_none() && self.unproven.has(&node) {
             self.down_members.ask_soon(now);
         }
         if wins || held || shown {
-            self.state_publicly(now, &node, None, withdraws);
+            self.publish_with(now, &node, None, withdraws);
         }
     }
 
-    /// Finds out whether the record of a member is a stranger's. Returns whether to publish it again.
+    /// Finds out whether a member is unproven. Returns whether to publish it again.
     fn look_for_proof(&mut self, now: Instant, node: &NodeId, is_new: bool) -> bool {
-        let lacks_proof = self.strangers.has(node) || (is_new && self.demands_proofs());
+        let lacks_proof = self.unproven.has(node) || (is_new && self.demands_proofs());
         if !lacks_proof {
             return false;
         }
-        self.view.get(node).is_some_and(|known| self.strangers.handle_record(now, known, self.links.get(node), is_new))
+        self.view.get(node).is_some_and(|known| self.unproven.handle_record(now, known, self.links.get(node), is_new))
     }
 
     /// Whether an unknown node is added. It is not if it was reaped and this is outdated news of it, nor if the view is
@@ -170,7 +170,7 @@ impl Swim {
         if self.tombstones.get(&claim.node).is_some_and(|last| !claim.state.is_live() || !claim.supersedes(last)) {
             reachable!(sites::TOMBSTONE_REJECTS);
             if claim.state == State::Alive {
-                self.corrections.owe(from, &claim.node);
+                self.corrections.schedule(from, &claim.node);
             }
             return false;
         }
@@ -186,7 +186,7 @@ impl Swim {
     }
 
     /// A link to a known member came up. What its hello says counts as the member's own claim.
-    pub(crate) fn greet(&mut self, now: Instant, peer: &PeerInfo) {
+    pub(crate) fn merge_hello(&mut self, now: Instant, peer: &PeerInfo) {
         let Some(known) = self.view.claim(&peer.node).or_else(|| self.tombstones.get(&peer.node)) else {
             return;
         };
@@ -219,7 +219,7 @@ impl Swim {
             let proven = |node: &NodeId| self.view.get(node).is_some_and(|known| known.proof.is_some());
             if let Some(node) = node.filter(proven) {
                 self.queue.push(Rank::Membership, News::Claim(node));
-                self.pace.hurry(Urgency::Fanout);
+                self.pace.raise_urgency(Urgency::Fanout);
             }
         }
     }

@@ -113,10 +113,10 @@ impl Swim {
         self.queue.remove(&crate::broadcast::News::Claim(node.clone()));
         let is_unconfirmed = self.view.get(&node).is_some_and(MemberRecord::is_unconfirmed);
         if let Some(member) = self.view.remove(&node) {
-            self.tombstones.bury(now, member.claim.clone(), is_unconfirmed);
+            self.tombstones.add(now, member.claim.clone(), is_unconfirmed);
             self.user_broadcasts.forget(&node);
-            self.strangers.forget(&node);
-            self.solitude.release(&node);
+            self.unproven.forget(&node);
+            self.isolation.clear_unshared(&node);
             self.outbox.emit(Output::Forget { node });
         }
     }
@@ -130,11 +130,11 @@ impl Swim {
         let state = if *node == self.own.node { Some(self.own.state) } else { self.view.claim(node).map(|c| c.state) };
         match state {
             // It was reaped, but still counted against this node's majority.
-            None if self.reputation.forget(node) => Ok(()),
+            None if self.quorum.forget(node) => Ok(()),
             None => Err(ForgetError::Unknown { node: node.clone() }),
             Some(state) if state.keeps_its_place() => Err(ForgetError::StillThere { node: node.clone(), state }),
             Some(_) => {
-                self.reputation.forget(node);
+                self.quorum.forget(node);
                 self.reap_member(now, node.clone());
                 self.timers.sync_soon(now, &mut self.draws);
                 Ok(())

@@ -64,8 +64,8 @@ impl Swim {
         if let Some(turn_in) = turn {
             self.plan.note_given_turn(now, from, turn_in);
         }
-        self.reputation.note_answered(from, seq);
-        if self.reputation.awaits_answers(now) {
+        self.quorum.note_answered(from, seq);
+        if self.quorum.awaits_answers(now) {
             self.judge_standing(now, false);
         }
         let round = self.rounds.get(seq).filter(|round| round.target == *from);
@@ -76,13 +76,13 @@ impl Swim {
             sample.into_iter().for_each(|sample| contact.rtt.note_sample(sample));
             match spacing {
                 Some(spacing) if scheduled => {
-                    let beats = contact.beats.get_or_insert_with(|| Heartbeat::new(spacing, now));
-                    beats.beat_of(now, spacing);
-                    self.timers.beats_quiet_until = self.timers.beats_quiet_until.min(beats.quiet_until());
+                    let heartbeat = contact.heartbeat.get_or_insert_with(|| Heartbeat::new(spacing, now));
+                    heartbeat.beat_of(now, spacing);
+                    self.timers.heartbeats_due_at = self.timers.heartbeats_due_at.min(heartbeat.quiet_until());
                 }
                 Some(_) => {}
                 // This node does not probe it on a schedule.
-                None => contact.beats = None,
+                None => contact.heartbeat = None,
             }
         }
         let news = unhealthy && !contact.unhealthy;
@@ -93,22 +93,22 @@ impl Swim {
         }
     }
 
-    /// Checks the rhythm of every subject. An overdue subject is probed out of turn, and suspected only if neither this
+    /// Checks the heartbeat of every subject. An overdue one is probed out of turn, and suspected only if neither this
     /// node nor a helper gets an answer.
     pub(crate) fn check_heartbeats(&mut self, now: Instant) {
-        if now < self.timers.beats_quiet_until {
+        if now < self.timers.heartbeats_due_at {
             return;
         }
-        self.timers.beats_quiet_until = Instant::END;
+        self.timers.heartbeats_due_at = Instant::END;
         for subject in self.plan.neighbours() {
             let Some(known) = self.view.get_mut(&subject) else { continue };
             let member = Arc::clone(&known.member);
-            let Some(beats) = known.contact_mut().and_then(|contact| contact.beats.as_mut()) else { continue };
-            self.timers.beats_quiet_until = self.timers.beats_quiet_until.min(beats.quiet_until());
+            let Some(heartbeat) = known.contact_mut().and_then(|contact| contact.heartbeat.as_mut()) else { continue };
+            self.timers.heartbeats_due_at = self.timers.heartbeats_due_at.min(heartbeat.quiet_until());
             if self.plan.spacing(&subject).is_none() {
                 continue;
             }
-            let Some(phi_milli) = beats.crossing(now) else { continue };
+            let Some(phi_milli) = heartbeat.crossing(now) else { continue };
             let fault = HealthFault::Overdue { phi_milli };
             self.outbox.emit(Output::Event(EventKind::HealthCheckFailed { member, fault }));
             self.start_round(now, &subject, Cause::Overdue);
@@ -129,7 +129,7 @@ impl Swim {
 
     /// An authenticated packet arrived from `node`, which answers every round about it.
     pub(crate) fn close_rounds(&mut self, now: Instant, node: &NodeId) {
-        for seq in self.rounds.numbers(|round| round.target == *node && round.sent) {
+        for seq in self.rounds.seqs_where(|round| round.target == *node && round.sent) {
             let Some(round) = self.rounds.remove(seq) else {
                 continue;
             };
@@ -144,7 +144,7 @@ impl Swim {
 
     /// Ends the rounds about a node that is no longer a member.
     pub(crate) fn forget_rounds(&mut self, now: Instant, node: &NodeId) {
-        for seq in self.rounds.numbers(|round| round.target == *node) {
+        for seq in self.rounds.seqs_where(|round| round.target == *node) {
             // The asker must not blame itself for the silence.
             if let Some(Round { stage: Stage::Helping { asker, seq, .. }, .. }) = self.rounds.remove(seq) {
                 self.send(now, &asker, DatagramKind::Nack, seq, None);

@@ -1,6 +1,6 @@
 //! Probing on behalf of others, and what a helper's answer is worth.
 //!
-//! A helper could lie, and hide a death for ever. So its word alone counts only for a short time. If no other helper
+//! A helper could lie, and hide a death for ever. So its report alone counts only for a short time. If no other helper
 //! hears the member then, it is suspected, and proves with a signed refutation that it lives.
 
 use std::time::Duration;
@@ -15,17 +15,17 @@ use crate::wire::DatagramKind;
 
 /// How soon a member that answers others, but not this node, is probed again; and after how long the link to it is
 /// given up. Its path has died, although both ends are alive.
-const APART_AGAIN: Duration = Duration::from_secs(1);
-const APART: Duration = Duration::from_secs(3);
+const BAD_PATH_RETRY: Duration = Duration::from_secs(1);
+const BAD_PATH_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Swim {
     /// Probes the target on behalf of `asker`. The result is sent before the asker's own deadline, so that a nack
     /// arrives in time to say "I am healthy, the target is not".
-    pub(crate) fn help(&mut self, now: Instant, asker: &NodeId, seq: u64, target: &NodeId) {
+    pub(crate) fn handle_ping_req(&mut self, now: Instant, asker: &NodeId, seq: u64, target: &NodeId) {
         if *target == self.own.node || self.leaving.is_some() {
             return;
         }
-        self.testify(now, asker, target);
+        self.report_last_sign(now, asker, target);
         if !self.view.is_live(target) {
             reachable!(sites::NOBODY_TO_ASK);
             // The target is not alive as far as this node knows. Say so at once, so that the asker does not blame
@@ -73,12 +73,12 @@ impl Swim {
         }
         let Some(contact) = self.view.contact_mut(target) else { return };
         let since = *contact.bad_path_since.get_or_insert(began);
-        if now.since(since) >= APART {
+        if now.since(since) >= BAD_PATH_TIMEOUT {
             reachable!(sites::PATH_DIED);
             contact.bad_path_since = None;
             self.outbox.emit(Output::Disconnect { node: target.clone() });
         } else {
-            self.plan.note_given_turn(now, target, APART_AGAIN);
+            self.plan.note_given_turn(now, target, BAD_PATH_RETRY);
         }
     }
 }

@@ -69,7 +69,7 @@ impl Swim {
     }
 
     /// Neither the target nor a helper on its behalf has answered.
-    fn give_up(&mut self, now: Instant, round: &Round) {
+    fn fail_round(&mut self, now: Instant, round: &Round) {
         let Stage::Indirect(indirect) = &round.stage else { return };
         tracing::debug!(peer = %round.target, helpers = indirect.asked, nacks = indirect.nacks, "probe failed");
         self.stats.unanswered += 1;
@@ -102,7 +102,7 @@ impl Swim {
         }
         self.timers.sweep_after = now + self.config.budget.period();
         reachable!(sites::LOOKED_AROUND);
-        for node in self.listeners() {
+        for node in self.gossip_peers() {
             if !self.view.has_vote(&node, &self.own.node) {
                 self.start_round(now, &node, Cause::Sweep);
             }
@@ -111,7 +111,7 @@ impl Swim {
 
     /// Advances every round whose deadline has passed.
     pub(crate) fn advance_rounds(&mut self, now: Instant) {
-        for seq in self.rounds.numbers(|round| now >= round.deadline()) {
+        for seq in self.rounds.seqs_where(|round| now >= round.deadline()) {
             let Some(mut round) = self.rounds.remove(seq) else {
                 continue;
             };
@@ -127,7 +127,7 @@ impl Swim {
                 }
                 Stage::Direct { .. } => self.probe_indirect(now, seq, round),
                 Stage::Indirect(_) => match self.probe_policy(now).helpers_to_dial(&round) {
-                    more if more.is_empty() => self.give_up(now, &round),
+                    more if more.is_empty() => self.fail_round(now, &round),
                     more => self.dial_helpers(now, seq, round, more),
                 },
                 Stage::Helping { asker, seq, .. } => {
@@ -158,7 +158,7 @@ impl Swim {
         let contact = known.ensure_contact();
         contact.refusals = contact.refusals.saturating_add(1);
         let in_a_row = contact.refusals;
-        let open = self.rounds.numbers(|round| round.target == *node && round.sent);
+        let open = self.rounds.seqs_where(|round| round.target == *node && round.sent);
         self.start_round(now, node, Cause::Turn);
         if in_a_row < REFUSALS_MAX {
             for seq in open {

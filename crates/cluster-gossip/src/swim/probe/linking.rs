@@ -22,7 +22,7 @@ impl Swim {
         }
         let has_missed_turn = self.view.contact(&peer.node).is_some_and(|contact| contact.waiting_since.is_some());
         self.note_heard_from(now, &peer.node);
-        self.greet(now, &peer);
+        self.merge_hello(now, &peer);
         self.note_sign(now, &peer.node);
         self.extend_leave(now, &peer.node);
         for seq in self.rounds.take_waiting_pings(now, &peer.node) {
@@ -35,10 +35,10 @@ impl Swim {
         for (seq, target) in self.rounds.take_waiting_ping_reqs(&peer.node) {
             self.send(now, &peer.node, DatagramKind::PingReq, seq, Some(&target));
         }
-        self.view.suspects().clone().iter().for_each(|suspect| self.ask_about(now, &peer.node, suspect));
+        self.view.suspects().clone().iter().for_each(|suspect| self.ask_to_probe(now, &peer.node, suspect));
         self.timers.sync_soon(now, &mut self.draws);
-        self.bodies.ask_soon(now, &self.view);
-        self.strangers.ask_soon(now);
+        self.metadata_fetches.ask_soon(now, &self.view);
+        self.unproven.ask_soon(now);
         self.down_members.handle_link_up(now);
         self.settle_plan(now);
         self.flush(now);
@@ -52,8 +52,8 @@ impl Swim {
             return;
         }
         self.ledger.handle_link_down(node);
-        self.strangers.handle_link_down(node);
-        self.leaving.iter_mut().for_each(|leave| leave.waive(node));
+        self.unproven.handle_link_down(node);
+        self.leaving.iter_mut().for_each(|leave| leave.stop_waiting_for(node));
         let live = self.view.is_live(node);
         // A link that is not needed, for example one that was used to join, ends by itself. That says nothing about the
         // peer.

@@ -9,8 +9,8 @@ use cluster_types::{Instant, NodeId, State};
 use super::round::{Cause, Indirect, Round, Stage};
 use crate::config::SwimConfig;
 use crate::plan::ProbePlan;
+use crate::swim::known::isolation::Isolation;
 use crate::swim::known::links::Links;
-use crate::swim::known::solitude::Solitude;
 use crate::swim::known::view::View;
 
 /// How many helpers an observer wants before it is the first to accuse a member: SWIM's k (Das, Gupta and Motivala,
@@ -34,7 +34,7 @@ pub(crate) struct ProbePolicy<'a> {
     pub(crate) links: &'a Links,
     pub(crate) plan: &'a dyn ProbePlan,
     pub(crate) health: LocalHealth,
-    pub(crate) solitude: &'a Solitude,
+    pub(crate) isolation: &'a Isolation,
     pub(crate) is_surge: bool,
 }
 
@@ -63,7 +63,7 @@ impl ProbePolicy<'_> {
     pub(crate) fn believes_one_helper(&self, target: &NodeId, asked: usize, until: Instant) -> bool {
         // A member cannot refute what it was never told.
         let suspect =
-            self.view.get(target).filter(|it| it.state() == State::Suspect && !self.solitude.is_unshared(target));
+            self.view.get(target).filter(|it| it.state() == State::Suspect && !self.isolation.is_unshared(target));
         if asked < HELPERS_MIN {
             suspect.is_none_or(|it| self.now < it.member.since + self.config.budget.total() / 2)
         } else {

@@ -38,7 +38,7 @@ pub(crate) enum Cause {
     Turn,
     /// The link to it has ended.
     LinkLost,
-    /// It is overdue by its rhythm.
+    /// Its heartbeat is overdue.
     Overdue,
     /// Other members are silent, so all linked members are probed. An answer says nothing about this node's own health.
     Sweep,
@@ -107,7 +107,7 @@ impl Round {
         asked_once.then(|| now.since(self.pinged))
     }
 
-    /// Whether this round is the subject's regular turn, so that an answer counts as a beat of its rhythm.
+    /// Whether this round is the subject's regular turn, so that an answer counts as a heartbeat.
     pub(crate) const fn is_scheduled(&self) -> bool {
         matches!((&self.stage, self.why), (Stage::Direct { .. }, Cause::Turn))
     }
@@ -234,7 +234,7 @@ impl Rounds {
     }
 
     /// The sequence numbers of the rounds that match.
-    pub(crate) fn numbers(&self, such: impl Fn(&Round) -> bool) -> Vec<u64> {
+    pub(crate) fn seqs_where(&self, such: impl Fn(&Round) -> bool) -> Vec<u64> {
         self.open.iter().filter(|(_, round)| such(round)).map(|(seq, _)| *seq).collect()
     }
 }

@@ -28,7 +28,7 @@ impl Swim {
     /// silence that this node's own accusation counts, here and wherever the accusation is known.
     pub(crate) fn note_sign(&mut self, now: Instant, node: &NodeId) {
         let doubted = self.view.get(node).filter(|known| known.state() != State::Alive);
-        let is_back = doubted.is_some_and(|known| self.solitude.note_doubted(now, now.since(known.last_sign())));
+        let is_back = doubted.is_some_and(|known| self.isolation.note_suspect_heard(now, now.since(known.last_sign())));
         let life = self.links.life_of(node);
         if life.is_none() || life == self.view.claim(node).map(|claim| claim.life) {
             self.withdraw(now, node);
@@ -42,13 +42,13 @@ impl Swim {
                 self.gossip_vote(Rank::Membership, node, &self.own.node.clone());
             }
         }
-        if self.exits.void(node) {
+        if self.exits.cancel(node) {
             self.stats.deaths_refuted += 1;
         }
         self.health.note_missed_nacks(self.silent_helpers.remove(node).unwrap_or(0));
         self.close_rounds(now, node);
         if is_back {
-            self.view.suspects().clone().iter().for_each(|suspect| self.ask_about(now, node, suspect));
+            self.view.suspects().clone().iter().for_each(|suspect| self.ask_to_probe(now, node, suspect));
         }
     }
 }

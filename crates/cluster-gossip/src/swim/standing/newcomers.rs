@@ -27,7 +27,7 @@ pub(crate) struct Newcomers {
 
 /// What is known of the members that were there before the newcomers.
 #[derive(Debug)]
-pub(crate) struct Former {
+pub(crate) struct EarlierMembers {
     /// The other live ones.
     pub(crate) live: usize,
     pub(crate) suspected: usize,
@@ -36,7 +36,7 @@ pub(crate) struct Former {
     pub(crate) answered: Option<Vec<Instant>>,
 }
 
-impl Former {
+impl EarlierMembers {
     /// When a majority of them is last known to have been there. Any that fall silent are suspected within `noticed`.
     pub(crate) fn majority_at(self, now: Instant, noticed: Duration) -> Option<Instant> {
         let needed = (self.live + self.missing).div_ceil(2);

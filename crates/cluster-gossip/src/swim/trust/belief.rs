@@ -2,7 +2,7 @@
 //!
 //! | statement | who may make it |
 //! |---|---|
-//! | an unknown node is alive | any member, but the node is hidden until there is proof of it: see `strangers` |
+//! | an unknown node is alive | any member, but the node is hidden until there is proof of it: see `unproven` |
 //! | a member is alive, or has another address, other metadata, another life or a higher incarnation | the member itself, over its own link or signed |
 //! | a member has left | the member itself, likewise |
 //! | an accusation | the accuser, signed, because this node may have to pass it on; only about what its subject has announced here |
@@ -16,8 +16,8 @@ use crate::planted::Bug;
 use crate::seal::{Checked, Seal, statement_of, statement_of_vote};
 use crate::swim::known::links::Links;
 use crate::swim::known::records::Records;
-use crate::swim::known::strangers::Strangers;
-use crate::swim::verdict::dossier::Dossier;
+use crate::swim::known::unproven::UnprovenMembers;
+use crate::swim::verdict::assessment::Assessment;
 use crate::wire::{Entry, Update};
 
 /// How often a member may have refuted while one of its messages was on the way.
@@ -37,7 +37,7 @@ pub(crate) enum Belief {
     /// It is from its subject, and a little older than such a record, which may be true and have come by a faster way.
     Overtaken,
     /// It says that an unknown node has failed. It takes a second sender, or a long time.
-    Hearsay,
+    UnknownFailed,
     /// It accuses an incarnation or a life that its subject has not announced here, and so could never refute.
     ExceedsOwnClaim,
     /// It has no signature, and is not from its author.
@@ -52,19 +52,19 @@ pub(crate) enum Belief {
 
 /// What this node knows about the sender and the subject of an entry.
 #[derive(Debug)]
-pub(crate) struct Facts<'a> {
+pub(crate) struct TrustContext<'a> {
     pub(crate) from: &'a NodeId,
     pub(crate) is_muted: bool,
     pub(crate) records: Records<'a>,
     /// About the subject.
-    pub(crate) dossier: Option<Dossier<'a>>,
+    pub(crate) assessment: Option<Assessment<'a>>,
     pub(crate) links: &'a Links,
-    pub(crate) strangers: &'a Strangers,
+    pub(crate) unproven: &'a UnprovenMembers,
     pub(crate) seal: &'a dyn Seal,
     pub(crate) config: &'a SwimConfig,
 }
 
-impl Facts<'_> {
+impl TrustContext<'_> {
     /// Decides about an entry, and removes the parts of it that its sender cannot vouch for.
     pub(crate) fn believe(&self, entry: &mut Entry) -> Belief {
         let Entry { update, metadata, .. } = entry;
@@ -86,7 +86,7 @@ impl Facts<'_> {
             metadata.take_if(|_| update.claim.meta_version != held.meta_version);
             update.claim = Claim { state: update.claim.state, ..held.clone() };
         }
-        // A verdict has a vote if it rests on a kernel's word.
+        // A verdict has a vote if it rests on a kernel's report.
         if update.vote.is_some()
             && (update.claim.state == State::Suspect || self.records.view.is_live(&update.claim.node))
         {
@@ -112,20 +112,21 @@ impl Facts<'_> {
     /// A claim that a node is said to have made about itself.
     fn of_own_claim(&self, update: &mut Update, first_hand: bool) -> Belief {
         let claim = &update.claim;
-        if self.records.view.get(&claim.node).is_some_and(|known| known.proof.is_some() && known.word() == *update) {
+        if self.records.view.get(&claim.node).is_some_and(|known| known.proof.is_some() && known.to_update() == *update)
+        {
             return Belief::Accept;
         }
         let is_near = |held: &Claim| held.incarnation.get().abs_diff(claim.incarnation.get()) <= OVERTAKEN_BY_MAX;
         if first_hand
-            && self.records.outweighs_hearsay(claim)
+            && self.records.overrides_unconfirmed(claim)
             && self.records.view.claim(&claim.node).is_some_and(is_near)
         {
             return Belief::Overtaken;
         }
         let held = self.records.held(&claim.node);
         let unheard_of = held.is_none() && claim.state == State::Alive;
-        let is_news = held.is_none_or(|held| claim.supersedes(held)) || self.records.is_hearsay(claim);
-        let is_awaited = update.proof.is_some() && self.strangers.awaits_signature(&claim.node);
+        let is_news = held.is_none_or(|held| claim.supersedes(held)) || self.records.has_newer_unconfirmed(claim);
+        let is_awaited = update.proof.is_some() && self.unproven.awaits_signature(&claim.node);
         if !first_hand && !is_awaited && (unheard_of || !is_news) {
             // Its signature was not checked, so it is not passed on as proven.
             update.proof = None;
@@ -135,7 +136,7 @@ impl Facts<'_> {
             return Belief::Accept;
         }
         match update.proof.as_ref().map(|proof| self.seal.check(&claim.node, &statement_of(claim), proof)) {
-            Some(Checked::Proven) if !first_hand && self.records.is_hearsay(claim) => Belief::Contests,
+            Some(Checked::Proven) if !first_hand && self.records.has_newer_unconfirmed(claim) => Belief::Contests,
             Some(Checked::Proven) => Belief::Accept,
             Some(Checked::Forged) => Belief::Forged,
             // The member has a new certificate, and this link is older than that.
@@ -154,7 +155,8 @@ impl Facts<'_> {
         }
         // All observers cite the kernel at almost the same moment, and checking every signature would take longer than
         // the verdict.
-        let is_settled = || self.same_version(claim).and(self.dossier.as_ref()).and_then(Dossier::ended_at).is_some();
+        let is_settled =
+            || self.same_version(claim).and(self.assessment.as_ref()).and_then(Assessment::ended_at).is_some();
         // If this node does not hold its own vote, the vote is outdated or was never cast.
         if (vote.ended && is_settled()) || vote.accuser == self.records.own.node {
             return Belief::Ignore;
@@ -187,6 +189,6 @@ impl Facts<'_> {
         if self.records.view.claim(&claim.node).is_some_and(|held| held.state == State::Away) {
             return Belief::Ignore;
         }
-        if self.records.held(&claim.node).is_some() { Belief::Accept } else { Belief::Hearsay }
+        if self.records.held(&claim.node).is_some() { Belief::Accept } else { Belief::UnknownFailed }
     }
 }

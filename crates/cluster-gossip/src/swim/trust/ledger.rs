@@ -10,7 +10,7 @@ use super::parked::ASKED_AGAIN;
 use crate::sites;
 
 /// How many reports of failed unknown nodes are kept until a second member confirms them.
-const HEARSAY_MAX: usize = 1_024;
+const FAILURE_REPORTS_MAX: usize = 1_024;
 
 /// How many impossible statements a member may make within a minute before it is ignored.
 const VIOLATIONS_TOLERATED: u32 = 8;
@@ -29,7 +29,7 @@ struct Violations {
 
 /// What a report that an unknown node has failed leads to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Hearsay {
+pub(crate) enum FailureReport {
     /// It is the first, and another member may know more.
     New,
     /// It is not believed yet.
@@ -44,7 +44,7 @@ pub(crate) struct Ledger {
     /// When a peer last caused a question: for the own claim of a member or, with `None`, a dial of a disputed process.
     asked: BTreeMap<(NodeId, Option<NodeId>), Instant>,
     /// Unknown nodes that have failed according to one member: that member, and since when it says so.
-    hearsay: BTreeMap<NodeId, (NodeId, Instant)>,
+    failure_reports: BTreeMap<NodeId, (NodeId, Instant)>,
     /// Members whose unconfirmed record one sender has contested: that sender, and when.
     contested: BTreeMap<NodeId, (NodeId, Instant)>,
     violations: BTreeMap<NodeId, Violations>,
@@ -53,8 +53,8 @@ pub(crate) struct Ledger {
 
 impl Ledger {
     pub(crate) fn new(pause_budget: Duration) -> Self {
-        let (asked, hearsay, contested, violations, muted) = Default::default();
-        Self { pause_budget, asked, hearsay, contested, violations, muted }
+        let (asked, failure_reports, contested, violations, muted) = Default::default();
+        Self { pause_budget, asked, failure_reports, contested, violations, muted }
     }
 
     /// Whether `peer` has not caused this question lately. If so, it counts as asked now.
@@ -73,22 +73,22 @@ impl Ledger {
     }
 
     /// `from` says that an unknown node has failed.
-    pub(crate) fn note_hearsay(&mut self, now: Instant, node: &NodeId, from: &NodeId) -> Hearsay {
-        let Some((teller, since)) = self.hearsay.get(node) else {
-            let has_room = self.hearsay.len() < HEARSAY_MAX;
+    pub(crate) fn note_failure_report(&mut self, now: Instant, node: &NodeId, from: &NodeId) -> FailureReport {
+        let Some((reporter, since)) = self.failure_reports.get(node) else {
+            let has_room = self.failure_reports.len() < FAILURE_REPORTS_MAX;
             sometimes!(sites::HEARSAY, has_room);
-            self.hearsay.extend(has_room.then(|| (node.clone(), (from.clone(), now))));
-            return if has_room { Hearsay::New } else { Hearsay::Unconfirmed };
+            self.failure_reports.extend(has_room.then(|| (node.clone(), (from.clone(), now))));
+            return if has_room { FailureReport::New } else { FailureReport::Unconfirmed };
         };
-        if teller == from && now.since(*since) < self.pause_budget * 6 {
-            return Hearsay::Unconfirmed;
+        if reporter == from && now.since(*since) < self.pause_budget * 6 {
+            return FailureReport::Unconfirmed;
         }
-        self.hearsay.remove(node);
-        Hearsay::Confirmed
+        self.failure_reports.remove(node);
+        FailureReport::Confirmed
     }
 
     /// Holds an invalid or impossible statement against a linked peer. If it goes on, it is ignored for `mute`.
-    pub(crate) fn blame(&mut self, now: Instant, peer: &NodeId, mute: Duration) {
+    pub(crate) fn note_violation(&mut self, now: Instant, peer: &NodeId, mute: Duration) {
         let violations = self.violations.entry(peer.clone()).or_default();
         violations.total += 1;
         if now.since(violations.counted_since) >= VIOLATIONS_WITHIN {
@@ -124,6 +124,6 @@ impl Ledger {
         let is_recent = |since: &Instant| now.since(*since) < self.pause_budget * 12;
         self.muted.retain(|_, until| now < *until);
         self.contested.retain(|_, (_, since)| is_recent(since));
-        self.hearsay.retain(|node, (_, since)| is_recent(since) && !is_known(node));
+        self.failure_reports.retain(|node, (_, since)| is_recent(since) && !is_known(node));
     }
 }

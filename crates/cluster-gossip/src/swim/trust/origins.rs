@@ -17,9 +17,9 @@ use cluster_types::{Claim, Facts, Instant, NodeId, State};
 
 use super::parked::Waiting;
 use crate::seal::{Checked, PROOFS, Proof, statement_of_broadcast};
+use crate::swim::dissemination::pace::Urgency;
 use crate::swim::known::links::Links;
-use crate::swim::known::strangers::Strangers;
-use crate::swim::spread::pace::Urgency;
+use crate::swim::known::unproven::UnprovenMembers;
 use crate::swim::{Output, Swim};
 use crate::user_broadcasts::Broadcast;
 
@@ -29,7 +29,7 @@ impl Swim {
     pub(crate) fn handle_broadcast(&mut self, now: Instant, broadcast: Broadcast, proof: Option<Proof>, from: &NodeId) {
         let id = &broadcast.id;
         let Some(origin) = self.view.claim(&id.origin).filter(|origin| origin.life == id.life) else { return };
-        let needs_none = !self.demands_proofs() || needs_no_signature(origin, from, &self.links, &self.strangers);
+        let needs_none = !self.demands_proofs() || needs_no_signature(origin, from, &self.links, &self.unproven);
         let is_wanted =
             self.demands_proofs() && self.user_broadcasts.lacks_proof(id) && !self.ledger.is_muted(now, from);
         let proof = proof.filter(|_| is_wanted);
@@ -48,7 +48,7 @@ impl Swim {
             None => None,
         };
         if (needs_none || proof.is_some()) && self.user_broadcasts.hear(&broadcast, id.life) {
-            self.pace.hurry(Urgency::Fanout);
+            self.pace.raise_urgency(Urgency::Fanout);
             self.outbox.emit(Output::Broadcast { from: id.origin.clone(), payload: Arc::clone(&broadcast.payload) });
         }
         if let Some(proof) = proof {
@@ -57,9 +57,9 @@ impl Swim {
     }
 }
 
-fn needs_no_signature(origin: &Claim, from: &NodeId, links: &Links, strangers: &Strangers) -> bool {
+fn needs_no_signature(origin: &Claim, from: &NodeId, links: &Links, unproven: &UnprovenMembers) -> bool {
     // Verdicts are not signed, so a liar can rewrite the record of a member that has failed.
-    let is_record_proven = origin.state != State::Failed && !strangers.hides(&origin.node);
+    let is_record_proven = origin.state != State::Failed && !unproven.hides(&origin.node);
     links.is_from_subject(from, origin)
         || (is_record_proven && !has_proofs(&origin.facts))
         || links.peers().filter(|peer| !has_proofs(&peer.facts)).nth(1).is_some()

@@ -14,7 +14,7 @@ use super::rivals::Search;
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
 use crate::sites;
-use crate::swim::spread::pace::Urgency;
+use crate::swim::dissemination::pace::Urgency;
 use crate::swim::{Output, Swim};
 
 impl Swim {
@@ -31,7 +31,7 @@ impl Swim {
             // This was refuted, but its sender has not heard the refutation, which may have been lost on a path that
             // was cut.
             if is_accused {
-                self.corrections.owe(from, &self.own.node);
+                self.corrections.schedule(from, &self.own.node);
             }
             return;
         }
@@ -47,7 +47,7 @@ impl Swim {
             // No higher incarnation can refute this. Its sender may believe it all the same, so it is sent this node's
             // own claim.
             self.stats.implausible += 1;
-            self.corrections.owe(from, &self.own.node);
+            self.corrections.schedule(from, &self.own.node);
             return;
         }
         match heard.state {
@@ -123,7 +123,7 @@ impl Swim {
         self.health.note_refuted_self();
         self.publish_own();
         self.queue.push(Rank::Membership, News::Claim(self.own.node.clone()));
-        self.pace.hurry(Urgency::AllLinks);
+        self.pace.raise_urgency(Urgency::AllLinks);
         self.pace.tick_by(now);
     }
 }

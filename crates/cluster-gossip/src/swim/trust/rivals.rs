@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster_types::{Instant, Life};
 
 /// How often one address is checked, and one such claim refuted.
-const LOOKED_EVERY: Duration = Duration::from_secs(1);
+const CHECKED_EVERY: Duration = Duration::from_secs(1);
 
 /// A handful of processes may compete for one name, not a crowd.
 const RIVALS_MAX: usize = 16;
@@ -42,7 +42,7 @@ impl Rivals {
     }
 
     pub(crate) fn seek(&mut self, now: Instant, addr: SocketAddr, yields: bool) -> Search {
-        self.sought.retain(|_, (at, _)| now.since(*at) < LOOKED_EVERY);
+        self.sought.retain(|_, (at, _)| now.since(*at) < CHECKED_EVERY);
         if let Some((_, yields_already)) = self.sought.get_mut(&addr) {
             *yields_already |= yields;
             Search::Running
@@ -66,7 +66,7 @@ impl Rivals {
     /// An outdated record of a former run needs one refutation, and no number of them convinces a live process. Returns
     /// whether there has been none lately; if so, there is one now.
     pub(crate) fn may_refute(&mut self, now: Instant) -> bool {
-        self.refuted_at.take_if(|at| now.since(*at) >= LOOKED_EVERY);
+        self.refuted_at.take_if(|at| now.since(*at) >= CHECKED_EVERY);
         self.refuted_at.is_none() && self.refuted_at.replace(now).is_none()
     }
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use cluster_sites::reachable;
 use cluster_types::{Claim, Instant, NodeId, State};
 
-use super::belief::{Belief, Facts};
-use super::ledger::Hearsay;
+use super::belief::{Belief, TrustContext};
+use super::ledger::FailureReport;
 use super::parked::Waiting;
 use crate::sites;
 use crate::swim::known::records::Arrival;
@@ -19,10 +19,11 @@ use crate::wire::{Entry, Request, Update};
 impl Swim {
     /// The part of an entry that can be believed now, given its sender.
     pub(crate) fn vet(&mut self, now: Instant, mut entry: Entry, from: &NodeId, arrival: Arrival) -> Option<Entry> {
-        let Self { links, strangers, config, .. } = &*self;
-        let (records, dossier) = (self.records(now), self.dossier(now, &entry.update.claim.node));
+        let Self { links, unproven, config, .. } = &*self;
+        let (records, assessment) = (self.records(now), self.assessment(now, &entry.update.claim.node));
         let (is_muted, seal) = (self.ledger.is_muted(now, from), &*self.seal);
-        let belief = Facts { from, is_muted, records, dossier, links, strangers, seal, config }.believe(&mut entry);
+        let belief =
+            TrustContext { from, is_muted, records, assessment, links, unproven, seal, config }.believe(&mut entry);
         let claim = &entry.update.claim;
         match belief {
             Belief::Accept => return Some(entry),
@@ -36,11 +37,11 @@ impl Swim {
                 self.timers.sync_soon(now, &mut self.draws);
                 return self.ledger.note_contest(now, &claim.node, from).then_some(entry);
             }
-            Belief::Hearsay if arrival == Arrival::FirstList => return Some(entry),
-            Belief::Hearsay => match self.ledger.note_hearsay(now, &claim.node, from) {
-                Hearsay::Confirmed => return Some(entry),
-                Hearsay::New => self.timers.sync_soon(now, &mut self.draws),
-                Hearsay::Unconfirmed => {}
+            Belief::UnknownFailed if arrival == Arrival::FirstList => return Some(entry),
+            Belief::UnknownFailed => match self.ledger.note_failure_report(now, &claim.node, from) {
+                FailureReport::Confirmed => return Some(entry),
+                FailureReport::New => self.timers.sync_soon(now, &mut self.draws),
+                FailureReport::Unconfirmed => {}
             },
             Belief::Overtaken => self.show_own_record(now, from),
             Belief::ExceedsOwnClaim => self.ask_for_own_claim(now, claim, from),
@@ -76,7 +77,7 @@ impl Swim {
             let is_other_life = |held: &Claim| held.state == State::Alive && held.life != accusation.life;
             if accusation.state == State::Failed && self.records(now).held(node).is_some_and(is_other_life) {
                 // Even without a signature, this makes the sender ask the member itself.
-                self.corrections.owe(from, node);
+                self.corrections.schedule(from, node);
             }
             self.outbox.request(from, &Request::Metadata(vec![node.clone()]));
         }
@@ -89,13 +90,13 @@ impl Swim {
     pub(crate) fn refuse_forged(&mut self, now: Instant, from: &NodeId) {
         reachable!(sites::FORGED);
         self.stats.forged += 1;
-        self.blame(now, from);
+        self.note_violation(now, from);
     }
 
     /// Holds an invalid or impossible statement against a peer.
-    pub(crate) fn blame(&mut self, now: Instant, peer: &NodeId) {
+    pub(crate) fn note_violation(&mut self, now: Instant, peer: &NodeId) {
         if self.links.has(peer) {
-            self.ledger.blame(now, peer, self.config.mute);
+            self.ledger.note_violation(now, peer, self.config.mute);
         }
     }
 
@@ -118,7 +119,7 @@ impl Swim {
     /// proven here.
     fn send_proven_claim(&mut self, node: &NodeId, to: &NodeId) {
         if self.view.get(node).is_some_and(|known| known.proof.is_some() && known.state() == State::Alive) {
-            self.corrections.owe(to, node);
+            self.corrections.schedule(to, node);
         }
     }
 

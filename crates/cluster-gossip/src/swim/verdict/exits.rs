@@ -5,7 +5,7 @@
 //! connection. If the kernel says that no process is there any more, and the process sends nothing, this node accuses
 //! the member and cites the kernel. Two such accusers on different machines make a verdict, if there is no sign of life
 //! during a grace period after the second. A single one only makes an ordinary suspicion, unless no other observer is
-//! left. Everything else waits for the pause budget, in `dossier`.
+//! left. Everything else waits for the pause budget, in `assessment`.
 
 use std::time::Duration;
 
@@ -58,14 +58,14 @@ impl Swim {
     /// Draws the conclusions that are due at `now`.
     pub(crate) fn settle_exit_checks(&mut self, now: Instant) {
         self.exits.take_repeats(now).iter().for_each(|node| self.port_probe(node));
-        while let Some((node, check)) = self.exits.pop_over(now) {
+        while let Some((node, check)) = self.exits.pop_finished(now) {
             let finding = check.finding();
             if let Some(known) = self.view.get_mut(&node) {
                 known.ensure_contact().finding = finding;
             }
             if finding == Some(Finding::ProcessEnded) {
                 // The vote's `unanswered` tells others how long the path is.
-                self.accuse_because(now, &node, now - check.timeout(), Helpers::default(), true);
+                self.cast_vote(now, &node, now - check.timeout(), Helpers::default(), true);
             }
         }
     }

@@ -7,9 +7,9 @@ use cluster_types::{Claim, Instant, NodeId, State};
 
 use crate::sites;
 use crate::swim::Swim;
+use crate::swim::known::isolation::{IsolationLevel, Reconnection};
 use crate::swim::known::links::any_of;
 use crate::swim::known::records::Arrival;
-use crate::swim::known::solitude::{Company, Return};
 use crate::swim::probe::round::Cause;
 
 impl Swim {
@@ -18,8 +18,8 @@ impl Swim {
     #[must_use]
     pub fn is_isolated(&self, now: Instant) -> bool {
         match self.view.live() {
-            0 => self.reputation.has_lost_company(&self.view),
-            _ => self.solitude.company(now) == Company::Isolated,
+            0 => self.quorum.has_lost_contact(&self.view),
+            _ => self.isolation.level(now) == IsolationLevel::Isolated,
         }
     }
 
@@ -28,19 +28,19 @@ impl Swim {
     #[must_use]
     pub fn is_out_of_touch(&self, now: Instant) -> bool {
         let is_failed = |node| self.view.claim(node).is_some_and(|claim| claim.state == State::Failed);
-        self.is_isolated(now) || (self.view.live() > 0 && self.solitude.unshared().any(is_failed))
+        self.is_isolated(now) || (self.view.live() > 0 && self.isolation.unshared().any(is_failed))
     }
 
     /// Done once a period. With few members left, their turns are seconds apart, and those of suspects are lost: the
     /// node must not take that for its own isolation.
-    pub(crate) fn keep_in_touch(&mut self, now: Instant) {
-        if self.solitude.is_deaf(now) {
+    pub(crate) fn check_isolation(&mut self, now: Instant) {
+        if self.isolation.is_deaf(now) {
             return self.links.live(&self.view).iter().for_each(|node| self.start_round(now, node, Cause::Sweep));
         }
         if self.view.live() > 0 && !self.is_out_of_touch(now) {
-            self.reputation.note_in_touch();
+            self.quorum.note_in_touch();
         }
-        if !self.view.suspects().is_empty() && now.since(self.solitude.last_heard()) >= self.config.budget.period() / 2
+        if !self.view.suspects().is_empty() && now.since(self.isolation.last_heard()) >= self.config.budget.period() / 2
         {
             let mut healthy = self.links.live(&self.view);
             healthy.retain(|node| !self.view.is_suspect(node));
@@ -48,32 +48,32 @@ impl Swim {
                 self.start_round(now, &node, Cause::Sweep);
             }
         }
-        let unshared: Vec<NodeId> = self.solitude.unshared().cloned().collect();
-        if self.solitude.is_time_to_share(now) {
+        let unshared: Vec<NodeId> = self.isolation.unshared().cloned().collect();
+        if self.isolation.is_time_to_share(now) {
             unshared.iter().for_each(|node| self.share(now, node));
-        } else if self.check_doubts(now) {
+        } else if self.probe_unshared(now) {
             self.sync_with_any(now);
         }
     }
 
-    /// Probes the linked members about which this node has concluded something alone. Returns whether there are others.
-    fn check_doubts(&mut self, now: Instant) -> bool {
+    /// Probes the linked members about which this node has an unshared conclusion. Returns whether there are others.
+    fn probe_unshared(&mut self, now: Instant) -> bool {
         let (linked, others): (Vec<NodeId>, Vec<NodeId>) =
-            self.solitude.unshared().cloned().partition(|node| self.links.has(node));
+            self.isolation.unshared().cloned().partition(|node| self.links.has(node));
         linked.iter().for_each(|node| self.start_round(now, node, Cause::Sweep));
         !others.is_empty()
     }
 
     /// A packet has come from a node.
     pub(crate) fn note_heard_from(&mut self, now: Instant, from: &NodeId) {
-        let Some(back) = self.solitude.note_heard(now) else { return };
-        if back == Return::FromDeafness {
+        let Some(back) = self.isolation.note_heard(now) else { return };
+        if back == Reconnection::AfterDeafness {
             // Probes and dials that no member could answer say nothing about their targets.
             self.rounds.remove_own();
             self.links.forget_failed_dials();
             let is_pair = self.view.live() == 1;
             for known in self.view.iter_mut() {
-                let is_unshared = self.solitude.is_unshared(known.member.node());
+                let is_unshared = self.isolation.is_unshared(known.member.node());
                 let Some(contact) = known.contact_mut() else { continue };
                 (contact.waiting_since, contact.missed_since) = (None, None);
                 if is_unshared && !is_pair {
@@ -82,14 +82,14 @@ impl Swim {
             }
             self.sync_with(now, from);
         }
-        self.check_doubts(now);
+        self.probe_unshared(now);
     }
 
     /// A peer has stated a claim. If it accuses a member that this node has accused alone, the accusation is a common one
     /// from now on. If it lists that member as alive, that counts unless this node can ask the member itself.
-    pub(crate) fn weigh_doubt(&mut self, now: Instant, claim: &Claim, arrival: Arrival) {
+    pub(crate) fn reconcile_unshared(&mut self, now: Instant, claim: &Claim, arrival: Arrival) {
         let node = &claim.node;
-        let held = self.view.claim(node).filter(|held| held.life == claim.life && self.solitude.is_unshared(node));
+        let held = self.view.claim(node).filter(|held| held.life == claim.life && self.isolation.is_unshared(node));
         let Some(held) = held else { return };
         match claim.state {
             State::Alive if arrival != Arrival::Single && !self.links.has(node) && !claim.supersedes(held) => {
@@ -104,7 +104,7 @@ impl Swim {
 
     /// Takes back what this node has concluded alone about a member, if anything.
     pub(crate) fn withdraw(&mut self, now: Instant, node: &NodeId) {
-        if !self.solitude.release(node) {
+        if !self.isolation.clear_unshared(node) {
             return;
         }
         let Some(member) = self.view.get(node).map(|known| Arc::clone(&known.member)) else { return };
@@ -112,7 +112,7 @@ impl Swim {
         self.set_record(now, Claim { state: State::Alive, ..member.claim.clone() }, Some(&member));
         self.links.forget_failed_dial(node);
         self.rounds.remove_own_about(node);
-        self.strangers.ask_soon(now);
-        self.state_publicly(now, node, None, true);
+        self.unproven.ask_soon(now);
+        self.publish_with(now, node, None, true);
     }
 }

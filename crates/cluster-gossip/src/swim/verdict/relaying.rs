@@ -8,7 +8,7 @@
 use cluster_sites::reachable;
 use cluster_types::{Instant, NodeId};
 
-use super::dossier::Dossier;
+use super::assessment::Assessment;
 use crate::broadcast::{News, Rank, vote_transmissions};
 use crate::seal::Proof;
 use crate::sites;
@@ -20,48 +20,48 @@ use crate::wire::Vote;
 const SPARE_VOTES: usize = 1;
 
 impl Swim {
-    /// `teller` has sent a copy of a vote, which is recorded. Passes the vote on unless the others can do without it.
+    /// `sender` has sent a copy of a vote, which is recorded. Passes the vote on unless the others can do without it.
     ///
     /// Every copy is judged anew, because its age is not signed: a liar must not make a late sign of life look old.
-    fn relay_vote(&mut self, now: Instant, suspect: &NodeId, vote: &Vote, teller: &NodeId) {
+    fn relay_vote(&mut self, now: Instant, suspect: &NodeId, vote: &Vote, sender: &NodeId) {
         if vote.ended || !self.view.claim(suspect).is_some_and(|claim| self.records(now).holds_vote(claim, vote)) {
             return;
         }
         if self.view.suspicion(suspect).is_some_and(|suspicion| suspicion.withheld.contains(&vote.accuser)) {
             let sign = now - vote.age - vote.silence;
-            let is_needless = |it: Dossier<'_>| it.relayed_suffice(self.seal.is_demanded(), SPARE_VOTES, Some(sign));
-            if self.dossier(now, suspect).is_some_and(is_needless) {
+            let is_needless = |it: Assessment<'_>| it.relayed_suffice(self.seal.is_demanded(), SPARE_VOTES, Some(sign));
+            if self.assessment(now, suspect).is_some_and(is_needless) {
                 return reachable!(sites::VOTE_WITHHELD);
             }
             self.gossip_vote(Rank::Confirmation, suspect, &vote.accuser);
         }
         let news = News::Vote { subject: suspect.clone(), accuser: vote.accuser.clone() };
-        self.queue.note_held(&news, teller, vote_transmissions(self.view.live()));
+        self.queue.note_held(&news, sender, vote_transmissions(self.view.live()));
     }
 
     /// Passes on withheld votes against a suspect if the others are no longer enough, because its observers have
     /// changed or have refuted their own suspicion.
     pub(crate) fn release_withheld_votes(&mut self, now: Instant, suspect: &NodeId) {
         while let Some(accuser) = self.view.suspicion(suspect).and_then(|held| held.withheld.first()).cloned()
-            && !self.dossier(now, suspect).is_some_and(|it| it.relayed_suffice(self.seal.is_demanded(), 0, None))
+            && !self.assessment(now, suspect).is_some_and(|it| it.relayed_suffice(self.seal.is_demanded(), 0, None))
         {
             self.gossip_vote(Rank::Confirmation, suspect, &accuser);
         }
     }
 
-    /// Handles an accusation of `subject`, which is suspected already, as reported by `teller`.
+    /// Handles an accusation of `subject`, which is suspected already, as reported by `sender`.
     pub(crate) fn handle_vote(
         &mut self,
         now: Instant,
         subject: &NodeId,
         (vote, proof): (Vote, Option<Proof>),
-        teller: &NodeId,
+        sender: &NodeId,
     ) {
         if vote.accuser == self.own.node {
             return;
         }
-        let record = VoteRecord::sent_by(teller, now, &vote, proof);
+        let record = VoteRecord::sent_by(sender, now, &vote, proof);
         self.enter_vote(now, subject, vote.accuser.clone(), record);
-        self.relay_vote(now, subject, &vote, teller);
+        self.relay_vote(now, subject, &vote, sender);
     }
 }

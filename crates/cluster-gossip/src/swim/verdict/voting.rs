@@ -7,24 +7,24 @@ use std::time::Duration;
 use cluster_sites::{reachable, sometimes};
 use cluster_types::{Claim, Instant, NodeId, State};
 
-use super::dossier::WITNESSES;
+use super::assessment::EXIT_VOTES_NEEDED;
 use crate::broadcast::{News, Rank};
 use crate::seal::statement_of_vote;
 use crate::sites;
-use crate::swim::known::suspicion::{Heard, Helpers, Sign, VoteRecord};
-use crate::swim::spread::pace::Urgency;
+use crate::swim::dissemination::pace::Urgency;
+use crate::swim::known::suspicion::{Heard, Helpers, SignOfLife, VoteRecord};
 use crate::swim::{Output, Swim};
 use crate::wire::{DatagramKind, Update};
 
 impl Swim {
     /// Accuses `target`, which has not answered this node's probes since `unanswered_since`.
     pub(crate) fn accuse(&mut self, now: Instant, target: &NodeId, unanswered_since: Instant, helpers: Helpers) {
-        self.accuse_because(now, target, unanswered_since, helpers, false);
+        self.cast_vote(now, target, unanswered_since, helpers, false);
     }
 
     /// As [`accuse`](Self::accuse). `ended` if there is more than silence: the kernel there says that the process has
     /// ended.
-    pub(crate) fn accuse_because(
+    pub(crate) fn cast_vote(
         &mut self,
         now: Instant,
         target: &NodeId,
@@ -44,15 +44,15 @@ impl Swim {
         let former = known.contact().and_then(|contact| contact.suspicion.votes.get(&self.own.node));
         let is_first = former.is_none();
         let first = former.map_or(unanswered_since, |record| record.unanswered_since().min(unanswered_since));
-        let sign = Sign::own(self.own.life, silent_since);
+        let sign = SignOfLife::own(self.own.life, silent_since);
         let record = VoteRecord { helpers, ended, ..VoteRecord::own(now, sign, silent_since, first) };
         // If no member at all was heard since, this node may be deaf. It is not if a kernel has answered it.
-        let quiet = !ended && self.solitude.last_heard() <= unanswered_since;
+        let quiet = !ended && self.isolation.last_heard() <= unanswered_since;
         // What it has concluded alone takes more than a missing link to be shared.
-        let shares = self.solitude.is_unshared(target) && (ended || (!quiet && self.links.has(target)));
+        let shares = self.isolation.is_unshared(target) && (ended || (!quiet && self.links.has(target)));
         if before.state() == State::Alive {
             if quiet {
-                self.solitude.keep(target);
+                self.isolation.mark_unshared(target);
             }
             let claim = Claim { state: State::Suspect, ..before.claim.clone() };
             self.adopt(now, claim, Some(&before));
@@ -93,7 +93,7 @@ impl Swim {
 
     /// Joins another node's suspicion, if a probe by this node on behalf of others has been unanswered since the last
     /// sign of life.
-    pub(crate) fn second(&mut self, now: Instant, subject: &NodeId) {
+    pub(crate) fn confirm_suspicion(&mut self, now: Instant, subject: &NodeId) {
         let missed = self.view.contact(subject).and_then(|contact| contact.missed_since);
         if let Some(missed_since) = missed {
             reachable!(sites::SECONDED);
@@ -109,21 +109,25 @@ impl Swim {
         let Some(known) = self.view.get_mut(target).filter(|known| known.last_sign() <= since) else { return };
         known.ensure_contact().missed_since.get_or_insert(since);
         if known.state() == State::Suspect {
-            self.second(now, target);
+            self.confirm_suspicion(now, target);
         }
     }
 
     /// `asker` may be about to declare `subject` failed. If this node knows a later sign of life, it tells it so with a
     /// vote, also if it has declared the subject failed itself.
-    pub(crate) fn testify(&mut self, now: Instant, asker: &NodeId, subject: &NodeId) {
-        let Some(sign) = self.dossier(now, subject).and_then(|it| it.testimony()) else { return };
+    pub(crate) fn report_last_sign(&mut self, now: Instant, asker: &NodeId, subject: &NodeId) {
+        let Some(sign) = self.assessment(now, subject).and_then(|it| it.sign_to_report()) else { return };
         let own = self.own.node.clone();
         if self.view.is_suspect(subject) {
             if !self.view.has_vote(subject, &own) {
                 self.accuse(now, subject, now, Helpers::default());
             }
         } else if let Some(contact) = self.view.contact_mut(subject) {
-            contact.suspicion.enter(now, own.clone(), VoteRecord::own(now, Sign::own(self.own.life, sign), sign, now));
+            contact.suspicion.enter(
+                now,
+                own.clone(),
+                VoteRecord::own(now, SignOfLife::own(self.own.life, sign), sign, now),
+            );
             self.sign_accusation(subject);
         }
         let vote = self.records(now).vote_of(subject, &own);
@@ -161,7 +165,7 @@ impl Swim {
             if ended {
                 self.timers.judge_by(now);
                 self.gossip_exit(now, subject, &accuser);
-            } else if self.solitude.is_unshared(subject) {
+            } else if self.isolation.is_unshared(subject) {
                 // This node may be deaf, so it keeps its vote to itself.
             } else if is_first || heard == Heard::Renewed {
                 self.gossip_vote(Rank::Membership, subject, &accuser);
@@ -178,7 +182,7 @@ impl Swim {
         }
         let news = News::Vote { subject: subject.clone(), accuser: accuser.clone() };
         self.queue.push(rank, news);
-        self.pace.hurry(Urgency::Fanout);
+        self.pace.raise_urgency(Urgency::Fanout);
     }
 
     /// Asks the kernel of a member's machine whether the process is still there.
@@ -202,18 +206,18 @@ impl Swim {
         let known = self.view.suspicion(subject).map_or(0, |suspicion| suspicion.ended.len());
         self.queue.push(Rank::Membership, news);
         let urgency = match *accuser == self.own.node {
-            true if self.dossier(now, subject).is_some_and(|it| it.announces_exit()) => Urgency::AllLinks,
+            true if self.assessment(now, subject).is_some_and(|it| it.announces_exit()) => Urgency::AllLinks,
             // A single vote is sent with the next tick, and so are votes beyond those that a verdict needs.
-            _ if known == WITNESSES => Urgency::Repeat,
+            _ if known == EXIT_VOTES_NEEDED => Urgency::Repeat,
             _ => Urgency::NextTick,
         };
-        self.pace.hurry(urgency);
+        self.pace.raise_urgency(urgency);
         self.pace.speed_up(now);
     }
 
     /// Makes what this node has concluded alone about a member a conclusion like any other.
     pub(crate) fn share(&mut self, now: Instant, node: &NodeId) {
-        if !self.solitude.release(node) || !self.view.is_suspect(node) {
+        if !self.isolation.clear_unshared(node) || !self.view.is_suspect(node) {
             return;
         }
         self.plan.set_impaired(now, node, true);
@@ -223,7 +227,7 @@ impl Swim {
             self.gossip_vote(Rank::Membership, node, &own);
         } else {
             self.queue.push(Rank::Membership, News::Claim(node.clone()));
-            self.pace.hurry(Urgency::Fanout);
+            self.pace.raise_urgency(Urgency::Fanout);
         }
         self.probe_accused(now, node);
     }

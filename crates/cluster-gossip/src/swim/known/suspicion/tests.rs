@@ -20,9 +20,9 @@ fn accuser() -> NodeId {
     "a".parse().unwrap()
 }
 
-/// Delivers a vote that `teller` passes on.
-fn heard(suspicion: &mut Suspicion, now: u64, teller: &str, vote: Vote) -> Heard {
-    let record = VoteRecord::sent_by(&teller.parse().unwrap(), at(now), &vote, None);
+/// Delivers a vote that `sender` passes on.
+fn heard(suspicion: &mut Suspicion, now: u64, sender: &str, vote: Vote) -> Heard {
+    let record = VoteRecord::sent_by(&sender.parse().unwrap(), at(now), &vote, None);
     suspicion.enter(at(now), vote.accuser, record)
 }
 
@@ -38,7 +38,7 @@ fn votes_are_entered_once_renewed_and_cleared() {
     assert!(!suspicion.accuses(&a));
     assert_eq!(heard(&mut suspicion, 2_100, "a", vote(1, 1_000, 0)), Heard::New);
     assert_eq!(heard(&mut suspicion, 2_200, "a", vote(1, 1_000, 100)), Heard::Known, "the same word again");
-    let sign = Sign::own(Life::new(1, 2), at(1_500));
+    let sign = SignOfLife::own(Life::new(1, 2), at(1_500));
     assert_eq!(
         suspicion.enter(at(2_600), b.clone(), VoteRecord::own(at(2_600), sign, at(1_500), at(2_500))),
         Heard::New
@@ -61,12 +61,12 @@ fn votes_are_entered_once_renewed_and_cleared() {
 /// The accuser itself says how old its vote is. If others pass it on, it is as old as two of them say: a single one
 /// could say anything.
 #[test]
-fn the_age_of_a_vote_is_what_its_accuser_or_two_tellers_say() {
-    // Takes (now, teller, stated age); returns since when the silence counts.
+fn the_age_of_a_vote_is_what_its_accuser_or_two_forwarders_say() {
+    // Takes (now, sender, stated age); returns since when the silence counts.
     let told = |by: &[(u64, &str, u64)]| {
         let mut suspicion = Suspicion::default();
-        for (now, teller, age) in by {
-            heard(&mut suspicion, *now, teller, vote(1, 1_000, *age));
+        for (now, sender, age) in by {
+            heard(&mut suspicion, *now, sender, vote(1, 1_000, *age));
         }
         silent_since(&suspicion)
     };
@@ -108,7 +108,7 @@ fn only_a_later_sign_is_news_and_a_former_one_nothing() {
 fn many_small_steps_are_news_when_they_add_up() {
     let own: NodeId = "b".parse().unwrap();
     let mut suspicion = Suspicion::default();
-    suspicion.enter(at(0), own.clone(), VoteRecord::own(at(0), Sign::own(Life::new(1, 2), at(0)), at(0), at(0)));
+    suspicion.enter(at(0), own.clone(), VoteRecord::own(at(0), SignOfLife::own(Life::new(1, 2), at(0)), at(0), at(0)));
     let renewed: Vec<bool> = [200, 400, 600].map(|ms| suspicion.renew(&own, at(ms))).to_vec();
     assert_eq!(renewed, [false, true, false]);
     heard(&mut suspicion, 1_000, "a", vote(1, 0, 0));
@@ -122,7 +122,7 @@ fn an_accuser_that_stood_still_counts_less() {
     let own: NodeId = "b".parse().unwrap();
     let mut suspicion = Suspicion::default();
     heard(&mut suspicion, 5_000, "a", vote(1, 1_000, 3_000));
-    let sign = Sign::own(Life::new(1, 2), at(1_000));
+    let sign = SignOfLife::own(Life::new(1, 2), at(1_000));
     suspicion.enter(at(5_000), own.clone(), VoteRecord::own(at(5_000), sign, at(1_000), at(2_000)));
     suspicion.shift(&own, at(5_000), ms(300));
     let record = |of: &NodeId| suspicion.votes[of].clone();

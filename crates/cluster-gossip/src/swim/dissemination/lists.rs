@@ -12,7 +12,7 @@ use crate::digest::{Digest, bucket_of};
 use crate::planted::Bug;
 use crate::seal::announced_state;
 use crate::swim::known::records::Records;
-use crate::swim::known::strangers::Strangers;
+use crate::swim::known::unproven::UnprovenMembers;
 use crate::swim::known::view::MemberRecord;
 use crate::wire::exchange::{BODIES_LEN_MAX, INLINE_METADATA_MAX, PAGE_LEN_MAX};
 use crate::wire::{Answer, Entry, Update};
@@ -70,7 +70,7 @@ impl Page {
 pub(crate) struct Lists<'a> {
     pub(crate) records: Records<'a>,
     pub(crate) own_metadata: &'a Metadata,
-    pub(crate) strangers: &'a Strangers,
+    pub(crate) unproven: &'a UnprovenMembers,
     pub(crate) config: &'a SwimConfig,
 }
 
@@ -78,10 +78,10 @@ impl Lists<'_> {
     /// The digest of the view, including this node. Unshared conclusions are left out, so that a comparison brings what
     /// the peer knows of these members.
     pub(crate) fn digest(&self) -> Digest {
-        let Records { own, view, solitude, .. } = self.records;
+        let Records { own, view, isolation, .. } = self.records;
         let mut digest = view.digest().clone();
         digest.add(own);
-        solitude.unshared().filter_map(|node| view.claim(node)).for_each(|claim| digest.subtract(claim));
+        isolation.unshared().filter_map(|node| view.claim(node)).for_each(|claim| digest.subtract(claim));
         if self.config.has(Bug::RootsNeverMatch) {
             digest.add(own);
         }
@@ -100,11 +100,11 @@ impl Lists<'_> {
     /// remembers them. They repeat that node's own claims, so they are not news to it and need no proof.
     pub(crate) fn forgotten_of<'a>(&self, theirs: impl Iterator<Item = &'a Claim>) -> Vec<Entry> {
         let old = theirs.filter(|claim| !claim.state.keeps_its_place());
-        let buried =
+        let reaped =
             old.filter(|claim| self.records.tombstones.get(&claim.node).is_some_and(|last| !claim.supersedes(last)));
         let to_entry =
             |claim: &Claim| Entry { update: Update::unproven(claim.clone()), metadata: None, gone_for: FORGOTTEN };
-        buried.map(to_entry).collect()
+        reaped.map(to_entry).collect()
     }
 
     /// What this node knows of these buckets and the author of `theirs` does not, and the members that were forgotten
@@ -120,7 +120,7 @@ impl Lists<'_> {
                 .records
                 .view
                 .in_bucket(bucket)
-                .filter(|known| lacks(known.claim()) && !self.records.solitude.is_unshared(known.member.node()))
+                .filter(|known| lacks(known.claim()) && !self.records.isolation.is_unshared(known.member.node()))
             {
                 entries.push(self.entry_of(known));
             }
@@ -139,7 +139,7 @@ impl Lists<'_> {
     /// claims without them.
     pub(crate) fn page_for_newcomer(&self) -> Page {
         let mut page = self.page_of(ALL_BUCKETS);
-        self.strangers.leave_out(&mut page.entries);
+        self.unproven.leave_out(&mut page.entries);
         let others = page.entries.iter_mut().filter(|entry| entry.update.claim.node != self.records.own.node);
         others.filter(|entry| entry.update.claim.state == State::Alive).for_each(|entry| entry.update.proof = None);
         page
@@ -169,7 +169,7 @@ impl Lists<'_> {
         }
         // The entry tells the asking node that there is proof of the member.
         let known = self.records.view.get(node).filter(|known| {
-            known.member.metadata_arrived && !self.strangers.has(node) && !self.records.solitude.is_unshared(node)
+            known.member.metadata_arrived && !self.unproven.has(node) && !self.records.isolation.is_unshared(node)
         })?;
         let accused = matches!(known.state(), State::Suspect | State::Failed);
         let update = match &known.proof {
@@ -178,7 +178,7 @@ impl Lists<'_> {
                 let claim = Claim { state: announced_state(known.claim()), ..known.claim().clone() };
                 Update { claim, vote: None, proof: Some(proof.clone()) }
             }
-            _ => known.word(),
+            _ => known.to_update(),
         };
         Some(Entry { update, metadata: Some(known.member.metadata.clone()), gone_for: Duration::ZERO })
     }

@@ -11,13 +11,13 @@ use cluster_types::{Accusation, Claim, Evidence, Finding, Instant, NodeId};
 use crate::config::SwimConfig;
 use crate::plan::ProbePlan;
 use crate::planted::Bug;
+use crate::swim::known::isolation::Isolation;
 use crate::swim::known::links::Links;
-use crate::swim::known::solitude::Solitude;
 use crate::swim::known::suspicion::{NO_SUSPICION, Source, Suspicion, VoteRecord};
 use crate::swim::known::view::{MemberRecord, View};
 
 /// How many accusers that cite a kernel make a verdict, if there are that many observers.
-pub(crate) const WITNESSES: usize = 2;
+pub(crate) const EXIT_VOTES_NEEDED: usize = 2;
 
 /// Why a suspect is declared failed. Of two reasons that are due together, the first counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +48,7 @@ pub(crate) struct Judge<'a> {
     pub(crate) view: &'a View,
     pub(crate) links: &'a Links,
     pub(crate) plan: &'a dyn ProbePlan,
-    pub(crate) solitude: &'a Solitude,
+    pub(crate) isolation: &'a Isolation,
     /// Its local health score.
     pub(crate) health: u8,
     /// When it has read what arrived while it was stopped.
@@ -57,7 +57,7 @@ pub(crate) struct Judge<'a> {
 
 /// What the judge knows about one member.
 #[derive(Debug)]
-pub(crate) struct Dossier<'a> {
+pub(crate) struct Assessment<'a> {
     judge: Judge<'a>,
     known: &'a MemberRecord,
     suspicion: &'a Suspicion,
@@ -65,7 +65,7 @@ pub(crate) struct Dossier<'a> {
     observers: OnceCell<Vec<NodeId>>,
 }
 
-impl<'a> Dossier<'a> {
+impl<'a> Assessment<'a> {
     pub(crate) fn new(judge: Judge<'a>, known: &'a MemberRecord) -> Self {
         let suspicion = known.contact().map_or(&NO_SUSPICION, |contact| &contact.suspicion);
         Self { judge, known, suspicion, observers: OnceCell::new() }
@@ -73,15 +73,15 @@ impl<'a> Dossier<'a> {
 
     /// The earliest verdict and its reason; `None` if the evidence leads to none.
     pub(crate) fn due(&self) -> Option<Due> {
-        let Judge { now, view, solitude, awake_at, .. } = self.judge;
+        let Judge { now, view, isolation, awake_at, .. } = self.judge;
         let due = |at: Option<Instant>, reason| at.map(|at| Due { at: at.max(awake_at), reason });
         let by_silence = if view.live() == 1 {
             // In a pair there is nobody else to wait for, and the suspect's own deaf packets must not put the verdict off.
-            let reason = if solitude.is_deaf(now) { Reason::Alone } else { Reason::Votes };
+            let reason = if isolation.is_deaf(now) { Reason::Alone } else { Reason::Votes };
             due(self.case().map(|case| self.deadline(&case)), reason)
-        } else if solitude.is_deaf(now) {
+        } else if isolation.is_deaf(now) {
             due(self.alone_at(), Reason::Alone)
-        } else if solitude.is_unshared(self.known.member.node()) {
+        } else if isolation.is_unshared(self.known.member.node()) {
             // Another member may yet contradict it.
             None
         } else {
@@ -95,12 +95,12 @@ impl<'a> Dossier<'a> {
         self.case().map(|case| self.deadline(&Case { explicit_votes: case.observers, ..case }))
     }
 
-    /// When the kernel's word counts: after a grace period, in which the suspect may answer the first vote.
+    /// When the kernel's report counts: after a grace period, in which the suspect may answer the first vote.
     pub(crate) fn ended_at(&self) -> Option<Instant> {
-        let witnesses = self.witnesses()?;
-        let since = witnesses.iter().filter_map(|node| self.suspicion.ended.get(*node)).max()?;
+        let exit_voters = self.exit_voters()?;
+        let since = exit_voters.iter().filter_map(|node| self.suspicion.ended.get(*node)).max()?;
         // Four round trips, as measured by its accusers.
-        let waited = witnesses.iter().filter_map(|node| self.suspicion.votes.get(*node)).map(|vote| vote.unanswered);
+        let waited = exit_voters.iter().filter_map(|node| self.suspicion.votes.get(*node)).map(|vote| vote.unanswered);
         let grace = self.judge.config.death_grace.max(waited.max()? * 2).min(self.pause_budget());
         // What this node hears itself outweighs all of them.
         (self.known.last_sign() <= *since).then(|| *since + grace)
@@ -109,7 +109,7 @@ impl<'a> Dossier<'a> {
     /// The first observers whose votes on the end of a process are enough for a verdict: two, on different machines if
     /// the observers have more than one; or one, if there is only one observer. A process that has ended without a vote
     /// is no observer.
-    pub(crate) fn witnesses(&self) -> Option<Vec<&'a NodeId>> {
+    pub(crate) fn exit_voters(&self) -> Option<Vec<&'a NodeId>> {
         let reports = self.suspicion.ended.iter().filter(|(node, _)| self.observers().contains(node));
         let mut reports: Vec<(Instant, &NodeId)> = reports.map(|(node, since)| (*since, node)).collect();
         reports.sort_unstable();
@@ -120,12 +120,12 @@ impl<'a> Dossier<'a> {
             return Some(vec![first]);
         }
         let hosts: BTreeSet<IpAddr> = observers.iter().filter_map(|node| self.host_of(node)).collect();
-        let is_another = |node: &NodeId| hosts.len() < WITNESSES || self.host_of(node) != self.host_of(first);
+        let is_another = |node: &NodeId| hosts.len() < EXIT_VOTES_NEEDED || self.host_of(node) != self.host_of(first);
         let (_, second) = reports.into_iter().skip(1).find(|(_, node)| is_another(node))?;
         Some(vec![first, second])
     }
 
-    /// Whether a member's kernel has told this node itself that the process has ended. Hearsay does not count, or one
+    /// Whether a member's kernel has told this node itself that the process has ended. Gossip does not count, or one
     /// liar could make itself the only observer.
     fn has_seen_end_of(&self, node: &NodeId) -> bool {
         let Judge { own, view, .. } = self.judge;
@@ -139,7 +139,7 @@ impl<'a> Dossier<'a> {
         let observers = self.observers();
         let first = observers.first().and_then(|node| self.host_of(node));
         let elsewhere = observers.iter().find(|node| self.host_of(node) != first);
-        observers.iter().take(WITNESSES + 1).chain(elsewhere).any(|node| *node == self.judge.own.node)
+        observers.iter().take(EXIT_VOTES_NEEDED + 1).chain(elsewhere).any(|node| *node == self.judge.own.node)
     }
 
     fn host_of(&self, node: &NodeId) -> Option<IpAddr> {
@@ -158,7 +158,7 @@ impl<'a> Dossier<'a> {
         let others = self.suspicion.votes.iter().filter(|(accuser, _)| **accuser != self.judge.own.node);
         let unknown = self.suspicion.began.filter(|_| self.suspicion.votes.is_empty());
         let last_sign = others.map(|(_, vote)| sign_of(vote)).chain(unknown).fold(self.known.last_sign(), Instant::max);
-        Some(at.max(last_sign + self.pause_budget()).max(self.judge.solitude.told_at()))
+        Some(at.max(last_sign + self.pause_budget()).max(self.judge.isolation.caught_up_at()))
     }
 
     /// A verdict waits for the latest sign of life that its votes may report, or does without the recent votes.
@@ -168,7 +168,7 @@ impl<'a> Dossier<'a> {
         let bounded = votes.iter().map(|(accuser, vote)| self.bounded(vote.likely_silent_since(), accuser, vote));
         let believed = bounded.fold(self.known.last_sign(), Instant::max);
         let without = if reported > believed {
-            self.outvoted_at(Case { impaired_observers: 0, ..self.until(believed, all, |it| self.is_in_touch(it)) })
+            self.outvoted_at(Case { impaired_observers: 0, ..self.until(believed, all, |it| self.is_responsive(it)) })
         } else {
             self.deadline(&self.until(believed, all, |_| true))
         };
@@ -198,17 +198,17 @@ impl<'a> Dossier<'a> {
         self.deadline(&case).max(waited.map_or(Instant::ORIGIN, |sign| sign + self.pause_budget()))
     }
 
-    /// Whether an accuser could have taken its vote back: it is no suspect, and has answered this node's last call.
-    fn is_in_touch(&self, accuser: &NodeId) -> bool {
+    /// Whether an accuser could have taken its vote back: it is no suspect, and has answered this node's final check.
+    fn is_responsive(&self, accuser: &NodeId) -> bool {
         let Judge { own, view, links, .. } = self.judge;
         let is_silent = |since| links.has(accuser) && view.get(accuser).is_some_and(|known| known.last_sign() < since);
-        let called_at = self.suspicion.called_at.filter(|_| self.suspicion.accuses(&own.node));
-        !view.is_suspect(accuser) && !called_at.is_some_and(is_silent)
+        let final_check_at = self.suspicion.final_check_at.filter(|_| self.suspicion.accuses(&own.node));
+        !view.is_suspect(accuser) && !final_check_at.is_some_and(is_silent)
     }
 
     /// A node that hears nobody has one vote, which counts from the last member that it heard.
     fn alone_at(&self) -> Option<Instant> {
-        let (case, since) = (self.case()?, self.judge.solitude.last_heard());
+        let (case, since) = (self.case()?, self.judge.isolation.last_heard());
         let (last_sign, alone) = (case.last_sign.max(since), self.judge.config.go_on_alone);
         Some(self.deadline(&Case { last_sign, explicit_votes: 1, impaired_observers: 0, alone, ..case }))
     }
@@ -222,17 +222,17 @@ impl<'a> Dossier<'a> {
         let doubt = if budget.has_votes(case) { 0 } else { u32::from(self.judge.health) };
         let early = Duration::from_secs(if config.has(Bug::VerdictBeforeP) { 2 } else { 0 });
         let refutable_until = self.suspicion.began.map_or(Instant::ORIGIN, |began| began + self.pause_budget() / 2);
-        let told_at = self.judge.solitude.told_at();
-        (budget.deadline(case) + self.pause_budget() * 6 * doubt - early).max(refutable_until).max(told_at)
+        let caught_up_at = self.judge.isolation.caught_up_at();
+        (budget.deadline(case) + self.pause_budget() * 6 * doubt - early).max(refutable_until).max(caught_up_at)
     }
 
     /// What the table of votes needs to know; `None` if no vote is known.
     pub(crate) fn case(&self) -> Option<Case> {
-        let Judge { view, solitude, config, .. } = self.judge;
+        let Judge { view, isolation, config, .. } = self.judge;
         let votes = &self.suspicion.votes;
         let last_voter = votes.iter().map(|(accuser, vote)| self.counted_sign(accuser, vote)).max()?;
         let last_sign = last_voter.max(self.known.last_sign());
-        let is_impaired = |node: &&NodeId| view.is_suspect(node) && !solitude.is_unshared(node);
+        let is_impaired = |node: &&NodeId| view.is_suspect(node) && !isolation.is_unshared(node);
         let (voters, others): (Vec<_>, Vec<_>) = self.observers().iter().partition(|node| votes.contains_key(*node));
         Some(Case {
             last_sign,
@@ -284,20 +284,20 @@ impl<'a> Dossier<'a> {
 
     /// This node's last sign of life, if a verdict elsewhere may overlook it: it came after this node's own verdict, or
     /// after all others while a verdict is near.
-    pub(crate) fn testimony(&self) -> Option<Instant> {
-        let Judge { now, own, solitude, .. } = self.judge;
+    pub(crate) fn sign_to_report(&self) -> Option<Instant> {
+        let Judge { now, own, isolation, .. } = self.judge;
         let sign = self.first_hand_sign().filter(|sign| now < *sign + self.pause_budget())?;
         let others = self.suspicion.votes.iter().filter(|(accuser, _)| **accuser != own.node);
         let mut others = others.map(|(_, vote)| vote.likely_silent_since());
         let is_near = others.clone().any(|other| other + self.pause_budget() / 2 <= now);
         let may_vote = || self.suspicion.accuses(&own.node) || self.observers().contains(&own.node);
         let matters = self.known.was_heard_after_verdict() || (is_near && others.all(|it| it <= sign) && may_vote());
-        (matters && !solitude.is_unshared(self.known.member.node())).then_some(sign)
+        (matters && !isolation.is_unshared(self.known.member.node())).then_some(sign)
     }
 
     /// Whether the member has had its time to refute, and one accuser but the reporter has not heard it for P. The
     /// reported verdict then only waits until the later signs of life are that old too.
-    pub(crate) fn backs(&self, reporter: &NodeId, time_to_refute: Duration) -> bool {
+    pub(crate) fn confirms_report(&self, reporter: &NodeId, time_to_refute: Duration) -> bool {
         let now = self.judge.now;
         let others = self.suspicion.votes.iter().filter(|(accuser, _)| *accuser != reporter);
         let mut signs = others.map(|(accuser, vote)| self.counted_sign(accuser, vote).max(vote.likely_silent_since()));
@@ -317,7 +317,7 @@ impl<'a> Dossier<'a> {
     }
 
     /// Whether this node accuses the member, or is to probe it.
-    pub(crate) fn is_witness(&self) -> bool {
+    pub(crate) fn is_observer_or_accuser(&self) -> bool {
         self.judge.plan.spacing(self.known.member.node()).is_some() || self.suspicion.accuses(&self.judge.own.node)
     }
 

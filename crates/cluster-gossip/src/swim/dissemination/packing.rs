@@ -80,9 +80,9 @@ impl Packer<'_> {
         match news {
             News::Claim(node) if *node == self.records.own.node => Some(self.records.own_update()),
             News::Claim(node) => {
-                let word = self.records.shared(node)?.word();
+                let update = self.records.shared(node)?.to_update();
                 // A member knows that it is alive. But another life under its name is news to it.
-                (!self.links.is_from_subject(to, &word.claim)).then_some(word)
+                (!self.links.is_from_subject(to, &update.claim)).then_some(update)
             }
             News::Vote { subject, accuser } if subject != to && accuser != to && !self.queue.is_held_by(news, to) => {
                 let (vote, proof) = self.records.vote_of(subject, accuser)?;

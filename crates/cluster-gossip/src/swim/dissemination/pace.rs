@@ -76,12 +76,12 @@ impl Pace {
         }
     }
 
-    pub(crate) fn hurry(&mut self, urgency: Urgency) {
+    pub(crate) fn raise_urgency(&mut self, urgency: Urgency) {
         self.urgency = self.urgency.max(urgency);
     }
 
     /// Leaves ordinary news to the tick.
-    pub(crate) fn relax(&mut self) {
+    pub(crate) fn defer_to_tick(&mut self) {
         if self.urgency == Urgency::Fanout {
             self.urgency = Urgency::NextTick;
         }

@@ -1,13 +1,13 @@
-//! Members of which this node has no proof. Any member can say that an unknown node is alive, so such a *stranger* is
-//! probed and gossiped like all others, but hidden from the application: it owns no key and switches no feature off.
+//! Members of which this node has no proof. Any member can say that an unknown node is alive, so an *unproven* member
+//! is probed and gossiped like all others, but hidden from the application: it owns no key and switches no feature off.
 //!
-//! Proof is a link to the member, its signature, or the word of two peers that have proof themselves. A peer gives its
-//! word by answering a request for the member's metadata, which it does not do for its own strangers. So one liar never
-//! finds a second witness. (Nodes of the first release answer for every member.) Checking the signature of every
-//! member instead would cost each newcomer a certificate per member, and nobody holds them all.
+//! Proof is a link to the member, its signature, or two peers that have proof themselves and *vouch* for it. A peer
+//! vouches by answering a request for the member's metadata, which it does not do without proof. So one liar never
+//! finds a second voucher. (Nodes of the first release answer for every member.) Checking the signature of every member
+//! instead would cost each newcomer a certificate per member, and nobody holds them all.
 //!
 //! The members that a seed lists are shown at once, because a node that has joined must find them. But its list is no
-//! proof, nor a word: the seed may have just joined through a liar.
+//! proof, and does not vouch: the seed may have just joined through a liar.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,10 +30,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(4);
 /// How long the next question waits for the answer to the last.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(500);
 
-/// The strangers, and when to ask about them. All of them are in the view, which bounds their number.
+/// The unproven members, and when to ask about them. All of them are in the view, which bounds their number.
 #[derive(Debug)]
-pub(crate) struct Strangers {
-    by_name: BTreeMap<NodeId, Stranger>,
+pub(crate) struct UnprovenMembers {
+    by_name: BTreeMap<NodeId, UnprovenMember>,
     /// Linked peers whose join took more than one page. They fetch the rest by comparing views.
     paging: BTreeSet<NodeId>,
     ask_at: Instant,
@@ -43,16 +43,16 @@ pub(crate) struct Strangers {
 }
 
 #[derive(Debug, Default)]
-struct Stranger {
+struct UnprovenMember {
     /// The one peer that has vouched for it.
-    witness: Option<NodeId>,
+    voucher: Option<NodeId>,
     /// The seed that has listed it. Without one, it is hidden.
     seed: Option<NodeId>,
-    /// Whether the witness has its signature, and that is worth fetching a certificate.
+    /// Whether the voucher has its signature, and that is worth fetching a certificate.
     is_signed: bool,
 }
 
-impl Default for Strangers {
+impl Default for UnprovenMembers {
     fn default() -> Self {
         let (by_name, paging) = Default::default();
         Self {
@@ -66,7 +66,7 @@ impl Default for Strangers {
     }
 }
 
-impl Strangers {
+impl UnprovenMembers {
     /// Whether this node must not vouch for a member.
     pub(crate) fn has(&self, node: &NodeId) -> bool {
         self.by_name.contains_key(node)
@@ -74,11 +74,11 @@ impl Strangers {
 
     /// Whether the application must not see a member.
     pub(crate) fn hides(&self, node: &NodeId) -> bool {
-        self.by_name.get(node).is_some_and(|stranger| stranger.seed.is_none())
+        self.by_name.get(node).is_some_and(|member| member.seed.is_none())
     }
 
     pub(crate) fn hides_any(&self) -> bool {
-        self.by_name.values().any(|stranger| stranger.seed.is_none())
+        self.by_name.values().any(|member| member.seed.is_none())
     }
 
     pub(crate) fn asked_at(&self) -> Instant {
@@ -87,7 +87,7 @@ impl Strangers {
 
     /// Whether the signature of a member is checked even if its claim is no news.
     pub(crate) fn awaits_signature(&self, node: &NodeId) -> bool {
-        self.by_name.get(node).is_some_and(|stranger| stranger.is_signed)
+        self.by_name.get(node).is_some_and(|member| member.is_signed)
     }
 
     /// A claim was merged into this record, which `is_new` if the view did not have it before. `link` is the link to
@@ -104,7 +104,7 @@ impl Strangers {
             return self.admit(now, node, known.state().is_live());
         }
         if is_new {
-            self.by_name.insert(node.clone(), Stranger::default());
+            self.by_name.insert(node.clone(), UnprovenMember::default());
             self.ask_soon(now);
         }
         false
@@ -121,19 +121,19 @@ impl Strangers {
         rest: Duration,
     ) -> Vec<NodeId> {
         self.awaited_until = now + rest;
-        // A signature costs a certificate and two checks. A second witness is cheaper, but takes more questions.
+        // A signature costs a certificate and two checks. A second voucher is cheaper, but takes more questions.
         let mut signatures = if rest.is_zero() { CERTIFICATES_MAX } else { 0 };
         let mut shown = Vec::new();
         for update in entries.iter().map(|entry| &entry.update) {
             let node = &update.claim.node;
-            let Some(stranger) = self.described_by(&update.claim, view) else { continue };
-            if stranger.witness.get_or_insert_with(|| peer.clone()) != peer {
+            let Some(member) = self.described_by(&update.claim, view) else { continue };
+            if member.voucher.get_or_insert_with(|| peer.clone()) != peer {
                 shown.extend(self.admit(now, node, view.is_live(node)).then(|| node.clone()));
             } else if update.proof.is_some()
                 && signatures > 0
-                && (stranger.seed.is_none() || entries.len() <= CERTIFICATES_MAX)
+                && (member.seed.is_none() || entries.len() <= CERTIFICATES_MAX)
             {
-                stranger.is_signed = true;
+                member.is_signed = true;
                 signatures -= 1;
             }
         }
@@ -142,8 +142,8 @@ impl Strangers {
 
     /// This node has merged a claim from the list of its seed. Returns whether the member was hidden until now.
     pub(crate) fn handle_listed(&mut self, seed: &NodeId, claim: &Claim, view: &View) -> bool {
-        let stranger = self.described_by(claim, view).filter(|_| claim.state.is_live());
-        stranger.is_some_and(|stranger| stranger.seed.replace(seed.clone()).is_none())
+        let member = self.described_by(claim, view).filter(|_| claim.state.is_live());
+        member.is_some_and(|member| member.seed.replace(seed.clone()).is_none())
     }
 
     /// Removes the hidden members from a list for a newcomer, which would show them.
@@ -179,7 +179,7 @@ impl Strangers {
     }
 
     /// Which of `peers` to ask, and for whose metadata. Call it when the deadline has come.
-    pub(crate) fn poll_question(
+    pub(crate) fn poll_request(
         &mut self,
         now: Instant,
         peers: &[NodeId],
@@ -195,12 +195,12 @@ impl Strangers {
         self.ask_at = now + self.pause;
         let peer = &peers[draws.below(peers.len() as u64) as usize];
         // A seed may have thousands of newcomers, and they are in no hurry about what it has listed.
-        live.retain(|(_, stranger)| stranger.seed.as_ref() != Some(peer));
+        live.retain(|(_, member)| member.seed.as_ref() != Some(peer));
         // In random order, or invented members would keep a real one out of every question.
         draws.shuffle(&mut live);
-        // A witness cannot vouch twice, but it may be the only peer, and have signatures.
+        // A voucher cannot vouch twice, but it may be the only peer, and have signatures.
         let (again, anew): (Vec<_>, Vec<_>) =
-            live.into_iter().partition(|(_, stranger)| stranger.witness.as_ref() == Some(peer));
+            live.into_iter().partition(|(_, member)| member.voucher.as_ref() == Some(peer));
         let again = again.into_iter().take(CERTIFICATES_MAX);
         let nodes: Vec<NodeId> = again.chain(anew).take(BODIES_MAX).map(|(node, _)| node.clone()).collect();
         if nodes.is_empty() {
@@ -211,17 +211,17 @@ impl Strangers {
         Some((peer.clone(), nodes))
     }
 
-    /// The stranger that a claim is about, if the claim agrees with its record.
-    fn described_by(&mut self, claim: &Claim, view: &View) -> Option<&mut Stranger> {
-        let stranger = self.by_name.get_mut(&claim.node)?;
-        view.claim(&claim.node).is_some_and(|held| is_same_process(held, claim)).then_some(stranger)
+    /// The unproven member that a claim is about, if the claim agrees with its record.
+    fn described_by(&mut self, claim: &Claim, view: &View) -> Option<&mut UnprovenMember> {
+        let member = self.by_name.get_mut(&claim.node)?;
+        view.claim(&claim.node).is_some_and(|held| is_same_process(held, claim)).then_some(member)
     }
 
     /// A member is proven. Returns whether it was hidden, or published as unproven.
     fn admit(&mut self, now: Instant, node: &NodeId, is_live: bool) -> bool {
-        let Some(stranger) = self.by_name.remove(node) else { return false };
+        let Some(member) = self.by_name.remove(node) else { return false };
         self.ask_soon(now);
-        stranger.seed.is_none() || !is_live
+        member.seed.is_none() || !is_live
     }
 }
 

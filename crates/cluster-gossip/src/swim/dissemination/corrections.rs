@@ -19,7 +19,7 @@ pub(crate) struct Corrections {
 
 impl Corrections {
     /// A peer is to be told what this node knows about a member.
-    pub(crate) fn owe(&mut self, to: &NodeId, about: &NodeId) {
+    pub(crate) fn schedule(&mut self, to: &NodeId, about: &NodeId) {
         self.due.insert((to.clone(), about.clone()));
     }
 
@@ -27,17 +27,17 @@ impl Corrections {
         self.due.is_empty()
     }
 
-    /// What to send to each peer now. `word` is given a peer and a member.
+    /// What to send to each peer now. `update_for` is given a peer and a member.
     pub(crate) fn take(
         &mut self,
         now: Instant,
-        word: impl Fn(&NodeId, &NodeId) -> Option<Update>,
+        update_for: impl Fn(&NodeId, &NodeId) -> Option<Update>,
     ) -> BTreeMap<NodeId, Vec<Update>> {
         let mut updates: BTreeMap<NodeId, Vec<Update>> = BTreeMap::new();
         self.sent.retain(|_, at| now.since(*at) < CORRECTED_EVERY);
         for due in std::mem::take(&mut self.due) {
             if !self.sent.contains_key(&due)
-                && let Some(update) = word(&due.0, &due.1)
+                && let Some(update) = update_for(&due.0, &due.1)
             {
                 updates.entry(due.0.clone()).or_default().push(update);
                 self.sent.insert(due, now);

@@ -26,7 +26,7 @@ const VOTES_A_BATCH: usize = 100;
 const BATCHES_MAX: usize = 10;
 
 /// How many linked members a node talks to, unless it has more neighbours: twice as many as it usually has.
-const LISTENERS_MAX: usize = 40;
+const GOSSIP_PEERS_MAX: usize = 40;
 
 /// A sequence number that no ping has, so that no ack matches it.
 const NO_PING: u64 = 0;
@@ -36,8 +36,8 @@ impl Swim {
     pub(crate) fn send(&mut self, now: Instant, to: &NodeId, kind: DatagramKind, seq: u64, target: Option<&NodeId>) {
         match kind {
             // The ping of a deaf node is no sign of life, so its answer promises nothing about a verdict.
-            DatagramKind::Ping if self.solitude.is_deaf(now) => self.reputation.note_asked(now, to, NO_PING),
-            DatagramKind::Ping if self.links.has(to) => self.reputation.note_asked(now, to, seq),
+            DatagramKind::Ping if self.isolation.is_deaf(now) => self.quorum.note_asked(now, to, NO_PING),
+            DatagramKind::Ping if self.links.has(to) => self.quorum.note_asked(now, to, seq),
             _ => {}
         }
         let Packed { other_news: sent, broadcasts, .. } = self.send_filled(now, to, kind, seq, target);
@@ -66,7 +66,7 @@ impl Swim {
             DatagramKind::Leave => DatagramWriter::leave(seq, self.own.facts.returns_within()),
             kind => DatagramWriter::new(kind, seq, target),
         };
-        let writer = if self.solitude.is_deaf(now) { writer.deaf() } else { writer };
+        let writer = if self.isolation.is_deaf(now) { writer.deaf() } else { writer };
         if self.user_broadcasts.is_empty() {
             return writer;
         }
@@ -88,7 +88,7 @@ impl Swim {
         {
             self.user_broadcasts.prove(broadcast, proof);
         }
-        self.pace.hurry(Urgency::Fanout);
+        self.pace.raise_urgency(Urgency::Fanout);
         self.flush(now);
         Ok(())
     }
@@ -145,11 +145,11 @@ impl Swim {
 
     /// The linked members that this node talks to unasked. A seed has a link to every node that it let in: it can neither
     /// talk to them all, nor take a share of the traffic of each.
-    pub(crate) fn listeners(&self) -> Vec<NodeId> {
+    pub(crate) fn gossip_peers(&self) -> Vec<NodeId> {
         let mut live = self.links.live(&self.view);
-        if live.len() > LISTENERS_MAX {
+        if live.len() > GOSSIP_PEERS_MAX {
             live.sort_by_key(|node| (!self.plan.is_neighbour(node), self.view.is_suspect(node)));
-            live.truncate(live.partition_point(|node| self.plan.is_neighbour(node)).max(LISTENERS_MAX));
+            live.truncate(live.partition_point(|node| self.plan.is_neighbour(node)).max(GOSSIP_PEERS_MAX));
         }
         if let Some(seed) = self.surge.busy_seed().filter(|seed| !self.plan.is_neighbour(seed))
             && live.iter().any(|node| node != seed && !self.view.is_suspect(node))
@@ -159,11 +159,11 @@ impl Swim {
         live
     }
 
-    fn few_listeners(&mut self) -> Vec<NodeId> {
-        let mut listeners = self.listeners();
-        self.draws.shuffle(&mut listeners);
-        listeners.truncate(self.config.gossip_fanout);
-        listeners
+    fn fanout_peers(&mut self) -> Vec<NodeId> {
+        let mut gossip_peers = self.gossip_peers();
+        self.draws.shuffle(&mut gossip_peers);
+        gossip_peers.truncate(self.config.gossip_fanout);
+        gossip_peers
     }
 
     /// The gossip tick: sends the news to a few members.
@@ -172,15 +172,15 @@ impl Swim {
         // verdict is due.
         let batches = (self.queue.votes() / VOTES_A_BATCH).clamp(1, BATCHES_MAX);
         let sent_before = self.queue.times_sent_total();
-        let few = |_| self.few_listeners();
+        let few = |_| self.fanout_peers();
         for to in (0..batches).flat_map(few).collect::<Vec<_>>() {
             self.send(now, &to, DatagramKind::Gossip, 0, None);
         }
         if self.queue.times_sent_total() == sent_before {
-            // Votes that were withdrawn, and news about the only listener.
-            let (listeners, packer) = (self.listeners(), self.packer(now));
-            let is_stale = |news: &&News| listeners.iter().all(|to| packer.update_for(news, to).is_none());
-            let stale = self.queue.iter().filter(|_| !listeners.is_empty()).filter(is_stale);
+            // Votes that were withdrawn, and news about the only gossip peer.
+            let (gossip_peers, packer) = (self.gossip_peers(), self.packer(now));
+            let is_stale = |news: &&News| gossip_peers.iter().all(|to| packer.update_for(news, to).is_none());
+            let stale = self.queue.iter().filter(|_| !gossip_peers.is_empty()).filter(is_stale);
             stale.cloned().collect::<Vec<_>>().iter().for_each(|news| self.queue.remove(news));
         }
         // A datagram holds ten updates. If there are many more, comparing views is faster.
@@ -199,8 +199,9 @@ impl Swim {
             return;
         }
         let mut corrections = std::mem::take(&mut self.corrections);
-        let word = |to: &NodeId, about: &NodeId| self.records(now).last_known(about).filter(|_| self.links.has(to));
-        let due = corrections.take(now, word);
+        let update_for =
+            |to: &NodeId, about: &NodeId| self.records(now).last_known(about).filter(|_| self.links.has(to));
+        let due = corrections.take(now, update_for);
         self.corrections = corrections;
         for (to, updates) in due {
             let mut writer = self.writer(now, &to, DatagramKind::Gossip, 0, None);
@@ -223,12 +224,12 @@ impl Swim {
         while let Some((from, request)) = self.parked.poll_request() {
             self.outbox.request(&from, &request);
         }
-        let listeners = match self.pace.take_urgency(now) {
+        let gossip_peers = match self.pace.take_urgency(now) {
             Urgency::NextTick => return,
-            Urgency::Fanout | Urgency::Repeat => self.few_listeners(),
-            Urgency::AllLinks => self.listeners(),
+            Urgency::Fanout | Urgency::Repeat => self.fanout_peers(),
+            Urgency::AllLinks => self.gossip_peers(),
         };
-        for to in listeners {
+        for to in gossip_peers {
             self.send_filled(now, &to, DatagramKind::Gossip, 0, None);
         }
     }
@@ -239,7 +240,7 @@ impl Swim {
     }
 
     pub(crate) fn sync_with_any(&mut self, now: Instant) {
-        if let Some(peer) = any_of(&self.listeners(), &mut self.draws) {
+        if let Some(peer) = any_of(&self.gossip_peers(), &mut self.draws) {
             self.sync_with(now, &peer);
         }
     }
@@ -248,12 +249,12 @@ impl Swim {
     pub(crate) fn settle_plan(&mut self, now: Instant) {
         if self.plan.settle(now) {
             self.outbox.emit(Output::LinksChanged);
-            // A new subject may have an old pulse.
-            self.timers.beats_quiet_until = now;
-            // Members that only observe this node have no rhythm to check.
+            // A new subject may have an overdue heartbeat.
+            self.timers.heartbeats_due_at = now;
+            // Members that only observe this node have no heartbeat to check.
             for node in self.plan.neighbours().iter().filter(|node| self.plan.spacing(node).is_none()) {
                 if let Some(contact) = self.view.contact_mut(node) {
-                    contact.beats = None;
+                    contact.heartbeat = None;
                 }
             }
             let (neighbours, links, rounds) = (self.plan.neighbours(), &self.links, &self.rounds);

@@ -9,13 +9,13 @@ use crate::swim::known::records::Arrival;
 
 /// The member that reports a verdict.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Teller<'a> {
+pub(crate) struct Reporter<'a> {
     node: &'a NodeId,
     /// How long the accused member has to refute, before this node believes the verdict without evidence of its own.
     time_to_refute: Duration,
 }
 
-impl<'a> Teller<'a> {
+impl<'a> Reporter<'a> {
     /// In a list, a verdict comes without its votes, and only as often as views are compared. So its subject has longer
     /// to refute it.
     pub(crate) fn new(node: &'a NodeId, arrival: Arrival, pause_budget: Duration) -> Self {
@@ -25,28 +25,29 @@ impl<'a> Teller<'a> {
 
 /// Whether a claim is another member's verdict on a process that is live here. It may be the mistake of an isolated
 /// member, so it is merged as a suspicion, which is gossiped and can be refuted.
-pub(crate) fn is_doubtful(claim: &Claim, known: &Member) -> bool {
+pub(crate) fn is_reported_verdict(claim: &Claim, known: &Member) -> bool {
     claim.state == State::Failed && known.state().is_live() && known.claim.life == claim.life
 }
 
 impl Swim {
-    /// `teller` says that a member has failed. This node believes it unless the member refutes it in time.
+    /// `reporter` says that a member has failed. This node believes it unless the member refutes it in time.
     /// If nothing confirms the verdict, that time is much longer.
-    pub(crate) fn doubt_verdict(&mut self, now: Instant, incoming: &Claim, teller: Teller<'_>) {
-        let (time, alone) = (teller.time_to_refute, self.config.budget.total() * 6);
-        let is_backed =
-            self.dossier(now, &incoming.node).is_some_and(|it| it.backs(teller.node, teller.time_to_refute));
+    pub(crate) fn handle_reported_verdict(&mut self, now: Instant, incoming: &Claim, reporter: Reporter<'_>) {
+        let (time, alone) = (reporter.time_to_refute, self.config.budget.total() * 6);
+        let has_confirming_vote = self
+            .assessment(now, &incoming.node)
+            .is_some_and(|it| it.confirms_report(reporter.node, reporter.time_to_refute));
         let Some(known) = self.view.get_mut(&incoming.node) else { return };
         let held = known.claim();
         if (held.state, held.life, held.incarnation) == (State::Suspect, incoming.life, incoming.incarnation) {
             let suspicion = &mut known.ensure_contact().suspicion;
-            if suspicion.verdict_by.len() < 2 && !suspicion.verdict_by.contains(teller.node) {
-                suspicion.verdict_by.push(teller.node.clone());
+            if suspicion.reporters.len() < 2 && !suspicion.reporters.contains(reporter.node) {
+                suspicion.reporters.push(reporter.node.clone());
             }
-            let is_confirmed = is_backed || suspicion.verdict_by.len() >= 2;
+            let is_confirmed = has_confirming_vote || suspicion.reporters.len() >= 2;
             let at = *suspicion.began.get_or_insert(now) + if is_confirmed { time } else { alone };
             suspicion.believed_at = Some(suspicion.believed_at.map_or(at, |known| known.min(at)));
-            suspicion.look_at = Instant::ORIGIN;
+            suspicion.judge_at = Instant::ORIGIN;
             self.timers.judge_by(at);
             self.timers.judge_soon(now);
             if !is_confirmed {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster_failure::{Electorate, STANDING_MARGIN};
 use cluster_types::{Claim, Instant, Member, NodeId, State};
 
-use super::newcomers::{Former, Newcomers, Welcome};
+use super::newcomers::{EarlierMembers, Newcomers, Welcome};
 use crate::config::SwimConfig;
 use crate::planted::Bug;
 use crate::swim::known::links::Links;
@@ -38,7 +38,7 @@ pub enum Standing {
 
 /// What a node knows of the others.
 #[derive(Debug)]
-pub(crate) struct Around<'a> {
+pub(crate) struct StandingContext<'a> {
     pub(crate) now: Instant,
     pub(crate) config: &'a SwimConfig,
     pub(crate) view: &'a View,
@@ -49,7 +49,7 @@ pub(crate) struct Around<'a> {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Judged {
+pub(crate) struct StandingCheck {
     /// How many observers have to answer.
     pub(crate) needed: usize,
     /// Whether this node is back after an absence.
@@ -68,7 +68,7 @@ struct Missing {
 
 /// The evidence for a [`Standing`].
 #[derive(Debug, Default)]
-pub(crate) struct Reputation {
+pub(crate) struct QuorumTracker {
     /// The last ping to each member: its number, and when it was first sent. A gap of this node does not change these
     /// times: an answer that had to wait is as old as its question.
     asked: BTreeMap<NodeId, (u64, Instant)>,
@@ -99,13 +99,13 @@ pub(crate) struct Reputation {
     good_until: Instant,
     epoch: u64,
     /// When to check again, if the standing is kept.
-    next_look: Option<Instant>,
+    next_check: Option<Instant>,
 }
 
-impl Reputation {
+impl QuorumTracker {
     /// When to check again, if the standing is kept.
-    pub(crate) fn next_look(&self) -> Instant {
-        self.next_look.unwrap_or(Instant::END)
+    pub(crate) fn next_check(&self) -> Instant {
+        self.next_check.unwrap_or(Instant::END)
     }
 
     /// Applies the result of a check. `until` is how long the majority lasts, if there is one. `confirmed` is the same,
@@ -139,7 +139,7 @@ impl Reputation {
     /// turns of its subjects are far apart, which is no absence.
     fn is_catching_up(&self, now: Instant, returns_after: Duration) -> bool {
         let had_trouble = self.calm_since.is_none_or(|since| now.since(since) < returns_after * 2);
-        self.returns_at.is_some_and(|at| now < at) && (self.next_look.is_some() || had_trouble)
+        self.returns_at.is_some_and(|at| now < at) && (self.next_check.is_some() || had_trouble)
     }
 
     /// This node has just joined. An isolated member may still be acting in place of this node's former process.
@@ -189,8 +189,8 @@ impl Reputation {
 
     /// Keeps the standing up to date from now on.
     pub(crate) fn keep(&mut self, now: Instant, has_members: bool) {
-        if self.next_look.is_none() {
-            self.next_look = Some(now);
+        if self.next_check.is_none() {
+            self.next_check = Some(now);
             if has_members {
                 // Until now it did not ask often enough to know whether it was away.
                 self.note_joined();
@@ -200,7 +200,7 @@ impl Reputation {
 
     /// Whether the standing is kept, and an answer could make it good.
     pub(crate) fn awaits_answers(&self, now: Instant) -> bool {
-        self.next_look.is_some() && self.good_until <= now
+        self.next_check.is_some() && self.good_until <= now
     }
 
     pub(crate) const fn expect(&mut self, members: usize) {
@@ -228,7 +228,7 @@ impl Reputation {
         missing.was_present |= was_present;
         missing.is_outlived &= !was_present;
         (self.counts_since, self.good_until) = (now + pause, self.good_until.min(now));
-        self.next_look = self.next_look.map(|_| self.counts_since);
+        self.next_check = self.next_check.map(|_| self.counts_since);
     }
 
     pub(crate) fn standing(&self, now: Instant, is_leaving: bool) -> Standing {
@@ -255,7 +255,7 @@ impl Reputation {
     }
 
     /// Whether a member has fallen silent since this node was last in touch with a newcomer.
-    pub(crate) fn has_lost_company(&self, view: &View) -> bool {
+    pub(crate) fn has_lost_contact(&self, view: &View) -> bool {
         self.still_missing(view).any(|missing| !missing.is_outlived)
     }
 
@@ -280,8 +280,8 @@ impl Reputation {
     }
 
     /// Judges this node's standing from the known answers.
-    pub(crate) fn judge(&mut self, around: &Around<'_>) -> Judged {
-        let Around { now, config, view, links, ref observers, .. } = *around;
+    pub(crate) fn judge(&mut self, context: &StandingContext<'_>) -> StandingCheck {
+        let StandingContext { now, config, view, links, ref observers, .. } = *context;
         let budget = config.budget;
         let is_there = |node: &NodeId| view.is_live(node) || links.has(node);
         self.asked.retain(|node, _| is_there(node));
@@ -300,27 +300,27 @@ impl Reputation {
         self.doubted.0 = doubted;
         let is_calm = doubted == 0 && self.accusers.is_empty();
         self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(now));
-        let all = self.electorate(around, Instant::ORIGIN);
-        let asked_anew = self.electorate(around, self.counts_since);
+        let all = self.electorate(context, Instant::ORIGIN);
+        let asked_anew = self.electorate(context, self.counts_since);
         let (until, confirmed) = (budget.good_until(&all, now), budget.good_until(&asked_anew, now));
-        let former = self.accept_newcomers(around);
+        let former = self.accept_newcomers(context);
         let limited = |until: Option<Instant>, since| until.zip(former).filter(|(_, at)| *at >= since);
         let limited = |until, since| limited(until, since).map(|(until, at)| until.min(at + budget.standing_term()));
         let confirmed = limited(confirmed, self.counts_since).filter(|until| *until > now);
         // A node that does not keep its standing asks too rarely to be held to it.
-        let is_kept = self.next_look.is_some();
+        let is_kept = self.next_check.is_some();
         let until = if is_kept { limited(until, Instant::ORIGIN).filter(|until| *until > now) } else { until };
         // A node that was always alone has no absence to recover from.
         let returns_after = if all.needed() == 0 { Duration::ZERO } else { budget.total() + budget.period() };
         self.settle(now, until, confirmed, returns_after);
         let needed = if self.newcomers.len() > 0 { observers.len() } else { all.needed() };
-        Judged { needed, is_catching_up: self.is_catching_up(now, returns_after) }
+        StandingCheck { needed, is_catching_up: self.is_catching_up(now, returns_after) }
     }
 
     /// Lets the newcomers count that a majority of the former members has outlasted. Returns when that majority was last
     /// there, or the end of time if that sets no limit.
-    fn accept_newcomers(&mut self, around: &Around<'_>) -> Option<Instant> {
-        let Around { now, config, view, ref observers, .. } = *around;
+    fn accept_newcomers(&mut self, context: &StandingContext<'_>) -> Option<Instant> {
+        let StandingContext { now, config, view, ref observers, .. } = *context;
         self.newcomers.set_has_former(view.live() + self.missing(view) > 0);
         let Self { newcomers, answered, .. } = &*self;
         if newcomers.len() == 0 {
@@ -329,7 +329,7 @@ impl Reputation {
         let is_former = |node: &&NodeId| !newcomers.contains(node);
         let is_whole = observers.len() >= view.live();
         let answers = observers.iter().filter(is_former).filter_map(|node| answered.get(node).copied());
-        let former = Former {
+        let former = EarlierMembers {
             live: view.live().saturating_sub(newcomers.len()),
             suspected: view.suspects().iter().filter(is_former).count(),
             missing: self.missing(view),
@@ -341,11 +341,11 @@ impl Reputation {
     }
 
     /// The evidence for this node. Only answers to pings sent since `counts_since` count.
-    fn electorate(&self, around: &Around<'_>, counts_since: Instant) -> Electorate {
-        let Around { now, config, view, ref observers, is_deaf, .. } = *around;
+    fn electorate(&self, context: &StandingContext<'_>, counts_since: Instant) -> Electorate {
+        let StandingContext { now, config, view, ref observers, is_deaf, .. } = *context;
         // In a large cluster, the observers are only asked if `keep_standing` was called. Otherwise, what counts is how
         // many members are in doubt.
-        let is_asked = self.next_look.is_some() || observers.len() >= view.live() || is_deaf;
+        let is_asked = self.next_check.is_some() || observers.len() >= view.live() || is_deaf;
         let answered = |node: &NodeId| {
             let at = if is_asked { self.answered.get(node).copied() } else { Some(now) };
             at.filter(|at| *at >= counts_since).unwrap_or(Instant::ORIGIN)
@@ -363,10 +363,10 @@ impl Reputation {
 
     /// If the standing is kept, whom to ping: enough observers to have `needed` answers and one more that are at most half as old as they may be, and
     /// every member that accuses this node.
-    pub(crate) fn take_questions(&mut self, around: &Around<'_>, needed: usize) -> Vec<NodeId> {
-        let Around { now, config, links, ref observers, .. } = *around;
-        let Some(next_look) = &mut self.next_look else { return Vec::new() };
-        *next_look = now + config.budget.period() / 4;
+    pub(crate) fn take_ping_targets(&mut self, context: &StandingContext<'_>, needed: usize) -> Vec<NodeId> {
+        let StandingContext { now, config, links, ref observers, .. } = *context;
+        let Some(next_check) = &mut self.next_check else { return Vec::new() };
+        *next_check = now + config.budget.period() / 4;
         let since = self.counts_since.max(now - config.budget.standing_term() / 2);
         let is_fresh = |node: &&NodeId| self.answered.get(*node).is_some_and(|at| *at >= since);
         let lacking = (needed + 1).saturating_sub(observers.iter().filter(is_fresh).count());

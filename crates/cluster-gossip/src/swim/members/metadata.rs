@@ -4,7 +4,7 @@
 //! node that sent the news: that node had just learnt of it too, and requested it at once. Everything that the same
 //! node is to provide is requested together.
 //!
-//! A newcomer is introduced together with its metadata, unless that takes too long. If its zone or role came later, the
+//! A newcomer is published together with its metadata, unless that takes too long. If its zone or role came later, the
 //! application would have to decide everything twice.
 
 use std::collections::BTreeMap;
@@ -26,19 +26,19 @@ const SOON: Duration = Duration::from_millis(10);
 const AGAIN: u32 = 5;
 const AGAIN_MAX: Duration = Duration::from_secs(4);
 
-/// The interval while a newcomer waits to be introduced: several peers are to be asked in that time.
+/// The interval while a newcomer waits to be published: several peers are to be asked in that time.
 const AGAIN_AWAITED: Duration = Duration::from_millis(50);
 
-/// How long a newcomer waits for its metadata before it is introduced without it.
-const INTRODUCED_WITHIN: Duration = Duration::from_millis(500);
+/// How long a newcomer waits for its metadata before it is published without it.
+const PUBLISHED_WITHIN: Duration = Duration::from_millis(500);
 
 /// The requests for missing metadata. The view itself lists the members that lack it.
 #[derive(Debug)]
-pub(crate) struct Bodies {
+pub(crate) struct MetadataFetches {
     /// For each version that was announced but not requested yet, the node that announced it.
     sources: BTreeMap<NodeId, NodeId>,
-    /// Newcomers that are not introduced yet, and the latest time at which they will be.
-    unintroduced: BTreeMap<NodeId, Instant>,
+    /// Newcomers that are not published yet, and the latest time at which they will be.
+    unpublished: BTreeMap<NodeId, Instant>,
     /// When to request the metadata that was announced lately.
     soon: Instant,
     /// When to request everything that is still missing, and the pause before the next time.
@@ -47,27 +47,20 @@ pub(crate) struct Bodies {
     first_pause: Duration,
 }
 
-impl Bodies {
+impl MetadataFetches {
     pub(crate) fn new(probe_timeout: Duration) -> Self {
         let (soon, again, first_pause) = (Instant::END, Instant::END, probe_timeout / AGAIN);
-        Self {
-            sources: BTreeMap::new(),
-            unintroduced: BTreeMap::new(),
-            soon,
-            again,
-            pause: Duration::ZERO,
-            first_pause,
-        }
+        Self { sources: BTreeMap::new(), unpublished: BTreeMap::new(), soon, again, pause: Duration::ZERO, first_pause }
     }
 
     pub(crate) fn next_deadline(&self) -> Instant {
-        self.unintroduced.values().copied().min().unwrap_or(Instant::END).min(self.soon).min(self.again)
+        self.unpublished.values().copied().min().unwrap_or(Instant::END).min(self.soon).min(self.again)
     }
 
     /// News of a member was accepted from `from`, and its metadata is missing.
     pub(crate) fn note_announced(&mut self, now: Instant, node: &NodeId, from: &NodeId, is_new: bool) {
         if is_new {
-            self.unintroduced.insert(node.clone(), now + INTRODUCED_WITHIN);
+            self.unpublished.insert(node.clone(), now + PUBLISHED_WITHIN);
         }
         self.sources.insert(node.clone(), from.clone());
         self.soon = self.soon.min(now + SOON);
@@ -82,20 +75,20 @@ impl Bodies {
     }
 
     /// Whether a newcomer must not be published yet.
-    pub(crate) fn is_unintroduced(&mut self, now: Instant, node: &NodeId, view: &View) -> bool {
-        let Some(until) = self.unintroduced.get(node) else { return false };
+    pub(crate) fn delays_publishing(&mut self, now: Instant, node: &NodeId, view: &View) -> bool {
+        let Some(until) = self.unpublished.get(node) else { return false };
         let waits = now < *until && view.lacking().contains(node);
         if !waits {
-            self.unintroduced.remove(node);
+            self.unpublished.remove(node);
         }
         waits
     }
 
     /// The newcomers that wait for their metadata until `by` at most. They wait no longer.
-    pub(crate) fn take_unintroduced(&mut self, by: Instant) -> Vec<NodeId> {
+    pub(crate) fn take_unpublished(&mut self, by: Instant) -> Vec<NodeId> {
         let late =
-            Vec::from_iter(self.unintroduced.iter().filter(|(_, until)| by >= **until).map(|(node, _)| node.clone()));
-        late.iter().for_each(|node| _ = self.unintroduced.remove(node));
+            Vec::from_iter(self.unpublished.iter().filter(|(_, until)| by >= **until).map(|(node, _)| node.clone()));
+        late.iter().for_each(|node| _ = self.unpublished.remove(node));
         late
     }
 
@@ -115,7 +108,7 @@ impl Bodies {
         let asks_all = now >= self.again;
         self.soon = Instant::END;
         if asks_all {
-            self.pause = if self.unintroduced.is_empty() { (self.pause * 2).min(AGAIN_MAX) } else { AGAIN_AWAITED };
+            self.pause = if self.unpublished.is_empty() { (self.pause * 2).min(AGAIN_MAX) } else { AGAIN_AWAITED };
             self.again = if view.lacking().is_empty() { Instant::END } else { now + self.pause };
         } else {
             self.ask_soon(now, view);

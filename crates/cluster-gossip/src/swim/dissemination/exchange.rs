@@ -44,10 +44,10 @@ impl Swim {
 
     fn sync_in_surge(&mut self, now: Instant, seed: Option<NodeId>) {
         self.timers.sync_soon(now, &mut self.draws);
-        if self.listeners().is_empty() || !self.surge.begin_comparison(now) {
+        if self.gossip_peers().is_empty() || !self.surge.begin_comparison(now) {
             return;
         }
-        let hides_any = self.strangers.hides_any();
+        let hides_any = self.unproven.hides_any();
         match seed.filter(|_| (hides_any || self.surge.is_growing(now)) && self.surge.take_seeds_turn()) {
             Some(seed) if hides_any => self.ask_for_list(&seed, Purpose::Relist),
             Some(seed) => self.sync_with(now, &seed),
@@ -74,11 +74,11 @@ impl Swim {
                 self.has_admitted = true;
                 // Gossip would hold back the news of a second newcomer. With more links, many are joining at once.
                 if self.links.peers().count() <= 2 * self.config.observers {
-                    self.pace.hurry(Urgency::AllLinks);
+                    self.pace.raise_urgency(Urgency::AllLinks);
                 }
                 let page = self.lists(now).page_for_newcomer();
                 if page.next.is_some() && self.links.has(&peer.node) {
-                    self.strangers.note_paging(&peer.node);
+                    self.unproven.note_paging(&peer.node);
                 }
                 Some(page.into_answer())
             }
@@ -96,8 +96,8 @@ impl Swim {
                 // Computed after merging: some of what was learnt may be about this node, and its response to that must
                 // go back.
                 let mut page = self.lists(now).lacking_in(&theirs, buckets.into_iter());
-                if self.strangers.is_paging(&peer.node) {
-                    self.strangers.leave_out(&mut page.entries);
+                if self.unproven.is_paging(&peer.node) {
+                    self.unproven.leave_out(&mut page.entries);
                 }
                 Some(page.into_answer())
             }
@@ -116,7 +116,7 @@ impl Swim {
     }
 
     /// Handles the answer to a request, or its failure.
-    pub(crate) fn conclude(&mut self, now: Instant, pending: Pending, answer: Result<Answer, String>) {
+    pub(crate) fn finish_request(&mut self, now: Instant, pending: Pending, answer: Result<Answer, String>) {
         let Pending { to, what } = pending;
         match (what, answer) {
             (Purpose::Join, answer) => match answer.and_then(Page::from_answer) {
@@ -138,7 +138,7 @@ impl Swim {
                 if let Ok(page) = answer.and_then(Page::from_answer) {
                     let rest = self.merge_list(now, &to, page);
                     self.compare(now, &to, rest, false);
-                    if !self.strangers.hides_any() {
+                    if !self.unproven.hides_any() {
                         self.surge.note_complete_list();
                     }
                 }
@@ -153,8 +153,8 @@ impl Swim {
                 self.compare(now, &to, differing.collect(), false);
             }
             (Purpose::Metadata, Ok(Answer::Entries(entries))) => {
-                let rest = self.surge.rest(now, self.strangers.asked_at(), self.view.live());
-                let shown = self.strangers.handle_answer(now, &to, &entries, &self.view, rest);
+                let rest = self.surge.rest(now, self.unproven.asked_at(), self.view.live());
+                let shown = self.unproven.handle_answer(now, &to, &entries, &self.view, rest);
                 self.learn_own_claims(now, entries, &to);
                 shown.iter().for_each(|node| self.publish(now, node));
             }
@@ -170,17 +170,18 @@ impl Swim {
     }
 
     /// Merges an answer with members' own claims. A peer gives those even of a member that it holds failed, so they
-    /// neither contest a record nor end a doubt.
+    /// neither contest a record nor end an unshared conclusion.
     fn learn_own_claims(&mut self, now: Instant, mut entries: Vec<Entry>, from: &NodeId) {
         let records = self.records(now);
-        let revives = |claim: &Claim| records.is_hearsay(claim) || records.solitude.is_unshared(&claim.node);
+        let revives =
+            |claim: &Claim| records.has_newer_unconfirmed(claim) || records.isolation.is_unshared(&claim.node);
         entries.retain(|Entry { update, .. }| update.claim.node == *from || !revives(&update.claim));
         self.learn_all(now, entries, from, Source::Other);
     }
 
     /// A member has let this node in, and sent the first page of its view.
     fn enter_cluster(&mut self, now: Instant, via: &NodeId, page: Page) {
-        self.reputation.note_joined();
+        self.quorum.note_joined();
         let rest = self.merge_list(now, via, page);
         self.surge.note_seed(now, via, self.view.live());
         self.compare(now, via, rest, true);
@@ -207,7 +208,7 @@ impl Swim {
             self.outbox.request_as(to, &Request::Compare { buckets, entries }, what);
         } else if joins {
             // A node that has just joined should find every member that it was told of.
-            self.bodies.take_unintroduced(Instant::END).iter().for_each(|node| self.publish(now, node));
+            self.metadata_fetches.take_unpublished(Instant::END).iter().for_each(|node| self.publish(now, node));
             self.end_join(now, to);
         }
     }
@@ -248,12 +249,12 @@ impl Swim {
             let listed = (source == Source::Seed).then(|| claim.clone());
             let is_first_listed = is_first_list && claim.state == State::Failed && self.view.get(&claim.node).is_none();
             self.learn_entry(now, entry, from, if is_first_listed { Arrival::FirstList } else { arrival });
-            if let Some(claim) = listed.filter(|claim| self.strangers.handle_listed(from, claim, &self.view)) {
+            if let Some(claim) = listed.filter(|claim| self.unproven.handle_listed(from, claim, &self.view)) {
                 self.publish(now, &claim.node);
             }
         }
         // Most of a list is news to this node only. The tick gossips the rest.
-        self.pace.relax();
+        self.pace.defer_to_tick();
     }
 
     /// Sends the author of `theirs` what it does not know of these buckets. If that is more than a page, the comparison

@@ -1,4 +1,4 @@
-//! How alone this node is, and what it has concluded while it heard nobody.
+//! How isolated this node is, and what it has concluded while it heard nobody.
 //!
 //! Such a node cannot tell whether the others are gone or it is cut off. So its conclusions are *unshared*: its
 //! application sees them, but no other member does, and they need no refutation to be withdrawn.
@@ -9,11 +9,11 @@ use std::time::Duration;
 use cluster_failure::PauseBudget;
 use cluster_types::{Instant, NodeId};
 
-/// How alone a node is.
+/// How isolated a node is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Company {
+pub(crate) enum IsolationLevel {
     /// It has heard a member within two periods.
-    Heard,
+    InContact,
     /// It has not. It says so in its datagrams, and counts no vote but its own.
     Deaf,
     /// Nor within half the pause budget and a period. It tells its application.
@@ -22,43 +22,43 @@ pub(crate) enum Company {
 
 /// What the first packet after a silence calls for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Return {
+pub(crate) enum Reconnection {
     /// This node was deaf: what it has counted meanwhile says nothing about the others.
-    FromDeafness,
+    AfterDeafness,
     /// It has unshared conclusions from a short silence.
-    WithDoubts,
+    WithUnshared,
 }
 
 #[derive(Debug)]
-pub(crate) struct Solitude {
+pub(crate) struct Isolation {
     budget: PauseBudget,
     last_heard: Instant,
     /// When the members that it hears again have had the time to tell what it has missed.
-    told_at: Instant,
+    caught_up_at: Instant,
     is_reported: bool,
     unshared: BTreeSet<NodeId>,
     /// When these become conclusions like any other. `None` until a member is heard after the latest of them.
     share_at: Option<Instant>,
 }
 
-impl Solitude {
+impl Isolation {
     pub(crate) const fn new(now: Instant, budget: PauseBudget) -> Self {
         let unshared = BTreeSet::new();
-        Self { budget, last_heard: now, told_at: Instant::ORIGIN, is_reported: false, unshared, share_at: None }
+        Self { budget, last_heard: now, caught_up_at: Instant::ORIGIN, is_reported: false, unshared, share_at: None }
     }
 
-    pub(crate) fn company(&self, now: Instant) -> Company {
+    pub(crate) fn level(&self, now: Instant) -> IsolationLevel {
         if now >= self.isolated_at() {
-            Company::Isolated
+            IsolationLevel::Isolated
         } else if now >= self.last_heard + self.budget.period() * 2 {
-            Company::Deaf
+            IsolationLevel::Deaf
         } else {
-            Company::Heard
+            IsolationLevel::InContact
         }
     }
 
     pub(crate) fn is_deaf(&self, now: Instant) -> bool {
-        self.company(now) >= Company::Deaf
+        self.level(now) >= IsolationLevel::Deaf
     }
 
     fn isolated_at(&self) -> Instant {
@@ -69,16 +69,16 @@ impl Solitude {
         self.last_heard
     }
 
-    pub(crate) const fn told_at(&self) -> Instant {
-        self.told_at
+    pub(crate) const fn caught_up_at(&self) -> Instant {
+        self.caught_up_at
     }
 
-    /// A member that was in doubt is heard after `silence`. Returns whether it was cut off, and so may know better about
+    /// A member that is not `alive` is heard after `silence`. Returns whether it was cut off, and so may know better about
     /// the others.
-    pub(crate) fn note_doubted(&mut self, now: Instant, silence: Duration) -> bool {
+    pub(crate) fn note_suspect_heard(&mut self, now: Instant, silence: Duration) -> bool {
         let is_back = silence >= self.budget.period() * 2;
         if is_back {
-            self.told_at = self.told_at.max(now + self.budget.period());
+            self.caught_up_at = self.caught_up_at.max(now + self.budget.period());
         }
         is_back
     }
@@ -96,17 +96,17 @@ impl Solitude {
     }
 
     /// A node was heard. After any deafness, refutations may have been missed; only conclusions call for more.
-    pub(crate) fn note_heard(&mut self, now: Instant) -> Option<Return> {
+    pub(crate) fn note_heard(&mut self, now: Instant) -> Option<Reconnection> {
         let was_deaf = self.is_deaf(now);
         (self.last_heard, self.is_reported) = (now, false);
         if was_deaf {
-            self.told_at = now + self.budget.total() / 2;
+            self.caught_up_at = now + self.budget.total() / 2;
         }
         if self.unshared.is_empty() || (!was_deaf && self.share_at.is_some()) {
             return None;
         }
         self.share_at = Some(now + self.budget.total());
-        Some(if was_deaf { Return::FromDeafness } else { Return::WithDoubts })
+        Some(if was_deaf { Reconnection::AfterDeafness } else { Reconnection::WithUnshared })
     }
 
     /// This node was stopped for `gap`.
@@ -116,13 +116,13 @@ impl Solitude {
     }
 
     /// The record of a member is about to become a conclusion that this node keeps to itself.
-    pub(crate) fn keep(&mut self, node: &NodeId) {
+    pub(crate) fn mark_unshared(&mut self, node: &NodeId) {
         self.unshared.insert(node.clone());
         self.share_at = None;
     }
 
     /// The record of a member is no longer such a conclusion. Returns whether it was.
-    pub(crate) fn release(&mut self, node: &NodeId) -> bool {
+    pub(crate) fn clear_unshared(&mut self, node: &NodeId) -> bool {
         self.unshared.remove(node)
     }
 
