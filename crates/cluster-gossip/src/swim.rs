@@ -19,6 +19,20 @@
 //! Decisions are made by parts that cannot reach the whole, such as `Assessment`, `TrustContext` and `Isolation`. The methods of
 //! [`Swim`] carry them out, and call each other in one direction: from the inputs down to sending.
 
+// The terms of the core. `swim/verdict.rs` follows a member from a missed ping to `failed`.
+//
+// - A *claim* states a member's life, incarnation and state. The *view* has a *record* with one claim for each member.
+// - A member's *observers* probe it in turns, and it is their *subject*. A node's *neighbours* are both kinds.
+// - A *round* is one probe of a *target*, direct and then indirect. A *helper* pings the target for the prober.
+// - A *sign of life* is a packet from a member that is not deaf, or its answer to a helper.
+// - A *vote* is an *accuser's* signed statement of how long it has not heard a member. An *exit vote* says instead that
+//   the member's kernel has reported the end of the process. A *forwarder* passes on another node's vote.
+// - A *verdict* is the decision of one node, the *judge*, that a suspect has failed. A *reporter* tells of a verdict.
+// - *P* is the pause budget: the silence after which enough votes make a verdict.
+// - A node is *deaf* while it has heard no member for two probe periods. A suspicion or verdict that it reaches while
+//   it hears no member is *unshared*: its application sees it, but no other member does.
+// - A *gap* is a time in which this node's own loop did not run.
+
 mod contexts;
 mod dissemination;
 mod explaining;

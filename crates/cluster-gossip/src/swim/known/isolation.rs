@@ -1,7 +1,7 @@
 //! How isolated this node is, and what it has concluded while it heard nobody.
 //!
-//! Such a node cannot tell whether the others are gone or it is cut off. So its conclusions are *unshared*: its
-//! application sees them, but no other member does, and they need no refutation to be withdrawn.
+//! Such a node cannot tell whether the others are gone or it is cut off. So its conclusions stay unshared, and
+//! need no refutation to be withdrawn.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
