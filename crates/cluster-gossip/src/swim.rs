@@ -17,7 +17,7 @@
 //! | `explaining` | what is known about a member, and why |
 //!
 //! Decisions are made by parts that cannot reach the whole, such as `Assessment`, `TrustContext` and `Isolation`. The methods of
-//! [`Swim`] carry them out, and call each other in one direction: from the inputs down to sending.
+//! [`Swim`] carry them out.
 
 // The terms of the core. `swim/verdict.rs` follows a member from a missed ping to `failed`.
 //
@@ -88,6 +88,7 @@ use known::tombstones::Tombstones;
 use known::unproven::UnprovenMembers;
 use known::view::View;
 use members::down::DownMembers;
+use members::first_view::FirstView;
 use members::leave::Leave;
 use members::metadata::MetadataFetches;
 use members::reaping::Merge;
@@ -183,7 +184,7 @@ pub struct Swim {
     outbox: Outbox,
     draws: Draws,
     stats: SwimStats,
-    has_whole_view: bool,
+    first_view: FirstView,
     has_admitted: bool,
 }
 
@@ -259,7 +260,7 @@ impl Swim {
             outbox: Outbox::default(),
             draws,
             stats: SwimStats::default(),
-            has_whole_view: false,
+            first_view: FirstView::default(),
             has_admitted: false,
         };
         swim.publish_own();
@@ -315,7 +316,7 @@ impl Swim {
     /// no news. A link alone tells of one member.
     #[must_use]
     pub const fn has_whole_view(&self) -> bool {
-        self.has_whole_view
+        matches!(self.first_view, FirstView::Whole { .. })
     }
 
     /// Whether many members have joined within the last seconds. Their machines are probably busy, so a driver should

@@ -92,8 +92,8 @@ impl Swim {
             }
         });
         self.finish_request(now, pending, answer);
+        self.complete_first_view(now);
         self.flush(now);
-        self.end_waiting_joins(now);
     }
 
     /// Handles the part of a datagram that is not gossip.

@@ -2,6 +2,7 @@
 
 pub(super) mod adopting;
 pub(super) mod down;
+pub(super) mod first_view;
 pub(super) mod leave;
 mod leaving;
 mod merging;

@@ -77,10 +77,8 @@ impl Outbox {
         self.requests.values().any(|pending| !matches!(pending.what, Purpose::Metadata | Purpose::Other))
     }
 
-    /// Whether a peer owes metadata or certificates.
-    pub(crate) fn awaits_details_from(&self, peer: &NodeId) -> bool {
-        let is_for_details = |pending: &Pending| matches!(pending.what, Purpose::Metadata | Purpose::Other);
-        self.requests.values().any(|pending| pending.to == *peer && is_for_details(pending))
+    pub(crate) fn awaits_metadata_from(&self, peer: &NodeId) -> bool {
+        self.requests.values().any(|pending| pending.to == *peer && matches!(pending.what, Purpose::Metadata))
     }
 
     /// The request that an answer belongs to. It waits no longer.

@@ -48,6 +48,7 @@ impl Swim {
             .min(self.exits.next_deadline())
             .min(self.merge.next_deadline())
             .min(self.down_members.next_deadline())
+            .min(self.first_view.next_deadline())
     }
 
     /// Does everything that is due at `now`.
@@ -76,7 +77,7 @@ impl Swim {
                 self.down_members.ask_soon(now);
             }
             self.ask_peers(now);
-            self.end_waiting_joins(now);
+            self.complete_first_view(now);
         }
         if self.has_news() && self.pace.take_tick(now) {
             self.gossip(now);

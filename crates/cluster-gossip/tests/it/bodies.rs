@@ -150,7 +150,7 @@ fn a_member_that_is_down_gets_only_the_metadata_of_its_listed_life_and_version_a
         let mut hand = with_down_member(&["a", "b"], down);
         let earlier_life = Claim { life: Life::new(1, 1), ..saying("x", 2) };
         for (claim, is_taken) in [(saying("x", 1), false), (earlier_life, false), (saying("x", 2), true)] {
-            hand.pass(ms(300), &["a", "b"]);
+            hand.pass(ms(4_000), &["a", "b"]);
             let (_, _, token) = asked(&mut hand).pop().expect("it is asked for");
             let entry = Entry { update: Update::unproven(claim), metadata: Some(body("store")), gone_for: ms(0) };
             hand.swim.handle_answer(hand.now, token, Ok(Answer::Entries(vec![entry]).encode()));

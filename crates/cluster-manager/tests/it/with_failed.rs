@@ -68,16 +68,51 @@ async fn every_node_of_a_rolling_restart_has_the_failed_members_keys_in_place_wh
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_is_away_has_its_keys_on_a_node_that_has_just_become_ready() {
-    let net = TestNet::new();
-    let [a, b, c] = stores(&net, 0).await;
-    let three = id(&a);
-    for node in [b, c] {
-        node.shutdown_to_restart(120 * S, 5 * S).await;
+async fn a_node_that_has_just_joined_places_keys_as_the_others_do_whatever_the_length_of_their_metadata() {
+    for (padding, is_b_away) in [(0, true), (2_000, true), (2_000, false)] {
+        let net = TestNet::new();
+        let [a, b, c] = stores(&net, padding).await;
+        let three = id(&a);
+        if is_b_away {
+            b.shutdown_to_restart(120 * S, 5 * S).await;
+        }
+        c.shutdown_to_restart(120 * S, 5 * S).await;
+        let c = net.start("c", |node| store("c", padding, node)).unwrap();
+        timeout(S / 2, c.join([a.local_addr()])).await.expect("it does not wait for the limit").unwrap();
+        assert_eq!((id(&c), c.placement(share).id()), (three, three), "{padding} bytes, {is_b_away}");
     }
-    let c = net.start("c", |node| store("c", 0, node).seeds(["a"])).unwrap();
-    c.join(["a:7946".parse::<cluster_manager::JoinSeed>().unwrap()]).await.unwrap();
-    assert_eq!((id(&c), c.placement(share).id()), (three, three));
+}
+
+/// They let each other in before they reach the survivor, which alone knows of the failed member.
+#[tokio::test(start_paused = true)]
+async fn two_nodes_that_restart_together_learn_of_a_failed_member_from_the_third() {
+    let net = TestNet::new();
+    let [_a, b, _c, _d] = stores(&net, 0).await;
+    let four = id(&b);
+    net.crash("c");
+    until_failed(&b, "c").await;
+    net.partition(&["a", "d"], &["b"]);
+    let restarted = ["a", "d"].map(|name| net.start(name, |node| store(name, 0, node).seeds(["a", "b", "d"])).unwrap());
+    restarted[0].ready().await.unwrap();
+    net.heal();
+    sleep(5 * S).await;
+    assert_eq!(restarted.each_ref().map(id), [four; 2]);
+}
+
+/// The newcomer has only its seed's list for that member, and never a link to it.
+#[tokio::test(start_paused = true)]
+async fn no_key_moves_at_the_verdict_on_a_member_that_crashed_just_before_this_node_joined() {
+    let net = TestNet::new();
+    let [a, _b, _c] = stores(&net, 0).await;
+    let three = id(&a);
+    net.power_off("c");
+    let b = net.start("b", |node| store("b", 0, node).seeds(["a"])).unwrap();
+    b.ready().await.unwrap();
+    let mut watch = b.watch().with_failed();
+    while b.member("c").unwrap().state != State::Failed {
+        timeout(60 * S, watch.next()).await.unwrap();
+        assert_eq!(id(&b), three);
+    }
 }
 
 /// Such a node does not join: the others find it, and it compares views with them.

@@ -32,14 +32,21 @@ pub(super) fn check(scenario: &Scenario, truth: &Truth, world: &impl World, find
             continue;
         };
         let mut find = |check, what| findings.add(Finding::new(check, what).at(truth.until).by(by));
-        let mut differing =
-            members.iter().zip(firsts).filter(|(own, firsts)| own.metadata != firsts.metadata).peekable();
-        let id = |members: &[Member]| Placement::with_failed(members.iter().cloned(), |_| 1).id();
-        if differing.peek().is_none() && id(&members) != id(firsts) {
+        let differing =
+            Vec::from_iter(members.iter().zip(firsts).filter(|(own, firsts)| own.metadata != firsts.metadata));
+        // Metadata that differs is judged by itself.
+        let id = |members: &[Member]| {
+            let is_common = |member: &Member| differing.iter().all(|(own, _)| own.node() != member.node());
+            let comparable = |it: &Member| {
+                it.clone().with_metadata(if is_common(it) { it.metadata.clone() } else { Metadata::default() })
+            };
+            Placement::with_failed(members.iter().map(comparable), |_| 1).id()
+        };
+        if id(&members) != id(firsts) {
             let unproven = members.iter().chain(firsts).filter(|member| !member.is_proven).map(Member::node);
             find(OWNERS, format!("nodes {first} and {by} differ; unproven: {:?}", Vec::from_iter(unproven)));
         }
-        for (own, firsts) in differing.filter(|(own, _)| !own.state().is_live()) {
+        for (own, firsts) in differing.iter().filter(|(own, _)| !own.state().is_live()) {
             // A member may have announced a later version that it gave to nobody. Then no node can fetch any.
             if last.get(own.node()).is_some_and(|last| [&own.metadata, &firsts.metadata].contains(&last)) {
                 let (node, own, firsts) = (own.node(), &own.metadata, &firsts.metadata);

@@ -128,10 +128,12 @@ impl Swim {
                 Err(reason) if comparison.joins => self.outbox.emit(join_failed(to, reason)),
                 Err(_) => {}
             },
-            (Purpose::Sync, Ok(Answer::Same)) => self.has_whole_view = true,
+            (Purpose::Sync, Ok(Answer::Same)) => self.note_whole_list(now, None),
             (Purpose::Sync, Ok(Answer::Entries(entries))) => {
                 let theirs = claims_of(&entries);
-                self.has_whole_view |= !self.learn_comparing(now, entries, &to, Source::Comparison);
+                if !self.learn_comparing(now, entries, &to, Source::Comparison) {
+                    self.note_whole_list(now, None);
+                }
                 self.push_lacking(now, &to, &theirs, ALL_BUCKETS);
             }
             (Purpose::Relist, answer) => {
@@ -209,7 +211,7 @@ impl Swim {
         } else if joins {
             // A node that has just joined should find every member that it was told of.
             self.metadata_fetches.take_unpublished(Instant::END).iter().for_each(|node| self.publish(now, node));
-            self.end_join(now, to);
+            self.note_whole_list(now, Some(to));
         }
     }
 
@@ -225,7 +227,9 @@ impl Swim {
         // Whatever the peer says, each page completes a bucket, so the comparison ends.
         asked.pop_first();
         later.extend(split_at(&mut asked, next));
-        self.has_whole_view |= later.is_empty() && !had_news;
+        if later.is_empty() && !had_news {
+            self.note_whole_list(now, None);
+        }
         self.compare(now, to, later, joins);
     }
 
@@ -243,7 +247,7 @@ impl Swim {
 
     fn learn_all(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId, source: Source) {
         let arrival = if entries.len() > WHOLE_MAX { Arrival::Bulk } else { Arrival::List };
-        let is_first_list = source != Source::Other && !self.has_whole_view;
+        let is_first_list = source != Source::Other && self.is_view_new(now);
         for entry in entries {
             let claim = &entry.update.claim;
             let listed = (source == Source::Seed).then(|| claim.clone());

@@ -169,7 +169,9 @@ impl Lists<'_> {
         }
         // The entry tells the asking node that there is proof of the member.
         let known = self.records.view.get(node).filter(|known| {
-            known.member.metadata_arrived && !self.unproven.has(node) && !self.records.isolation.is_unshared(node)
+            // Nobody may ever get the metadata of a member that is down, and its proof is needed all the same.
+            let is_worth_sending = known.member.metadata_arrived || !known.state().is_live();
+            is_worth_sending && !self.unproven.has(node) && !self.records.isolation.is_unshared(node)
         })?;
         let accused = matches!(known.state(), State::Suspect | State::Failed);
         let update = match &known.proof {
@@ -180,7 +182,8 @@ impl Lists<'_> {
             }
             _ => known.to_update(),
         };
-        Some(Entry { update, metadata: Some(known.member.metadata.clone()), gone_for: Duration::ZERO })
+        let metadata = known.member.metadata_arrived.then(|| known.member.metadata.clone());
+        Some(Entry { update, metadata, gone_for: Duration::ZERO })
     }
 }
 

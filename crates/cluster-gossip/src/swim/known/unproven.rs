@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster_types::seed::Draws;
-use cluster_types::{Claim, Instant, NodeId};
+use cluster_types::{Claim, Instant, NodeId, State};
 
 use super::view::{MemberRecord, View};
 use crate::swim::output::PeerInfo;
@@ -100,6 +100,8 @@ impl UnprovenMembers {
         is_new: bool,
     ) -> bool {
         let node = known.member.node();
+        // A link may outlast a leave, and does not show that its member has failed.
+        let link = link.filter(|_| known.state() != State::Failed);
         if !known.is_unconfirmed() || link.is_some_and(|peer| is_same_process(&peer.claim(), known.claim())) {
             return self.admit(now, node, known.state().is_live());
         }
@@ -214,7 +216,11 @@ impl UnprovenMembers {
     /// The unproven member that a claim is about, if the claim agrees with its record.
     fn described_by(&mut self, claim: &Claim, view: &View) -> Option<&mut UnprovenMember> {
         let member = self.by_name.get_mut(&claim.node)?;
-        view.claim(&claim.node).is_some_and(|held| is_same_process(held, claim)).then_some(member)
+        // The record of a failed member is nobody's signed word, so a voucher must agree with all that gives it keys.
+        let is_same_failure = |held: &Claim| claim.state != State::Left && claim.meta_version == held.meta_version;
+        let agrees =
+            |held: &Claim| is_same_process(held, claim) && (held.state != State::Failed || is_same_failure(held));
+        view.claim(&claim.node).is_some_and(agrees).then_some(member)
     }
 
     /// A member is proven. Returns whether it was hidden, or published as unproven.
@@ -226,6 +232,6 @@ impl UnprovenMembers {
 }
 
 /// A true name is not enough. A liar that is the first to tell of a member could say that it signs no broadcasts.
-fn is_same_process(a: &Claim, b: &Claim) -> bool {
+pub(crate) fn is_same_process(a: &Claim, b: &Claim) -> bool {
     a.life == b.life && a.facts.features() == b.facts.features()
 }

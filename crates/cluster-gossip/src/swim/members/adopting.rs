@@ -82,7 +82,7 @@ impl Swim {
             self.timers.judge_soon(now);
         }
         self.replan(now, &node, state, &zone);
-        if !state.is_live() && (!member.metadata_arrived || self.unproven.has(&node)) {
+        if (!state.is_live() && !member.metadata_arrived) || (state != State::Alive && self.unproven.has(&node)) {
             self.down_members.ask_soon(now);
         }
         match state {

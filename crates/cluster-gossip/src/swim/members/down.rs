@@ -3,18 +3,19 @@
 //! Such a member cannot be asked itself, and perhaps no node has what is missing. So the linked peers are asked in turn,
 //! and only for a limited number of rounds.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_types::{Instant, NodeId};
 
-use crate::swim::{Output, Swim};
+use crate::swim::Swim;
 use crate::wire::Request;
 use crate::wire::exchange::BODIES_MAX;
 
 /// The pause before the first round, which so covers a whole list. Each further one is twice as long, up to the maximum.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const PAUSE_MAX: Duration = Duration::from_secs(4);
+
+const PAUSE_UNANSWERED: Duration = Duration::from_millis(800);
 
 /// How many rounds in a row may bring nothing. They take about 40 s.
 const ROUNDS_MAX: u8 = 16;
@@ -27,20 +28,17 @@ pub(crate) struct DownMembers {
     /// How many members were incomplete in the last round.
     incomplete: usize,
     last_asked: Option<NodeId>,
-    /// The seeds whose list is merged while answers about these members are still due, and until when each join waits.
-    joins: BTreeMap<NodeId, Instant>,
 }
 
 impl Default for DownMembers {
     fn default() -> Self {
-        let (ask_at, joins) = (Instant::END, BTreeMap::new());
-        Self { ask_at, pause: PAUSE_MIN, rounds_left: 0, incomplete: 0, last_asked: None, joins }
+        Self { ask_at: Instant::END, pause: PAUSE_MIN, rounds_left: 0, incomplete: 0, last_asked: None }
     }
 }
 
 impl DownMembers {
-    pub(crate) fn next_deadline(&self) -> Instant {
-        self.joins.values().copied().fold(self.ask_at, Instant::min)
+    pub(crate) const fn next_deadline(&self) -> Instant {
+        self.ask_at
     }
 
     /// There is more to ask for, or other peers are back: the rounds begin anew.
@@ -76,53 +74,31 @@ impl DownMembers {
 }
 
 impl Swim {
-    fn incomplete_down_members(&self) -> Vec<NodeId> {
+    /// They include unproven suspects, which would otherwise lose their keys for a moment at their verdict.
+    pub(crate) fn incomplete_down_members(&self) -> impl Iterator<Item = &NodeId> {
         let lacks_metadata = |node| self.view.get(node).is_some_and(|known| !known.member.metadata_arrived);
-        self.view.gone().keys().filter(|node| lacks_metadata(node) || self.unproven.has(node)).cloned().collect()
-    }
-
-    fn ask_about_down(&mut self, peer: &NodeId, mut nodes: Vec<NodeId>) {
-        // In random order, or members that nobody knows would keep the others out of every request.
-        self.draws.shuffle(&mut nodes);
-        nodes.truncate(BODIES_MAX);
-        self.outbox.request(peer, &Request::Metadata(nodes));
+        let down = self.view.gone().keys().filter(move |node| lacks_metadata(node) || self.unproven.has(node));
+        down.chain(self.view.suspects().iter().filter(|node| self.unproven.has(node)))
     }
 
     /// Sends the request that is due, if any.
     pub(crate) fn ask_about_down_members(&mut self, now: Instant) {
-        if now >= self.down_members.ask_at {
-            let nodes = self.incomplete_down_members();
-            if let Some(peer) = self.down_members.begin_round(now, nodes.len(), &self.gossip_peers()) {
-                self.ask_about_down(&peer, nodes);
-            }
+        let DownMembers { ask_at, pause, last_asked, .. } = &mut self.down_members;
+        if now < *ask_at {
+            return;
         }
-    }
-
-    /// A seed's whole list is merged. The first join also waits for the seed's proofs of the members that are down: until
-    /// then, this node would give their keys to others.
-    pub(crate) fn end_join(&mut self, now: Instant, via: &NodeId) {
-        let nodes = if self.has_whole_view { Vec::new() } else { self.incomplete_down_members() };
-        if nodes.is_empty() && (self.has_whole_view || !self.parked.has_away_member()) {
-            return self.report_joined(via.clone());
+        // On a long path, several rounds would fetch the same metadata. A peer that hangs is passed over after a second.
+        if *pause < PAUSE_UNANSWERED && last_asked.as_ref().is_some_and(|peer| self.outbox.awaits_metadata_from(peer)) {
+            *ask_at = now + *pause;
+            *pause *= 2;
+            return;
         }
-        if !nodes.is_empty() {
-            self.ask_about_down(via, nodes);
+        let mut nodes = Vec::from_iter(self.incomplete_down_members().cloned());
+        if let Some(peer) = self.down_members.begin_round(now, nodes.len(), &self.gossip_peers()) {
+            // In random order, or members that nobody knows would keep the others out of every request.
+            self.draws.shuffle(&mut nodes);
+            nodes.truncate(BODIES_MAX);
+            self.outbox.request(&peer, &Request::Metadata(nodes));
         }
-        self.down_members.joins.insert(via.clone(), now + self.config.budget.period());
-    }
-
-    /// Ends the joins whose seed owes no more answers, or is late. Call it when the due requests have been sent.
-    pub(crate) fn end_waiting_joins(&mut self, now: Instant) {
-        let is_over = |via: &NodeId, until: Instant| now >= until || !self.outbox.awaits_details_from(via);
-        let over = self.down_members.joins.iter().filter(|(via, until)| is_over(via, **until));
-        for via in Vec::from_iter(over.map(|(via, _)| via.clone())) {
-            self.down_members.joins.remove(&via);
-            self.report_joined(via);
-        }
-    }
-
-    fn report_joined(&mut self, via: NodeId) {
-        self.has_whole_view = true;
-        self.outbox.emit(Output::Joined { via });
     }
 }

@@ -13,6 +13,7 @@ use crate::planted::Bug;
 use crate::sites;
 use crate::swim::dissemination::pace::Urgency;
 use crate::swim::known::records::Arrival;
+use crate::swim::known::unproven::is_same_process;
 use crate::swim::trust::parked::Waiting;
 use crate::swim::verdict::reported::{Reporter, is_reported_verdict};
 use crate::swim::{PeerInfo, Swim};
@@ -24,6 +25,14 @@ fn is_old_news(incoming: &Claim, held: &Claim) -> bool {
     let revives = incoming.state.is_live() && !held.state.is_live();
     let accuses = !incoming.state.is_self_declared() && held.state.is_live();
     held.supersedes(incoming) && (revives || (accuses && incoming.incarnation < held.incarnation))
+}
+
+/// Whether a verdict is on a member that is down here, but on a process, or with metadata, that this node has never heard
+/// the member announce. Verdicts are not signed, so that needs proof like an unknown member.
+fn is_unheard_of_failure(incoming: &Claim, held: &Claim) -> bool {
+    let is_known =
+        held.state != State::Left && is_same_process(incoming, held) && incoming.meta_version == held.meta_version;
+    incoming.state == State::Failed && !held.state.is_live() && !is_known
 }
 
 /// Only for the planted bug.
@@ -112,7 +121,8 @@ impl Swim {
             self.corrections.schedule(from, &node);
             self.check_disputed_life(now, &incoming, from);
         }
-        let shown = self.look_for_proof(now, &node, known.is_none());
+        let is_new = known.as_deref().is_none_or(|known| wins && is_unheard_of_failure(&incoming, &known.claim));
+        let shown = self.look_for_proof(now, &node, is_new);
         if is_reported {
             self.handle_reported_verdict(now, &incoming, reporter);
             // A leaving node does not wait for members that may be dead.
@@ -147,7 +157,7 @@ impl Swim {
         if wins && self.view.lacking().contains(&node) {
             self.metadata_fetches.note_announced(now, &node, from, known.is_none());
         }
-        if !state.is_live() && known.is_none() && self.unproven.has(&node) {
+        if state != State::Alive && is_new && self.unproven.has(&node) {
             self.down_members.ask_soon(now);
         }
         if wins || held || shown {

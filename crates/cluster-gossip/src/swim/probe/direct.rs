@@ -1,4 +1,4 @@
-//! Probe rounds. This node first probes the target directly. If there is no answer, it asks all other observers of the
+//! Probe rounds. This node first probes the target directly. If there is no answer, it asks other observers of the
 //! target to probe it, and tries a stream at the same time. If there is still no answer, it accuses the target.
 
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use cluster_gossip::{Broadcast, Output, PeerInfo, SharedNodeRegistry, Swim, Swim
 use cluster_types::{Claim, Facts, Instant, Life, Metadata, Seed, State};
 
 use super::{Names, PEERS, signed, tag, tell, word};
-use crate::hand::{BOOT_MS, Hand, alive, ms, node, state};
+use crate::hand::{BOOT_MS, Hand, alive, ms, node, raised, state};
 
 fn current(name: &str) -> Claim {
     Claim { facts: Facts::NONE.with_feature(PROOFS), ..alive(name) }
@@ -210,4 +210,39 @@ fn a_failed_member_is_proven_by_its_signature_or_the_word_of_two_but_not_by_the_
     assert_eq!(is_failed_member_proven(|peer| (peer == "a").then(unsigned)), [false; 2]);
     assert_eq!(is_failed_member_proven(|peer| (peer == "a").then(|| word(current("z")))), [true; 2]);
     assert!(is_failed_member_proven(|peer| ["a", "c"].contains(&peer).then(unsigned))[1]);
+}
+
+/// Verdicts are not signed, and a higher incarnation wins.
+#[test]
+fn a_verdict_that_rewrites_a_member_that_is_down_is_unproven() {
+    let rewrites = [
+        (State::Left, current("x"), false),
+        (State::Failed, alive("x"), false),
+        (State::Failed, Claim { meta_version: 7, ..current("x") }, false),
+        (State::Failed, current("x"), true),
+    ];
+    for (down, rewritten, is_proven) in rewrites {
+        let mut hand = demanding(0);
+        if down == State::Left {
+            tell(&mut hand, "x", word(state(current("x"), down)));
+        } else {
+            hand.pass(ms(120_000), &PEERS[..3]);
+        }
+        assert_eq!(hand.state_of("x"), down);
+        hand.read();
+        tell(&mut hand, "a", Update::unproven(state(raised(rewritten, 1), State::Failed)));
+        assert_eq!(hand.published().pop().map(|it| it.member.is_proven), Some(is_proven), "{down}");
+    }
+}
+
+#[test]
+fn a_node_vouches_for_a_failed_member_whose_metadata_it_lacks() {
+    let (mut hand, changed) = (demanding(0), Claim { meta_version: 2, ..current("x") });
+    tell(&mut hand, "x", word(changed.clone()));
+    hand.pass(ms(120_000), &PEERS[..3]);
+    assert_eq!(hand.state_of("x"), State::Failed);
+    let (kind, body) = Request::Metadata(vec![node("x")]).encode();
+    let (kind, body) = hand.swim.handle_request(hand.now, &(&current("a")).into(), kind, &body).expect("an answer");
+    let entry = Entry { update: word(changed), metadata: None, gone_for: Duration::ZERO };
+    assert_eq!(Answer::decode(kind, &body).unwrap().value, Answer::Entries(vec![entry]));
 }

@@ -264,6 +264,7 @@ fn the_same_view_with_other_metadata_or_owners_is_found() {
     assert_eq!(check(down(Some(1), true), down(Some(2), true)), [placements::METADATA]);
     assert_eq!(check(down(Some(2), true), down(Some(2), false)), [placements::OWNERS]);
     assert!(check(down(Some(1), true), down(None, true)).is_empty(), "nobody has the last version");
+    assert_eq!(check(down(Some(1), true), down(None, false)), [placements::OWNERS]);
 }
 
 #[test]
