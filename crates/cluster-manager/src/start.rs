@@ -212,7 +212,8 @@ pub(crate) fn assemble(
     let (pool, pool_events) = base.pool(credentials, &options, Arc::clone(&name_lost));
     let mut engine = base.engine(&seal);
     let remembers_members = peer_cache.remembered().iter().any(|member| !member.left);
-    let join_progress = JoinProgress::new(&options, base.config.expect, remembers_members);
+    let holds = (Arc::clone(&options.first_join), options.router.client_hold());
+    let join_progress = JoinProgress::new(holds, base.config.expect, options.discoveries.len(), remembers_members);
     let joins_by_itself = options.seeds.is_some() || !options.discoveries.is_empty();
     let (whereabouts, watched) = base.begin_joining(&mut engine, options.seeds, &peer_cache);
     let keys_of = |space| base.keys(space, &pool, &seal, &options.first_join);

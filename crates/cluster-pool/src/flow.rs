@@ -42,6 +42,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod buffer_pool;
+pub(crate) mod client_hold;
 pub(crate) mod handler_lock;
 pub(crate) mod key_order;
 #[doc(hidden)]

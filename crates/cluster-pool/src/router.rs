@@ -90,7 +90,6 @@
 
 mod admission;
 mod builder;
-mod client_hold;
 mod decompression;
 mod dispatch;
 mod keyed_lane;
@@ -119,6 +118,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::flow::activity::Activity;
+#[doc(hidden)]
+pub use crate::flow::client_hold::ClientHold;
 use crate::flow::limiter::Limiter;
 use crate::flow::read_budget::ReadBudget;
 use crate::handler::context::{Context, Origin, Owner, Work};
@@ -137,8 +138,6 @@ use crate::sync::deadline::after;
 use crate::sync::rate_limited_log::RateLimitedLog;
 use crate::wire;
 pub use builder::RouterBuilder;
-#[doc(hidden)]
-pub use client_hold::ClientHold;
 use memory::Memory;
 pub(crate) use requests::Answer;
 use table::Handlers;
@@ -388,6 +387,14 @@ impl Router {
     #[must_use]
     pub fn client_hold(&self) -> Arc<ClientHold> {
         Arc::clone(&self.2.client_hold)
+    }
+
+    /// Operators' calls pass, because they may be what tells the node to join. Only a header marks them, and they share a
+    /// lane with other requests, so each call is held by itself.
+    fn is_held(&self, context: &Context) -> bool {
+        self.2.client_hold.is_on()
+            && context.link().is_some_and(|link| link.remote().client)
+            && context.headers().get(ADMIN_HEADER).is_none()
     }
 
     /// Drops the replies that are kept for the next link of members' processes which have ended.

@@ -7,7 +7,6 @@ use cluster_pool::router::ClientHold;
 use crate::engine::Engine;
 use crate::joining::first_join::FirstJoin;
 use crate::services::keys::Keys;
-use crate::start::Options;
 
 pub(crate) struct JoinProgress {
     first_join: Arc<FirstJoin>,
@@ -22,16 +21,14 @@ pub(crate) struct JoinProgress {
 }
 
 impl JoinProgress {
-    pub(crate) fn new(options: &Options, expect: Option<usize>, remembers_members: bool) -> Self {
-        Self {
-            first_join: Arc::clone(&options.first_join),
-            clients: options.router.client_hold(),
-            expect,
-            remembers_members,
-            untried: options.discoveries.len(),
-            unanswered: options.discoveries.len(),
-            is_done: false,
-        }
+    pub(crate) const fn new(
+        (first_join, clients): (Arc<FirstJoin>, Arc<ClientHold>),
+        expect: Option<usize>,
+        discoveries: usize,
+        remembers_members: bool,
+    ) -> Self {
+        let (untried, unanswered) = (discoveries, discoveries);
+        Self { first_join, clients, expect, remembers_members, untried, unanswered, is_done: false }
     }
 
     /// A discovery that had no answer before has ended a query.

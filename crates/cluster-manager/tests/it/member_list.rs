@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use cluster_manager::pool::RetryBudget;
 use cluster_manager::pool::router::ADMIN_HEADER;
 use cluster_manager::{
-    Change, Channel, Cluster, ClusterBuilder, ConnectionConfig, ConnectionManager, Context, Headers, MemberInfo,
-    Metadata, Request, Retry, Router, State, StreamingCall, TypedRequest, Watch, follow_members, request_fn,
+    CallError, Change, Channel, Cluster, ClusterBuilder, ConnectionConfig, ConnectionManager, Context, Headers,
+    MemberInfo, Metadata, Request, Retry, Router, State, StreamingCall, TypedRequest, Watch, follow_members,
+    request_fn,
 };
 use cluster_testkit::TestNet;
 use futures_util::FutureExt;
@@ -299,4 +301,22 @@ async fn a_new_request_goes_to_the_upgraded_node_and_the_old_ones_keep_their_sha
     assert_eq!(served_by.len(), 4);
     // Each old node is asked again once a second.
     assert!(client.metrics().retries <= 3 * (began.elapsed().as_secs() + 1), "{:?}", client.metrics());
+}
+
+/// An operation names no channel in advance, so its first attempts keep going to old nodes.
+#[tokio::test(start_paused = true)]
+async fn retries_after_a_missing_handler_do_not_use_up_the_budget() {
+    let net = TestNet::new();
+    let [_a, b] = stores(&net, 0).await;
+    b.router().answer(async |_, Newer| Ok(())).unwrap();
+    let config = ConnectionConfig::new(["a:7946", "b:7946"]).with_retry_budget(RetryBudget::default());
+    let client = net.client("shop", config).await.unwrap();
+    let operation = || {
+        client.execute_with_retry(Retry::WhenUnsent, |node| async move {
+            Ok::<_, CallError>(node.call(Request::of(&Newer, S)?).await?)
+        })
+    };
+    for _ in 0..20 {
+        futures_util::future::try_join_all((0..100).map(|_| operation())).await.unwrap();
+    }
 }

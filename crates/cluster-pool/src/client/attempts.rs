@@ -155,8 +155,9 @@ impl<'a> Attempts<'a> {
         }
         self.tried.push(host);
         let may_repeat = !source.is_callers_fault() && (self.retry == Retry::Always || source.is_unsent());
-        // The budget is asked last, so that it pays only for a retry that is made.
-        let retry_at = self.next_retry().filter(|_| may_repeat && self.try_spend());
+        // The budget is asked last, so that it pays only for a retry that is made. An attempt that found no handler was no
+        // load, and during an upgrade most first attempts may end so.
+        let retry_at = self.next_retry().filter(|_| may_repeat && (source.has_no_handler() || self.try_spend()));
         retry_at.ok_or(RetryError::Operation { attempts: self.count, source })
     }
 

@@ -16,10 +16,10 @@ use std::sync::Arc;
 
 use cluster_types::NodeId;
 
+use super::client_hold::ClientHold;
 use super::key_order::KeyOrder;
 use super::stalls::Stalls;
 use crate::message::OrderKey;
-use crate::router::ClientHold;
 use crate::sync::gauge::Gauge;
 
 /// Shared by a node's router and its peers. `Router::owned_by` begins a new one, so nodes that share handlers do not

@@ -29,8 +29,8 @@ impl Router {
         received: Received,
         start_limit: Option<&StartLimit>,
     ) -> Detail {
-        if self.activity().client_hold.applies_to(context) {
-            Box::pin(self.activity().client_hold.wait(context)).await;
+        if self.is_held(context) {
+            Box::pin(self.activity().client_hold.wait(context.deadline())).await;
         }
         let Some(messages) = self.0.messages.get(context.channel(), context.headers()) else {
             return self.unserved(context.node(), context.channel());

@@ -114,8 +114,8 @@ impl Router {
         start_limit: Option<&StartLimit>,
         turn: impl Send + 'static,
     ) -> Answer {
-        if self.activity().client_hold.applies_to(context) {
-            Box::pin(self.activity().client_hold.wait(context)).await;
+        if self.is_held(context) {
+            Box::pin(self.activity().client_hold.wait(context.deadline())).await;
         }
         if replies_are_full(context) {
             // If the deadline comes first, the checks further on answer `Late` without running the handler.

@@ -58,8 +58,8 @@ impl Router {
     /// Passes a stream to its handler, until it returns or the deadline passes. At the deadline or in a panic, the
     /// handler is dropped. If it still has the stream and has not finished it, the sender sees it as cancelled.
     pub(crate) async fn handle_stream(&self, context: &Context, stream: LinkStream) {
-        if self.activity().client_hold.applies_to(context) {
-            Box::pin(self.activity().client_hold.wait(context)).await;
+        if self.is_held(context) {
+            Box::pin(self.activity().client_hold.wait(context.deadline())).await;
         }
         let Some(handler) = self.0.streams.get(context.channel(), context.headers()) else {
             add(&self.0.counters.refused);

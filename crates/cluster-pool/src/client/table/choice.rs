@@ -23,7 +23,7 @@ use super::host::{Host, HostId, LinkState, Listing};
 use super::outcomes::Aim;
 use super::sources::LookUp;
 use super::{HostTable, Output};
-use crate::client::config::{Policy, Rules};
+use crate::client::config::{AVOID_MAX, Policy, Rules};
 use crate::message::Channel;
 use crate::planted::Loss;
 
@@ -126,9 +126,10 @@ impl Search<'_> {
     /// Whether the host has refused the call's channel. It may serve it by now, so first attempts soon try it again.
     fn is_unserved_by(&self, now: Instant, host: &Host, rules: &Rules) -> bool {
         let is_retry = !self.tried.is_empty();
+        let is_recent = |at: &Instant| now < *at + if is_retry { AVOID_MAX } else { rules.avoid };
         match self.channel {
-            None => is_retry && !host.unserved.is_empty(),
-            channel => host.unserved.get(&channel).is_some_and(|at| is_retry || now < *at + rules.avoid),
+            None => is_retry && host.unserved.values().any(is_recent),
+            channel => host.unserved.get(&channel).is_some_and(is_recent),
         }
     }
 

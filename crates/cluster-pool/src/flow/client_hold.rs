@@ -1,16 +1,10 @@
 //! Holds back clients' calls while a node does not know its cluster yet.
-//!
-//! Operators' calls pass, because they may be what tells the node to join. Only a header marks them, and they share a
-//! lane with other requests, so each call is held by itself, just before its handler is looked up.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
-
-use super::ADMIN_HEADER;
-use crate::handler::context::Context;
 
 /// Whether clients' calls wait. They wait for [`WAIT_MAX`](Self::WAIT_MAX) in all, from the first of them on.
 #[doc(hidden)]
@@ -32,18 +26,16 @@ impl ClientHold {
         }
     }
 
-    pub(super) fn applies_to(&self, context: &Context) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.is_on.load(Ordering::Acquire)
-            && context.link().is_some_and(|link| link.remote().client)
-            && context.headers().get(ADMIN_HEADER).is_none()
     }
 
     /// Waits until the hold is over, or the call's deadline has passed.
-    pub(super) async fn wait(&self, context: &Context) {
+    pub(crate) async fn wait(&self, deadline: Option<Instant>) {
         let ends = *self.ends.get_or_init(|| Instant::now() + Self::WAIT_MAX);
-        let until = context.deadline().map_or(ends, |deadline| deadline.min(ends));
+        let until = deadline.map_or(ends, |deadline| deadline.min(ends));
         let turned_off = self.turned_off.notified();
-        if self.is_on.load(Ordering::Acquire) && Instant::now() < until {
+        if self.is_on() && Instant::now() < until {
             let _in_time = tokio::time::timeout_at(until, turned_off).await;
         }
     }
