@@ -73,8 +73,8 @@ impl Isolation {
         self.caught_up_at
     }
 
-    /// A member that is not `alive` is heard after `silence`. Returns whether it was cut off, and so may know better about
-    /// the others.
+    /// A member that is not `alive` is heard after `silence`. Returns whether it was cut off, and so may know better
+    /// about the others.
     pub(crate) fn note_suspect_heard(&mut self, now: Instant, silence: Duration) -> bool {
         let is_back = silence >= self.budget.period() * 2;
         if is_back {
