@@ -166,7 +166,6 @@ impl<T: Serialize> ItemSender<T> {
     /// # Cancel safety
     /// Not cancel safe: the item may have been sent in part, and then every later `send` fails.
     pub async fn send(&mut self, item: &T) -> Result<(), CallError> {
-        // The body begins with two bytes derived from the call's name, which `decode_named` checks.
         let body = encode_named(self.name, self.encoding, item)?;
         if body.len() > ITEM_LEN_MAX {
             return Err(CallError::TooLong { len: body.len() });
@@ -236,7 +235,6 @@ impl<T: DeserializeOwned> ItemReceiver<T> {
         }
         let next = match self.ends {
             Some(ends) => {
-                // `anywhere` provides tokio's timer to a caller on another executor.
                 let in_time = std::pin::pin!(async { tokio::time::timeout_at(ends, self.read()).await });
                 match crate::sync::any_executor::anywhere(in_time).await.unwrap_or(Err(CallError::Late)) {
                     // The other side cancels the call at its own deadline, which is rounded down to milliseconds.

@@ -12,21 +12,6 @@
 //! | `inbox` | queues the messages that have no handler, for `Peer::receive` |
 //! | `delivery_log` | recognises resent messages, and keeps their outcomes |
 //!
-//! # Terms
-//!
-//! - A *channel* is the number that selects a handler.
-//! - A *lane* is a stream that carries many messages or requests of one sender, and is read by one task. After a
-//!   reconnect, a new lane continues the numbering of the old one.
-//! - A message is *settled* once it has an *outcome*: a code that says whether it was taken. A *detail* is the reason
-//!   for a refusal, or the reply to a request with an order key. A *report* takes both back to the sender.
-//! - A *peer* is the local handle for another node.
-//! - A *link* is a connection to another node. A *life* is one run of a node's process.
-//! - The *keyed lane* carries the messages and requests that have an order key. The other lanes of messages have one
-//!   priority each.
-//! - A *poll* is one call of a handler's future, which holds its thread until it returns. A *worker* is one of the
-//!   threads on which tokio polls tasks, reads sockets and fires timers.
-//! - A node also sends to *itself*, through a queue in `peer/to_self.rs` and without a link.
-//!
 //! # Where a handler runs
 //!
 //! 1. `placement` decides whether the handler gets a task, for each request, and each message that has a key or comes

@@ -278,8 +278,7 @@ impl Link {
         self.0.winding_down.is_cancelled()
     }
 
-    /// Whether both ends are members that limit requests by bytes, as they do from version 0.4 on. The peer says so
-    /// with a bit in `unpacks`, its hello's byte of capabilities; this side always sets that bit.
+    /// Whether both ends are members that limit requests by bytes, as they do from version 0.4 on.
     pub(crate) fn counts_bytes(&self) -> bool {
         self.0.remote.unpacks & COUNTS_BYTES != 0
             && !self.0.remote.client
@@ -464,7 +463,7 @@ impl Link {
         self.0.connection.send_datagram(bytes.into()).map_err(|e| self.note_dead(e))
     }
 
-    /// Closes the link at once.
+    /// Closes the link at once, and discards what is in flight. A second call does no harm.
     pub fn close(&self, code: CloseCode) {
         self.end();
         self.0.connection.close(code);

@@ -1,21 +1,6 @@
 //! What applications send and receive, and what they learn about its delivery. This is plain data: nothing here knows
 //! of links, and the frames that carry it are in `wire`.
 //!
-//! # Terms
-//!
-//! - A *message* is one-way. Its sender gets a *ticket*, a future of its *outcome*: delivered, not sent, or maybe
-//!   delivered. The *detail* of an outcome is the receiver's reason, or its reply.
-//! - A *request* has a reply and a deadline.
-//! - A *channel* is the number that selects the receiver's handler, like a method in RPC.
-//! - A *lane* is a stream that many messages share, in order. There is one for each priority, and the *keyed lane* for
-//!   all *items* (messages and requests) that have an order key.
-//! - A *life* is one run of a node's process.
-//! - A *packed* body begins with a byte that names its compression.
-//! - A *link* is a connection between two nodes. A *peer* is the local handle that queues and sends to one node, across
-//!   reconnects. The *hello* is what both sides of a new link tell each other first.
-//! - A *member* is a node of the cluster. A *client* calls members without being one.
-//! - A *code* is a `CloseCode`, the number with which a receiver says how it has dealt with something.
-//!
 //! The public types here are released, so a change may only add to them. What goes on the wire must also stay readable
 //! for older versions, which meet newer ones in every rolling upgrade.
 //!

@@ -188,7 +188,6 @@ impl ConnectionPool {
             hello: RwLock::new(hello),
             control: Slots::default(),
             data: Slots::default(),
-            // Always empty. `slots` returns it for private and bulk links, which only `open` lists.
             private: Slots::default(),
             limits: Limits::new(Max {
                 total: config.max_total,
@@ -212,7 +211,6 @@ impl ConnectionPool {
             cut_streams: AtomicU64::new(0),
             limit_counters: LimitCounters::default(),
             shutdown: Shutdown::default(),
-            // Set when the first data connection moves the receiving of packets to the spawner `links`.
             receives_with_links: AtomicBool::new(false),
             rate_limited_log: RateLimitedLog::default(),
             revoked: Latest::new(Arc::default()),

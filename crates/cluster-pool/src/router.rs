@@ -158,10 +158,7 @@ const UNLIMITED: usize = usize::MAX;
 #[derive(Debug)]
 struct Requests {
     handler: Arc<dyn RequestHandler>,
-    /// Permits for the requests handled at once. A limit of 0 counts as 1. A request waits in `acquire` until its
-    /// deadline, and is refused as overloaded if it is shed. When the handler has returned, `succeed` on the permit
-    /// tells the limiter that its queue moves. A queue that stands still is reported as a stall, and is shed only once
-    /// a request that had to wait has used up its time.
+    /// Permits for the requests handled at once. A limit of 0 counts as 1.
     limit: Option<Arc<Limiter>>,
     placement: Placement,
 }
@@ -184,8 +181,7 @@ struct Table {
     /// The messages that no handler serves, for each node that has a `Peer` here.
     inboxes: DashMap<NodeId, Arc<Inbox>>,
     lane_order: lane_order::LaneOrder,
-    /// These three limit warnings that a sender or a handler could cause without end to one a second each. Their `log`
-    /// passes `held_back`, the number of those that were left out.
+    /// These three limit warnings that a sender or a handler could cause without end to one a second each.
     violation_log: RateLimitedLog,
     blocked_log: RateLimitedLog,
     unserved_log: RateLimitedLog,
@@ -433,7 +429,6 @@ impl Router {
     /// The inbox for a node's messages, shared by all its peers here.
     pub(crate) fn join_inbox(&self, node: &NodeId) -> Arc<Inbox> {
         let mut inbox = self.0.inboxes.entry(node.clone()).or_default();
-        // `join` counts one more peer, and fails if the inbox is closed. A closed inbox is never opened again.
         if !inbox.join() {
             *inbox = Arc::default();
             inbox.join();
@@ -518,8 +513,6 @@ impl Router {
         };
         // Dropping this guard cancels the context's token, also if the handler is dropped before it has returned.
         let _ending = context.begin(work);
-        // A request that waits for room at its sender, or for memory at its receiver, is taken for a deadlock only if
-        // `answering` is above zero on that node. Only the statistics read `handling`. Neither counts queued work.
         let Activity { answering, handling, .. } = self.activity();
         let _running = if work == Work::Request { answering } else { handling }.raise(1);
         // Log lines of the handler carry the request's trace id.

@@ -160,7 +160,7 @@ where
         let answered = service.call(Inbound { context: context.clone(), body }).await;
         answered.map_err(|error| {
             let error = error.into();
-            // An error from a handler is passed on unchanged. `in_words` is any other with all its causes, in one line.
+            // An error from a handler is passed on unchanged.
             match error.downcast::<HandlerError>() {
                 Ok(error) => *error,
                 Err(other) => HandlerError::failed(in_words(&*other)),

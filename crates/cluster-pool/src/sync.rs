@@ -1,7 +1,6 @@
 //! Small tools for tasks, locks and time. They know nothing of links, and every other layer may use them.
 //!
-//! In these files, a *node* is a process of the cluster, and the *wire* is the format in which nodes talk. `Mutex` is
-//! that of `cluster-types`, which ignores poisoning. No lock is held across an await.
+//! `Mutex` is that of `cluster-types`, which ignores poisoning. No lock is held across an await.
 //!
 //! Simulated runs must repeat exactly, so the tools read only tokio's clock, and wake waiters in a fixed order, which
 //! tokio's `watch` does not.

@@ -22,24 +22,7 @@
 //! `read_` counterpart takes what follows the envelope, and must return an error and never panic, whatever a peer
 //! sends. The snapshots of the `golden_bytes` tests pin the released bytes.
 //!
-//! # Terms
-//!
-//! - The *head* has a frame's fixed fields. The *payload* is a body, or the text of a refusal.
-//! - A *lane* is a stream that many items share: the messages of one priority, the messages and requests with an order
-//!   key (the *keyed lane*), or small requests. The first frame of a stream says what it is.
-//! - A *series* identifies one sender's numbering of its messages, which goes on across links. A request on a lane has
-//!   a *number* too, which its caller chooses and its answer repeats.
-//! - A message is *settled* when the receiver has reported its outcome. A *detail* adds a reason or a reply to that.
-//! - A *stamp* is the age of the link at the sender, in milliseconds.
-//! - A *stripe* is one of the streams of a large transfer.
-//! - A *packed* body begins with a byte that names its compression.
-//! - *Headers* are the application's key-value pairs. A *deadline* on the wire is the milliseconds that are left.
-//! - A *mismatch* is a message that the receiver has refused because it has another type than its handler expects.
-//! - A *link* is a connection after the hello. A *control* link carries membership, and a *data* link carries the
-//!   application's messages, requests and streams.
-//! - A *channel* is the number that selects the receiver's handler. A *code* is a `CloseCode`, which says how something
-//!   has ended.
-//! - A request is *answered* by a *reply* or by a *refusal*.
+//! The *head* of a frame has its fixed fields. The *payload* is a body, or the text of a refusal.
 #![deny(clippy::cast_possible_truncation)]
 
 pub mod frame;

@@ -42,7 +42,6 @@ pub(super) struct Attempts<'a> {
     /// The attempts begun so far.
     count: u32,
     /// The host of each operation that has failed, with repeats. The table prefers the hosts that occur least often.
-    /// After two such failures, or one if `max_retries` is 1, it prefers even an avoided host to those listed here.
     tried: Vec<HostId>,
 }
 
@@ -139,7 +138,6 @@ impl<'a> Attempts<'a> {
             connection.note_unserved(self.need.channel());
         }
         let is_hosts_fault = !source.is_callers_fault() && !source.has_no_handler();
-        // If the operation's last request has failed, `finish` reports that request's outcome instead.
         tracked.finish(if is_hosts_fault { CallOutcome::Failed } else { CallOutcome::Inconclusive });
         self.handle_failure(host, source).map(ControlFlow::Continue)
     }

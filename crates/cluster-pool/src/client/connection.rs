@@ -155,8 +155,6 @@ impl ManagedConnection {
             None => (true, times_out_at),
         };
         let tracked = is_alone.then(|| self.track());
-        // This sends the request once, on this link, and does not reconnect. `MESSAGE_LEN_MAX` limits the body and the
-        // reply.
         let reply = exchange::exchange(&self.lease, &request, deadline, MESSAGE_LEN_MAX).await;
         if deadline < times_out_at && matches!(reply, Err(PeerError::Timeout { .. })) {
             // The call's deadline has ended the request, so the retry loop is about to cancel the operation. The error

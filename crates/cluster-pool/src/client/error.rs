@@ -2,8 +2,7 @@
 //!
 //! [`ClientError`] comes from starting a client or getting a connection, and [`RetryError`] from a call with retries.
 //! Applications decide by [`RetryError::fate`] whether to repeat a call, so it may say `NotSent` only if no handler can
-//! have acted on the last attempt. `blame` sorts an error by whose fault it is: the caller's, the peer's or the
-//! environment's.
+//! have acted on the last attempt.
 
 use std::net::SocketAddr;
 

@@ -15,9 +15,7 @@
 //! A call that prefers a stalled or avoided host goes to a *substitute*, which may be unable to serve it, as a follower
 //! is for its leader. So the preferred host learns how those calls end, and gets them back if they keep failing.
 //!
-//! The table ranks a host lower if it is stalled, and lowest if it does not [admit a call](Health::admits_call). It
-//! multiplies the host's load by one more than `errors_in_a_row`, and a retry prefers hosts without any. An outcome
-//! that takes `failures` back to 0 counts as the host's recovery; see [`Health::allow_trial`].
+//! An outcome that takes `failures` back to 0 counts as the host's recovery; see [`Health::allow_trial`].
 //!
 //! The first avoidance lasts for `rules.avoid` (1 s by default), and none for longer than [`AVOID_MAX`] (a minute). An
 //! avoided host still gets calls if no other can. Their failures do not prolong the avoidance, and their successes lift

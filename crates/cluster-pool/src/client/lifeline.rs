@@ -1,5 +1,5 @@
-//! Holds a *lifeline* beside a link: an idle TCP connection, which the server's kernel closes when the process exits.
-//! Without one, the client learns of a crash only from timeouts, because a kernel sends nothing for a QUIC connection.
+//! Holds a lifeline beside a link. Without one, the client learns of a crash only from timeouts, because a kernel sends
+//! nothing for a QUIC connection.
 //!
 //! The lifeline's keys come from the link, so its report is about exactly the process at the other end of that link.
 

@@ -2,9 +2,6 @@
 //! says whether it may have had an effect ([`MaybeUnsent`]). `attempts` combines the two: it never retries the caller's
 //! fault, and otherwise retries if the setting is `Always` or the error is unsent. It compares with `==`, so a new
 //! variant of [`Retry`] acts like `WhenUnsent` until it is handled there.
-//!
-//! That condition is only for the operation's own errors. A failure to get a connection is retried with either setting,
-//! unless the client is closed.
 
 use cluster_types::{Blame, Blamed};
 

@@ -1,9 +1,4 @@
 //! Limits a client's retries to a share of its calls, with a token bucket. Pure: time is an argument.
-//!
-//! The client has one [`RetryAccount`], under a lock. The retry loop in `attempts` calls `begin_call` once for each
-//! call, which earns a part of a token, and `try_spend` before a retry, which costs a whole one. A retry after a
-//! failure to get a connection is free. Time earns tokens only in `try_spend`, for the span since its last call.
-//! `attempts` and `client.rs` count `retries` and `failed` in the metrics themselves.
 
 use cluster_types::Instant;
 

@@ -7,25 +7,6 @@
 //! This file has the events of dials and links, and `outcomes` those of calls. `host` is one row, `sources` adds and
 //! removes rows, and `choice` picks one for a call. A row may be removed while a dial or a call is running, so every
 //! event must tolerate an unknown [`HostId`]. [`HostTable::change`] does that, and also has the change logged.
-//!
-//! # Terms
-//!
-//! - A *host* is one address. It is *configured* if a name in the settings resolves to it.
-//! - A client may *follow* a list of a cluster's members. A host is then *listed* if it is among them, *departed* if it
-//!   was, and otherwise *unlisted*. A *process* is a node's name with its *life*, which changes at each restart.
-//! - The *subset* is the hosts that the client keeps to, if its pool cannot hold connections to all.
-//! - A host's `users` are the callers that hold its connection or wait for its dial. `choose` adds one, and
-//!   [`HostTable::handle_returned`] removes it.
-//! - Its `open_calls` are the requests and operations that are running on those connections. [`HostTable::begin_call`]
-//!   adds one, and [`HostTable::handle_outcome`] removes it.
-//! - Its `health` is a circuit breaker. After failed calls, the host is *avoided* for a while, and then *on trial* with
-//!   one call at a time. It is *stalled* if its open calls get no answers.
-//! - Its `error_rate` is compared with those of the others. An *outlier* is avoided by calls that prefer no host.
-//! - Its `backoff` spaces its dials, and is separate from its health. It is *unreachable* if its last dial failed for
-//!   another reason than this client's own pool.
-//! - Its `avoid_reason()` sums up listing, dials and health: why other hosts are preferred to it, or `None`.
-//! - Dials are numbered as they end, so that a call can tell which have failed since it began.
-//! - `Loss` names bugs that tests plant. `rules.has(Loss::..)` is always `false` in production.
 
 mod choice;
 mod host;

@@ -1,16 +1,9 @@
 //! Counts what one node is doing, so that a waiter can tell whether its wait may be a deadlock.
 //!
 //! The router owns the one [`Activity`] of a node, and raises the gauges of handlers. Peers raise those of calls. Each
-//! raises its gauge with a guard, for exactly as long as the work lasts. Besides the statistics, two waits read the
-//! gauges:
-//!
-//! - A caller that waits for room among its requests (`peer/requests/call.rs`) gives up early only if `answering` is
-//!   above zero. Otherwise no request to this node can be waiting for that caller.
-//! - A request that waits for this node's memory (`router/dispatch.rs`) is at a *standstill* while `answering` is above
-//!   zero and no long request of its link gets a reply. It is refused after a second of that if `forwarding` is above
-//!   zero, after ten seconds if only `calling` is, and never if both are zero.
-//!
-//! So a gauge that is too low leaves a deadlock in place, and one that is too high refuses work that is only slow.
+//! gauge must be raised for exactly as long as the work lasts, because `Call::admit` and `Preamble::stuck` give up
+//! their waits by them. One that is too low leaves a deadlock in place, and one that is too high refuses work that is
+//! only slow.
 
 use std::sync::Arc;
 

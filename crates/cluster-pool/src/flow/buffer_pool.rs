@@ -3,10 +3,9 @@
 //!
 //! An allocator gives such buffers back to the kernel, and fresh pages cost as much as receiving into them.
 //!
-//! The reader of a long frame (`FrameBuffer` in `wire/frame.rs`) calls [`BufferPool::take`] before it reads, and
-//! [`BufferPool::lend`] when the frame is complete. The buffer returns by itself when the application drops the body.
-//! The pool is held while a reply is read from a stream, and until an uncompressed request on its own stream is
-//! answered. Other inbound streams hold it only for their first frame. The free buffers go with the last holder.
+//! The buffer returns by itself when the application drops the body. The pool is held while a reply is read from a
+//! stream, and until an uncompressed request on its own stream is answered. Other inbound streams hold it only for
+//! their first frame. The free buffers go with the last holder.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

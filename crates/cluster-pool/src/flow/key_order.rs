@@ -4,8 +4,7 @@
 //! Taking the position does not wait, so the order is that of the calls, however the futures are polled later.
 //!
 //! A user calls [`KeyOrder::enter`], awaits [`Position::first`], does its work, and drops the position, which wakes the
-//! next. A position that is kept holds up all later ones of its key. The router orders the items of a sender like this,
-//! and peers order the senders that wait for room and the messages of a node to itself.
+//! next. A position that is kept holds up all later ones of its key.
 //!
 //! A position stores one waker, so only one task may wait on it. Wakers are called after the lock is released.
 

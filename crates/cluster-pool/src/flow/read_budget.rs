@@ -12,8 +12,7 @@
 //! Dropping the [`Reservation`] returns both.
 //!
 //! The reader of frames (`FrameBuffer` in `wire/frame.rs`) makes both calls. The router then takes the reservation from
-//! the reader, and keeps it until the handler has returned or the application has taken the message. A *share* is what
-//! one sender may hold for one purpose; see [`Share`].
+//! the reader, and keeps it until the handler has returned or the application has taken the message.
 //!
 //! A router has a second [`ReadBudget`] with the same limits for bodies after unpacking, and `router/decompression.rs`
 //! makes both calls on that one. Replies are charged to neither, because their caller may be a handler that holds a

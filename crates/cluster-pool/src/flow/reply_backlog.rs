@@ -2,9 +2,6 @@
 //!
 //! While a channel has many replies that wait to be sent, none of its handlers begins: it would only make more. This
 //! wait cannot be circular, because a reply needs nothing but the network and a requester that reads it.
-//!
-//! The router calls [`ReplyBacklog::add`] for each long reply, and holds the guard while the reply is unsent. Before it
-//! starts a request's handler, it asks [`ReplyBacklog::is_full`], and if so waits in [`ReplyBacklog::room`].
 
 use std::collections::BTreeMap;
 use std::pin::pin;

@@ -5,10 +5,6 @@
 //! failures without a success in between. The two must not share a [`StallKind`], because a success or a new run
 //! removes the entry even if it has guards. A new kind is also added to [`StallKind::ALL`], from which the metrics take
 //! their labels.
-//!
-//! The router and the peers do the observing. They call [`Stalls::hold`] once messages have not moved for
-//! [`REPORT_AFTER`], and [`Stalls::note_failure`] or [`Stalls::note_progress`] when a request ends. The node's health
-//! report and metrics show the result of [`Stalls::list`].
 
 use std::collections::BTreeMap;
 use std::fmt;

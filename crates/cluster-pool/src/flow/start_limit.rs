@@ -4,8 +4,7 @@
 //! A handler holds its permit from before it is spawned until it first yields, so slow handlers that await something
 //! are not limited. One that returns without yielding keeps it until the code that spawned it has taken the result.
 //!
-//! Each link has one limit, and so has a node's queue to itself. The router acquires a permit and passes it to
-//! `in_task` in `handler/placement.rs`, which releases it. Permits must be granted in the order of asking.
+//! Each link has one limit, and so has a node's queue to itself. Permits must be granted in the order of asking.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -258,9 +258,7 @@ impl Drop for HandlerScope {
 
 /// What the handler that runs here was given. A task that it has spawned gets `None`, except inside [`Context::run`].
 ///
-/// Peers use this to avoid deadlocks. A call from the handler of a request has a separate budget, for which it never
-/// waits. The handler of a message or request stops waiting for a full send queue that has not moved for a second. The
-/// handler of a stream counts as no handler for both.
+/// Peers use this to avoid deadlocks. For that, the handler of a stream counts as no handler.
 pub(crate) fn current_work() -> Option<Work> {
     CURRENT.try_with(|context| context.0.work.get().copied()).ok().flatten()
 }
@@ -291,12 +289,10 @@ pub(crate) fn inherit_optional_deadline(deadline: Option<Instant>) -> Option<Ins
 /// Adds the current trace to the headers, unless they name one already: from the entered span, or else from the request
 /// being handled. If the headers have no room for it, the trace ends here.
 pub(crate) fn inherit_trace(headers: &mut Headers) {
-    // `TRACE[0]` is the header `traceparent`, and `TRACE[1]` is `tracestate`.
     if headers.get(TRACE[0]).is_some() {
         return;
     }
     let of_handler = |context: &Context| Some((context.trace()?, spans::trace_state(context.headers())));
-    // `spans::current` gives the same pair for the entered span. It is `None` without the feature `opentelemetry`.
     let (parent, state) = match (spans::current(), CURRENT.try_with(of_handler).ok().flatten()) {
         // OpenTelemetry drops a state that it cannot parse; other vendors may still want it.
         (Some((span, own)), Some((request, state))) if own.is_empty() && span.trace_id == request.trace_id => {

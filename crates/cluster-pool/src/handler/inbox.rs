@@ -4,10 +4,6 @@
 //! Most applications never read an inbox. There a message is one for a channel that they do not serve, and it must not
 //! hold up the sender's others. So an inbox that has never been read waits only a little for its first reader.
 //!
-//! Three parties use an inbox. The router's lanes call [`Inbox::put`]. The application calls [`Inbox::receive`] through
-//! its peer. The peer's watchdog waits in [`Inbox::filled`], and then calls [`Inbox::unread`] and [`Inbox::expire`]
-//! once a second.
-//!
 //! Every entry must be settled in its delivery log, or its sender gets no outcome. `receive` and [`Inbox::leave`] do
 //! that themselves. For the entries that `put` and `expire` return, the caller must.
 

@@ -5,8 +5,7 @@
 //!
 //! Each channel has a count of handlers that still get tasks. A handler uses up one, and a slow poll raises the count
 //! again. A runtime with one thread, such as the simulator's, never uses tasks. `threads` deals with polls that block
-//! for milliseconds. It keeps its own record: a channel *expects a long poll* (2 ms, `LONG_POLL`) at first and after
-//! each one, until 64 handlers in a row have returned without one. Meanwhile every handler gets a task.
+//! for milliseconds. While it expects one, every handler gets a task.
 //!
 //! The router keeps a [`Placement`] for a channel's handler. It asks [`Placement::takes_task`] once for each call, and
 //! uses [`in_task`] if so. Wherever the handler runs, the router reports each poll to [`Placement::note_poll`], and the
@@ -89,8 +88,7 @@ pub(crate) fn has_threads() -> bool {
 ///
 /// `start` is a permit of `flow::start_limit`, which bounds the tasks that have not begun. It is held until the future
 /// first waits, or else until the caller has its result. With `threads`, polls that may be long are kept from taking
-/// the last worker. Both are `None` for a stream that a node opens to itself. `start` alone is `None` for a request
-/// without a key that it sends to itself.
+/// the last worker.
 pub(crate) async fn in_task<T: Send + 'static>(
     start: Option<OwnedSemaphorePermit>,
     threads: Option<Arc<Threads>>,
@@ -118,8 +116,6 @@ pub(crate) async fn in_task<T: Send + 'static>(
 }
 
 /// Makes a handler's first poll. `must_leave_worker` is true if a long poll is expected and there are several workers.
-/// `run` then polls in place, or in `block_in_place` if the poll would take the last worker. The permit limits a
-/// channel's first polls at once, initially to one more than there are workers.
 async fn begin<F: Future>(work: Pin<&mut F>, threads: Option<&Threads>) -> Poll<F::Output> {
     wake_another_worker().await;
     let Some(threads) = threads.filter(|threads| threads.must_leave_worker()) else {

@@ -4,8 +4,8 @@
 //! [`Spawned`] wraps a handler and is one itself. It spawns each call, and passes the result, a panic or a cancellation
 //! across.
 //!
-//! A *spawner* is the crate's trait for a runtime. A task-local does not follow a future into another task, so the
-//! context is set again there. A new handler trait needs an implementation here that goes through `Spawned::run`.
+//! A task-local does not follow a future into another task, so the context is set again there. A new handler trait
+//! needs an implementation here that goes through `Spawned::run`.
 
 use std::fmt;
 use std::future::Future;

@@ -8,8 +8,7 @@
 //! The router calls [`LinkClock::due`] with the stamp of a request, and the pool's heartbeat does so with that of each
 //! ping and answer. An *offset* is the age of the link here at the arrival, minus the stamp. It includes the unknown
 //! difference between the two clocks, so only the comparison of two offsets means anything. An estimate that is too
-//! high makes the receiver refuse requests whose callers still wait. The heartbeat pings once a second while the link
-//! is in use.
+//! high makes the receiver refuse requests whose callers still wait.
 
 use std::time::Duration;
 

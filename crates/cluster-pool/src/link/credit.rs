@@ -299,8 +299,8 @@ impl Link {
         self.acquire_window(&self.credit().unreceived, self.credit().window, len).await
     }
 
-    /// Waits until a reply fits into its send window. Otherwise all would arrive at the end together, and the requester would hold them all.
-    /// The router returns the permit early if the write takes longer than `stall_timeout`.
+    /// Waits until a reply fits into its send window. Otherwise all would arrive at the end together, and the requester
+    /// would hold them all.
     pub(crate) async fn reply_permit(&self, len: usize) -> Option<SemaphorePermit<'_>> {
         self.acquire_window(&self.credit().unreceived_replies, MEMBER_WINDOW, len).await
     }

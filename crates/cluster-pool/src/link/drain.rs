@@ -6,10 +6,8 @@
 //! many of the other side's it has seen, and whether any is open. When none is open and the numbers match on both
 //! sides, nothing is in flight in either direction, and the link is closed.
 //!
-//! This file has the counts and the rule. The pool's `tasks/drain.rs` sends the reports as datagrams, which may be lost
-//! or reordered. It repeats them, and calls `close_if_drained` after each change. If the peer stays silent, it closes
-//! an idle link without agreement. It waits for an open stream without a limit; a shutdown has its own timeout. Control
-//! links are not drained, so they may open streams while they wind down.
+//! This file has the counts and the rule, and the pool's `tasks/drain.rs` sends the reports, which may be lost or
+//! reordered. Control links are not drained, so they may open streams while they wind down.
 //!
 //! The rule is safe only if a stream is counted as opened before it can exist, and as seen only after it counts as
 //! open. `open.rs` keeps that order. The bytes of a report are released: later versions may only append to them.

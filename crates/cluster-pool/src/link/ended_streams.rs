@@ -29,10 +29,6 @@ pub(super) struct Writers(Mutex<Slab<Weak<Mutex<Writer>>>>);
 
 impl Link {
     /// Prepares a stream for the application, which may keep it for as long as it likes.
-    ///
-    /// `follow_finish` makes a shutdown wait until the data of a finished half is acknowledged, even after its release.
-    /// `limit_unread` shares the receiving half. `role` says which side opened the stream, and decides when that half
-    /// may be released.
     pub(crate) fn wrap_for_application(&self, LinkStream { send, recv }: LinkStream, role: StreamRole) -> LinkStream {
         let writer = Arc::new(Mutex::new(Writer { half: Ok(self.follow_finish(send)), waker: Waker::noop().clone() }));
         let key = self.0.writers.0.lock().insert(Arc::downgrade(&writer));
@@ -61,8 +57,6 @@ struct Writer {
 }
 
 impl Writer {
-    /// `poll_stopped` is ready once the peer reads no more: with its code if it has stopped the stream, and with `None`
-    /// if it has received everything or the connection has ended.
     fn release_if_ended(&mut self) {
         if let Ok(half) = &mut self.half
             && let Poll::Ready(code) = half.poll_stopped(&mut Context::from_waker(&self.waker))

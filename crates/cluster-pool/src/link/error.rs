@@ -1,8 +1,5 @@
 //! Why [`Link::request`](super::Link::request) got no answer. Membership makes such requests on control links; those of
 //! applications fail with a `PeerError`.
-//!
-//! `Blamed` says whose fault an error is: that of the caller, the peer or the environment. A new variant needs an arm
-//! there.
 
 use std::time::Duration;
 

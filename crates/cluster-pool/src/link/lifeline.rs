@@ -1,5 +1,5 @@
-//! What a client's link knows of its *lifeline*, the idle TCP connection by which a kernel reports that the server's
-//! process has exited. `pool::client_lifelines` admits it on the server, and `client::lifeline` holds it.
+//! What a client's link knows of its lifeline. `pool::client_lifelines` admits it on the server, and `client::lifeline`
+//! holds it.
 
 use cluster_lifeline::Keys;
 use cluster_transport::transport::{CloseCode, Connection};

@@ -11,15 +11,11 @@
 //! that limit requests by bytes. Only `SLOTS` then limits their number, and they carry stamps, which older members do
 //! not read.
 //!
-//! The link's task spawns the driver once, when `wanted` is notified. The driver opens the stream and sets
-//! `Stage::Open`. It takes all of `State::out` at a time and writes it outside the lock, so a request that has left
-//! `out` may still be unwritten. It sets `Stage::Closed` and finishes the stream when the link winds down and nothing
-//! is in flight. However it ends, it calls `end_all` with its count of written bytes. The lane itself does not count as
-//! an open stream; each request on it does.
+//! The driver writes `State::out` outside the lock, so a request that has left `out` may still be unwritten. The lane
+//! itself does not count as an open stream; each request on it does.
 //!
 //! `peer/requests/exchange.rs` calls [`Link::request_on_lane`], and drops the [`PendingRequest`] at its deadline. The
-//! answering end is in `router/request_lane.rs`; it uses this file to claim its role, and shares its limits. The
-//! functions of `wire` only encode frames; those that take a buffer append to it.
+//! answering end is in `router/request_lane.rs`; it uses this file to claim its role, and shares its limits.
 //!
 //! Every request in flight must end with exactly one [`Answer`], however the lane ends. Whoever appends to `State::out`
 //! must add the same to `queued_bytes`, because those positions decide whether a lost request is safe to repeat. Wakers
@@ -122,8 +118,7 @@ struct State {
     out: BytesMut,
     /// Bytes that were handed to the lane.
     queued_bytes: u64,
-    /// The last stamp among them. A stamp is the age of the link in milliseconds, from which the receiver estimates how
-    /// long the requests after it were delayed. It is sent only when it has changed.
+    /// The last stamp among them. It is sent only when it has changed.
     stamp: Option<u64>,
     /// The lane's writer, while it has nothing to write.
     writer: Option<Waker>,

@@ -2,7 +2,6 @@
 //! connection marks the link as dead before the reader or writer sees it, so that the pool does not hand it out again.
 //!
 //! The transport's halves are wrapped for that in `WatchedSend` and `WatchedRecv`, which share one [`OpenStream`].
-//! `note_stream_opened` and `note_stream_closed` raise and lower the link's count of open streams.
 //!
 //! `open.rs` creates these wrappers. Two guards adjust the same count without a stream: [`InUse`] adds one for a
 //! request on the request lane, and [`IdleGuard`] takes one off for the lane itself. Each increment must be matched by
@@ -235,7 +234,7 @@ struct WatchedRecv {
 /// Passes a result on, and marks the link as dead if it is an error of the whole connection.
 ///
 /// The contract of `SendHalf` and `RecvHalf` reserves the kind `NotConnected` for that, and the conformance tests of
-/// transports check it. `stream_code` finds a code only in the error of a single stream that the peer has aborted.
+/// transports check it.
 fn note_if_dead<T>(link: &Link, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
     if let Poll::Ready(Err(error)) = &outcome
         && error.kind() == io::ErrorKind::NotConnected

@@ -12,8 +12,7 @@
 //! Surplus streams are not refused. A stripe that comes after `all` has returned waits here until the transfer is
 //! abandoned. A second stripe 0 waits in `all` too, at most until the router's timeout of ten seconds.
 //!
-//! The link abandons the transfer when it ends, and when a drain shows that the peer has opened too few streams. To
-//! *end* a stream, with `LinkStream::end`, is to stop and reset its halves with a code that the peer sees.
+//! The link abandons the transfer when it ends, and when a drain shows that the peer has opened too few streams.
 
 use cluster_transport::transport::CloseCode;
 use cluster_types::sync::Mutex;

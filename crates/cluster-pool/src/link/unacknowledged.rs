@@ -4,10 +4,8 @@
 //! or report the stream as *cut*. Nothing else needs to know, so the acknowledgements are polled only now and then, and
 //! wake no task until a shutdown waits.
 //!
-//! [`Link::follow_finish`] wraps each sending half that the application gets. The pool's `close` waits in
-//! [`Link::acknowledged`], and the link's task reads [`Link::cut_streams`] at its end. An [`Acknowledgement`] is a
-//! future of the transport: `true` means that nothing of the stream was lost, and `false` that the connection ended
-//! first.
+//! An [`Acknowledgement`] is a future of the transport: `true` means that nothing of the stream was lost, and `false`
+//! that the connection ended first.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

@@ -71,8 +71,7 @@ impl Link {
     }
 
     /// Drops the transport's halves that have nothing left to read, so that the handles of the application do not keep
-    /// a draining link open. If the peer has opened the stream (`StreamRole::Handler`), its half is dropped only after
-    /// a reset, because its handler may still be working on what it has read.
+    /// a draining link open.
     pub(super) fn release_ended_readers(&self) {
         let all: Vec<_> = self.0.unread.streams.lock().values().filter_map(Weak::upgrade).collect();
         for stream in all {
@@ -111,8 +110,6 @@ async fn unread_among(all: &[Weak<Mutex<Buffered>>]) -> Vec<Weak<Mutex<Buffered>
     let mut unread = Vec::new();
     for batch in all.chunks(BATCH) {
         for stream in batch.iter().filter_map(Weak::upgrade) {
-            // This counts the sweep. For an unread stream, it returns how many sweeps have found data since the last
-            // read.
             let age = stream.lock().note_sweep();
             unread.extend(age.map(|age| (age, Arc::downgrade(&stream))));
         }

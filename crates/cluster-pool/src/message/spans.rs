@@ -4,9 +4,8 @@
 //! [`current`] is for the sender, and [`follow`] for the receiver. Each has a stub for builds without the feature, in
 //! which spans and headers know nothing of each other.
 //!
-//! The headers are `traceparent` (`TRACE[0]`), which names the trace and the sending span, and `tracestate`
-//! (`TRACE[1]`), which vendors add to. A missing or invalid header never fails a message; the handler's span then has
-//! no remote parent. A change must compile with and without the feature.
+//! A missing or invalid header never fails a message; the handler's span then has no remote parent. A change must
+//! compile with and without the feature.
 
 use std::future::Future;
 

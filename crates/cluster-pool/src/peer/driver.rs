@@ -4,39 +4,11 @@
 //! messages from the queue onto it, through one `lane` for each priority. `watchdog` runs beside that, and reports what
 //! does not move.
 //!
-//! # Terms
-//!
-//! - A *session* is the use of one link, which the pool has lent as a *lease*. It *rests*, and returns the lease, when
-//!   there has been nothing to send for a while.
-//! - A *lane* is the stream for the messages of one priority, or for all that have an order key (the *keyed lane*).
-//! - Messages are numbered within a *series*, across links, so the receiver recognises one that is sent again to the
-//!   same *life* (run of its process).
-//! - A message is *in flight* from when it is written in full until it is *settled*: the receiver has reported its
-//!   outcome. A *detail* adds a reason or a reply to that.
-//! - A link that *winds down* accepts nothing new, and closes when nothing is in flight.
-//! - The *inbox* holds the messages from the peer that no handler serves.
-//! - `Shared` is what the driver shares with the peer's handles, which notify `wake` when it has something to do.
-//!   `expire` fails the queued messages whose time is over, and `at` converts the queue's times to tokio's.
-//! - A *stamp* is the time of sending on the link's clock, from which the receiver sees how long a request was delayed.
-//!   A *packed* body is compressed.
-//! - A *stall* is work that has made no progress for `REPORT_AFTER`, ten seconds.
-//! - `Bug`, `Loss` and `buggify!` inject faults for tests. Their branches are never taken in production.
-//!
 //! Only the driver notices that a queued message expires. So each of its waits must also end at the queue's next
 //! expiry, and on `wake`.
 //!
-//! After each `Next::Dial`, the driver reports one result to the lifecycle, unless the peer is closed by then. Each
-//! call is made inside `update_lifecycle`, which takes the peer's lock and publishes the new state and its events:
-//!
-//! - `handle_failed` lengthens the back-off, and counts towards opening the circuit breaker.
-//! - `handle_deferred` lengthens only the back-off.
-//! - `handle_abandoned` counts nothing. It is for a dial that was dropped with the future of `resume`.
-//! - `handle_connected` is followed by `handle_rested`, which publishes no event, or by `handle_disconnected`. That
-//!   lengthens the back-off only if the end was not *orderly*, and the link had neither lasted a second nor brought a
-//!   reply or a message's outcome.
-//!
-//! `next` does not dial again until one of these has ended the dial or the link. `handle_alive` may come at any time:
-//! it resets the back-off and the breaker.
+//! After each `Next::Dial`, the driver must report one result to the lifecycle, unless the peer is closed by then, and
+//! after `handle_connected` also the end of that link. Until then the lifecycle begins no other dial.
 
 mod lane;
 mod session;

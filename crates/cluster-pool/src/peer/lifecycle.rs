@@ -16,8 +16,7 @@
 //! may leave `Closed`. A change that makes events goes through `Shared::update_lifecycle`, which publishes them.
 //!
 //! The back-off delays the next dial after each failure, until it is reset. The breaker counts only the outcomes of
-//! dials. When it is *open* it allows none, and after its cool-down it is *half open* and allows a trial. `always!`,
-//! `sometimes!` and `reachable!` record a condition for the simulator, and never panic.
+//! dials. When it is *open* it allows none, and after its cool-down it is *half open* and allows a trial.
 
 use std::fmt;
 use std::time::Duration;

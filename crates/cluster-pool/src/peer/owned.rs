@@ -33,8 +33,6 @@ impl OwnedPeer {
     /// node that is shutting down and still handles them. [`flushed`](Peer::flushed) waits for that. `close` ends the
     /// wait, and so does dropping the last handle.
     pub fn close_gracefully(&self) {
-        // With `true`, the driver keeps its link for the outcomes, unless a plain `close` came first. `close` is the
-        // same call with `false`, which ends that wait.
         self.0.shared().close_and_linger(true);
     }
 }

@@ -1,13 +1,9 @@
 //! The send queue of one peer: bounded in number, bytes and age. Pure: `now` is an argument.
 //!
-//! It has one FIFO *lane* for each priority, and one for the messages with an order key, which is in `keyed`. Higher priorities go first,
-//! but not always: while all three wait, six of ten messages are high, three normal and one low, so that none starves.
-//! A message leaves the queue when it is written to a link, and is put back if that link ends before its *outcome* has
-//! arrived.
+//! It has a FIFO for each priority, and `keyed` for the messages with an order key. A message leaves the queue when it
+//! is written to a link, and is put back if that link ends before its outcome has arrived.
 //!
-//! A message's *weight* is the bytes that it counts as. A *flow* is what must stay in order: the messages of one
-//! priority, or of one key. `flows` accounts for each until its outcomes arrive, and `wait_list` has the senders that
-//! wait for room.
+//! `flows` accounts for each flow until its outcomes arrive, and `wait_list` has the senders that wait for room.
 //!
 //! `send` checks for room and pushes, and the driver's session pops and puts back. Both hold the peer's lock. The queue
 //! itself enforces no limit in `push`, and resolves no ticket: whoever gets a message out of it must give that an
@@ -21,10 +17,7 @@
 //! With [`Overflow::Wait`], an eighth of the keyed lane's limits is [`IDLE_KEYS_ROOM`], which only a key with nothing
 //! outstanding may use. It has a wait list of its own, so such a key does not wait behind the senders of full keys.
 //!
-//! The *reserve* is room beyond the limits, for senders whose wait could deadlock. Only [`Overflow::Wait`] uses it. The
-//! queue *moves* for a sender when the receiver settles a message of its flow.
-//!
-//! `sometimes!` and `always!` record a condition for the simulator. They never panic, and do nothing in production.
+//! The *reserve* is room beyond the limits, for senders whose wait could deadlock. Only [`Overflow::Wait`] uses it.
 
 mod fifo;
 pub(super) mod flows;

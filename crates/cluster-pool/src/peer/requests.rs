@@ -5,29 +5,7 @@
 //! metrics. `exchange` sends it on one link and reads the answer, and `streams` opens a stream on one link. Clients use
 //! those two as well.
 //!
-//! A `StreamRequest` has two times. Its `deadline()` is `timeout` from now, and limits only the opening. `ends` limits
-//! the life of the stream, and is inherited. `open` and `open_bulk` both send it with the channel and the headers, and
-//! wait for no answer. The receiver joins the stripes of a large transfer into one stream, and drops the handler of
-//! either kind at `ends`. Nothing on this side watches `ends`.
-//!
-//! # Terms
-//!
-//! - A *channel* is the number that selects the receiver's handler. A *lease* is a link that the pool has lent.
-//! - *Admission* limits the requests in flight by the bytes of each channel, and by number if
-//!   `PeerConfig::requests_max` is set. A request holds a *permit* of each limit until it ends.
-//! - The *request lane* is one stream of a link that small requests share. A long request has a stream of its own.
-//! - A request with an *order key* goes through the peer's queue of messages instead, and its reply comes as the
-//!   *detail* of its outcome.
-//! - A *stamp* is the sender's clock, from which the receiver sees how long a request was delayed. A *packed* body is
-//!   compressed.
-//! - A *large transfer* has a link of its own, and is spread over many streams, its *stripes*.
-//! - A link that *winds down* opens no new streams. A request that fails as *unwritten* has not reached a handler.
-//! - A request's *deadline* is inherited: inside a handler, it is no later than that of the request being handled.
-//! - The router's *activity* counts the node's running handlers and calls, from which a waiter judges whether it may be
-//!   in a deadlock. It also records *stalls*: channels whose requests have only failed for `REPORT_AFTER`, ten seconds.
-//! - A link's *credit* limits its open streams, and its *send window* the long bodies in flight. A link *counts bytes*
-//!   if both ends are members of version 0.4 or later, which limit requests by size and not by number.
-//! - Each public method runs inside `anywhere`, which provides tokio's timers to a caller on another executor.
+//! The receiver drops the handler of a stream at `ends`. Nothing on this side watches that time.
 #![deny(clippy::cast_possible_truncation)]
 
 mod call;
@@ -110,7 +88,6 @@ impl Peer {
                 return Box::pin(call.send_keyed(request, key, permit)).await;
             }
             let len = request.body.len() + request.headers.size();
-            // This shortcut takes only bytes. It declines if `requests_max` is set, or if others wait for the channel.
             let admitted = match self.shared().admission.at_once(request.channel, len) {
                 Some(admitted) => admitted,
                 None => Box::pin(call.admit(permit, || len)).await?,

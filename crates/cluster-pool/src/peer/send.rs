@@ -4,12 +4,8 @@
 //! [wait list](super::queue::wait_list) of the lane, which hands out room.
 //!
 //! Waiting can deadlock, if the receiver is itself waiting for this sender, as when two nodes' handlers send to each
-//! other. So a sender also watches its flow. A flow *moves* when the receiver settles one of its messages; an expiry
-//! does not count. If it does not move, the sender gets a [`Bypass`]: it uses the queue's reserve, or is rejected.
-//!
-//! `set_bypass` records that in the flow, so that others stop waiting too: `Handlers` covers the handlers of messages
-//! and requests, and the greater `Everybody` all senders. The record lasts for one more outcome than there are messages
-//! outstanding, or until the flow is empty. An empty flow records nothing.
+//! other. So a sender also watches its flow. If that does not move, the sender gets a [`Bypass`]: it uses the queue's
+//! reserve, or is rejected.
 //!
 //! [`Peer::queue`] does the waiting, and [`Peer::enqueue`] makes each attempt under the peer's lock. A message needs
 //! room in its lane and, if it has a key, within that key's own limit. A rejected message is handed back with its
@@ -155,12 +151,9 @@ impl Peer {
             }
             WaitListEntry { shared, room, number: state.wait_lists[room].enter(weight_of(message), wakeup) }
         };
-        // Starts the driver's watchdog, which once a second takes back room that a woken sender has not used, and
-        // offers it again. `offer_room` sets free room aside for the first senders in the list, which may include this
-        // one.
+        // Starts the driver's watchdog, which takes back room that a woken sender has not used.
         shared.queued.notify_one();
         shared.offer_room();
-        // The wait list wakes a sender by dropping its `wakeup`, when it grants room or the peer is closed.
         let _dropped = woken.await;
         Some(entry)
     }
@@ -254,9 +247,6 @@ impl Peer {
         }
         let now = shared.now();
         let mut state = shared.state.lock();
-        // `full_key` has the number and bytes that the message's key has outstanding, if the message does not fit into
-        // its limit. `leave` says whether room is still set aside for this sender, and frees it for use under this
-        // lock. `admits` says whether nobody waits and it fits.
         let full_key = state.flows.full(&message);
         let (lane, is_of_idle_key) = (message.lane(), state.is_of_idle_key(&message));
         let granted = entry.as_ref().filter(|entry| state.wait_lists[entry.room].leave(entry.number));

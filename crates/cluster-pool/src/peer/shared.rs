@@ -6,11 +6,7 @@
 //!
 //! The lock is not reentrant, and most methods of [`Shared`] take it, so callers must not hold it. Every message that
 //! leaves the queue for good must pass through [`Shared::resolve_all`], which keeps the flows, the metrics and the
-//! waiting senders in step. `crossing!` marks a point where a test may interleave threads, and does nothing otherwise.
-//!
-//! Messages are numbered by lane when they are first written, and keep their numbers if they are sent again. The
-//! receiver needs the numbers only to rise, and takes any other for a duplicate. It tolerates gaps, so a message that
-//! waits to be sent again may expire or be dropped.
+//! waiting senders in step.
 //!
 //! # The way of a message
 //!
@@ -20,11 +16,9 @@
 //!    here the sender owns the message, so emptying the queue does not affect it.
 //! 3. The message enters `queue` and `flows` together. The queue counts only its own contents, so room that is set
 //!    aside stays valid whatever is removed, and the reserve is only an excess over its limits.
-//! 4. The *session*, which is the driver's work on one link, takes it out of `queue` to write it, and may put it back
-//!    if the link ends. It stays in `flows` until `resolve_all`. For a request with a key, the caller turns that
-//!    outcome into its reply or a `PeerError`.
-//!
-//! The driver's *watchdog* reports stalls, and calls `offer_room` once a second while [`State::has_messages`] holds.
+//! 4. The driver's session takes it out of `queue` to write it, and may put it back if the link ends. It stays in
+//!    `flows` until `resolve_all`. For a request with a key, the caller turns that outcome into its reply or a
+//!    `PeerError`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -156,8 +150,7 @@ impl Shared {
     }
 
     /// Gives messages their outcome: resolves their tickets, counts them, and wakes those who wait for their room. The
-    /// caller has taken them out of the queue or off their lane. For a message that an earlier link may have delivered,
-    /// `outcome_to_report` turns expired, dropped or closed into maybe delivered.
+    /// caller has taken them out of the queue or off their lane.
     pub(super) fn resolve_all(&self, ended: impl IntoIterator<Item = QueuedMessage>, outcome: Outcome) {
         let now = self.now();
         let mut ended: Vec<QueuedMessage> = ended.into_iter().collect();
@@ -202,8 +195,6 @@ impl Shared {
         let State { wait_lists, queue, .. } = &mut *state;
         for (lane, wait_list) in wait_lists.iter_mut().enumerate().filter(|(_, wait_list)| !wait_list.is_empty()) {
             let now = self.now();
-            // `revoke_unused` takes back the room that a woken sender has not used for a second. Each `grant` sets room
-            // aside for the first that waits, and returns `None` if that one does not fit into the lane.
             wait_list.revoke_unused(now);
             wakeups.extend(std::iter::from_fn(|| wait_list.grant(queue.room(lane), now)));
         }

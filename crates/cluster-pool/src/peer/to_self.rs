@@ -17,11 +17,7 @@
 //! that:
 //!
 //! - Such a handler never waits for permits. If there are none, it uses the reserve, or its item is rejected.
-//! - The *handler lock* lets only one message without a key be handled at a time. If its holder awaits the ticket of a
-//!   message that it has sent, it lends the lock to that message and to those before it in their lane. A [`Loan`] names
-//!   that message, takes effect when the ticket is polled, and ends when it is dropped with the ticket. A loan does not
-//!   change the order, so it cannot help a message in the holder's own lane. A borrower runs with a guard of its own,
-//!   which it may lend in turn.
+//! - The holder of the [`HandlerLock`] lends it to a message whose ticket it awaits.
 //!
 //! Nothing detects a handler that awaits an item of its own flow. That item cannot begin before the handler returns, so
 //! the wait lasts until the item expires, or for ever if it has no time to live.
@@ -189,8 +185,6 @@ impl Queued {
             Item::Request(_, caller) if !is_in_time => return drop(caller.send(Answer::Late)),
             Item::Message(received, mut outcome) => {
                 let life = received.life;
-                // The detail is `None` if the handler has taken the message, and otherwise the code and the reason of
-                // its refusal or failure.
                 outcome.detail = Box::pin(router.handle_message(&self.context, received, Some(start_limit))).await;
                 let code = outcome.detail.as_ref().map_or(CloseCode::DONE, |detail| detail.0);
                 outcome.resolve(Outcome::of(code, life));
@@ -496,8 +490,6 @@ async fn serve_streams(router: Router, mut opened: mpsc::Receiver<Opened>) {
                 });
                 served.push(async {
                     // With several threads, each handler gets a task, so that a busy one does not hold up the others.
-                    // `in_task` aborts it if this future is dropped, and returns `None` if the runtime ends. The two
-                    // `None`s say that a stream has no start limit, and that its polls stay on tokio's workers.
                     if has_threads() { in_task(None, None, handling).await.unwrap_or_default() } else { handling.await }
                 });
             }

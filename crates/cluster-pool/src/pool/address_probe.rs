@@ -2,7 +2,7 @@
 //! several, as behind a load balancer.
 //!
 //! Membership uses the first to find dead members again without paying for a handshake with each. A node uses the
-//! second to learn who is at its *seeds*, the addresses through which it joins. Neither takes a permit.
+//! second to learn who is at its seeds. Neither takes a permit.
 //!
 //! [`ConnectionPool::dial_control_if_there`] must end in one `PoolEvent::Dialled` unless the pool stops, as a plain
 //! dial does, because the owner waits for that event. [`ConnectionPool::who_answers`] only reads the server's hello,
@@ -34,7 +34,6 @@ impl ConnectionPool {
                 shared.transport.is_anybody_at(second).await
             };
             match shared.shutdown.unless_stopped(is_there).await {
-                // `run` sends the event. Its `None` says that no caller waits for the dial.
                 Some(true) => dial::run(shared, LinkClass::Control, target, None).await,
                 Some(false) => {
                     let outcome = Err(Arc::new(ConnectError::NoAnswer { addr: target.addr }.into()));

@@ -5,16 +5,14 @@
 //!
 //! The caller that starts a dial gets its permit or reservation from the table, and must spawn the dial before it
 //! awaits anything: others may already be waiting for the outcome. `Shared::evicting` repeats a lookup after each
-//! eviction, so a lookup that fails must leave nothing behind. `note_reused` and `note_full` only feed the statistics.
+//! eviction, so a lookup that fails must leave nothing behind.
 //!
-//! A dial by name gets a *reservation*, which keeps its slot's permit for the link. A dial by address has no slot until
-//! the hello names the node, so it gets the permit itself. Dropping either gives it back.
+//! A dial by name gets a reservation. A dial by address has no slot until the hello names the node, so it gets the
+//! permit itself. Dropping either gives it back.
 //!
-//! A shutdown drains in two phases, and `is_draining` is true in both. The first winds down the present links, but
-//! `may_dial` stays true, so that handlers which still run can call other members through `get_or_create`. The second
-//! also winds down the links dialled meanwhile. Neither the dial nor `install` refuses a link in these phases, so the
-//! checks in this file decide who may dial. Within the workspace only clients use `get_or_create_at`, and they skip the
-//! first phase. A dial fails with `DialError::Closing` once the pool has stopped.
+//! Neither the dial nor `install` refuses a link while the pool drains, so the checks in this file decide who may dial
+//! in each phase of `shutdown`. Within the workspace only clients use `get_or_create_at`, and they skip the phase that
+//! drains only inbound.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

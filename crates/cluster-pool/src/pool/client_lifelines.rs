@@ -1,5 +1,4 @@
-//! The server's side of its clients' lifelines: idle TCP connections by which a kernel reports that this process has
-//! exited.
+//! The server's side of its clients' lifelines.
 //!
 //! The pool's owner has the TCP port. The pool announces it in its hello, and admits the keys of a client's connection
 //! before it sends the welcome. So a client that has a link can hold its lifeline at once, and needs no request for it.

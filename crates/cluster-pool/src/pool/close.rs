@@ -4,13 +4,11 @@
 //! for open streams and for the acknowledgement of finished ones, and only then stops the tasks and closes the
 //! transport. Last, it gives the close frames time to leave.
 //!
-//! The phases are: *announced* (peers that dial are told), *draining inbound* (present links wind down, but handlers
-//! may still dial), *draining* (nothing is dialled either) and *stopped* (all tasks end). The order of the steps is
-//! what keeps data from being lost, and each wait in `close` must stay under a timeout. `owner.rs` repeats the last
-//! steps for a pool that is dropped.
+//! The order of the steps is what keeps data from being lost, and each wait in `close` must stay under a timeout.
+//! `owner.rs` repeats the last steps for a pool that is dropped.
 //!
-//! `open.of_users()` lists the data, private and bulk links. Control links are not waited for. The private functions
-//! that wait have no timeout of their own, apart from the last step of `flush`: their callers set it.
+//! Control links are not waited for. The private functions that wait have no timeout of their own, apart from the last
+//! step of `flush`: their callers set it.
 
 use std::time::Duration;
 
@@ -89,7 +87,7 @@ impl ConnectionPool {
         let deadline = tokio::time::sleep(timeout).deadline();
         let drained = tokio::time::timeout_at(deadline, shared.users_are_done()).await.is_ok();
         let close_wait = shared.close_wait();
-        // Each task now ends, and closes its link. `tasks.close` lets `tasks.wait` return once all have ended.
+        // Each task now ends, and closes its link.
         shared.shutdown.stop();
         shared.transport.close(CloseCode::SHUTDOWN);
         shared.tasks.close();
@@ -120,9 +118,8 @@ impl Shared {
     /// Waits until no data link has an open stream, then until the last data has arrived: a close frame would overtake
     /// it.
     async fn users_are_done(&self) {
-        // A *lane* is a long-lived stream that carries many small requests. Between requests it does not count as open,
-        // until its task has seen the drain, so `flush` can miss one that holds unsent replies. `is_answering` is true
-        // until the peer has ended its lane and received the last replies, or the lane has failed.
+        // Between requests, a request lane does not count as open until its task has seen the drain, so `flush` can
+        // miss one that holds unsent replies.
         let is_answering = |link: &Link| !link.is_dead() && link.is_answering();
         self.flush().await;
         while self.open.of_users().iter().any(is_answering) {
@@ -135,7 +132,6 @@ impl Shared {
         self.streams_ended().await;
         let links = self.open.of_users();
         for link in links.iter().filter(|_| !self.config.has_loss(Loss::CutsFinishedStreams)) {
-            // Returns once each finished stream of the link has been acknowledged or cut.
             link.acknowledged().await;
         }
         let Some(rtt) = links.iter().map(Link::rtt).max() else { return };

@@ -4,8 +4,8 @@
 //! The texts and the promises in the comments, such as "nothing was sent", are released behaviour, on which callers
 //! base their retries. A new variant needs an arm in `blame`.
 //!
-//! `EnvironmentFailed` blames the network or the machine, and invites a retry with back-off. `CallerMisused` blames
-//! this side's application, which here includes a call beyond the pool's limits or after its shutdown.
+//! `CallerMisused` blames this side's application, which here includes a call beyond the pool's limits or after its
+//! shutdown.
 //!
 //! The pool never returns [`PoolError::NotAMember`] itself: `cluster-manager` does, before it asks the pool.
 

@@ -67,7 +67,6 @@ impl Deref for Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        // If this leaves the link idle, it also records now as the time of its last use.
         let was_last = self.0.note_returned();
         // A private or bulk link is of no use to any other caller. Its open streams may finish before it is closed.
         if was_last && !self.0.class().is_shared() {

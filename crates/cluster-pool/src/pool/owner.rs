@@ -63,9 +63,8 @@ impl Drop for Owner {
         shared.shutdown.stop();
         shared.transport.close(CloseCode::SHUTDOWN);
         shared.tasks.close();
-        // `wait_idle` returns once the close frames are sent, and `release` frees the local address. The spawner has
-        // its own handle to a runtime, so the drop may happen on any thread. If that runtime has ended, the task is
-        // dropped, and neither is called.
+        // The spawner has its own handle to a runtime, so the drop may happen on any thread. If that runtime has ended,
+        // the task is dropped, and the address is not released here.
         let left = Arc::clone(shared);
         shared.spawner.spawn(Box::pin(async move {
             let _ = tokio::time::timeout(close_wait, left.transport.wait_idle()).await;

@@ -4,13 +4,11 @@
 //! It passes them to a [`CredentialsUser`], such as the pool. If the source is damaged, the previous ones stay in use.
 //! Links whose certificates are no longer valid are replaced by `tasks/certificates.rs`.
 //!
-//! *Credentials* are a node's certificate, its key and the authorities that it trusts. *Revocations* list the
-//! certificates that are no longer accepted. Whoever starts a node or a client keeps the [`Renewal`], and dropping that
-//! ends the task. A fault must never lift a revocation or replace working credentials.
+//! Whoever starts a node or a client keeps the [`Renewal`], and dropping that ends the task. A fault must never lift a
+//! revocation or replace working credentials.
 //!
 //! Revocations are names, fingerprints, and *lists* that an authority has signed. A list is *verified* once its
-//! signature has been checked against the trusted authorities, and revokes more from then on. `in_words` gives an error
-//! with all its causes in one line.
+//! signature has been checked against the trusted authorities, and revokes more from then on.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -102,7 +102,6 @@ impl Shared {
     /// This side's hello, with the fields that the pool sets itself.
     pub(super) fn hello(&self) -> Hello {
         let hello = self.hello.read().clone();
-        // `unpacks` has one bit for each compression method that this build reads, and one for each capability.
         let lifelines = if self.offers_lifelines() { wire::OFFERS_LIFELINES } else { 0 };
         let unpacks = compression::BUILT_IN | wire::COUNTS_BYTES | wire::ADMITS_REQUESTS | lifelines;
         Hello { draining: self.shutdown.is_draining(), unpacks, ..hello }
@@ -111,7 +110,6 @@ impl Shared {
     /// The hello for a peer that dials. A process that is stopping says so, because its successor may be asking.
     pub(super) fn hello_to_dialler(&self) -> Hello {
         let hello = self.hello();
-        // The owner cancels this token when it begins to stop, which may be long before the pool drains.
         Hello { draining: hello.draining || self.shutdown.announcement().is_cancelled(), ..hello }
     }
 
@@ -195,7 +193,6 @@ impl Shared {
 
     pub(super) fn link_options(&self, outbound: bool, remote: &Hello) -> LinkOptions {
         let requester = Requester::of(&self.hello.read(), remote);
-        // The link's flow control: its limits on open streams and on bytes in flight, which are lower for a client.
         let credit = Credit::new(self.config.open_streams_max, requester);
         LinkOptions {
             // A draining pool cancels this. A link dialled while it drains only inbound lasts until the full drain.

@@ -75,8 +75,6 @@ impl RouterBuilder {
     /// # Errors
     /// A channel was given two handlers of one kind.
     pub fn build(self) -> Result<Router, ChannelTaken> {
-        // Bodies as they were read and bodies after unpacking each get the whole limits. With one budget, packed bodies
-        // could fill it and then all wait for room to unpack.
         let (read_budget, unpacked_budget) = (ReadBudget::new(self.limits), ReadBudget::new(self.limits));
         let table = Table {
             read_budget,

@@ -38,7 +38,6 @@ pub(super) async fn unpack(
     if compression::is_plain(&packed) {
         return Ok((compression::unpack(&packed).map_err(unreadable)?, reservation));
     }
-    // `admit` charges the sender's own share, and `cover` the memory of all senders.
     let mut room = if len > SHORT_LEN_MAX { Some(room.admit(len).await) } else { None };
     if let Some(room) = &mut room {
         room.cover(len).await;
@@ -66,7 +65,6 @@ impl Router {
         reservation: Option<Reservation>,
     ) -> Result<Unpacked, String> {
         let mut request = wire::read_request(body).map_err(|e| e.to_string())?;
-        // The first byte names the compression for the reply. `wanted` is `None` if this version does not know it.
         let (wanted, packed) = compression::split_request(&request.body);
         let len = compression::len_of(&packed)?;
         if len > self.read_budget().limits.message_len_max {

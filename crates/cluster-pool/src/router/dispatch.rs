@@ -174,9 +174,7 @@ async fn unless_interrupted<T>(
 #[async_trait]
 impl StreamServer for Router {
     async fn serve(&self, link: &Link, mut stream: LinkStream) {
-        // On the link of a large transfer, any stream may turn out to be one of its parts, which are called stripes.
-        // The first begins with `KIND_STREAM`, and the others with `KIND_STRIPE`. If this guard is dropped without
-        // `add` while stripes are missing, it ends the whole transfer. On other links it does nothing.
+        // On a bulk link, any stream may turn out to be a stripe.
         let stripe = PendingStripe::of(link.stripe_assembler());
         let mut reader = FrameBuffer::reusing(link.buffers());
         let mut preamble = Preamble { router: self, link, counted: None, due: None, waits: Gauge::default() };
@@ -243,14 +241,12 @@ impl StreamServer for Router {
                 Ok(series) => return Box::pin(keyed_lane::serve(self, link, stream, reader, series)).await,
                 Err(error) => error.to_string(),
             },
-            // A *wide* lane may have any number of requests in flight, if the link counts bytes. Any other has 256.
             wire::KIND_REQUESTS => return request_lane::serve(self, link, stream, reader, wire::is_wide(&body)).await,
             wire::KIND_STREAM => match wire::read_stream(body) {
                 Ok(wire::StreamHeader { channel, headers, deadline_ms, open }) => {
                     drop(reservation);
                     // A handler may keep its stream for long, so this one stops counting against the limit of served
-                    // streams. `open` is how many such streams the sender says it has, including those that it still
-                    // waits to open. The link grants that many, up to the limit for a member or a client.
+                    // streams.
                     let _handled = link.begin_handling(open as usize);
                     // Zero stands for no deadline.
                     let deadline = (deadline_ms > 0).then(|| after_ms(Instant::now(), deadline_ms));
@@ -262,8 +258,7 @@ impl StreamServer for Router {
             wire::KIND_STRIPE => match wire::read_stripe(body) {
                 Ok(index) => {
                     stream.recv = Box::new(ReadAhead::new(reader.rest(), stream.recv));
-                    // Hands the stream to the task of the first stripe, which waits in `serve_stream`. It comes back if
-                    // the link carries no transfer, or the index is invalid or taken.
+                    // Hands the stream to the task of the first stripe, which waits in `serve_stream`.
                     match stripe.add(index, stream) {
                         Ok(()) => return,
                         Err(back) => {

@@ -52,7 +52,6 @@ const UNREPORTED_MAX: usize = 1 << 16;
 /// Serves the lane until it has ended and all its items are handled. `reader` has read the stream's first frame, which
 /// named the `series`.
 pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, reader: FrameBuffer, series: u64) {
-    // Waits until the lane of the sender's previous link has stopped reading, and gets the log that both share.
     let guard = tokio::select! {
         biased;
         _over = link.closed() => return,
@@ -255,8 +254,7 @@ impl Receiver<'_> {
         let Some(inbox) = router.inbox(link).filter(|_| !router.0.messages.takes(channel, &received.headers)) else {
             return handling.ended(router.handle_message(&context, received, Some(&link.credit().start_limit)).await);
         };
-        // `put` waits for room, and hands the entry back if nobody is going to read it. The key's next item begins once
-        // this one is in the inbox, not once it is taken.
+        // The key's next item begins once this one is in the inbox, not once it is taken.
         match inbox
             .put(InboxEntry {
                 received,

@@ -161,8 +161,7 @@ impl LaneOrder {
             let (_, life, lane) = *entry.key();
             if lane == KEYED_LANE && entry.member.as_ref().is_some_and(|member| has_ended(member, life)) {
                 for (_, deliveries) in &entry.deliveries {
-                    // `abandon` stops the log from keeping replies for a later lane, until one begins. `end_lanes`
-                    // frees those that it has. If a lane is still running, its guard does the second step.
+                    // If a lane is still running, its guard calls `end_lanes` instead.
                     deliveries.abandon();
                     if !entry.is_busy() {
                         deliveries.end_lanes();

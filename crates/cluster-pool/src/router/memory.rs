@@ -42,8 +42,7 @@ impl Memory {
     /// item, or by more if its streams check at the same time.
     pub(super) fn hold_item<'a>(&'a self, link: &'a Link, len: usize) -> Option<[GaugeGuard<'a>; 2]> {
         let of_link = &link.credit().short_bytes;
-        // `ITEM_OVERHEAD`, 1 KiB, stands for the handler's state. A long frame has a reservation of its own, except on
-        // a lane of requests, where senders put only short ones.
+        // A long frame has a reservation of its own, except on a lane of requests, where senders put only short ones.
         let weight = ITEM_OVERHEAD + if len <= SHORT_LEN_MAX { len } else { 0 };
         let free = self.limits.short_bytes_max.saturating_sub(self.short.get());
         (of_link.get() <= free).then(|| [of_link.raise(weight), self.short.raise(weight)])

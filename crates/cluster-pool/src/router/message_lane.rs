@@ -47,8 +47,6 @@ pub(super) async fn serve(
     if cluster_sites::buggify!(crate::sites::LANE_MEETS_DRAIN) {
         return stream.end(CloseCode::DRAINING);
     }
-    // Waits until the lane of the sender's previous link has ended, and gets the log that both share. Lanes of the same
-    // link do not wait for each other.
     let guard = tokio::select! {
         biased;
         _over = link.closed() => return,
@@ -177,7 +175,6 @@ impl Lane<'_> {
         if self.deliveries.is_new(self.last_number) {
             add(&self.router.0.counters.refused);
             tracing::debug!(target: "cluster_pool::router::lanes", peer = %self.link.node(), "a message exceeds this node's size limit");
-            // `settle` records the number and its outcome in one step, without a reason.
             self.deliveries.settle(self.last_number, CloseCode::TOO_LARGE);
         }
     }
@@ -247,7 +244,6 @@ impl Lane<'_> {
         // takes the number back, so that the repeated message counts as new.
         let deliveries = Arc::clone(&self.deliveries);
         let entering = deliveries.enter(number);
-        // `put` waits for room, and hands the entry back if nobody is going to read it.
         let put = self.while_reporting(inbox.put(arrived)).await?;
         entering.arrived();
         match put {

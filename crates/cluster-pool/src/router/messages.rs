@@ -38,14 +38,11 @@ impl Router {
         let Some(start_limit) = start_limit.filter(|_| messages.placement.takes_task()) else {
             return self.handle_message_inline(&messages, context, received).await;
         };
-        // `in_task` releases this permit when the handler first waits. With `threads`, it keeps a handler that blocks
-        // from taking the runtime's last worker.
         let start = start_limit.acquire(context.channel()).await;
         let router = self.clone();
         let context = context.clone();
         let threads = messages.placement.threads();
         let taking = Box::pin(async move { router.handle_message_inline(&messages, &context, received).await });
-        // The task is aborted if this future is dropped. It has no result if its runtime ends first.
         in_task(Some(start), Some(threads), taking).await.unwrap_or_else(|| refusal(CloseCode::FAILED, RUNTIME_ENDED))
     }
 
@@ -75,7 +72,6 @@ impl Router {
     async fn report_stall(&self, context: &Context) -> std::convert::Infallible {
         let since = Instant::now();
         tokio::time::sleep(REPORT_AFTER).await;
-        // Logs the stall, and lists it until this future is dropped, which is when the handler returns.
         let _stalled =
             self.activity().stalls.hold(StallKind::IncomingMessages, context.node(), context.channel(), since);
         std::future::pending().await

@@ -5,9 +5,8 @@
 //! continue concurrently, or [get tasks](crate::handler::placement). Answers that are ready at the same time are sent
 //! together.
 //!
-//! Each request has a number that its answer repeats, and by which its caller can cancel it. A long answer gets a
-//! stream of its own: a reply above `ANSWER_LEN_MAX`, 16 KiB. A lane is *wide* if its sender limits requests by bytes.
-//! Otherwise both sides keep to `IN_FLIGHT_MAX`, 256 requests. The sending end is `link/request_lane.rs`.
+//! The sending end, `link/request_lane.rs`, has the limits that both ends share. A lane that is not wide keeps to its
+//! `IN_FLIGHT_MAX`, and a reply above its `ANSWER_LEN_MAX` gets a stream of its own.
 //!
 //! `dispatch` calls [`serve`] for the one such lane that a link may have. The lane is a hand-written future: each
 //! [`Lane::poll`] collects finished answers, starts a batch of requests, and writes. It must not return `Pending` with

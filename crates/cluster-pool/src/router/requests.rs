@@ -132,9 +132,7 @@ impl Router {
         self.handle_request_inline(&requests, context, body, queued).await
     }
 
-    /// Runs the handler in a task of its own, once the start limit allows one more. That limit keeps a burst from
-    /// filling the runtime's queue. `in_task` releases the permit when the handler first waits, and aborts the task if
-    /// this future is dropped.
+    /// Runs the handler in a task of its own, once the start limit allows one more.
     async fn handle_request_in_task(
         &self,
         requests: Arc<Requests>,
@@ -176,7 +174,6 @@ impl Router {
     ) -> Answer {
         let now = Instant::now();
         let deadline = context.deadline().unwrap_or_else(|| after_ms(now, u32::MAX));
-        // A request is stale after four fifths of its time. Behind a queue that long, every reply would come too late.
         let has_waited = is_stale(queued, now, deadline);
         // The delay is only an estimate from the sender's stamp. This makes the link ping at once, to correct its
         // clock.
@@ -193,17 +190,11 @@ impl Router {
         // This includes the requests that the limit then sheds or delays beyond their deadline.
         add(&self.0.counters.requests);
         let Requests { handler, limit, placement } = requests;
-        // While this request waits and no handler of the channel returns, the limiter calls this at least once a
-        // second, with how long that has lasted. `true` would shed its queue. The limit is the application's, so that
-        // is only reported.
+        // The limit is the application's, so a queue that stands still is only reported, and not shed.
         let is_stuck = |_| {
             unanswered.note_failure();
             false
         };
-        // Each request weighs 1. When one that had to wait leaves the queue without a permit, or drops its permit, the
-        // limiter compares the time spent since `acquire` with the time left. If less than a sixteenth as much is left,
-        // it sheds the waiters that have less than twice the spent time left. `succeed` has no influence on that, and a
-        // request that ends earlier sheds nobody.
         let permit = match limit {
             None => None,
             Some(limit) => match limit.acquire(deadline, || 1, is_stuck).await {
@@ -223,7 +214,6 @@ impl Router {
         };
         unanswered.answered();
         if let Some(permit) = permit {
-            // Tells the limiter that its queue moves, which only defers the calls of `is_stuck`.
             permit.succeed();
         }
         self.answer_of(context, handled)
@@ -303,7 +293,6 @@ impl Router {
         }
         drop(reservation);
         let _unsent = self.hold_reply(link, channel, &mut answer);
-        // `pack` returns `None` if no compression was asked for, a side lacks the method, or it would save too little.
         let pieces = match answer {
             Answer::Reply(reply) => match compression::pack(&reply, reply_compression, link.remote().unpacks) {
                 Some(packed) => wire::reply_in_pieces(wire::KIND_PACKED_REPLY, &packed),
@@ -351,9 +340,6 @@ async fn room_for_reply(context: &Context) -> bool {
 
 /// Writes an answer and finishes its stream, or resets it once the requester no longer waits. The two pieces are the
 /// start of the frame and a long body that was not copied into it. The second is empty for a body of up to 16 KiB.
-///
-/// A long answer first waits for a permit of the link's *send window*, which lets only some long bodies be in flight at
-/// once, so that the first ones arrive early.
 pub(super) async fn send_answer(link: &Link, send: &mut dyn SendHalf, [head, body]: wire::Pieces, deadline: Instant) {
     let (len, mut window_permit) = (body.len(), None);
     let write = async {

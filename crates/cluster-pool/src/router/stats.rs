@@ -70,7 +70,6 @@ impl Router {
     /// The number of handlers that have begun and not returned.
     #[must_use]
     pub fn handlers_running(&self) -> usize {
-        // `answering` counts the handlers of requests, and `handling` those of messages and streams.
         self.activity().answering.get() + self.activity().handling.get()
     }
 

@@ -35,11 +35,8 @@ impl Router {
         stream.recv = Box::new(ReadAhead::new(read.rest(), stream.recv));
         // Messages and requests go first, unless the handler sets another priority.
         stream.send.set_priority(StreamPriority::Bulk);
-        // Only the link of a large transfer has an assembler. This stream is the first part, or stripe, and `dispatch`
-        // adds the others as they arrive.
+        // This stream is the first stripe, and `dispatch` adds the others as they arrive.
         if let Some(stripe_assembler) = link.stripe_assembler() {
-            // `all` returns the other 31 stripes in order, or the code with which the transfer was abandoned. `abandon`
-            // ends those that have arrived, and any that come later.
             match tokio::time::timeout(GATHER_TIMEOUT, stripe_assembler.all()).await {
                 Ok(Ok(others)) => stream = join([stream].into_iter().chain(others).collect()),
                 Ok(Err(code)) => return stream.end(code),
@@ -50,8 +47,6 @@ impl Router {
                 }
             }
         }
-        // With the wrapper, a shutdown waits for data that the handler has finished, and the link bounds the bytes that
-        // the handler leaves unread.
         self.handle_stream(context, link.wrap_for_application(stream, StreamRole::Handler)).await;
     }
 

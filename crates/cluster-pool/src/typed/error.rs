@@ -3,8 +3,8 @@
 //! The functions in `typed` make these errors. A handler sends the text of a decoding error to the requester, so each
 //! text names the type and the likely cause. `blame` tells a mistake in this program from two programs that disagree.
 //!
-//! A client never retries an error whose blame is `CallerMisused`. A `name` is the one from which the mark is derived,
-//! and a `type_name` is that of the Rust type. `len` includes the mark in `OtherType`, and not in `Decode`.
+//! A `name` is the one from which the mark is derived, and a `type_name` is that of the Rust type. `len` includes the
+//! mark in `OtherType`, and not in `Decode`.
 
 use cluster_types::{Blame, Blamed};
 

@@ -329,12 +329,9 @@ impl FrameBuffer {
         // request whose wait may be a deadlock.
         let _waits = budget.and_then(|budget| budget.waits).map(|waits| waits.raise(1));
         if let (None, Some(budget)) = (&self.reservation, budget) {
-            // Waits until the whole length fits into the sender's share, so that its frames cannot wait for each other.
             self.reservation = Some(budget.admit(len).await);
         }
         if let Some(reservation) = &mut self.reservation {
-            // Waits until the bytes that have arrived fit into the total. A mere announcement costs other senders
-            // nothing.
             reservation.cover(self.read.len().min(len)).await;
         }
         if let missing @ 1.. = (HEADER_LEN + len).saturating_sub(self.read.len()) {

@@ -224,7 +224,6 @@ impl Blamed for HelloError {
 impl Hello {
     /// Decodes a hello and checks it against the certificate.
     fn decode(body: &[u8], connection: &dyn Connection) -> Result<(Self, LinkClass), HelloError> {
-        // This also checks the range of versions. `unpacks` is the byte of capabilities after the fixed fields, or 0.
         let (claimed, unpacks) = codec::read(body)?;
         let certified = connection.remote_identity();
         let (node, client) = match &certified.role {

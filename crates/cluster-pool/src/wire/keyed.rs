@@ -34,8 +34,7 @@ pub(crate) struct Item {
     pub(crate) is_withdrawable: bool,
     /// A hash of the application's key. It is never 0: `from_raw` reads that as `u64::MAX`.
     pub(crate) key: OrderKey,
-    /// The age of the link at the sender, in milliseconds. The receiver estimates from it how long the item was
-    /// delayed.
+    /// The sender's stamp, in milliseconds.
     pub(crate) stamp: u64,
     /// The milliseconds until the caller stops waiting. It is 0 for a message and at least 1 for a request, and only
     /// that tells them apart.

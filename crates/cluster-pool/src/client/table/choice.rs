@@ -8,11 +8,7 @@
 //! The driver calls [`HostTable::begin_search`] once for each attempt, and then [`HostTable::choose`] until that no
 //! longer says to wait. All random choices come from the table's seed, so that a simulation can be repeated.
 //!
-//! A host's link is `Connected`, `Dialling`, `Idle` (none was needed, or the pool was full) or `Down` (one is missing).
-//! `Host::begin_dial` makes it `Dialling`, so its result must always go into the outputs.
-//!
-//! `Host::is_usable` holds for a connected or idle host. Any other must be reachable, and either be `Down` with its
-//! back-off over, or have been `Dialling` for less than the given time.
+//! `Host::begin_dial` makes a link `Dialling`, so its result must always go into the outputs.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -91,8 +87,7 @@ pub(crate) struct Chosen {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     is_avoided: bool,
-    /// Listed, then unlisted, then departed. Unlike the host's field, `Host::listing()` also says departed while the
-    /// link leads to a process that has left the members.
+    /// Listed, then unlisted, then departed.
     listing: Listing,
     /// How many of the call's attempts have failed on it.
     tries: usize,
@@ -278,9 +273,8 @@ impl HostTable {
         if count == 1 || self.rules.policy == Policy::RoundRobin {
             return Some(nth(self.first_turn + turn));
         }
-        // The power of two choices: two different hosts at random, and of these the one with less load, which is its
-        // calls multiplied by one more than its errors in a row. `below(n, bound)` is the seed's `n`-th draw, and the
-        // same each time, so each turn uses two indices of its own.
+        // `below(n, bound)` is the seed's `n`-th draw, and the same each time, so each turn uses two indices of its
+        // own.
         let first = self.seed.below(2 * turn, count);
         let another = first + 1 + self.seed.below(2 * turn + 1, count - 1);
         [nth(first), nth(another)].into_iter().min_by_key(|index| hosts[*index].load())
@@ -313,8 +307,6 @@ impl HostTable {
             return Choice::AllFailed;
         }
         untried.retain(|host| !host.is_dialling());
-        // `urgent_dial_at` is the end of a host's back-off, but at most `URGENT_DIAL_PAUSE` (250 ms) after its last
-        // dial has ended.
         untried.sort_by_key(|host| (host.urgent_dial_at(), !host.is_in_subset));
         for host in untried.into_iter().take(free) {
             if now < host.urgent_dial_at() {

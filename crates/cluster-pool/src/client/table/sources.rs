@@ -10,10 +10,6 @@
 //! A row for a configured address begins as `Idle`, and is dialled only when a call chooses it. A row for a member
 //! begins as `Down`, so the next call dials it in the background, if it is in the subset. Removing a row closes no link
 //! and ends no call.
-//!
-//! While no members are followed, every host counts as `Listed`. Calls prefer listed hosts to unlisted ones, and those
-//! to departed ones. `Host::listing()` differs from the field in one case: it is `Departed` while the host is connected
-//! to a process that is gone, even if a successor is listed at its address.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -66,8 +62,7 @@ pub(crate) struct Found {
     pub(crate) unanswered: Vec<String>,
 }
 
-/// The state of the look-up of the configured names. A call that begins one waits up to 250 ms for it, unless the last
-/// one has `Failed` or members are followed.
+/// The state of the look-up of the configured names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LookUp {
     Running,
@@ -87,8 +82,7 @@ pub(super) enum LookUp {
 
 impl HostTable {
     /// Begins a look-up if the last result is too old, and returns whether it has. Otherwise it may begin an early one.
-    /// Every attempt of a call does this before it chooses a host. A host is *usable* if it is connected or idle, or is
-    /// reachable and its dial is due or has just begun.
+    /// Every attempt of a call does this before it chooses a host.
     pub(super) fn look_up_if_due(&mut self, now: Instant, has_usable_host: bool) -> bool {
         let is_due = match self.look_up {
             LookUp::Running | LookUp::RunningEarly { .. } => false,
@@ -186,8 +180,7 @@ impl HostTable {
     }
 
     /// Whether a call on this host would be better off at another: its process has left the members, and another host
-    /// can take calls. A running attempt is then given up and repeated, but only with `Retry::Always`, if a retry is
-    /// left and the budget allows it, and if the process had not already left when the host was chosen.
+    /// can take calls.
     pub(crate) fn should_leave(&self, now: Instant, id: HostId) -> bool {
         let can_take_over = |host: &Host| {
             host.listing() != Listing::Departed && host.dial_error.is_none() && host.health.admits_call(now)

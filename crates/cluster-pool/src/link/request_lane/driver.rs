@@ -1,15 +1,14 @@
 //! The task of a request lane: writes the frames that callers have queued, and hands each answer to its caller.
 //!
-//! A link *winds down* before it is closed: it accepts no new requests, and the lane is finished after its last answer.
-//! If the lane ends in any other way, each caller learns whether its request was written in full, and so whether it may
-//! have been handled. The other side's codes `DRAINING` and `UNSUPPORTED` say that none was.
+//! When the link winds down, the lane is finished after its last answer. If it ends in any other way, each caller
+//! learns whether its request was written in full, and so whether it may have been handled. The other side's codes
+//! `DRAINING` and `UNSUPPORTED` say that none was.
 //!
 //! Dropping the stream aborts each half that has not ended, with the code `CANCELLED`. When the answering side meets an
 //! abort, it cancels the lane's handlers, and only logs the code. The link lives on, with a stream for each request.
 //!
-//! The link's task in the pool waits in [`Link::request_lane_wanted`], and then spawns [`Link::run_request_lane`], once
-//! for each link. Callers append their frames to `State::out`, and wake this task through `State::writer`. Reading must
-//! go on while a write waits for credit, because the other side may not read more until its answers are taken.
+//! Reading must go on while a write waits for credit, because the other side may not read more until its answers are
+//! taken.
 //!
 //! The log target is the one that released versions use, and so differs from this module's path.
 
@@ -51,8 +50,7 @@ impl Link {
             is_winding_down = is_winding_down || winding_down.as_mut().poll(cx).is_ready();
             lane.poll(cx, is_winding_down)
         });
-        // In every case, dropping `lane` then ends the requests that still wait. `stream_code` is the code with which
-        // the peer has aborted the stream, if it has.
+        // In every case, dropping `lane` then ends the requests that still wait.
         match ended.await {
             Ok(()) => {}
             Err(FrameError::Io(error)) => lane.code = stream_code(&error),
@@ -119,7 +117,6 @@ impl Lane<'_> {
     /// Hands out the answers that have arrived. Ready when the other side has ended the lane, or on an error.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
         loop {
-            // `take` returns the next complete frame in the buffer, and fails for one whose body is longer than this.
             while let Some((kind, body)) = self.reader.take(ANSWER_LEN_MAX + wire::HEAD_LEN_MAX)? {
                 match kind {
                     wire::KIND_REPLY | wire::KIND_REFUSAL => {
@@ -133,7 +130,6 @@ impl Lane<'_> {
                     _ => {}
                 }
             }
-            // `poll_fill` reads more into the buffer, and returns `false` at the end of the stream.
             if !ready!(self.reader.poll_fill(cx, &mut *self.stream.recv))? {
                 return Poll::Ready(Ok(()));
             }

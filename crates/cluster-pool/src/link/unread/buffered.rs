@@ -3,10 +3,8 @@
 //! The application reads the buffered bytes first, and then the stream, so it notices nothing unless a sweep *evicts*
 //! the stream: it is stopped, and further reads fail.
 //!
-//! The parent module keeps each [`Buffered`] behind a mutex. A sweep calls `note_sweep` on all of them, `unread_len` on
-//! those that are unread, and `evict_if_unread` on those that do not fit. While the link drains, `release_if_ended`
-//! *releases* the transport's half by dropping it, so that the stream no longer counts as open. Reading ahead must
-//! never lose or reorder bytes, nor hide the stream's end or its error.
+//! The parent module keeps each [`Buffered`] behind a mutex. Reading ahead must never lose or reorder bytes, nor hide
+//! the stream's end or its error.
 
 use std::collections::VecDeque;
 use std::io;
@@ -96,8 +94,7 @@ impl Buffered {
         self.poll_half(cx, buf)
     }
 
-    /// Reads from the transport's half. After its release, repeats how it has ended. The transport reports a reset as
-    /// an error made from `StreamEnded`, whose code `stream_code` extracts; other errors have none.
+    /// Reads from the transport's half. After its release, repeats how it has ended.
     fn poll_half(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Some(half) = &mut self.half else {
             return Poll::Ready(self.reset.map_or(Ok(()), |code| Err(StreamEnded(code).into())));

@@ -43,11 +43,9 @@ pub(super) enum Step {
     Written,
     /// The receiver's outcome for some messages, as a code. `DONE` means delivered.
     Settled(Vec<(QueuedMessage, CloseCode)>),
-    /// The receiver accepts nothing new. The session winds the link down, and polls on for the outstanding outcomes.
+    /// The receiver accepts nothing new.
     GoAway,
-    /// The lane has ended. The session calls `into_unsettled`, and leaves the link open. The messages in flight are
-    /// sent again only if the link is dead or the stream's code is `DRAINING`. With `UNSUPPORTED`, all are refused.
-    /// After any other error, those in flight end as maybe delivered, and the rest go onto a new lane.
+    /// The lane has ended, although its link may live on.
     Failed(FrameError),
 }
 

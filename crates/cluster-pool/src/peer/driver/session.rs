@@ -14,9 +14,6 @@
 //!
 //! A message keeps its `Sent` whenever it is put back. If it then expires, is dropped or its peer is closed,
 //! `resolve_all` reports it as maybe delivered instead of not sent. A refusal is reported as it is.
-//!
-//! A lane is *quiet* if nothing is being written on it or in flight. It is *ready* for a message that fits into its
-//! window of unsettled messages and bytes, if little is still unwritten. A quiet lane is ready for any message.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -172,8 +169,6 @@ impl<'a> Session<'a> {
                     false
                 }
             };
-            // `pop` offers the first message of each priority, by the length of its body, and takes one of those that
-            // are accepted, in a weighted rotation.
             let popped = state.queue.pop(|it, len| is_ready(it.index(), len));
             let popped = popped.or_else(|| state.queue.pop_keyed(|len| is_ready(KEYED_LANE, len)));
             let Some(mut queued) = popped else { break };
@@ -219,7 +214,6 @@ impl<'a> Session<'a> {
             Err(_refused) if self.lease.is_winding_down() => return Ok(()),
             Err(reason) => return Err(End::Lost(reason, false)),
         };
-        // The compression formats that the receiver has announced in its hello.
         let unpacks = self.lease.remote().unpacks;
         self.lanes[index] = Some(Lane::new(index, self.shared.series, stream, &self.shared.config, unpacks));
         Ok(())
@@ -252,7 +246,6 @@ impl<'a> Session<'a> {
     /// Deals with the messages of a lane that has failed. Either the receiver has ended that one stream, or the link is
     /// over, which `run_loop` notices next.
     fn lose_lane(&mut self, index: usize, error: &FrameError, link: &Link) {
-        // There is a code only if the receiver has ended this stream with one.
         let code = if let FrameError::Io(e) = error { stream_code(e) } else { None };
         tracing::debug!(target: "cluster_pool::peer::session", peer = %self.shared.node, lane = LANE_LABELS[index], %error, "a lane ended");
         let Some(lane) = self.lanes[index].take() else { return };

@@ -6,8 +6,8 @@
 //! waits for room here. Such senders then get a [`Bypass`], and use the queue's reserve instead of waiting.
 //!
 //! The limit of a key is `KEY_BYTES_MAX`, 4 MiB, which the manual promises. The receiver does not check it, but the
-//! keyed lane's window is derived from it: 32 MiB and 32,768 messages in flight. The receiver pauses reading at twice
-//! that number of unreported outcomes. A node's messages to itself have the same limit, in `peer/to_self.rs`.
+//! keyed lane's window is derived from it: 32 MiB and 32,768 messages in flight. A node's messages to itself have the
+//! same limit, in `peer/to_self.rs`.
 //!
 //! `send` calls [`Flows::add`] when it queues a message, and the peer's `resolve_all` calls [`Flows::remove`] with its
 //! outcome, once each. The message's weight must not change in between. A flow *moves* when the receiver reports the
@@ -146,8 +146,8 @@ impl Flows {
         self.flows.get(&flow).map(|flow| flow.moved_at).or(of_lane)
     }
 
-    /// For each flow, the channel of its oldest message and since when it has not moved. A task of the peer reports
-    /// a stall after ten seconds. A flow that has only requests is left out, because a handler may wait on purpose.
+    /// For each flow, the channel of its oldest message and since when it has not moved. A flow that has only requests
+    /// is left out, because a handler may wait on purpose.
     pub(crate) fn heads(&self) -> impl Iterator<Item = (Channel, Instant)> {
         self.flows.values().filter_map(|flow| Some((*flow.channels.iter().flatten().next()?, flow.moved_at)))
     }

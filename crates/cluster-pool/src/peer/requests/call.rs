@@ -5,15 +5,7 @@
 //! peer's metrics and the detection of stalls.
 //!
 //! A request with an order key takes [`Call::send_keyed`] instead of the last two steps. Callers retry by the error's
-//! `fate`, so an error may say that nothing was sent only if no handler can have seen the request. `Timeout`,
-//! `LinkLost`, `HandlerFailed`, `ReplyTooLong` and `Malformed` mean maybe delivered, and all others not sent.
-//! `exchange::refused` makes `HandlerFailed` of the code `FAILED`, `ReplyTooLong` of `REPLY_TOO_LARGE`, and `Refused`
-//! of any other.
-//!
-//! Admission has a limiter for `requests_max`, and one for the bytes of each channel. A limiter *sheds* waiters, which
-//! fails them before their deadlines, in two cases. If a request that had to wait uses up its time, it sheds those with
-//! less than twice that time left. If `is_stuck` returns `true`, it sheds that waiter and those with similar deadlines.
-//! Dropping a permit frees it. `Permit::succeed` also restarts the time for which the limiter has stood still.
+//! `fate`, so an error may say that nothing was sent only if no handler can have seen the request.
 
 use std::io;
 use std::time::Duration;
@@ -62,9 +54,7 @@ pub(crate) struct Call<'a> {
     deadline: Instant,
     /// The time from `began` to `deadline`, which is less than the caller asked for if the deadline is inherited.
     timeout: Duration,
-    /// Raises the router's gauge `forwarding` if a request handler calls, and otherwise `calling`. The router then
-    /// suspects a deadlock if inbound requests wait for memory without progress, and refuses them: after a second with
-    /// `forwarding`, and after ten with only `calling`.
+    /// Raises the gauge `forwarding` of the node's `Activity` if a request handler calls, and otherwise `calling`.
     _calling: GaugeGuard<'a>,
 }
 
@@ -109,7 +99,6 @@ impl<'a> Call<'a> {
         // The wait can be a deadlock only if a request handler of this node is running (`answering`), and waits for
         // this caller, such as a task that it has spawned. That is unlikely, so the wait is given up late.
         let stuck_after = REPORT_AFTER.min(self.timeout / STUCK_WAIT_DIVISOR);
-        // While the limiter stands still, it calls this at least once a second, with the time that this has lasted.
         let is_stuck = |still_for| {
             self.note_failure();
             still_for >= stuck_after && shared.router.activity().answering.get() > 0
@@ -130,7 +119,6 @@ impl<'a> Call<'a> {
         let shared = self.peer.shared();
         shared.admission.count(held, self.deadline, || self.note_failure()).await.map_err(|denied| {
             self.note_busy();
-            // `Late` means that the deadline has passed. Otherwise the request was shed before it.
             let timeout = if denied == Denied::Late { self.timeout } else { self.began.elapsed() };
             PeerError::Busy { node: self.node(), timeout, max: shared.config.requests_max }
         })
@@ -166,9 +154,8 @@ impl<'a> Call<'a> {
     /// Sends a request through the queue of messages, which is what keeps it in order with them. The queue limits its
     /// bytes, adds the current trace to its headers, and repeats it on a new link like any message.
     ///
-    /// `Peer::queue` waits for the request's turn and for room, and returns a ticket or a rejection. Dropping that
-    /// future leaves nothing queued. Dropping the ticket tells nobody, so after that only a [`WithdrawOnDrop`] ends the
-    /// request early. Otherwise it expires in the queue by its deadline, and the receiver stops it then if it was sent.
+    /// Dropping the ticket tells nobody, so once the request is queued, only a [`WithdrawOnDrop`] ends it early.
+    /// Otherwise it expires in the queue by its deadline, and the receiver stops it then if it was sent.
     pub(crate) async fn send_keyed(
         &self,
         request: Request,

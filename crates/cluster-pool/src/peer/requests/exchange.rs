@@ -7,8 +7,7 @@
 //! A peer's `call` and a client's connection both call [`exchange`]. It makes one attempt, and leaves admission and
 //! retries to them.
 //!
-//! `stream_code` returns the code with which the peer has ended a stream, and `None` for any other error, such as the
-//! end of the link. `docs/dev/wire.md` has the layouts and codes, which released versions rely on.
+//! `docs/dev/wire.md` has the layouts and codes, which released versions rely on.
 
 mod own_stream;
 
@@ -77,8 +76,7 @@ async fn send_request(link: &Link, request: &Request, deadline: Instant, len_max
         return Err(PeerError::Timeout { node: link.node().clone(), timeout });
     }
     // A packed request gets a stream of its own, since it or its reply is long. It counts as packed whenever it asks
-    // for a compression that the receiver knows, even if its own body stays plain. `request_on_lane` returns `None`,
-    // and has sent nothing, if the lane cannot take the request, as with one above 4 KiB.
+    // for a compression that the receiver knows, even if its own body stays plain.
     let packed = compression::pack_request(&request.body, request.compression, link.remote().unpacks);
     let on_lane = if packed.is_none() { link.request_on_lane(request, now, millis(deadline - now)) } else { None };
     if let Some(pending) = on_lane {
@@ -94,8 +92,7 @@ async fn send_request(link: &Link, request: &Request, deadline: Instant, len_max
     Box::pin(own_stream::exchange(link, request, packed, deadline, len_max)).await
 }
 
-/// The result of a request on a lane. A long answer comes on a stream of its own. `Lost` means that the lane has ended
-/// first, and `written` whether the request had been written in full.
+/// The result of a request on a lane.
 async fn finish_on_lane(link: &Link, answer: Answer, timeout: Duration, len_max: usize) -> Result<Bytes, PeerError> {
     let (kind, body) = match answer {
         Answer::Frame(kind, body) => (kind, body),

@@ -8,8 +8,7 @@
 //! answer, so a refusal usually shows only when the stream is used.
 //!
 //! `docs/dev/wire.md` has the layouts of the frames `stream` and `stripe`. They and the number of stripes are fixed,
-//! because released versions rely on them. `open_error` gives `Unwritten`, on which a peer takes another link if this
-//! one winds down. `wait_error` gives `NotConnected`.
+//! because released versions rely on them.
 
 use std::time::Duration;
 
@@ -70,8 +69,6 @@ impl StreamRequest {
         // `head` asks the other side to do the same.
         link.grant(credit.streams_open());
         let stream = self.begin(link, AnyGuard::new(permit), free, || self.head(credit.streams_open())).await?;
-        // The application may keep the stream for long. The wrapper lets the link release halves that have ended, and
-        // bound the bytes that are left unread.
         Ok(link.wrap_for_application(stream, StreamRole::Opener))
     }
 

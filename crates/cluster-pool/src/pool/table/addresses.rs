@@ -86,7 +86,7 @@ impl Addresses {
         before.saturating_sub(self.0.len()) as u64
     }
 
-    /// Forgets the addresses of members that membership has reaped, that is, forgotten after they failed or left.
+    /// Forgets the addresses of members that membership has reaped.
     pub(crate) fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool) {
         self.0.retain(|_, entry| {
             entry.dial.is_some() || !entry.process.as_ref().is_some_and(|(node, _)| is_reaped(node))

@@ -6,8 +6,7 @@
 //!
 //! For each new connection, the accept loop asks [`HandshakeLimits::is_busy`] whether to demand that proof, and then
 //! calls [`HandshakeLimits::enter`]. The handshake's task awaits [`HandshakeGuard::wait_to_begin`], and holds the guard
-//! until it ends. *Pacing* spreads a burst of handshakes, whose cryptography would otherwise delay the *probes* by
-//! which membership tells that this node is alive.
+//! until it ends. *Pacing* spreads a burst of handshakes, whose cryptography would otherwise delay membership's probes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

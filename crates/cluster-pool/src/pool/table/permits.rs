@@ -3,10 +3,8 @@
 //! A permit is taken before any I/O, so that concurrent dials cannot exceed a limit, and returns itself when it is
 //! dropped. Nothing waits for one.
 //!
-//! Every [`Limits::reserve`] runs inside `Shared::evicting`. After a [`Full`] of the total, that evicts a dead link or
-//! else the one idle longest, whoever owns it, and tries again until none is left. After a `Full` with `of_peer`, it
-//! evicts nothing and fails at once. The caller then gets [`PoolError::PoolFull`], or the peer that dials is refused.
-//! If [`Permit::pass_to`] fails, the new link is closed, and its callers get `PoolFull` too.
+//! Every [`Limits::reserve`] runs inside `Shared::evicting`, which makes room if it can. If [`Permit::pass_to`] fails,
+//! the new link is closed, and its callers get [`PoolError::PoolFull`].
 //!
 //! The permit of a shared link is kept in its slot, and that of any other link in the link. The counts are locked last
 //! of all locks, so nothing here may call into a slot. A [`Permit`] locks them in its drop, and must not be dropped

@@ -4,7 +4,7 @@
 //! dialled, so both decide alike without exchanging a message: the newer life wins; between equal lives, the dial of
 //! the smaller name; between two dials of the same side, the later one by the dialler's number. A link that has been in
 //! place for long loses to any later one: a node that dials again has usually lost the old link, for example because
-//! its path has died.
+//! its path has died. One that is dead or winds down is always replaced.
 //!
 //! # The life of a slot
 //!

@@ -6,9 +6,6 @@
 //! The exchange of hellos calls [`PoolAdmission`] before it welcomes the peer. An admission can only say yes or no, so
 //! this one leaves the permit, or the limit that was reached, in its own fields, where [`greet`] picks them up. If the
 //! hello fails afterwards, dropping the admission returns the permit.
-//!
-//! `Shared::evicting` calls its closure, and at the pool's total limit evicts idle links and calls it again.
-//! `rate_limited_log` logs one warning a second at most, and `held_back` is the number that it has skipped.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,7 +44,6 @@ pub(crate) async fn accept_loop(shared: Arc<Shared>) {
             ask();
             continue;
         }
-        // The guard counts the handshake, in all and for its address, until `greet` returns.
         match shared.handshakes.enter(incoming.remote_addr.ip()) {
             Some(guard) => shared.spawn(greet(Arc::clone(&shared), incoming, guard)),
             None => refuse(&shared, incoming),
@@ -85,8 +81,6 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
             limit: LimitReached::new(),
         };
         let lifeline = shared.admit_lifeline(&*connection);
-        // Exchanges the hellos. On a refusal, it tells the peer why, names `limit` if that is set, and closes the
-        // connection.
         let greeted = greet_naming_limit(&*connection, &shared.hello_to_dialler(), &admission, &admission.limit).await;
         if let Some(limit) = admission.limit.get() {
             let peer = connection.remote_identity().uri();
@@ -190,7 +184,6 @@ impl Admission for PoolAdmission {
         };
         sometimes!(sites::REFUSED_FULL, permit.is_err());
         let permit = permit.map_err(|full| {
-            // `of_peer` says that the limit reached is that of this peer, and not the pool's total.
             self.limit.get_or_init(|| match class {
                 _ if !full.of_peer => ConnectionLimit::Total,
                 _ if hello.client => ConnectionLimit::PerClient,

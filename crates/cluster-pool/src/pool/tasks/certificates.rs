@@ -7,10 +7,6 @@
 //! The *token* is a secret from which every node derives the same authority. A node that has it can issue itself a
 //! certificate at any time, so ending its streams would keep nobody out. Only its control link is replaced, on which it
 //! must show a current certificate to stay a member.
-//!
-//! The transport judges both certificates of a connection, and the result is its [`Standing`]. `Expired` and
-//! `Renewable` carry the time since the expiry, and it is `Renewable` if every side whose certificate has expired has
-//! the token.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -81,8 +77,7 @@ async fn end(shared: Arc<Shared>, link: Link) {
         if link.class() == LinkClass::Control {
             replace_control_link(&shared, &link).await;
         }
-        // For a data link, this returns at once, and the link's task drains it. A control link is closed before this
-        // returns, even if no successor was made. It does no harm if `install` has retired it already.
+        // A control link is closed even if no successor was made. It does no harm if `install` has retired it already.
         retire(Arc::clone(&shared), link.clone(), CloseCode::EXPIRED).await;
         link.closed().await;
     };
@@ -100,13 +95,9 @@ async fn replace_control_link(shared: &Arc<Shared>, link: &Link) {
         let _ended_or_late = tokio::time::timeout(SUCCESSOR_TIMEOUT, link.closed()).await;
         return;
     }
-    // The address is the one that the peer has advertised in its hello. `attempt` waits its turn among the pool's
-    // dials, and then takes at most `dial_timeout`, 5 s by default. It sends the owner no event.
     let target = DialTarget { addr: link.remote().addr, node: Some(link.node().clone()) };
     match dial::attempt(shared, LinkClass::Control, &target).await {
-        // Of two links that one side has dialled, the later wins the slot. `install` starts the successor's task, tells
-        // the owner that it is up, and retires the old link. `None` is the reservation of a permit, which a control
-        // link does not need.
+        // The successor wins the slot as the later dial, so `install` retires the old link.
         Ok(successor) => drop(install(shared, successor, None).await),
         Err(error) => {
             tracing::debug!(target: "cluster_pool::pool::standing", peer = %link.node(), error = %error.chain(), "a link could not be replaced")

@@ -10,12 +10,6 @@
 //! In `run`, the node's slot owns the permit, and frees it once it has no link, dial or reservation. After a failure,
 //! that takes both dropping the reservation and `end_dial`. `run_at` owns its [`Permit`] until `adopt` passes it to a
 //! slot. Dropping it frees it, and neither `Addresses::end_dial` nor `resolve` depends on it.
-//!
-//! `install` returns the link to use, which is another one if the new link has lost its slot. It also resolves a
-//! [`Dial`] that is recorded in that slot, as an inbound link may have done before. The first outcome stays.
-//!
-//! `Shared::second` has the second addresses of members, and its `connect` races the two. `Shared::addresses` has the
-//! dials by address, and remembers which process has answered at each.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -61,7 +55,6 @@ pub(crate) async fn run(
         }
     };
     if let (Some(waiters), Some(node)) = (waiters, &target.node) {
-        // `leaks` is a planted bug. `end_dial` does nothing if the slot no longer has this dial.
         let leaks = outcome.is_err() && shared.config.has(Bug::PermitLeak);
         shared.slots(class).end_dial(node, &waiters.0, leaks);
         waiters.0.resolve(outcome.map(Lease::new));
@@ -85,8 +78,7 @@ impl Drop for DialWaiters {
 const PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// Connects and exchanges hellos, unless that takes too long or the pool closes. The timeout does not run while the
-/// dial waits for others. The caller must pass the link to `install` or close it. `note_failure` only remembers a
-/// refusal of this node's certificate, for the owner.
+/// dial waits for others. The caller must pass the link to `install` or close it.
 pub(crate) async fn attempt(shared: &Shared, class: LinkClass, target: &DialTarget) -> Result<Link, DialError> {
     tokio::select! {
         biased;

@@ -1,8 +1,8 @@
 //! Closes a data link without losing data, once it winds down.
 //!
-//! Both sides send reports as datagrams: how many streams each has opened and seen, and whether any is open. The link
-//! is closed when the reports show that nothing is in flight; [`crate::link::drain`] has that rule. This file sends the
-//! reports, repeats them with back-off, and gives up on a peer that stays silent.
+//! Both sides send reports as datagrams: how many streams each has opened and seen, and whether any is open.
+//! [`crate::link::drain`] has the rule for them. This file sends the reports, repeats them with back-off, and gives up
+//! on a peer that stays silent.
 //!
 //! The link's task runs [`run_drain`] for every link but a control link. The peer's reports arrive through the
 //! heartbeat, which reads the link's datagrams. The first of them also winds this side down, so either side can begin.
@@ -34,8 +34,6 @@ pub(crate) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
         // The application may still hold streams that have ended. They would count as open for ever, so this stops
         // counting them.
         link.release_ended();
-        // True if neither side has an open stream, and each has seen as many as the other has opened. This uses the
-        // peer's latest report, and also closes the link.
         if link.close_if_drained() {
             return ended(link);
         }
@@ -67,8 +65,7 @@ pub(crate) async fn run_drain(link: &Link, kind: u8) -> ConnectionError {
     }
 }
 
-/// The result for a link that this side has closed. `drain_code` is the first code other than `DONE` that was passed to
-/// `wind_down`, or else `DONE`.
+/// The result for a link that this side has closed.
 fn ended(link: &Link) -> ConnectionError {
     ConnectionError::ClosedHere { code: link.drain_code() }
 }

@@ -8,16 +8,15 @@
 //! A path may also carry short packets and lose long ones, such as after a change of route. So while most packets are
 //! lost, the pings are long too. The link then ends, and the next dial finds another way or names the cause.
 //!
-//! A datagram has its kind, the ping's number, and between newer members a *stamp* of the link's age, from which
-//! [`Link::clock`] estimates delays. Reports of a drain arrive here too.
+//! A datagram has its kind, the ping's number, and between newer members a stamp, from which [`Link::clock`] estimates
+//! delays. Reports of a drain arrive here too.
 //!
 //! The link's task makes one [`Heartbeat`], passes it each datagram, and runs [`Heartbeat::watch`] and
 //! [`Heartbeat::check_clock`] beside each other. The kind takes one byte, and the number and the stamp eight each,
 //! little-endian. These bytes are released. `Link::counts_bytes` is true between members from version 0.4 on, and only
 //! those get stamps and long pings.
 //!
-//! A receiver ignores unknown kinds and any bytes after the stamp. The link's clock tells the receiver of a request how
-//! long that was delayed on its way. This file only feeds it with samples, and no timeout here depends on it.
+//! A receiver ignores unknown kinds and any bytes after the stamp. No timeout here depends on the link's clock.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -113,7 +112,6 @@ impl Heartbeat {
     /// Handles a datagram from the peer: answers a ping, and notes an answer or the report of a drain.
     pub(crate) fn handle(&self, link: &Link, bytes: &[u8]) {
         if let Some((&DRAIN, report)) = bytes.split_first() {
-            // `note_drain` stores the report for the drain, and winds the link down. One that is too short is ignored.
             return StreamCounts::decode(report).into_iter().for_each(|report| link.note_drain(report));
         }
         let Some((kind, Some(number))) = bytes.split_first().map(|(kind, rest)| (*kind, rest.first_chunk())) else {

@@ -5,10 +5,6 @@
 //!
 //! Every new link must pass through [`install`] exactly once, because that starts its task.
 //!
-//! A link that is dead or winds down is always replaced. Otherwise the newer life wins. Within one life, the later link
-//! wins if they came up at least ten seconds apart, then the one dialled by the smaller name, then the later dial. Both
-//! ends and all versions must decide alike, or each would close the link that the other keeps.
-//!
 //! The owner gets `LinkUp` for a control link that takes the slot, and `LinkDown` only for one that ends while it is
 //! still there. So a replaced link has no `LinkDown`, and one that loses at once has neither event.
 
@@ -66,8 +62,7 @@ pub(crate) async fn install(shared: &Arc<Shared>, link: Link, reservation: Optio
         link_task::spawn(shared, &link);
         return link;
     }
-    // The slot uses up the reservation, and hands the winner to the callers that wait for a dial. Its one permit covers
-    // the winner, so the loser finishes its streams without one.
+    // The slot's one permit covers the winner, so the loser finishes its streams without one.
     match shared.slots(link.class()).install(&own, &link, reservation) {
         Installed::Current { replaced } => {
             if let Some(loser) = replaced {

@@ -7,15 +7,9 @@
 //! The branches share one task, so none may block, and one that must not end the link returns `Infallible`. They are
 //! polled in the order in which they are written.
 //!
-//! `Link::wind_down` is all that it takes to end a data link without loss. The drain then sends the peer *reports* of
-//! this side's streams, which wind the peer down too, and closes the link with the given code. It waits for open
-//! streams without a limit. Meanwhile the link may stay in its slot: the next caller dials a successor, which takes
-//! over the slot and its permit. A control link has no drain, so whoever winds it down must also close it.
-//!
-//! `Shared::note_end` adds a link's counts to the statistics, and must be called only once. `Slots::remove` takes a
-//! link out of its slot only if it is still the current one there, and returns whether it was. Its second argument is a
-//! planted bug. A finished stream is *cut* if its link ends before the peer has acknowledged it, and a cut during
-//! `ConnectionPool::close` makes that return `false`.
+//! `Link::wind_down` is all that it takes to end a data link without loss. While it drains, the link may stay in its
+//! slot: the next caller dials a successor, which takes over the slot and its permit. A control link has no drain, so
+//! whoever winds it down must also close it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -73,7 +67,6 @@ impl Drop for Running {
 /// Reads everything that arrives on a link until it ends, then removes it from the pool and reports its end.
 async fn run_link(running: Running) {
     let (shared, link) = (Arc::clone(&running.shared), running.link.clone());
-    // Lists the link for revocation and shutdown, until this task ends.
     let _open = shared.open.enter(&link);
     let heartbeat = Heartbeat::default();
     // Each of these futures lives as long as the link: none is created per message.
@@ -91,14 +84,11 @@ async fn run_link(running: Running) {
         never = watch_unread(&shared, &link) => match never {},
         error = read_datagrams(&shared, &link, &heartbeat) => error,
         error = heartbeat.watch(&link), if link.class() != LinkClass::Control => error,
-        // This pings the peer when a request has seemed late, to correct the estimate of the peer's clock. It returns
-        // only if the link has ended. A control link has no requests of the application, so there it never wakes.
+        // A control link has no requests of the application, so there this never wakes.
         error = heartbeat.check_clock(&link) => error,
-        // `DRAIN` is the first byte of a report's datagram.
         error = drain::run_drain(&link, heartbeat::DRAIN), if link.class() != LinkClass::Control => error,
         error = accept_streams(&shared, &link) => error,
     };
-    // Marks the link as dead, frees its own permit, and returns the same error.
     let ended = link.note_dead(ended);
     // A peer that shuts down has had its own time to read, and reports what it cuts.
     let has_peer_left = ended == ConnectionError::ClosedByPeer { code: CloseCode::SHUTDOWN };
@@ -109,7 +99,6 @@ async fn run_link(running: Running) {
         ended,
         ConnectionError::ClosedByPeer { code: CloseCode::DONE | CloseCode::DUPLICATE | CloseCode::OVERLOADED }
     );
-    // `was_busy_draining` says that the link was draining, and that its last report had an open stream.
     if link.was_busy_draining() && !has_peer_left && !has_peer_settled {
         // Its open streams may have held replies and outcomes. They count as one cut, however many they were.
         shared.cut_streams.fetch_add(1, Ordering::Relaxed);
@@ -156,8 +145,7 @@ async fn watch_revocations(shared: &Shared, link: &Link) -> std::convert::Infall
     }
 }
 
-/// Stops unread streams that hold too much, and reports it. `sweep_unread` does the work: it waits until the link has
-/// many streams and a sweep is due, and returns how many it has stopped.
+/// Stops unread streams that hold too much, and reports it.
 async fn watch_unread(shared: &Shared, link: &Link) -> std::convert::Infallible {
     let mut has_warned = false;
     loop {
@@ -169,8 +157,7 @@ async fn watch_unread(shared: &Shared, link: &Link) -> std::convert::Infallible 
     }
 }
 
-/// Runs the *lane*, one stream that carries many small requests of this side, once there are enough of them. A link has
-/// one lane at most, which is not opened again after it has ended.
+/// Runs the request lane, once this side has made enough requests.
 async fn run_request_lane(shared: &Arc<Shared>, link: &Link) -> std::convert::Infallible {
     link.request_lane_wanted().await;
     let link = link.clone();

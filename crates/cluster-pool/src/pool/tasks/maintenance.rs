@@ -28,11 +28,8 @@ pub(crate) async fn close_idle(shared: Arc<Shared>) {
             let timeout = shared.config.idle_timeout;
             // Simulations sometimes evict early.
             let timeout = if buggify!(sites::IDLE_EVICTED_EARLY) { timeout / 8 } else { timeout };
-            // `last_used` is when the link last became idle, or else when it came up.
             link.is_idle() && link.last_used().elapsed() >= timeout
         };
-        // These are the shared data links of members, and the links of clients. `evict` leaves a link alone if it is in
-        // use again by then, and does not wait for the drain.
         for link in shared.evictable().into_iter().filter(unused) {
             reachable!(sites::IDLE_EVICTED);
             shared.evict(&link, CloseCode::DONE);

@@ -13,10 +13,6 @@
 //! only for a stream that nobody has acted on. On a control link, `Link::request` returns `RequestError::Frame` for
 //! every code, so its caller must assume that the owner may have acted. Dropping a stream without `finish` tells the
 //! peer that its data is incomplete.
-//!
-//! The *router* is the layer that passes streams to the application's *handlers*. A *long answer* is a reply that is
-//! too long for the stream that small requests share, and so comes on a one-way stream with its request's number. A
-//! *large transfer* is spread over several streams of a bulk link. `LinkStream::end` aborts both directions.
 
 use std::pin::pin;
 use std::sync::Arc;

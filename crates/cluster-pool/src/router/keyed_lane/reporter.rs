@@ -7,9 +7,7 @@
 //!
 //! The two halves meet in the lane's `DeliveryLog`, which holds the outcomes and replies until they are reported. The
 //! future of each request calls [`Reporter::reply`] to put its reply there, and [`Reporter::run`] takes out one
-//! *report* at a time and writes it. To *settle* a request is to record its outcome, a `CloseCode`, and to *explain* it
-//! is to record its reply or the reason for a refusal. It must be explained first, because the sender takes the outcome
-//! as final.
+//! *report* at a time and writes it.
 
 use std::io;
 
@@ -53,12 +51,11 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// Writes reports until another lane takes over, or a write fails. `has_outcomes` waits for an outcome, and returns
-    /// `false` on such a takeover; outcomes that were not taken stay in the log for the next lane.
+    /// Writes reports until another lane takes over, or a write fails. Outcomes that were not taken stay in the log for
+    /// the next lane.
     ///
     /// If the link winds down, this tells the sender once to begin nothing new. It is not cancel safe, so the stream
-    /// must end with it. If a report is lost, the log reports its outcomes again when the sender repeats the items, but
-    /// without their replies. A requester that gets `DONE` without its reply fails with `PeerError::LinkLost`.
+    /// must end with it.
     pub(super) async fn run(&self, link: &Link, send: &mut dyn SendHalf) -> io::Result<()> {
         let _ending = self.ended.drop_guard_ref();
         let mut winding_down = std::pin::pin!(link.winding_down());
@@ -71,8 +68,6 @@ impl<'a> Reporter<'a> {
                     wire::go_away()
                 }
                 is_latest = self.deliveries.has_outcomes(self.generation) => match is_latest {
-                    // Takes up to 64 outcomes out of the log, which is the most that a frame holds, and all replies and
-                    // reasons. It returns the number of outcomes and the frames, and makes a frame even for none.
                     // Taking a report, not writing it, frees room for the waiting replies and for the lane's reader.
                     true => self.deliveries.report(ACK_BATCH_MAX).1,
                     false => return Ok(()),
@@ -92,17 +87,13 @@ impl<'a> Reporter<'a> {
     /// A reply that waits for four fifths of the time that is left now is dropped, and the requester gets `DEADLINE`:
     /// behind a queue that long, all would come too late. The requester takes that code as maybe delivered.
     ///
-    /// `detail` is `DONE` with the reply, or another code with the reason; `None` stands for a bare `DONE`. `handling`
-    /// settles the request exactly once, as `FAILED` if it is only dropped. Its `ended` records a detail at once,
-    /// without waiting for a report, while `explained` sets only the code.
+    /// `detail` is `DONE` with the reply, or another code with the reason; `None` stands for a bare `DONE`.
     pub(super) async fn reply(&self, handling: Handling<'_>, channel: Channel, deadline: Instant, detail: Detail) {
         let Some((code, reply)) = detail.as_deref() else { return handling.ended(None) };
-        // Here a reply is long above 64 KiB. The log admits short replies to the next report until it has that many
-        // bytes, and one long one.
         let position = self.queues.enter((channel, is_long_detail(reply)));
         let explain = async {
             position.first().await;
-            // Waits until the next report has room, and adds the reply to it. If it is cancelled, it has added nothing.
+            // If this is cancelled, it has added nothing.
             self.deliveries.explain_when_next(handling.number(), *code, reply).await;
         };
         let stale_at = deadline - deadline.saturating_duration_since(Instant::now()) / 5;

@@ -52,8 +52,7 @@ impl WireHello {
 }
 
 /// Reads a hello, starting with the range of versions: if it has none in common with this side, the rest may have any
-/// format. The second result is `Hello::unpacks`, or 0 if the hello ends before it. `decode_body` ignores the bytes
-/// after the fields that it decodes, and `decode_front` returns them.
+/// format. The second result is `Hello::unpacks`, or 0 if the hello ends before it.
 pub(super) fn read(body: &[u8]) -> Result<(WireHello, u8), HelloError> {
     let Range { protocol_min, protocol_max } = decode_body("hello", body)?;
     if protocol_min > PROTOCOL_MAX || protocol_max < PROTOCOL_MIN {

@@ -32,7 +32,7 @@ pub struct Hello {
     pub client: bool,
     /// The name of its cluster.
     pub cluster: ClusterName,
-    /// Its life: which run of the process it is.
+    /// The life of its process.
     pub life: Life,
     /// Its current incarnation.
     pub incarnation: Incarnation,

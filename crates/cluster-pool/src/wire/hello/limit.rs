@@ -14,7 +14,7 @@ use std::sync::OnceLock;
 /// Set during one hello, if it is refused at a known limit.
 pub(crate) type LimitReached = OnceLock<ConnectionLimit>;
 
-/// A limit on a pool's data connections, which are its links of every class but control.
+/// A limit on a pool's data connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConnectionLimit {
     /// All data connections of the pool.
