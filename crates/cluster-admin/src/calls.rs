@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use cluster_manager::pool;
+use cluster_manager::cluster::traits::Messenger;
 use cluster_manager::pool::router::ADMIN_HEADER;
-use cluster_manager::{Cluster, Headers, MessageError, NodeId, Reply, Request, TypedRequest};
+use cluster_manager::{Headers, MessageError, NodeId, Reply, Request, TypedRequest, pool};
 
 /// Concurrent calls to members: each may need a new connection.
 pub(crate) const AT_ONCE: usize = 64;
@@ -16,21 +16,21 @@ pub fn headers() -> Headers {
 }
 
 pub(crate) async fn call<R: TypedRequest + Sync>(
-    cluster: &Cluster,
+    messenger: &impl Messenger,
     node: &NodeId,
     request: &R,
     timeout: Duration,
 ) -> Result<Reply, MessageError> {
-    cluster.call(node, Request::of(request, timeout)?.with_headers(headers())).await
+    messenger.call(node, Request::of(request, timeout)?.with_headers(headers())).await
 }
 
 pub(crate) async fn ask<R: TypedRequest + Sync>(
-    cluster: &Cluster,
+    messenger: &impl Messenger,
     node: &NodeId,
     request: &R,
     timeout: Duration,
 ) -> Result<R::Reply, MessageError> {
-    let reply = call(cluster, node, request, timeout).await?;
+    let reply = call(messenger, node, request, timeout).await?;
     reply.read::<R>().map_err(|source| MessageError::Unreadable { node: node.clone(), source })
 }
 
@@ -44,3 +44,6 @@ pub(crate) fn unserved(node: &NodeId) -> String {
         "{node} is reachable, but serves no admin interface: its application can add one with the crate cluster-admin"
     )
 }
+
+#[cfg(test)]
+pub(crate) mod tests;

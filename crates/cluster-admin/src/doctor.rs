@@ -7,6 +7,7 @@ pub mod pairs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
+use cluster_manager::cluster::traits::Messenger;
 use cluster_manager::pool::router::ADMIN_HEADER;
 use cluster_manager::pool::{LinkClass, PeerError};
 use cluster_manager::{
@@ -237,9 +238,9 @@ pub(crate) async fn examine_with_pairs(cluster: &Cluster) -> Examination {
     examination
 }
 
-async fn ask(cluster: &Cluster, node: NodeId, states: &States) -> Examinee {
+async fn ask(messenger: &impl Messenger, node: NodeId, states: &States) -> Examinee {
     let (began, began_at) = (tokio::time::Instant::now(), unix_ms());
-    let answer = match calls::call(cluster, &node, &Examine, TIMEOUT).await.map(|reply| Checkup::read(&reply)) {
+    let answer = match calls::call(messenger, &node, &Examine, TIMEOUT).await.map(|reply| Checkup::read(&reply)) {
         Ok(Some(checkup)) => {
             let took = began.elapsed();
             // Assumes that the agent read its clock half way between the request and the reply.
@@ -269,4 +270,28 @@ impl Agent {
 
 fn unix_ms() -> u64 {
     millis(UNIX_EPOCH.elapsed().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_manager::pool::CloseCode;
+
+    use super::*;
+    use crate::calls::tests::{answering, garbage, node, refused, timed_out};
+
+    async fn silence(outcome: Result<Reply, MessageError>) -> Silence {
+        ask(&answering(outcome), node("b"), &States::new()).await.answer.unwrap_err()
+    }
+
+    #[tokio::test]
+    async fn a_member_that_answers_without_a_checkup_is_no_agent() {
+        assert!(matches!(silence(Ok(garbage())).await, Silence::NoAgent));
+        assert!(matches!(silence(Err(refused("b", CloseCode::UNSUPPORTED))).await, Silence::NoAgent));
+    }
+
+    #[tokio::test]
+    async fn a_member_that_does_not_answer_is_unreachable_with_the_reason() {
+        let silence = silence(Err(timed_out("b"))).await;
+        assert!(matches!(&silence, Silence::Unreachable(why) if *why == timed_out("b").to_string()), "{silence:?}");
+    }
 }

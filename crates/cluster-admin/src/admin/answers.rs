@@ -10,6 +10,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use cluster_manager::cluster::traits::Messenger;
 use cluster_manager::pool::CloseCode;
 use cluster_manager::pool::peer::NotSent;
 use cluster_manager::{Cluster, ExplainError, Fate, Health, Message, MessageError, NodeId, Outcome, Priority, Receipt};
@@ -290,15 +291,15 @@ pub(super) async fn send(
     let payload = body(payload)?;
     let (node, timeout, priority) = (parse(&payload.node)?, payload.timeout(), payload.priority()?);
     let message = Message::of(&Text(payload.text)).map_err(wrong)?.with_priority(priority).with_time_to_live(timeout);
-    let ticket =
-        shared.cluster.send(&node, message.with_headers(calls::headers())).await.map_err(|e| failed(&node, &e))?;
-    let outcome = tokio::time::timeout(timeout, ticket.receipt()).await;
-    match outcome {
-        Ok(Receipt { outcome: outcome @ Outcome::Delivered { .. }, .. }) => {
-            Ok(Json(Sent { outcome: outcome.to_string() }))
-        }
+    deliver(&shared.cluster, &node, message, timeout).await.map(Json)
+}
+
+async fn deliver(messenger: &impl Messenger, node: &NodeId, message: Message, timeout: Duration) -> Answer<Sent> {
+    let ticket = messenger.send(node, message.with_headers(calls::headers())).await.map_err(|e| failed(node, &e))?;
+    match tokio::time::timeout(timeout, ticket.receipt()).await {
+        Ok(Receipt { outcome: outcome @ Outcome::Delivered { .. }, .. }) => Ok(Sent { outcome: outcome.to_string() }),
         Ok(Receipt { outcome: Outcome::NotSent(NotSent::Refused(CloseCode::UNSUPPORTED)), .. }) => {
-            Err(Refused(StatusCode::BAD_GATEWAY, calls::unserved(&node)))
+            Err(Refused(StatusCode::BAD_GATEWAY, calls::unserved(node)))
         }
         Ok(outcome) => Err(Refused(StatusCode::BAD_GATEWAY, format!("to {node}: {outcome}"))),
         Err(_elapsed) => {
@@ -346,3 +347,6 @@ pub(super) async fn only_metrics(uri: Uri) -> Refused {
     let words = format!("unknown path {}; available: /metrics, /healthz and /readyz", uri.path());
     Refused(StatusCode::NOT_FOUND, words)
 }
+
+#[cfg(test)]
+mod tests;

@@ -9,6 +9,7 @@ use axum::extract::rejection::{JsonRejection, PathRejection};
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
 use axum::{Extension, Json};
+use cluster_manager::cluster::traits::Messenger;
 use cluster_manager::layers::{Layer, LayerError, LayerRequest, Layers};
 use cluster_manager::{Channel, ChannelTaken, Cluster, Context, Fate, HandlerError, NodeId, Router, TypedRequest};
 use futures_util::future::join_all;
@@ -223,7 +224,6 @@ async fn pass_on(
     operator: Option<String>,
 ) -> Answer<Json<Object>> {
     let group = request.parameters.remove("group").ok_or_else(|| wrong("the parameter `group` is missing"))?;
-    let timeout = if request.may_change { CHANGE_TIMEOUT } else { READ_TIMEOUT };
     let servers = servers(shared, Some(&group)).await?;
     if servers.is_empty()
         && let Some(problem) = why_unready(&shared.cluster).await
@@ -231,17 +231,25 @@ async fn pass_on(
         let reason = format!("the group {group:?} cannot be reached, because this node is not ready: {problem}");
         return Err(Refused::new(StatusCode::SERVICE_UNAVAILABLE, reason));
     }
+    ask_in_turn(&shared.cluster, servers, AskLayer { layer, group, request }, operator).await
+}
+
+async fn ask_in_turn(
+    messenger: &impl Messenger,
+    servers: Vec<NodeId>,
+    call: AskLayer,
+    operator: Option<String>,
+) -> Answer<Json<Object>> {
+    let AskLayer { layer, group, request } = &call;
+    let timeout = if request.may_change { CHANGE_TIMEOUT } else { READ_TIMEOUT };
     let absent = format!("no member serves a group {group:?} with the layer {layer:?}: see `cluster shards`");
     let mut refused = Refused::new(StatusCode::NOT_FOUND, absent);
-    let call = AskLayer { layer, group, request };
     let mut attempts = VecDeque::from_iter(servers.into_iter().map(|node| (node, operator.clone())));
     while let Some((node, operator)) = attempts.pop_front() {
         let is_named = operator.is_some();
         let reply = match operator {
-            Some(operator) => {
-                calls::ask(&shared.cluster, &node, &AskLayerAs { operator, call: call.clone() }, timeout).await
-            }
-            None => calls::ask(&shared.cluster, &node, &call, timeout).await,
+            Some(operator) => calls::ask(messenger, &node, &AskLayerAs { operator, call: call.clone() }, timeout).await,
+            None => calls::ask(messenger, &node, &call, timeout).await,
         };
         match reply {
             Ok(None) => {}
@@ -274,7 +282,65 @@ fn refusal(error: LayerError) -> Refused {
 
 #[cfg(test)]
 mod tests {
+    use axum::response::IntoResponse;
+    use cluster_manager::pool::CloseCode;
+    use cluster_manager::{MessageError, Reply};
+    use cluster_testkit::mocks::MockMessenger;
+
     use super::*;
+    use crate::calls::tests::{node, refused, reply, timed_out};
+
+    type Step = (&'static str, Channel, Result<Reply, MessageError>);
+
+    const NAMED: Channel = AskLayerAs::CHANNEL;
+    const UNNAMED: Channel = AskLayer::CHANNEL;
+
+    /// The status of a change that the servers `a` and `b` are asked for. Exactly these calls must be made, in order.
+    async fn status_after(steps: impl IntoIterator<Item = Step>) -> u16 {
+        let mut messenger = MockMessenger::new();
+        let steps = Vec::from_iter(steps);
+        let (count, mut steps) = (steps.len(), steps.into_iter());
+        messenger.expect_call().times(count).returning(move |to, request| {
+            let (server, channel, outcome) = steps.next().unwrap();
+            assert_eq!((to.as_str(), request.channel, request.timeout), (server, channel, CHANGE_TIMEOUT));
+            outcome
+        });
+        let request = LayerRequest { may_change: true, route: "r".into(), parameters: Parameters::new() };
+        let call = AskLayer { layer: "l".into(), group: "g".into(), request };
+        let answer = ask_in_turn(&messenger, vec![node("a"), node("b")], call, Some("o".into())).await;
+        answer.into_response().status().as_u16()
+    }
+
+    fn done() -> Reply {
+        reply::<AskLayer>(&Some(Ok("{}".into())))
+    }
+
+    #[tokio::test]
+    async fn a_change_that_was_not_handled_goes_to_the_next_server() {
+        let gone = MessageError::NotAMember { node: node("a") };
+        for first in [Err(gone), Err(refused("a", CloseCode::DRAINING)), Ok(reply::<AskLayer>(&None))] {
+            assert_eq!(status_after([("a", NAMED, first), ("b", NAMED, Ok(done()))]).await, 200);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_change_that_may_have_been_handled_goes_to_no_other_server() {
+        assert_eq!(status_after([("a", NAMED, Err(timed_out("a")))]).await, 502);
+        let conflict = reply::<AskLayer>(&Some(Err(LayerError::Conflict(String::new()))));
+        assert_eq!(status_after([("a", NAMED, Ok(conflict))]).await, 409);
+    }
+
+    #[tokio::test]
+    async fn a_server_that_takes_no_operators_name_is_asked_last_without_it() {
+        let old = ("a", NAMED, Err(refused("a", CloseCode::UNSUPPORTED)));
+        let without_group = ("b", NAMED, Ok(reply::<AskLayer>(&None)));
+        assert_eq!(status_after([old, without_group, ("a", UNNAMED, Ok(done()))]).await, 200);
+    }
+
+    #[tokio::test]
+    async fn a_group_that_no_server_has_is_not_found() {
+        assert_eq!(status_after(["a", "b"].map(|server| (server, NAMED, Ok(reply::<AskLayer>(&None))))).await, 404);
+    }
 
     /// The values follow from `docs/dev/wire.md`.
     #[test]

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster_manager::cluster::traits::Messenger;
 use cluster_manager::pool::{PeerError, Way, in_words};
 use cluster_manager::{Channel, Cluster, Context, HandlerError, MessageError, NodeId, TypedRequest};
 use futures_util::future::join_all;
@@ -69,11 +70,11 @@ async fn try_path(cluster: &Cluster, to: &NodeId) -> Result<Path, String> {
 }
 
 /// Has these agents try their paths. An agent that does not report counts as a blocked path from this one.
-pub(super) async fn try_all(cluster: &Cluster, agents: Vec<NodeId>) -> Vec<Pair> {
+pub(super) async fn try_all(messenger: &impl Messenger, agents: Vec<NodeId>) -> Vec<Pair> {
     let of_one = async |agent: NodeId| {
-        calls::ask(cluster, &agent, &TryPaths, PATH_TIMEOUT * 2).await.unwrap_or_else(|error| {
+        calls::ask(messenger, &agent, &TryPaths, PATH_TIMEOUT * 2).await.unwrap_or_else(|error| {
             let path = Path::Blocked { reason: format!("it has not reported its paths: {}", in_words(&error)) };
-            vec![Pair { from: cluster.node().to_string(), to: agent.to_string(), path }]
+            vec![Pair { from: messenger.node().to_string(), to: agent.to_string(), path }]
         })
     };
     join_all(agents.into_iter().map(of_one)).await.concat()
@@ -102,7 +103,22 @@ pub(super) fn findings(pairs: &[Pair]) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use cluster_testkit::mocks::MockMessenger;
+
     use super::*;
+    use crate::calls::tests::{node, reply, timed_out};
+
+    #[tokio::test]
+    async fn an_agent_that_does_not_report_counts_as_a_blocked_path_from_this_one() {
+        let mut messenger = MockMessenger::new();
+        messenger.expect_node().return_const(node("a"));
+        messenger.expect_call().withf(|to, _| to.as_str() == "b").once().returning(|_, _| Err(timed_out("b")));
+        let reported = vec![Pair { from: "c".into(), to: "a".into(), path: Path::Tcp { round_trip_us: 1 } }];
+        messenger.expect_call().once().returning(move |_, _| Ok(reply::<TryPaths>(&reported)));
+        let pairs = try_all(&messenger, vec![node("b"), node("c")]).await;
+        let found = findings(&pairs).into_iter().map(|found| format!("{}: {}", found.nodes[0], found.what));
+        assert_eq!(Vec::from_iter(found), ["a: reached over TCP only from c", "b: not reached from a"]);
+    }
 
     #[test]
     fn troubled_paths_are_grouped_by_their_destination() {
