@@ -7,10 +7,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_manager::cluster::traits::Messenger;
 use cluster_manager::pool::Link;
 use cluster_manager::{Cluster, Context, NodeId, Request, request_fn};
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{FuturesUnordered, Stream, StreamExt as _};
 use tokio::time::sleep;
 
 use super::admission::Dialability;
@@ -74,12 +74,9 @@ pub(super) async fn run(context: &ArbiterContext) {
 
 async fn ask(context: &ArbiterContext, servers: &[NodeId]) {
     let Some(cluster) = context.cluster.upgrade().filter(|_| !servers.is_empty()) else { return };
-    let call = |server| cluster.call(server, Request::new(PROBE, REQUEST, 2 * DIAL_TIMEOUT));
-    let mut replies = FuturesUnordered::from_iter(servers.iter().take(ASKED_MAX).map(call));
-    while let Some(reply) = replies.next().await {
-        // A call that fails says nothing about the way back.
-        let Ok(reply) = reply else { continue };
-        if reply.body == REACHED {
+    let mut dials = request_dials(&cluster, servers);
+    while let Some(was_reached) = dials.next().await {
+        if was_reached {
             return context.update(|state| {
                 state.registration.dialability = Dialability::Settled;
                 state.diallers.clear();
@@ -90,8 +87,55 @@ async fn ask(context: &ArbiterContext, servers: &[NodeId]) {
     sleep(context.timing.interval()).await;
 }
 
+/// Yields whether each server has reached this node. A call that fails says nothing about the way back.
+fn request_dials<'a>(messenger: &'a impl Messenger, servers: &'a [NodeId]) -> impl Stream<Item = bool> + Unpin {
+    let call = |server| messenger.call(server, Request::new(PROBE, REQUEST, 2 * DIAL_TIMEOUT));
+    let replies = FuturesUnordered::from_iter(servers.iter().take(ASKED_MAX).map(call));
+    replies.filter_map(|reply| std::future::ready(reply.ok().map(|reply| reply.body == REACHED)))
+}
+
 async fn until_other_servers(context: &ArbiterContext, asked: &[NodeId]) {
     while context.state().diallers == asked {
         context.has_diallers.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_manager::types::Life;
+    use cluster_manager::{PeerError, Reply};
+    use cluster_testkit::mocks::{MockMessenger, SlowMessenger};
+
+    use super::*;
+
+    /// What a newcomer learns from servers that behave as they are named.
+    async fn dials(servers: &[&str]) -> Vec<bool> {
+        let mut messenger = MockMessenger::new();
+        messenger.expect_call().withf(|_, request| request.body == REQUEST).returning(|server, request| {
+            let body = match server.as_str() {
+                "silent" => return Err(PeerError::Timeout { node: server.clone(), timeout: request.timeout }.into()),
+                "reaches" => REACHED,
+                _ => UNREACHED,
+            };
+            Ok(Reply::new(Life::new(1, 0), body))
+        });
+        let delay = |server: &NodeId, _: &Request| DIAL_TIMEOUT * u32::from(server.as_str() == "slow");
+        let servers = Vec::from_iter(servers.iter().map(|name| name.parse().unwrap()));
+        request_dials(&SlowMessenger::new(messenger, delay), &servers).collect().await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_fails_is_no_failed_dial() {
+        assert_eq!(dials(&["silent", "misses"]).await, [false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_server_holds_up_no_other() {
+        assert_eq!(dials(&["slow", "reaches"]).await, [true, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_first_three_servers_are_asked() {
+        assert_eq!(dials(&["a", "b", "c", "reaches"]).await, [false; 3]);
     }
 }

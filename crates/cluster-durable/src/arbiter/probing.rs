@@ -9,7 +9,11 @@
 //! The *arbiter* is the store in its role of granting shards. A suspect that fails them counts as unreached when
 //! the heartbeat loop decides who serves. An *interval* is the time between two heartbeats, and `Timing::late` is three.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use cluster_manager::cluster::Events;
+use cluster_manager::cluster::traits::{Messenger, NodeRegistry};
 use cluster_manager::types::{Claim, Delivery, EventKind, Finding};
 use cluster_manager::{Channel, MessageError, NodeId, PeerError, Request};
 use futures_util::future::join_all;
@@ -46,13 +50,19 @@ pub(super) async fn follow(context: &ArbiterContext, mut events: Events) {
 }
 
 fn suspect(context: &ArbiterContext, node: &NodeId) {
-    let Some(member) = context.cluster.upgrade().and_then(|cluster| cluster.member(node.as_str())) else { return };
-    let life = member.life.get();
-    let suspects = &mut context.state().suspects;
-    if suspects.get(node).is_none_or(|known| known.life != life) {
-        suspects.insert(member.node, Suspicion::new(life));
+    let Some(cluster) = context.cluster.upgrade() else { return };
+    if add_suspect(&cluster, &mut context.state().suspects, node) {
+        context.has_suspects.notify_one();
     }
-    context.has_suspects.notify_one();
+}
+
+/// Returns whether `node` is a member.
+fn add_suspect(registry: &impl NodeRegistry, suspects: &mut BTreeMap<NodeId, Suspicion>, node: &NodeId) -> bool {
+    let Some(life) = registry.lookup_member(node).map(|member| member.claim.life.get()) else { return false };
+    if suspects.get(node).is_none_or(|known| known.life != life) {
+        suspects.insert(node.clone(), Suspicion::new(life));
+    }
+    true
 }
 
 /// Sends heartbeats more often for a while, because a member that arrives is about to change the rows.
@@ -76,11 +86,7 @@ pub(super) async fn probe(context: &ArbiterContext) {
     loop {
         let Some(cluster) = context.cluster.upgrade() else { return std::future::pending().await };
         let suspects = prune_suspects(context);
-        let probe = async |node: &NodeId| {
-            let outcome = cluster.call(node, Request::new(PROBE, "", context.timing.late())).await;
-            matches!(outcome, Ok(_) | Err(MessageError::Peer(PeerError::Refused { .. })))
-        };
-        let outcomes = join_all(suspects.iter().map(probe)).await;
+        let outcomes = join_all(suspects.iter().map(|node| is_reached(&cluster, node, context.timing.late()))).await;
         drop(cluster);
         for (node, was_reached) in suspects.iter().zip(outcomes) {
             context.state().suspects.entry(node.clone()).and_modify(|suspicion| suspicion.handle_probe(was_reached));
@@ -91,6 +97,11 @@ pub(super) async fn probe(context: &ArbiterContext) {
         // The pause also gives membership time to explain a link that has just ended.
         sleep(context.timing.interval()).await;
     }
+}
+
+async fn is_reached(messenger: &impl Messenger, node: &NodeId, timeout: Duration) -> bool {
+    let outcome = messenger.call(node, Request::new(PROBE, "", timeout)).await;
+    matches!(outcome, Ok(_) | Err(MessageError::Peer(PeerError::Refused { .. })))
 }
 
 /// Drops the suspects that are cleared or have no row, and returns the others.
@@ -105,3 +116,6 @@ fn prune_suspects(context: &ArbiterContext) -> Vec<NodeId> {
     });
     state.suspects.keys().cloned().collect()
 }
+
+#[cfg(test)]
+mod tests;
