@@ -10,18 +10,19 @@ use bytes::Bytes;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::router::{ChannelTaken, Handled};
 use cluster_manager::pool::{CloseCode, RequestHandler, StreamHandler};
-use cluster_manager::{Cluster, Context, Events, HandlerError};
+use cluster_manager::{Cluster, Context, HandlerError};
 use futures_util::FutureExt;
 use futures_util::future::Fuse;
 use tokio::io::AsyncReadExt;
 
+use crate::RaftId;
 use crate::consensus::Consensus;
 use crate::encoding::Format;
 use crate::failed::Failed;
 use crate::group::Group;
+use crate::succession::{self, Departures};
 use crate::transfer::{self, Receiver};
 use crate::wire::{self, Unreadable};
-use crate::{RaftId, succession};
 
 /// Serves the group's channel until the node ends. If the channel is taken, Raft is ended.
 pub(crate) async fn begin<R: Consensus>(cluster: &Cluster, group: &Arc<Group>, raft: R) -> Result<(), ChannelTaken> {
@@ -35,7 +36,7 @@ pub(crate) async fn begin<R: Consensus>(cluster: &Cluster, group: &Arc<Group>, r
         serving.raft.end().await;
         return Err(taken);
     }
-    cluster.spawner().spawn(Box::pin(serving.follow(cluster.subscribe())));
+    cluster.spawner().spawn(Box::pin(serving.follow(Departures::new(cluster))));
     Ok(())
 }
 
@@ -54,18 +55,17 @@ impl<R: Consensus> fmt::Debug for Serving<R> {
 impl<R: Consensus> Serving<R> {
     /// Holds an election when the leader is gone, and stops Raft when the node ends. Otherwise Raft, which can no
     /// longer reach any member, would hold elections forever.
-    async fn follow(self: Arc<Self>, mut node: Events) {
+    async fn follow(self: Arc<Self>, mut departures: Departures) {
         let mut repeating = pin!(Fuse::terminated());
         loop {
-            let news = tokio::select! {
+            let gone = tokio::select! {
                 biased;
                 () = self.group.stopped.notified() => return,
-                news = node.recv() => news,
+                gone = departures.next() => gone,
                 () = &mut repeating => continue,
             };
-            let Some(news) = news else { break };
-            if let Some(gone) = succession::ended(&news)
-                && self.group.settings.early_elections
+            let Some(gone) = gone else { break };
+            if self.group.settings.early_elections
                 && self.group.may_stand.load(Ordering::Relaxed)
                 && let Some(turn) = succession::follow(&self.raft, &self.group, gone).await
             {

@@ -6,7 +6,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_manager::{Delivery, Event, EventKind, Finding};
+use cluster_manager::cluster::traits::NodeRegistry;
+use cluster_manager::{Delivery, EventKind, Events, Finding};
 
 use crate::RaftId;
 use crate::consensus::Consensus;
@@ -21,15 +22,26 @@ const CHECKS: usize = 3;
 const CHECK_PAUSE: Duration = Duration::from_millis(1_500);
 const CHECK_STAGGER: Duration = Duration::from_millis(500);
 
-/// The member that has ended, if the event reports one. A member that is only silent may still lead.
-pub(crate) fn ended<S>(news: &Delivery<S, Event>) -> Option<RaftId> {
-    let Delivery::Event { event, .. } = news else { return None };
-    match &event.kind {
-        EventKind::Failed(member, evidence) if evidence.finding == Some(Finding::ProcessEnded) => Some(member.node()),
-        EventKind::Left(member) | EventKind::Away(member) => Some(member.node()),
-        _ => None,
+/// The members whose processes end. A member that is only silent may still lead.
+pub(crate) struct Departures(Events);
+
+impl Departures {
+    pub(crate) fn new(registry: &impl NodeRegistry) -> Self {
+        Self(registry.subscribe())
     }
-    .map(RaftId::from)
+
+    /// Returns `None` once this node has ended. It is cancel safe.
+    pub(crate) async fn next(&mut self) -> Option<RaftId> {
+        loop {
+            let Delivery::Event { event, .. } = self.0.recv().await? else { continue };
+            let member = match &event.kind {
+                EventKind::Failed(member, evidence) if evidence.finding == Some(Finding::ProcessEnded) => member,
+                EventKind::Left(member) | EventKind::Away(member) => member,
+                _ => continue,
+            };
+            return Some(RaftId::from(member.node()));
+        }
+    }
 }
 
 /// Holds an election if `gone` was the leader. Returns the number of voters that go before this one, if it has stood.
@@ -72,5 +84,67 @@ pub(crate) async fn repeat(raft: &impl Consensus, group: &Group, turn: u32) {
             return;
         }
         raft.stand().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use cluster_manager::SharedNodeRegistry;
+    use cluster_manager::types::{Accusation, Evidence, Instant};
+    use cluster_testkit::mocks::{MockNodeRegistry, alive_member};
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    /// The departures that are read after all these events were published, and the node has ended.
+    async fn departures(events: impl IntoIterator<Item = EventKind>) -> Vec<String> {
+        let source = SharedNodeRegistry::new("a".parse().unwrap());
+        let (mut registry, subscription) = (MockNodeRegistry::new(), source.subscribe());
+        registry.expect_subscribe().once().return_once(|| subscription);
+        let mut departures = Departures::new(&registry);
+        events.into_iter().for_each(|kind| source.note(Instant::ORIGIN, kind));
+        source.close();
+        let mut names = Vec::new();
+        while let Some(gone) = departures.next().await {
+            names.push(gone.to_string());
+        }
+        names
+    }
+
+    fn failed(name: &str, finding: Option<Finding>) -> EventKind {
+        let mut evidence = Evidence::bare(Accusation::Gossip);
+        evidence.finding = finding;
+        EventKind::Failed(Arc::new(alive_member(name)), evidence)
+    }
+
+    #[tokio::test]
+    async fn only_a_process_that_has_ended_departs() {
+        let events = [
+            failed("silent", None),
+            failed("ended", Some(Finding::ProcessEnded)),
+            failed("hangs", Some(Finding::ProcessHangs)),
+            failed("cut-off", Some(Finding::MachineSilent)),
+            EventKind::Alive(Arc::new(alive_member("silent"))),
+            EventKind::Left(Arc::new(alive_member("left"))),
+            EventKind::Away(Arc::new(alive_member("restarts"))),
+        ];
+        assert_eq!(departures(events).await, ["ended", "left", "restarts"]);
+    }
+
+    /// Raft would be ended if a gap looked like the end of the node.
+    #[test]
+    fn departures_go_on_after_missed_events() {
+        let source = SharedNodeRegistry::new("a".parse().unwrap());
+        let (mut registry, subscription) = (MockNodeRegistry::new(), source.subscribe());
+        registry.expect_subscribe().once().return_once(|| subscription);
+        let mut departures = Departures::new(&registry);
+        assert!(departures.next().now_or_never().is_none());
+        (0..10_000).for_each(|members| source.note(Instant::ORIGIN, EventKind::Merged { members }));
+        assert!(departures.next().now_or_never().is_none());
+        assert!(source.dropped_events() > 0);
+        source.note(Instant::ORIGIN, failed("b", Some(Finding::ProcessEnded)));
+        assert_eq!(departures.next().now_or_never().flatten().unwrap().to_string(), "b");
     }
 }
