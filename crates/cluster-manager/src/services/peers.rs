@@ -18,6 +18,7 @@ use self::itself::{Itself, Place};
 use self::ledger::Ledger;
 use cluster_failure::BreakerState;
 use cluster_gossip::SharedNodeRegistry;
+use cluster_gossip::traits::NodeRegistry;
 use cluster_pool::{
     ConnectionPool, Own, OwnedPeer, Peer, PeerConfig, PeerEvent, PeerEvents, PeerMetrics, PeerState, Router, Spawner,
 };
@@ -309,9 +310,7 @@ impl Shared {
 
     /// No event says that a member has failed which was already away when this node first heard of it.
     fn handle_silent_change(&self, change: Delivery<(), NodeId>) {
-        let is_gone = |node: &NodeId| {
-            !self.registry.snapshot().member(node.as_str()).is_some_and(|member| member.state().keeps_its_place())
-        };
+        let is_gone = |node: &NodeId| !matches!(Presence::of(&self.registry, node), Presence::Present(_));
         let changed = match change {
             Delivery::Event { event: node, .. } => vec![NodeId::clone(&node)],
             Delivery::Snapshot { .. } => self.peers.lock().keys().cloned().collect(),
@@ -344,21 +343,22 @@ impl Shared {
     /// An event may be outdated by the time it is read: a member that is back by now keeps its peer.
     fn remove(&self, node: &NodeId) {
         let mut peers = self.peers.lock();
-        let members = self.registry.snapshot();
-        if let Some(member) = members.member(node.as_str()).filter(|member| member.state().keeps_its_place()) {
+        let presence = Presence::of(&self.registry, node);
+        if let Presence::Present(member) = &presence {
             cluster_sites::reachable!(crate::sites::PEER_BACK_BY_NOW);
             drop(peers);
             return self.refresh(member);
         }
         let gone = peers.remove(node);
         drop(peers);
-        let member = members.member(node.as_str());
         // A member says that it leaves before its handlers have finished.
-        if member.is_some_and(|member| member.state() == State::Left) {
+        if presence == Presence::Left {
             return gone.into_iter().for_each(|peer| self.close_gracefully(peer));
         }
         gone.iter().for_each(OwnedPeer::close);
-        member.iter().for_each(|member| self.pool.close_failed(node, member.claim.life));
+        if let Presence::Failed(life) = presence {
+            self.pool.close_failed(node, life);
+        }
     }
 
     fn close_gracefully(&self, peer: OwnedPeer) {
@@ -385,6 +385,26 @@ impl Shared {
         let members = self.registry.snapshot();
         self.router.drop_replies(|sender, life| members.member(sender.as_str()).is_none_or(|it| has_ended(it, life)));
         self.forget(|node| members.member(node.as_str()).is_none(), false);
+    }
+}
+
+/// What the registry says of a member now, which decides what becomes of its peer.
+#[derive(Debug, PartialEq)]
+enum Presence {
+    Present(Box<Member>),
+    Left,
+    Failed(Life),
+    Unknown,
+}
+
+impl Presence {
+    fn of(registry: &impl NodeRegistry, node: &NodeId) -> Self {
+        match registry.lookup_member(node) {
+            Some(member) if member.state().keeps_its_place() => Self::Present(Box::new(member)),
+            Some(member) if member.state() == State::Left => Self::Left,
+            Some(member) => Self::Failed(member.claim.life),
+            None => Self::Unknown,
+        }
     }
 }
 

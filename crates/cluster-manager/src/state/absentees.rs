@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use cluster_gossip::MemberTable;
 use cluster_types::sync::Mutex;
 use cluster_types::{Member, NodeId};
 use tokio::sync::Notify;
@@ -46,20 +45,21 @@ impl Absentees {
         self.forgotten.notified().await;
     }
 
-    /// Returns those that are still absent. One that the table lacks was forgotten if a live process has known it, or
-    /// if this node has had company while `is_overdue`.
-    pub(crate) fn beside(&self, members: &MemberTable, own: &NodeId, is_overdue: bool) -> Vec<Saved> {
+    /// Returns those that are still absent. One that the sorted `members` lack was forgotten if a live process has known
+    /// it, or if this node has had company while `is_overdue`.
+    pub(crate) fn beside(&self, members: &[Member], own: &NodeId, is_overdue: bool) -> Vec<Saved> {
         let others = members.iter().filter(|member| member.node() != own && member.state().is_live());
-        let oldest = others.map(|member| boot_ms(member)).min();
+        let oldest = others.map(boot_ms).min();
         let is_forgotten = |saved: &Saved| oldest.is_some_and(|boot| is_overdue || Some(boot) <= saved.known_by_ms);
         let mut all = self.all.lock();
-        all.retain(|node, saved| members.member(node.as_str()).is_none() && !is_forgotten(saved));
+        all.retain(|node, saved| members.binary_search_by_key(&node, Member::node).is_err() && !is_forgotten(saved));
         all.values().cloned().collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use cluster_gossip::traits::NodeRegistry;
     use cluster_gossip::{SharedNodeRegistry, Statement};
     use cluster_types::{Claim, Incarnation, Instant, Life};
 
@@ -76,7 +76,7 @@ mod tests {
                 registry.apply(Instant::START, Statement::about(claim, Instant::START, None));
             }
             let absentees = Absentees::new(vec![Saved { member, known_by_ms: Some(100) }]);
-            !absentees.beside(&registry.snapshot(), &own, is_overdue).is_empty()
+            !absentees.beside(&registry.list_members(), &own, is_overdue).is_empty()
         };
         assert!(is_kept(&[], true), "alone");
         assert!(is_kept(&[("b", 101)], false), "all have restarted");

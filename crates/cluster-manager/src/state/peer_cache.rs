@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_failure::lease::Record;
-use cluster_gossip::SharedNodeRegistry;
+use cluster_gossip::traits::NodeRegistry;
 use cluster_pool::Spawner;
 use cluster_types::{ClusterName, Delivery, NodeId, State};
 use tokio::sync::mpsc;
@@ -65,7 +65,7 @@ impl Drop for PeerCache {
 struct Writer {
     file: StateFile,
     storage: Arc<dyn Storage>,
-    registry: SharedNodeRegistry,
+    registry: Box<dyn NodeRegistry>,
     own: NodeId,
     addr: SocketAddr,
     absentees: Arc<Absentees>,
@@ -92,7 +92,7 @@ impl PeerCache {
         storage: Arc<dyn Storage>,
         (cluster, own, addr): (ClusterName, NodeId, SocketAddr),
         reap_after: Duration,
-        registry: SharedNodeRegistry,
+        registry: impl NodeRegistry + 'static,
         spawner: &dyn Spawner,
     ) -> Result<Self, StartError> {
         let (finish, stop, tasks) = (CancellationToken::new(), CancellationToken::new(), TaskTracker::new());
@@ -124,7 +124,7 @@ impl PeerCache {
         let writer = Writer {
             file,
             storage,
-            registry,
+            registry: Box::new(registry),
             own,
             addr,
             absentees: Arc::clone(&absentees),
@@ -237,9 +237,9 @@ impl Writer {
 
     /// The members that are known now, and the absentees.
     fn state(&self) -> state_file::State {
-        let table = self.registry.snapshot();
+        let table = self.registry.list_members();
         let others = || table.iter().filter(|member| *member.node() != self.own);
-        let known_by_ms = others().map(|member| boot_ms(member)).max();
+        let known_by_ms = others().map(boot_ms).max();
         let mut members = self.absentees.beside(&table, &self.own, self.overdue_at.is_none());
         members.extend(others().map(|member| {
             let (node, left) = (member.node().clone(), member.state() == State::Left);
@@ -316,3 +316,6 @@ fn clear_unfinished(storage: &dyn Storage, path: &Path) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,7 +8,6 @@ use cluster_manager::pool::in_words;
 use cluster_manager::{Cluster, Host, Profile, State};
 use cluster_testkit::MemoryNet;
 use cluster_testkit::mocks::{MockResolver, MockStorage};
-use tokio::time::Instant;
 
 use super::{TIMEOUT, authority, credentials, host, start, until};
 
@@ -50,33 +49,6 @@ async fn a_damaged_state_file_is_set_aside_and_the_members_are_written_down() {
     for other in others {
         other.shutdown(TIMEOUT).await;
     }
-}
-
-/// While the disk is full, writes are retried at growing intervals. Once there is room, the members are written even if
-/// none has joined or left since.
-#[tokio::test(start_paused = true)]
-async fn a_writing_that_failed_is_tried_again_though_nothing_changes() {
-    let (net, authority) = (MemoryNet::new(), authority());
-    let mut storage = MockStorage::new();
-    storage.expect_remove_unfinished().returning(|_| Ok(0));
-    storage.expect_read().returning(|_| Err(std::io::ErrorKind::NotFound.into()));
-    let tries = Arc::new(std::sync::Mutex::new(Vec::new()));
-    let tried = Arc::clone(&tries);
-    let full_until = Instant::now() + Duration::from_secs(200);
-    storage.expect_replace().returning(move |_, _| {
-        tried.lock().unwrap().push(Instant::now());
-        if Instant::now() < full_until { Err(std::io::ErrorKind::StorageFull.into()) } else { Ok(()) }
-    });
-    let credentials = credentials(&authority, "a");
-    let transport = Arc::new(net.transport(&credentials));
-    let host = Host { storage: Arc::new(storage), ..host(transport, MockResolver::new()) };
-    let node = Cluster::builder(credentials, Profile::Local).state("state").start_on(host).unwrap();
-    tokio::time::sleep(Duration::from_secs(600)).await;
-    let tries = tries.lock().unwrap().clone();
-    let waits: Vec<u64> = tries.windows(2).map(|pair| (pair[1] - pair[0]).as_secs()).collect();
-    assert_eq!(waits, [1, 2, 4, 8, 16, 32, 60, 60, 60], "twice as long each time, up to a minute");
-    assert!(tries[8] < full_until && tries[9] >= full_until, "and no more once it is written");
-    node.shutdown(TIMEOUT).await;
 }
 
 /// The members that a former process wrote down are used as seeds. A file that cannot be read prevents the start.
