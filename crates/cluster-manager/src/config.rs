@@ -61,6 +61,15 @@ impl Profile {
         };
         QuicConfig { initial_rtt, ..QuicConfig::default() }
     }
+
+    /// Sets only what differs between the profiles.
+    fn apply(self, config: &mut ClusterConfig) {
+        let SwimConfig { budget, probe_timeout, death_grace, .. } = self.swim();
+        config.swim.budget = budget;
+        config.swim.probe_timeout = probe_timeout;
+        config.swim.death_grace = death_grace;
+        config.quic.initial_rtt = self.quic().initial_rtt;
+    }
 }
 
 impl fmt::Display for Profile {

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::weak::{OwnHandle, Served};
 use super::{Cluster, Events, Running, observer};
-use crate::config::{ClusterConfig, Profile};
+use crate::config::{ClusterConfig, FileError, Profile};
 use crate::discovery::Discovery;
 use crate::error::StartError;
 use crate::joining::address_search::{AddressSearch, Found};
@@ -98,6 +98,21 @@ impl ClusterBuilder {
         self
     }
 
+    /// Sets the keys that the text of a [settings file](ClusterConfig::from_toml) names, and keeps all other settings.
+    ///
+    /// - `meta` adds to the metadata, and replaces the values of the keys that it names.
+    /// - `profile` sets `pause`, `period`, `wake`, `probe_timeout`, `death_grace` and `initial_rtt`, unless the file
+    ///   names them too.
+    /// - `[peers.backoff]` and `[peers.breaker]` each count as one setting, with the default for a key that is left out.
+    ///
+    /// # Errors
+    /// The text is not TOML, or has an unknown key or a value that cannot be read. [`start`](Self::start) checks the
+    /// ranges, and whether the settings fit together.
+    pub fn apply_toml(mut self, text: &str) -> Result<Self, FileError> {
+        self.config.apply_toml(text)?;
+        Ok(self)
+    }
+
     /// The settings so far.
     #[must_use]
     pub const fn settings(&self) -> &ClusterConfig {
@@ -163,8 +178,9 @@ impl ClusterBuilder {
         self
     }
 
-    /// Replaces all settings, for example by those of a [file](ClusterConfig::from_toml), including the profile and
-    /// everything set before: call `bind` and `configure` after this.
+    /// Replaces **all** settings, including the profile, the metadata, the features and the address that
+    /// [`Cluster::from_token`] binds. A new [`ClusterConfig`] binds 127.0.0.1, which no other machine can reach. To change
+    /// only some settings, use [`configure`](Self::configure), or [`apply_toml`](Self::apply_toml) for a file.
     #[must_use]
     pub fn config(mut self, config: ClusterConfig) -> Self {
         self.config = config;

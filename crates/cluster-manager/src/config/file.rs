@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster_failure::lease::Roster;
 use cluster_failure::{BackoffConfig, BreakerConfig, ConfigError, Jitter, PauseBudget};
 use cluster_pool::in_words;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 pub use super::choices::{CongestionSetting, OverTcpSetting, OverflowSetting};
 use super::readiness::Readiness;
@@ -327,7 +329,7 @@ impl cluster_types::Blamed for FileError {
 
 impl ClusterConfig {
     /// Reads settings from the text of a TOML file: a profile, and the differences from it. The result has been
-    /// checked.
+    /// checked. To keep what a builder has set already, use [`apply_toml`](crate::ClusterBuilder::apply_toml) instead.
     ///
     /// Besides the sections of the agent's settings file, it takes the keys `profile`, `bind`, `advertise`,
     /// `advertise_also`, `expect`, `readiness`, `roster`, `trust_kernel` and `meta`, spelt with underscores. Every
@@ -352,21 +354,37 @@ impl ClusterConfig {
     /// # Errors
     /// The error names the line, the key or the value, and what is allowed.
     pub fn from_toml(text: &str) -> Result<Self, FileError> {
-        let file: FileSettings =
-            toml::from_str(text).map_err(|e| FileError::Syntax(e.to_string().trim_end().into()))?;
-        let mut config = Self::new(file.profile.unwrap_or_default());
-        config.bind = file.bind.unwrap_or(config.bind);
-        config.readiness = file.readiness.unwrap_or_default();
-        (config.advertise, config.advertise_also, config.expect) = (file.advertise, file.advertise_also, file.expect);
-        let roster = file.roster.map(cluster_failure::lease::Roster::new).transpose();
-        config.roster = roster.map_err(|e| FileError::Syntax(format!("roster: {}", in_words(&e))))?;
-        config.trust_kernel = file.trust_kernel;
-        let wrong = |e: cluster_types::MetadataError| FileError::Syntax(format!("meta: {e}"));
-        config.set_metadata(file.meta).map_err(wrong)?;
-        let FileSettings { membership, links, pool, peers, .. } = file;
-        Tuning { membership, links, pool, peers }.apply(&mut config)?;
+        let mut config = Self::new(Profile::default());
+        config.apply_toml(text)?;
         config.check()?;
         Ok(config)
+    }
+
+    /// Sets the keys that the text names. After an error, some of them may be set.
+    pub(crate) fn apply_toml(&mut self, text: &str) -> Result<(), FileError> {
+        let syntax = |e: toml::de::Error| FileError::Syntax(e.to_string().trim_end().into());
+        let file: FileSettings = toml::from_str(text).map_err(syntax)?;
+        // The released field `trust_kernel` is a `bool`, which cannot tell a missing key from `false`.
+        let keys: BTreeMap<String, IgnoredAny> = toml::from_str(text).map_err(syntax)?;
+        if keys.contains_key("trust_kernel") {
+            self.trust_kernel = file.trust_kernel;
+        }
+        if let Some(profile) = file.profile {
+            profile.apply(self);
+        }
+        self.bind = file.bind.unwrap_or(self.bind);
+        self.advertise = file.advertise.or(self.advertise);
+        self.advertise_also = file.advertise_also.or(self.advertise_also);
+        self.expect = file.expect.or(self.expect);
+        self.readiness = file.readiness.unwrap_or(self.readiness);
+        if let Some(voters) = file.roster {
+            let roster = Roster::new(voters).map_err(|e| FileError::Syntax(format!("roster: {}", in_words(&e))))?;
+            self.roster = Some(roster);
+        }
+        let changes = file.meta.into_iter().map(|(key, value)| (key, Some(value)));
+        self.metadata = self.metadata.with(changes).map_err(|e| FileError::Syntax(format!("meta: {e}")))?;
+        let FileSettings { membership, links, pool, peers, .. } = file;
+        Ok(Tuning { membership, links, pool, peers }.apply(self)?)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_manager::pool::Role;
-use cluster_manager::{Cluster, ClusterBuilder, Profile, StartError, Token, TokenSource};
+use cluster_manager::{Cluster, ClusterBuilder, Feature, Profile, StartError, Token, TokenSource};
 
 async fn node(name: &str, token: &Token) -> ClusterBuilder {
     let source = TokenSource::new(token.clone()).holder(Role::Node(name.parse().unwrap()));
@@ -33,4 +33,22 @@ async fn a_node_with_seeds_is_never_ready_before_it_has_joined_and_a_bad_seed_st
     assert!(!waiting.health().await.is_ready());
     let wrong = node("a", &token).await.seeds(["http://db"]).start().await;
     assert!(matches!(wrong, Err(StartError::Seed(_))), "{wrong:?}");
+}
+
+#[tokio::test]
+async fn a_settings_file_keeps_the_bind_address_the_metadata_and_the_features() {
+    let source = TokenSource::new(Token::generate().unwrap()).holder(Role::Node("a".parse().unwrap()));
+    let node = Cluster::from_token(source, Profile::Local).await.unwrap();
+    let node = node.metadata([("role", "store"), ("zone", "old")]).features(Feature::application(1));
+    let before = node.settings().clone();
+    assert!(before.bind.ip().is_unspecified() && !before.facts.features().is_empty());
+
+    let node = node.apply_toml("expect = 3\nmeta = { zone = 'new' }").unwrap();
+
+    let after = node.settings();
+    assert_eq!(after.expect, Some(3));
+    assert_eq!(after.bind, before.bind);
+    assert_eq!(Vec::from_iter(after.metadata.iter()), [("role", "store"), ("zone", "new")]);
+    assert_eq!(after.facts.features(), before.facts.features());
+    assert_eq!(after.swim.budget.total(), Duration::from_secs(2), "the profile is still `local`");
 }

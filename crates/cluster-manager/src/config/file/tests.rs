@@ -150,6 +150,45 @@ fn every_setting_out_of_range_is_named_with_what_is_allowed() {
     insta::assert_snapshot!(told);
 }
 
+/// Settings in which every key outside the sections, and one in each section, differs from its default.
+fn customised(profile: &str) -> ClusterConfig {
+    let keys = "bind = '10.0.0.1:1'\nadvertise = '10.0.0.2:2'\nadvertise_also = '[fd00::3]:3'\nexpect = 5\n\
+        readiness = 'majority'\nroster = ['a']\ntrust_kernel = true\nmeta.role = 'store'\n\
+        membership.lifelines = false\nlinks.threads = 2\npool.dials_max = 7\npeers.breaker.failures = 9";
+    ClusterConfig::from_toml(&format!("profile = '{profile}'\n{keys}")).unwrap()
+}
+
+fn applied(mut config: ClusterConfig, text: &str) -> ClusterConfig {
+    config.apply_toml(text).expect(text);
+    config
+}
+
+#[test]
+fn a_file_without_keys_changes_nothing() {
+    for text in ["", "[meta]\n[membership]\n[links]\n[pool]\n[peers]"] {
+        assert_eq!(format!("{:?}", applied(customised("wan"), text)), format!("{:?}", customised("wan")));
+    }
+}
+
+#[test]
+fn a_key_that_names_its_default_replaces_an_earlier_value() {
+    let config = applied(customised("lan"), "trust_kernel = false\nmembership.lifelines = true");
+    assert!(!config.trust_kernel && config.swim.lifelines);
+}
+
+#[test]
+fn a_profile_sets_all_that_differs_between_profiles_and_nothing_else() {
+    let mut config = customised("lan");
+    for (name, profile) in [("wan", Profile::Wan), ("local", Profile::Local), ("lan", Profile::Lan)] {
+        let text = format!("profile = '{name}'");
+        let from_defaults = applied(ClusterConfig::new(Profile::Lan), &text);
+        assert_eq!(format!("{from_defaults:?}"), format!("{:?}", ClusterConfig::new(profile)));
+        config = applied(config, &text);
+        assert_eq!(format!("{config:?}"), format!("{:?}", customised(name)));
+        assert!(!config.swim.lifelines && config.quic.threads == 2);
+    }
+}
+
 #[test]
 fn keys_of_the_backoff_and_the_breaker_can_be_left_out() {
     for profile in ["lan", "wan", "local"] {
