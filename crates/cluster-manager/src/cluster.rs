@@ -106,7 +106,7 @@ impl std::ops::Deref for Inner {
 /// | a request | [`request`](Self::request); with headers, [`call`](Self::call) | [`ask`](Self::ask) | the reply |
 /// | a stream | [`open_stream`](Self::open_stream), [`open_stream_with`](Self::open_stream_with) | [`open_call`](Self::open_call) | both directions |
 /// | a large transfer | [`open_bulk`](Self::open_bulk) | | a stream on a connection of its own |
-/// | many members | [`send_to_all`](Self::send_to_all), [`send_to`](Self::send_to) | [`ask_where`](Self::ask_where) | an outcome or a reply for each |
+/// | many members | [`send_to`](Self::send_to) | [`ask_where`](Self::ask_where) | an outcome or a reply for each |
 /// | a key's replicas | [`quorum_caller`](Self::quorum_caller) | the same | the first good replies |
 /// | all members, by gossip | [`broadcast`](Self::broadcast) | | no outcome |
 /// | a handle to keep | [`peer`](Self::peer); for tower, [`service`](Self::service); the bare [`link`](Self::link) | | |

@@ -17,6 +17,7 @@ use std::time::Duration;
 use cluster_manager::Context;
 use cluster_manager::{Channel, Message, Router, TypedMessage};
 use cluster_testkit::{DiskFile, SimNode, Simulation};
+use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 
 const RAISES: u64 = 20;
@@ -90,7 +91,7 @@ async fn counter(node: SimNode) -> Result<(), Box<dyn Error + Send + Sync>> {
         let _ = raise(&own, &replica, &name).await;
         // Nodes that are cut off miss nothing: the next message contains all counts again.
         let counts = replica.with(|counts| counts.clone());
-        drop(cluster.send_to_all(Message::of(&counts)?.with_time_to_live(S)).await);
+        cluster.send_to(|_| true, Message::of(&counts)?.with_time_to_live(S)).count().await;
         node.sleep(S).await;
     }
 }

@@ -1,11 +1,9 @@
-//! One request to many members, and requests to a member whose name is a text.
+//! One request to many members.
 
 use std::pin::Pin;
 use std::time::Duration;
 
-use bytes::Bytes;
-use cluster_pool::Request;
-use cluster_pool::{Channel, Reply, TypedRequest};
+use cluster_pool::{Request, TypedRequest};
 use cluster_types::NodeId;
 use futures_util::stream::{self, Stream, StreamExt};
 
@@ -87,23 +85,5 @@ impl Cluster {
             }
         });
         Box::pin(asked.buffer_unordered(at_once.max(1)))
-    }
-
-    /// As [`request`](Self::request), with the member's name as a text and a body that is copied.
-    ///
-    /// # Errors
-    /// As for [`request`](Self::request), or the text is not a valid name.
-    ///
-    /// # Cancel safety
-    /// Safe, as [`request`](Self::request) is.
-    pub async fn request_by_name(
-        &self,
-        node: &str,
-        channel: Channel,
-        body: impl AsRef<[u8]>,
-        timeout: Duration,
-    ) -> Result<Reply, MessageError> {
-        let body = Bytes::copy_from_slice(body.as_ref());
-        self.request(&node.parse()?, channel, body, timeout).await
     }
 }

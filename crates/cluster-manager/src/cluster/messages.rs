@@ -12,7 +12,7 @@ use cluster_pool::{
 };
 use cluster_types::NodeId;
 use futures_util::future::BoxFuture;
-use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
+use futures_util::stream::{FuturesUnordered, Stream};
 use tokio::time::Instant;
 use tracing::Instrument;
 
@@ -247,21 +247,11 @@ impl Cluster {
         }
     }
 
-    /// Sends a message to every other member, over its link, and returns the outcome for each. Unlike
-    /// [`broadcast`](Self::broadcast), which goes by gossip, the message may be long and has outcomes. A member whose
-    /// queue is full (4 MiB by default) counts as having rejected it. One that is away is waited for, within the
-    /// message's time to live.
+    /// Sends a message to every other member that matches `filter`, and yields each outcome as it arrives. Dropping the
+    /// stream cancels no message.
     ///
-    /// # Cancel safety
-    /// Safe: messages that were accepted go out.
-    pub async fn send_to_all(&self, message: Message) -> Vec<(NodeId, Result<Outcome, MessageError>)> {
-        let mut ended: Vec<_> = self.send_to(|_| true, message).collect().await;
-        ended.sort_by(|(a, _), (b, _)| a.cmp(b));
-        ended
-    }
-
-    /// As [`send_to_all`](Self::send_to_all), to the members that match `filter`; yields each outcome as it arrives.
-    /// Dropping the stream cancels no message.
+    /// Unlike with [`broadcast`](Self::broadcast), the message may be long. A member whose queue is full (4 MiB by
+    /// default) counts as having rejected it. One that is away is waited for, within the message's time to live.
     #[must_use = "it says what became of them"]
     pub fn send_to(&self, filter: impl Fn(&MemberInfo) -> bool, message: Message) -> Outcomes {
         let ended = FuturesUnordered::new();

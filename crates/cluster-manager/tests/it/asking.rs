@@ -82,6 +82,7 @@ async fn only_so_many_are_asked_at_once_and_dropping_the_stream_cancels_them() {
 }
 
 #[tokio::test]
+#[expect(deprecated, reason = "a released method must keep working")]
 async fn seeds_names_and_metadata_may_be_borrowed_texts() {
     let authority = Cluster::local_authority("test").expect("an authority");
     let a = member("a", &authority, None).await;

@@ -250,6 +250,7 @@ async fn a_handler_has_its_node_and_does_not_keep_it() {
 }
 
 #[tokio::test]
+#[expect(deprecated, reason = "a released method must keep working")]
 async fn send_to_all_returns_an_outcome_for_each_member() {
     let authority = Cluster::local_authority("test").expect("an authority");
     let a = start("a", &authority, Router::new()).await;
