@@ -19,6 +19,7 @@ impl Bug {
     pub const SkipFarewell: Self = Self::SkipLeave;
 }
 
+/// # Deprecated
 impl Cluster {
     /// As [`request`](Self::request), with the member's name as a text and a body that is copied.
     ///

@@ -7,9 +7,11 @@ use std::sync::{Arc, Weak};
 
 use cluster_gossip::keys::{KeyBatch, Writer};
 use cluster_pool::anywhere::anywhere;
-use cluster_pool::identity::CredentialsSource;
-use cluster_pool::{Credentials, Identity, PkiError, Revocations, Router, RuntimeSpawner, Spawner, StreamServer};
-use cluster_types::{Facts, Feature, Features, Instant, Life, Metadata, MetadataError};
+use cluster_pool::identity::{CredentialsSource, TokenSource, Validity};
+use cluster_pool::{
+    Authority, Credentials, Identity, PkiError, Revocations, Router, RuntimeSpawner, Spawner, StreamServer,
+};
+use cluster_types::{ClusterName, Facts, Feature, Features, Instant, Life, Metadata, MetadataError, NodeId};
 use tokio::sync::oneshot;
 
 use super::weak::{OwnHandle, Served};
@@ -19,6 +21,7 @@ use crate::discovery::Discovery;
 use crate::error::StartError;
 use crate::joining::address_search::{AddressSearch, Found};
 use crate::joining::join::{Seed, SeedError};
+use crate::machine::clock::unix_ms;
 use crate::machine::host::Host;
 use crate::start::certificate::Revoked;
 use crate::start::node_thread::NodeThread;
@@ -65,8 +68,84 @@ pub struct ClusterBuilder {
     metadata_error: Option<MetadataError>,
 }
 
+/// # Starting a node
+impl Cluster {
+    /// Builds a node that issues its own certificate from a token. It binds [every interface](crate::address::everywhere)
+    /// and [finds](ClusterBuilder::find_address) the address to advertise. **Whoever has the token can take any name.**
+    ///
+    /// ```no_run
+    /// use cluster_manager::{Cluster, Profile, TokenSource};
+    ///
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let token = TokenSource::from_env()?; // CLUSTER_TOKEN, from `cluster token new`
+    /// let node = Cluster::from_token(token, Profile::Lan).await?;
+    /// let cluster = node.seeds(["db.internal"]).start().await?;
+    /// cluster.ready().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The token cannot be read, or the node has no name and the host's is not a valid one.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn from_token(token: TokenSource, profile: Profile) -> Result<ClusterBuilder, PkiError> {
+        Ok(Self::from_source(Arc::new(token), profile)
+            .await?
+            .bind(crate::joining::address::everywhere())
+            .find_address([]))
+    }
+
+    /// Builds a node whose credentials come from a source: [files](cluster_pool::identity::CredentialFiles) that
+    /// another program replaces, a [directory](cluster_pool::Pki::source) with an authority, or your own
+    /// implementation. The node reads the source again for as long as it lives, every 30 s or twelve times in the life
+    /// of a certificate. New credentials and revocations take effect at once; a renewal closes no link.
+    ///
+    /// Health warns when the certificate has a week or a twentieth of its lifetime left, whichever is shorter. Once it
+    /// has expired, the other nodes report `breaker_open` for this node, until it has a valid certificate again.
+    ///
+    /// # Errors
+    /// The credentials or revocations cannot be read, or a revocation list cannot be verified.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn from_source(source: Arc<dyn CredentialsSource>, profile: Profile) -> Result<ClusterBuilder, PkiError> {
+        let (credentials, revoked) = (source.credentials(unix_ms() / 1_000).await?, source.revocations().await?);
+        revoked.check(&credentials)?;
+        Ok(Self::builder(credentials, profile).renewed_by(source, revoked))
+    }
+
+    /// Builds a node from credentials and the settings of a profile.
+    ///
+    /// These credentials are never renewed. Health warns when their certificate has a week or a quarter of its lifetime
+    /// left, whichever is shorter.
+    #[must_use]
+    pub fn builder(credentials: Credentials, profile: Profile) -> ClusterBuilder {
+        ClusterBuilder::new(Ok(credentials), profile)
+    }
+
+    /// Builds a node for use on one machine: a free port of 127.0.0.1, short timeouts, and credentials from an
+    /// authority in memory.
+    #[must_use]
+    pub fn local(name: &str, authority: &Authority) -> ClusterBuilder {
+        let issue = |name: &NodeId| authority.issue(name, Validity::days(unix_ms() / 1_000, 30));
+        let credentials = NodeId::new(name).map_err(PkiError::from).and_then(|n| issue(&n));
+        ClusterBuilder::new(credentials, Profile::Local)
+    }
+
+    /// Creates an authority in memory, for [`Cluster::local`]. It lasts as long as the process.
+    ///
+    /// # Errors
+    /// The name is invalid, or the system has no randomness.
+    pub fn local_authority(cluster: &str) -> Result<Authority, PkiError> {
+        let name = ClusterName::new(cluster)?;
+        Authority::generate(name, unix_ms() / 1_000)
+    }
+}
+
 impl ClusterBuilder {
-    pub(super) fn new(credentials: Result<Credentials, PkiError>, profile: Profile) -> Self {
+    fn new(credentials: Result<Credentials, PkiError>, profile: Profile) -> Self {
         Self {
             credentials,
             config: ClusterConfig::new(profile),
@@ -128,7 +207,7 @@ impl ClusterBuilder {
     }
 
     /// The node's metadata, by key: its role, its zone, its version. Replaces the metadata set before; to change it
-    /// while the node runs, see [`Cluster::change_metadata`].
+    /// while the node runs, see [`Cluster::edit_metadata`].
     #[must_use]
     pub fn metadata<K: Into<String>, V: Into<String>>(mut self, pairs: impl IntoIterator<Item = (K, V)>) -> Self {
         match Metadata::new(pairs) {
@@ -303,7 +382,7 @@ impl ClusterBuilder {
     }
 
     /// Sets the source that the credentials are read from again, and the revocations that it returned at first.
-    pub(super) fn renewed_by(mut self, source: Arc<dyn CredentialsSource>, revoked: Revocations) -> Self {
+    fn renewed_by(mut self, source: Arc<dyn CredentialsSource>, revoked: Revocations) -> Self {
         (self.source, self.revoked.by_source) = (Some(source), revoked);
         self
     }

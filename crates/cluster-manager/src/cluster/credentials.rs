@@ -5,6 +5,7 @@ use cluster_pool::{Credentials, ReloadError, Revocations};
 
 use super::Cluster;
 
+/// # Credentials
 impl Cluster {
     /// Reads the [source](Self::from_source) of the credentials now instead of at its next time. Returns whether there
     /// was something new, which is then in use; always `false` if the node has no source.

@@ -10,7 +10,6 @@ use cluster_types::{Event, EventKind, Evidence, NodeId, State};
 use tokio::sync::oneshot;
 
 use super::Cluster;
-use crate::config::ClusterConfig;
 use crate::config::readiness::Readiness;
 use crate::driver::Command;
 use crate::driver::standing::Standing;
@@ -23,53 +22,59 @@ use crate::report::metrics::{Metrics, Sources};
 /// A loop that works answers within microseconds.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// # Health and diagnostics
 impl Cluster {
-    /// Explains why a member is in its state: what is known about it, from whom, since when, and what would change it.
-    /// Works for this node itself, too, and for members that failed or left, until they are forgotten.
-    ///
-    /// # Errors
-    /// No member of that name is known, or the node is shutting down.
+    /// The health of this node. Answers within a second, even if the membership loop does not.
     ///
     /// # Cancel safety
     /// Safe.
-    pub async fn explain(&self, node: &NodeId) -> Result<Explanation, ExplainError> {
-        let (reply, grounds) = oneshot::channel();
-        self.command(Command::Explain { node: node.clone(), reply }).await.ok_or(ExplainError::ShuttingDown)?;
-        let (at, grounds, link_failure) = grounds.await.map_err(|_stopped| ExplainError::ShuttingDown)?;
-        let grounds = grounds.ok_or_else(|| ExplainError::Unknown { node: node.clone() })?;
-        let mut recent = self.0.registry.recent(node);
-        recent.drain(..recent.len().saturating_sub(RECENT_MAX));
-        Ok(Explanation {
-            own: *node == self.0.own.node,
-            at,
-            grounds,
-            verdict: self.0.registry.last_verdict(node),
-            recent,
-            link_failure,
-            link: self.0.pool.current(LinkClass::Control, node).as_ref().map(LinkReport::of),
-            peer: self.0.peers.known(node).as_ref().map(Peer::explain),
-        })
-    }
-
-    /// The evidence with which a member was last suspected or declared failed here, if it ever was.
-    #[must_use]
-    pub fn evidence(&self, node: &NodeId) -> Option<Evidence> {
-        match self.0.registry.last_verdict(node)?.kind {
-            EventKind::Suspected(_, evidence) | EventKind::Failed(_, evidence) => Some(evidence),
-            _ => None,
+    pub async fn health(&self) -> Health {
+        let (reply, health) = oneshot::channel();
+        let ask = async {
+            self.command(Command::Health { reply }).await?;
+            health.await.ok()
+        };
+        let answer = anywhere(std::pin::pin!(async { tokio::time::timeout(LOOP_TIMEOUT, ask).await })).await;
+        let health = match answer {
+            Ok(Some(health)) => health,
+            Ok(None) => Health { leaving: true, ..Health::default() },
+            Err(_elapsed) => Health::default(),
+        };
+        let health = self.complete_health(health);
+        if !health.loop_answers {
+            return health;
         }
+        // No discovery has said yet whether there is a cluster to join.
+        let unanswered = health.discoveries.iter().any(|discovery| discovery.answers == 0);
+        let joining = match self.0.config.expect {
+            Some(expected) => health.most_seen < expected,
+            None => health.joining || (unanswered && health.live_others == 0),
+        };
+        let only_itself_at = health.only_itself_at.clone().filter(|_| self.0.config.expect.is_none());
+        let readiness = match self.0.config.readiness {
+            // The arbiter knows whether an isolated node is the one that serves.
+            Readiness::Any if self.0.leading.servers.has_arbiter.is_set() => Readiness::Always,
+            policy => policy,
+        };
+        Health { joining, only_itself_at, expected: self.0.config.expect, readiness, ..health }
     }
 
-    /// The last 1,024 events, oldest first.
-    #[must_use]
-    pub fn recent_events(&self) -> Vec<Arc<Event>> {
-        self.0.registry.recent_events()
+    /// Sets whether the application on top of this node is healthy. A process whose application hangs still answers
+    /// probes; its answers then say so, and the others report `health_check_failed`. They do not declare this node
+    /// failed for it.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn set_healthy(&self, healthy: bool) {
+        self.0.leading.servers.is_unhealthy.set(!healthy);
+        // An error means that the node has stopped.
+        let _ = self.command(Command::SetHealth(healthy)).await;
     }
 
-    /// The settings that this node was started with.
+    /// Makes room for a problem of your own in this node's [health](Self::health).
     #[must_use]
-    pub fn config(&self) -> &ClusterConfig {
-        &self.0.config
+    pub fn problem_slot(&self, kind: ProblemKind) -> ProblemSlot {
+        self.0.problems.add(kind)
     }
 
     /// This node's standing: whether a majority has answered it recently. That is a guarantee only with a roster.
@@ -77,17 +82,17 @@ impl Cluster {
     /// To answer on behalf of the cluster, from a lease or a cache, first read what you will answer with, *then* call
     /// this, and answer only if the standing [is good](Standing::is_good).
     ///
-    /// **With a [roster](ClusterConfig::roster)** this is a lease from a majority of the voters: of two nodes in good
+    /// **With a [roster](crate::ClusterConfig::roster)** this is a lease from a majority of the voters: of two nodes in good
     /// standing, neither leaves the other out of its view, whatever is cut, restarted or joined. Only voters are ever
     /// good. After a voter was killed, the others are not good for up to the failure timeout (6.3 s in `lan`), unless they
-    /// [trust the kernel](ClusterConfig::trust_kernel).
+    /// [trust the kernel](crate::ClusterConfig::trust_kernel).
     ///
     /// A member that was given no roster still gets only advice, even if others have one. On such a member, prefer a
     /// lease from [`hold`](Self::hold), which lasts while a majority of the voters renews it.
     ///
     /// **Without one** it is advice, because each node counts its majority among the members that it knows: both sides
     /// of a partition can be good if members change sides or all nodes of one side restart, once more nodes run
-    /// than [`expect`](ClusterConfig::expect) says. An answer counts for 4.8 s in `lan`. A node that was away
+    /// than [`expect`](crate::ClusterConfig::expect) says. An answer counts for 4.8 s in `lan`. A node that was away
     /// or has just joined is good one failure timeout and one probe period after a majority answers. Members that fell
     /// silent count against the smaller side until they are back or [forgotten](Self::forget), and newcomers there do not
     /// count for it.
@@ -134,6 +139,48 @@ impl Cluster {
         self.metrics_with(self.complete_health(Health::default())).without_health()
     }
 
+    /// Explains why a member is in its state: what is known about it, from whom, since when, and what would change it.
+    /// Works for this node itself, too, and for members that failed or left, until they are forgotten.
+    ///
+    /// # Errors
+    /// No member of that name is known, or the node is shutting down.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn explain(&self, node: &NodeId) -> Result<Explanation, ExplainError> {
+        let (reply, grounds) = oneshot::channel();
+        self.command(Command::Explain { node: node.clone(), reply }).await.ok_or(ExplainError::ShuttingDown)?;
+        let (at, grounds, link_failure) = grounds.await.map_err(|_stopped| ExplainError::ShuttingDown)?;
+        let grounds = grounds.ok_or_else(|| ExplainError::Unknown { node: node.clone() })?;
+        let mut recent = self.0.registry.recent(node);
+        recent.drain(..recent.len().saturating_sub(RECENT_MAX));
+        Ok(Explanation {
+            own: *node == self.0.own.node,
+            at,
+            grounds,
+            verdict: self.0.registry.last_verdict(node),
+            recent,
+            link_failure,
+            link: self.0.pool.current(LinkClass::Control, node).as_ref().map(LinkReport::of),
+            peer: self.0.peers.known(node).as_ref().map(Peer::explain),
+        })
+    }
+
+    /// The evidence with which a member was last suspected or declared failed here, if it ever was.
+    #[must_use]
+    pub fn evidence(&self, node: &NodeId) -> Option<Evidence> {
+        match self.0.registry.last_verdict(node)?.kind {
+            EventKind::Suspected(_, evidence) | EventKind::Failed(_, evidence) => Some(evidence),
+            _ => None,
+        }
+    }
+
+    /// The last 1,024 events, oldest first.
+    #[must_use]
+    pub fn recent_events(&self) -> Vec<Arc<Event>> {
+        self.0.registry.recent_events()
+    }
+
     fn metrics_with(&self, health: Health) -> Metrics {
         let members = self.0.registry.snapshot();
         let count = |state| (state, members.iter().filter(|member| member.state() == state).count());
@@ -161,47 +208,6 @@ impl Cluster {
             metrics.add_group(layer.group(), layer.metrics());
         }
         metrics
-    }
-
-    /// The health of this node. Answers within a second, even if the membership loop does not.
-    ///
-    /// # Cancel safety
-    /// Safe.
-    pub async fn health(&self) -> Health {
-        let (reply, health) = oneshot::channel();
-        let ask = async {
-            self.command(Command::Health { reply }).await?;
-            health.await.ok()
-        };
-        let answer = anywhere(std::pin::pin!(async { tokio::time::timeout(LOOP_TIMEOUT, ask).await })).await;
-        let health = match answer {
-            Ok(Some(health)) => health,
-            Ok(None) => Health { leaving: true, ..Health::default() },
-            Err(_elapsed) => Health::default(),
-        };
-        let health = self.complete_health(health);
-        if !health.loop_answers {
-            return health;
-        }
-        // No discovery has said yet whether there is a cluster to join.
-        let unanswered = health.discoveries.iter().any(|discovery| discovery.answers == 0);
-        let joining = match self.0.config.expect {
-            Some(expected) => health.most_seen < expected,
-            None => health.joining || (unanswered && health.live_others == 0),
-        };
-        let only_itself_at = health.only_itself_at.clone().filter(|_| self.0.config.expect.is_none());
-        let readiness = match self.0.config.readiness {
-            // The arbiter knows whether an isolated node is the one that serves.
-            Readiness::Any if self.0.leading.servers.has_arbiter.is_set() => Readiness::Always,
-            policy => policy,
-        };
-        Health { joining, only_itself_at, expected: self.0.config.expect, readiness, ..health }
-    }
-
-    /// Makes room for a problem of your own in this node's [health](Self::health).
-    #[must_use]
-    pub fn problem_slot(&self, kind: ProblemKind) -> ProblemSlot {
-        self.0.problems.add(kind)
     }
 
     /// Adds what is known without the membership loop.

@@ -1,5 +1,6 @@
 //! The shutdown of a node: six phases, each with a time limit.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_gossip::swim::LeaveProgress;
@@ -24,6 +25,7 @@ const THREAD_GRACE: Duration = Duration::from_millis(100);
 /// How long the voters get to confirm that this node's names are free. After that, the lease runs out by itself.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// # Stopping
 impl Cluster {
     /// Leaves the cluster and ends everything, in six phases within `timeout`, plus up to 0.6 s for closing, which is
     /// always granted. A second call waits for the first and returns its report.
@@ -62,6 +64,31 @@ impl Cluster {
     /// As [`shutdown`](Self::shutdown).
     pub async fn shutdown_to_restart(&self, back_within: Duration, timeout: Duration) -> ShutdownReport {
         self.end(timeout, Some(back_within)).await
+    }
+
+    /// Drains this node, or takes it back. A drained node moves its shards to the other members, and stays a member, a
+    /// voter and a caller. It still serves a group that only drained members take. A restart ends the drain.
+    pub fn set_drained(&self, is_drained: bool) {
+        crate::services::shards::set_drained(&self.0.leading, is_drained);
+    }
+
+    /// Waits until the node has ended: by its [`shutdown`](Self::shutdown), or by itself.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn stopped(&self) {
+        self.0.commands.closed().await;
+    }
+
+    /// Waits until this node's name turns out to belong to another live process that had it first, and returns that
+    /// process's address. Otherwise, waits for ever. Any number of callers may wait.
+    ///
+    /// This node then stays out of the cluster, even when the name becomes free: shut it down, and start a new one.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn name_lost(&self) -> SocketAddr {
+        *self.0.name_lost.wait().await
     }
 
     /// Cancelled when this node has begun to stop: by a shutdown, or earlier by whoever runs it. From then on it does not

@@ -18,6 +18,7 @@ use crate::state::state_file::Remembered;
 const LOOK_FIRST: Duration = Duration::from_millis(2);
 const LOOK_MAX: Duration = Duration::from_millis(100);
 
+/// # Joining a cluster
 impl Cluster {
     /// Waits until this node [is ready](crate::Health::is_ready) and knows the members of its cluster, or that it is the
     /// first. There is no timeout; meanwhile, [`health`](Self::health) says what is missing. Problems in
@@ -47,16 +48,6 @@ impl Cluster {
             anywhere(pin!(async { tokio::time::sleep(pause).await })).await;
             pause = (pause * 2).min(LOOK_MAX);
         }
-    }
-
-    /// How often this node has returned from [isolation](crate::Health::isolated). It is `None` while the node is out of
-    /// touch: isolated, or still checking the verdicts that it reached alone. With `go_on_alone` it is always 0.
-    ///
-    /// A node that is out of touch may lack members and keys that are well, so publish no list from it. In a new epoch,
-    /// the keys are back once a new [watch](crate::Keys::watch) has caught up.
-    #[must_use]
-    pub fn contact_epoch(&self) -> Option<u64> {
-        self.0.first_join.contact_epoch()
     }
 
     /// Joins through the seeds, trying all at once; returns when the first has accepted this node. Names are resolved
@@ -89,6 +80,29 @@ impl Cluster {
         self.join_with(seeds, true).await
     }
 
+    /// The addresses of members when this node last ran, from its [state file](crate::ClusterBuilder::state): worth joining
+    /// through, in addition to the seeds. They include members that had left by then: if every seed is either this node
+    /// itself or one of those, and none answers for ten seconds, this node is the first of its cluster, and ready.
+    ///
+    /// [`ClusterBuilder::seeds`](crate::ClusterBuilder::seeds) joins through them by itself. Prefer it: a join that is
+    /// given these addresses keeps waiting for a member that is forgotten meanwhile.
+    #[must_use]
+    pub fn remembered(&self) -> Vec<JoinSeed> {
+        let others =
+            self.0.peer_cache.remembered().iter().flat_map(Remembered::places).filter(|addr| *addr != self.0.own.addr);
+        others.map(JoinSeed::Addr).collect()
+    }
+
+    /// How often this node has returned from [isolation](crate::Health::isolated). It is `None` while the node is out of
+    /// touch: isolated, or still checking the verdicts that it reached alone. With `go_on_alone` it is always 0.
+    ///
+    /// A node that is out of touch may lack members and keys that are well, so publish no list from it. In a new epoch,
+    /// the keys are back once a new [watch](crate::Keys::watch) has caught up.
+    #[must_use]
+    pub fn contact_epoch(&self) -> Option<u64> {
+        self.0.first_join.contact_epoch()
+    }
+
     async fn join_with(
         &self,
         seeds: impl IntoIterator<Item = impl Into<JoinSeed>>,
@@ -111,18 +125,5 @@ impl Cluster {
         }
         self.0.searches.watch(&seeds);
         Ok(report)
-    }
-
-    /// The addresses of members when this node last ran, from its [state file](crate::ClusterBuilder::state): worth joining
-    /// through, in addition to the seeds. They include members that had left by then: if every seed is either this node
-    /// itself or one of those, and none answers for ten seconds, this node is the first of its cluster, and ready.
-    ///
-    /// [`ClusterBuilder::seeds`](crate::ClusterBuilder::seeds) joins through them by itself. Prefer it: a join that is
-    /// given these addresses keeps waiting for a member that is forgotten meanwhile.
-    #[must_use]
-    pub fn remembered(&self) -> Vec<JoinSeed> {
-        let others =
-            self.0.peer_cache.remembered().iter().flat_map(Remembered::places).filter(|addr| *addr != self.0.own.addr);
-        others.map(JoinSeed::Addr).collect()
     }
 }

@@ -36,7 +36,52 @@ impl LeaderWatch {
     }
 }
 
+/// # Leaders and locks
 impl Cluster {
+    /// Runs `job` whenever this node leads `name`, by the rules of [`lead`](Self::lead). Any member may call it: it finds
+    /// the members that were given a roster, and they grant the lease. While there are none, it waits, and
+    /// [`health`](Self::health) says so.
+    ///
+    /// A change of the roster ends every lease. This call then drops the job, and starts it again when this node is
+    /// next elected. If the job instead returns when [`Term::stopping`] completes, this call returns too. Call it again
+    /// if [`Term::stop_reason`] was `RosterChange`.
+    ///
+    /// # Errors
+    /// The name is invalid, or the node shuts down.
+    ///
+    /// # Cancel safety
+    /// As [`lead`](Self::lead).
+    #[doc(alias = "lock")]
+    pub async fn hold<F: Future>(&self, name: &str, job: impl FnMut(Term) -> F) -> Result<F::Output, LeadError> {
+        self.run_in_terms(checked(name)?, Mode::Wait, job).await
+    }
+
+    /// As [`hold`](Self::hold), but it does not wait for a name that is taken, and runs `job` at most once. The voters'
+    /// answer usually takes a round trip, and at most one failure timeout.
+    ///
+    /// # Errors
+    /// Those of `hold`, and [`Taken`](LeadError::Taken), [`NoQuorum`](LeadError::NoQuorum) or
+    /// [`Expired`](LeadError::Expired).
+    ///
+    /// # Cancel safety
+    /// As [`lead`](Self::lead).
+    #[doc(alias = "try_lock")]
+    pub async fn try_hold<F: Future>(&self, name: &str, job: impl FnOnce(Term) -> F) -> Result<F::Output, LeadError> {
+        let candidacy = Candidacy::new(&self.0.leading, checked(name)?, Mode::Try)?;
+        let patience = self.0.config.swim.budget.total() / QUORUM_CHECKS;
+        let mut checks = 0;
+        loop {
+            if let Ok(tenure) = tokio::time::timeout(patience, candidacy.elected()).await {
+                return tenure?.run(job).await.ok_or(LeadError::Expired);
+            }
+            checks += 1;
+            let quorum = self.health().await.quorum.unwrap_or_default();
+            if !quorum.has_majority() || checks == QUORUM_CHECKS {
+                return Err(LeadError::NoQuorum { missing: quorum.missing });
+            }
+        }
+    }
+
     /// Runs `job` whenever this node leads `name`, and returns its result once it completes. Of all callers with this
     /// name, on all nodes, at most one has a valid [`Term`] at any time.
     ///
@@ -98,23 +143,6 @@ impl Cluster {
         self.run_in_terms(name, Mode::AsVoter, job).await
     }
 
-    /// As [`lead`](Self::lead), on any member. It needs no roster of its own: it finds the members that were given one,
-    /// and they grant the lease. While there are none, it waits, and [`health`](Self::health) says so.
-    ///
-    /// A change of the roster ends every lease. This call then drops the job, and starts it again when this node is
-    /// next elected. If the job instead returns when [`Term::stopping`] completes, this call returns too. Call it again
-    /// if [`Term::stop_reason`] was `RosterChange`.
-    ///
-    /// # Errors
-    /// The name is invalid, or the node shuts down.
-    ///
-    /// # Cancel safety
-    /// As [`lead`](Self::lead).
-    #[doc(alias = "lock")]
-    pub async fn hold<F: Future>(&self, name: &str, job: impl FnMut(Term) -> F) -> Result<F::Output, LeadError> {
-        self.run_in_terms(checked(name)?, Mode::Wait, job).await
-    }
-
     async fn run_in_terms<F: Future>(
         &self,
         name: Name,
@@ -125,32 +153,6 @@ impl Cluster {
         loop {
             if let Some(output) = candidacy.elected().await?.run(&mut job).await {
                 return Ok(output);
-            }
-        }
-    }
-
-    /// As [`hold`](Self::hold), but it does not wait for a name that is taken, and runs `job` at most once. The voters'
-    /// answer usually takes a round trip, and at most one failure timeout.
-    ///
-    /// # Errors
-    /// Those of `hold`, and [`Taken`](LeadError::Taken), [`NoQuorum`](LeadError::NoQuorum) or
-    /// [`Expired`](LeadError::Expired).
-    ///
-    /// # Cancel safety
-    /// As [`lead`](Self::lead).
-    #[doc(alias = "try_lock")]
-    pub async fn try_hold<F: Future>(&self, name: &str, job: impl FnOnce(Term) -> F) -> Result<F::Output, LeadError> {
-        let candidacy = Candidacy::new(&self.0.leading, checked(name)?, Mode::Try)?;
-        let patience = self.0.config.swim.budget.total() / QUORUM_CHECKS;
-        let mut checks = 0;
-        loop {
-            if let Ok(tenure) = tokio::time::timeout(patience, candidacy.elected()).await {
-                return tenure?.run(job).await.ok_or(LeadError::Expired);
-            }
-            checks += 1;
-            let quorum = self.health().await.quorum.unwrap_or_default();
-            if !quorum.has_majority() || checks == QUORUM_CHECKS {
-                return Err(LeadError::NoQuorum { missing: quorum.missing });
             }
         }
     }
@@ -168,15 +170,26 @@ impl Cluster {
         self.0.leading.leader_of(name)
     }
 
+    /// Follows [`leader_of`](Self::leader_of).
+    pub fn watch_leader(&self, name: &str) -> LeaderWatch {
+        LeaderWatch { leading: Arc::clone(&self.0.leading), name: name.to_owned(), known: None }
+    }
+
     /// All names that have a leader; see [`leader_of`](Self::leader_of).
     #[must_use]
     pub fn leaders(&self) -> BTreeMap<String, Leader> {
         self.0.leading.leaders()
     }
+}
 
-    /// Follows [`leader_of`](Self::leader_of).
-    pub fn watch_leader(&self, name: &str) -> LeaderWatch {
-        LeaderWatch { leading: Arc::clone(&self.0.leading), name: name.to_owned(), known: None }
+/// # Voters
+impl Cluster {
+    /// Gives this node another roster. It comes into force when all its voters and a majority of the present ones have
+    /// it; until then the present one goes on, and [`health`](Self::health) says so. The change ends all terms, and
+    /// running calls of [`lead`](Self::lead) go on under the new roster, unless their jobs return or it lacks this
+    /// node. Change the node's settings, too, for its next start.
+    pub fn set_roster(&self, roster: Roster) {
+        self.0.leading.set_roster(roster);
     }
 
     /// The roster that this node was given: by its [settings](crate::ClusterConfig::roster), by the first
@@ -184,16 +197,6 @@ impl Cluster {
     #[must_use]
     pub fn roster(&self) -> Option<Roster> {
         self.0.leading.roster()
-    }
-
-    /// What `cluster-shards` needs of this node for one group.
-    ///
-    /// # Errors
-    /// The name has a control character, or is empty or longer than 64 bytes.
-    pub fn shard_host(&self, group: &str) -> Result<ShardHost, LeadError> {
-        let fits = checked(group)?.len() <= NAME_LEN_MAX / 2;
-        let host = fits.then(|| ShardHost::new(Arc::clone(&self.0.leading), group));
-        host.ok_or_else(|| LeadError::Name { name: group.to_owned() })
     }
 
     /// The live members that say that they vote. Voters of version 0.3 do not say so.
@@ -234,12 +237,14 @@ impl Cluster {
         self.0.leading.recover(order).await
     }
 
-    /// Gives this node another roster. It comes into force when all its voters and a majority of the present ones have
-    /// it; until then the present one goes on, and [`health`](Self::health) says so. The change ends all terms, and
-    /// running calls of [`lead`](Self::lead) go on under the new roster, unless their jobs return or it lacks this
-    /// node. Change the node's settings, too, for its next start.
-    pub fn set_roster(&self, roster: Roster) {
-        self.0.leading.set_roster(roster);
+    /// What `cluster-shards` needs of this node for one group.
+    ///
+    /// # Errors
+    /// The name has a control character, or is empty or longer than 64 bytes.
+    pub fn shard_host(&self, group: &str) -> Result<ShardHost, LeadError> {
+        let fits = checked(group)?.len() <= NAME_LEN_MAX / 2;
+        let host = fits.then(|| ShardHost::new(Arc::clone(&self.0.leading), group));
+        host.ok_or_else(|| LeadError::Name { name: group.to_owned() })
     }
 }
 

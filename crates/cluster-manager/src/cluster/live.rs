@@ -10,7 +10,7 @@ use futures_util::stream::{self, Stream};
 
 use super::member_changes::{MemberChange, MemberChanges};
 use super::seats::{by_place, placement_of};
-use super::{Cluster, MemberInfo};
+use super::{Cluster, Events, MemberInfo};
 use crate::services::placement::Placement;
 
 /// A change of the live set. A test makes one from [`MemberInfo::new`].
@@ -182,13 +182,8 @@ fn is_equivalent(a: &MemberInfo, b: &MemberInfo) -> bool {
         && (a.state == State::Failed) == (b.state == State::Failed)
 }
 
+/// # Following members
 impl Cluster {
-    /// [`subscribe`](Self::subscribe) as a stream.
-    #[must_use]
-    pub fn events(&self) -> Pin<Box<dyn Stream<Item = Delivery<MemberTable, Event>> + Send>> {
-        Box::pin(stream::unfold(self.subscribe(), async |mut events| Some((events.recv().await?, events))))
-    }
-
     /// The live members, including this node, and every change of them. A member that is
     /// [away](cluster_types::State::Away) for a moment counts as present.
     pub fn watch(&self) -> Watch {
@@ -202,6 +197,26 @@ impl Cluster {
     /// also require [`MemberInfo::metadata_arrived`].
     pub fn watch_where(&self, filter: impl Fn(&MemberInfo) -> bool + Send + Sync + 'static) -> Watch {
         Watch::new(Some(self.member_changes()), Box::new(filter))
+    }
+
+    /// A snapshot of the members, then every later event, numbered. A slow subscriber is told how many events it missed
+    /// and gets a new snapshot; it slows nothing down. Earlier events are only reflected in the snapshot: to receive
+    /// those from the start on, use [`start_subscribed`](crate::ClusterBuilder::start_subscribed).
+    ///
+    /// Act on a failure, and not on a suspicion. Packet loss, a dead path or a healed partition can cause suspicions,
+    /// which are then refuted.
+    ///
+    /// A node that loses most packets stays a member as long as one of the nodes that monitor it hears it. A node whose
+    /// network comes and goes fails and returns each time. So give requests a timeout, and try another member.
+    #[must_use]
+    pub fn subscribe(&self) -> Events {
+        self.0.registry.subscribe()
+    }
+
+    /// [`subscribe`](Self::subscribe) as a stream.
+    #[must_use]
+    pub fn events(&self) -> Pin<Box<dyn Stream<Item = Delivery<MemberTable, Event>> + Send>> {
+        Box::pin(stream::unfold(self.subscribe(), async |mut events| Some((events.recv().await?, events))))
     }
 
     pub(super) fn member_changes(&self) -> MemberChanges {
@@ -239,7 +254,10 @@ impl Cluster {
             }
         }
     }
+}
 
+/// # Assigning keys to members
+impl Cluster {
     /// Assigns keys to the live members, including those that are [away](cluster_types::State::Away) for a moment, in
     /// proportion to the weight of each (0 for none). A member's zone is the value of `zone` in its metadata; a member
     /// with `place` in its metadata takes the place of another one ([`PLACE_KEY`](crate::PLACE_KEY)). All nodes that
@@ -260,14 +278,6 @@ impl Cluster {
     #[must_use]
     pub fn placement_with_failed(&self, weight: impl Fn(&MemberInfo) -> u32) -> Placement {
         Placement::with_failed(self.members(), weight)
-    }
-
-    /// Waits until the node has ended: by its [`shutdown`](Self::shutdown), or by itself.
-    ///
-    /// # Cancel safety
-    /// Safe.
-    pub async fn stopped(&self) {
-        self.0.commands.closed().await;
     }
 }
 

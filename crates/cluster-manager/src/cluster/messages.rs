@@ -1,39 +1,105 @@
 //! Messages with outcomes, requests with replies, and streams to members, by name.
 
-use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_pool::link::LinkStream;
 use cluster_pool::typed::request_body;
 use cluster_pool::{
-    Channel, Headers, ItemReceiver, ItemSender, Message, Outcome, Peer, PeerReport, Priority, Reply, Request, Router,
-    StreamingCall, Ticket, TypedMessage, TypedRequest,
+    Channel, Headers, ItemReceiver, ItemSender, Message, Peer, Priority, Reply, Request, Router, StreamingCall, Ticket,
+    TypedMessage, TypedRequest,
 };
 use cluster_types::NodeId;
 use futures_util::future::BoxFuture;
-use futures_util::stream::{FuturesUnordered, Stream};
 use tokio::time::Instant;
 use tracing::Instrument;
 
-use super::{Cluster, MemberInfo};
+use super::Cluster;
 use crate::error::MessageError;
 
-/// The outcome of one message for each member it was sent to, in the order in which the outcomes arrive.
-pub type Outcomes = Pin<Box<dyn Stream<Item = (NodeId, Result<Outcome, MessageError>)> + Send>>;
-
+/// # Requests and messages
+///
 /// Messages, requests and streams to a node's own name go to its own handlers, without a link.
 impl Cluster {
-    /// One member as a peer: to send many messages, to receive what no handler takes, and to follow the state of its
-    /// link. All callers share one peer, which is closed when the member fails or leaves.
-    ///
-    /// To [receive](Peer::receive), take the peer first: until then, a message without a handler may be refused after a
-    /// second.
+    /// Sends a typed request to a member and waits for the reply, for at most `timeout`. [`request`](Self::request) has
+    /// the rules.
     ///
     /// # Errors
-    /// No live member has that name, it is this node's own, or the node is shutting down.
-    pub fn peer(&self, node: &NodeId) -> Result<Peer, MessageError> {
-        self.0.peers.get(node).inspect(|peer| peer.set_claimed(true))
+    /// As for [`request`](Self::request), or the request cannot be encoded, or the reply cannot be decoded.
+    ///
+    /// # Cancel safety
+    /// Safe, as [`request`](Self::request) is, but a request with an order key is not cancelled once it is queued. For
+    /// that, send it with [`call`](Self::call) and [`Request::with_cancel_on_drop`].
+    pub async fn ask<R: TypedRequest + Sync>(
+        &self,
+        node: &NodeId,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<R::Reply, MessageError> {
+        let encode = || request_body(request).map_err(MessageError::from);
+        let span = tracing::debug_span!("request", peer = %node, channel = %R::CHANNEL);
+        let reply = match self.0.peers.own(node) {
+            None if request.order_key().is_none() => {
+                self.0.peers.get(node)?.request_lazily(R::CHANNEL, encode, timeout).instrument(span).await?
+            }
+            _ => self.call(node, Request::of(request, timeout)?).await?,
+        };
+        reply.read::<R>().map_err(|source| MessageError::Unreadable { node: node.clone(), source })
+    }
+
+    /// Queues a typed message for a member, and returns a ticket for its outcome. [`send`](Self::send) has the rules.
+    ///
+    /// # Errors
+    /// As for [`send`](Self::send), or the value cannot be encoded.
+    ///
+    /// # Cancel safety
+    /// Safe, as [`send`](Self::send) is.
+    pub async fn tell<M: TypedMessage + Sync>(&self, node: &NodeId, message: &M) -> Result<Ticket, MessageError> {
+        let encode = || Message::of(message);
+        match self.0.peers.own(node) {
+            None if message.order_key().is_none() => {
+                Ok(self.0.peers.get(node)?.send_lazily(Priority::Normal, encode).await?.map_err(Box::new)?)
+            }
+            _ => self.send(node, encode()?).await,
+        }
+    }
+
+    /// As [`request`](Self::request), with headers; see [`Peer::call`].
+    ///
+    /// # Errors
+    /// As for [`request`](Self::request).
+    ///
+    /// # Cancel safety
+    /// Safe, as [`request`](Self::request) is. But a request with an order key that has been queued is handled all the
+    /// same, until its deadline, unless it has [`Request::with_cancel_on_drop`].
+    pub async fn call(&self, node: &NodeId, request: Request) -> Result<Reply, MessageError> {
+        let span = tracing::debug_span!("request", peer = %node, channel = %request.channel);
+        match self.0.peers.own(node) {
+            Some(own) => Ok(own.call(request).instrument(span).await?),
+            None => Ok(self.0.peers.get(node)?.call(request).instrument(span).await?),
+        }
+    }
+
+    /// Sends a request to a member and waits for the reply, for at most `timeout`. A request that is given up is
+    /// cancelled at the member, too.
+    ///
+    /// A request may overtake an earlier message, unless you have awaited that message's ticket. A request to a member
+    /// that has announced a restart waits until the member is back, or until `timeout`.
+    ///
+    /// # Errors
+    /// There is no such live member, or the request failed: [`MessageError::fate`] says whether it may have been
+    /// handled.
+    ///
+    /// # Cancel safety
+    /// Safe: the other side is told that the request is cancelled; see [`Peer::request`].
+    pub async fn request(
+        &self,
+        node: &NodeId,
+        channel: Channel,
+        body: impl Into<Bytes>,
+        timeout: Duration,
+    ) -> Result<Reply, MessageError> {
+        self.call(node, Request::new(channel, body, timeout)).await
     }
 
     /// Sends a message to a member. Returns as soon as the message is in the member's queue; the ticket resolves to its
@@ -61,42 +127,22 @@ impl Cluster {
         Ok(ticket.map_err(Box::new)?)
     }
 
-    /// Sends a request to a member and waits for the reply, for at most `timeout`. A request that is given up is
-    /// cancelled at the member, too.
-    ///
-    /// A request may overtake an earlier message, unless you have awaited that message's ticket. A request to a member
-    /// that has announced a restart waits until the member is back, or until `timeout`.
-    ///
-    /// # Errors
-    /// There is no such live member, or the request failed: [`MessageError::fate`] says whether it may have been
-    /// handled.
-    ///
-    /// # Cancel safety
-    /// Safe: the other side is told that the request is cancelled; see [`Peer::request`].
-    pub async fn request(
-        &self,
-        node: &NodeId,
-        channel: Channel,
-        body: impl Into<Bytes>,
-        timeout: Duration,
-    ) -> Result<Reply, MessageError> {
-        self.call(node, Request::new(channel, body, timeout)).await
+    /// The router that serves what members send: to add and remove handlers while the node runs.
+    #[must_use]
+    pub fn router(&self) -> &Router {
+        self.0.peers.router()
     }
 
-    /// As [`request`](Self::request), with headers; see [`Peer::call`].
+    /// One member as a peer: to send many messages, to receive what no handler takes, and to follow the state of its
+    /// link. All callers share one peer, which is closed when the member fails or leaves.
+    ///
+    /// To [receive](Peer::receive), take the peer first: until then, a message without a handler may be refused after a
+    /// second.
     ///
     /// # Errors
-    /// As for [`request`](Self::request).
-    ///
-    /// # Cancel safety
-    /// Safe, as [`request`](Self::request) is. But a request with an order key that has been queued is handled all the
-    /// same, until its deadline, unless it has [`Request::with_cancel_on_drop`].
-    pub async fn call(&self, node: &NodeId, request: Request) -> Result<Reply, MessageError> {
-        let span = tracing::debug_span!("request", peer = %node, channel = %request.channel);
-        match self.0.peers.own(node) {
-            Some(own) => Ok(own.call(request).instrument(span).await?),
-            None => Ok(self.0.peers.get(node)?.call(request).instrument(span).await?),
-        }
+    /// No live member has that name, it is this node's own, or the node is shutting down.
+    pub fn peer(&self, node: &NodeId) -> Result<Peer, MessageError> {
+        self.0.peers.get(node).inspect(|peer| peer.set_claimed(true))
     }
 
     /// As [`call`](Self::call), but the future does not keep the node alive.
@@ -112,53 +158,29 @@ impl Cluster {
         let peer = self.0.peers.get(node);
         Box::pin(async move { Ok(peer?.call(request).await?) }.instrument(span))
     }
+}
 
-    /// The router that serves what members send: to add and remove handlers while the node runs.
-    #[must_use]
-    pub fn router(&self) -> &Router {
-        self.0.peers.router()
-    }
-
-    /// Sends a typed message; see [`send`](Self::send).
+/// # Streams
+impl Cluster {
+    /// Starts a [streaming call](StreamingCall), in which both sides send items. `lasts` limits its duration; inside a
+    /// handler, the call also ends when the deadline of the request being handled passes. `timeout` limits the wait for
+    /// a link.
     ///
     /// # Errors
-    /// As for [`send`](Self::send), or the value cannot be encoded.
+    /// As for [`open_stream`](Self::open_stream). The [receiver](ItemReceiver::next) reports how the call ended.
     ///
     /// # Cancel safety
-    /// Safe, as [`send`](Self::send) is.
-    pub async fn tell<M: TypedMessage + Sync>(&self, node: &NodeId, message: &M) -> Result<Ticket, MessageError> {
-        let encode = || Message::of(message);
-        match self.0.peers.own(node) {
-            None if message.order_key().is_none() => {
-                Ok(self.0.peers.get(node)?.send_lazily(Priority::Normal, encode).await?.map_err(Box::new)?)
-            }
-            _ => self.send(node, encode()?).await,
-        }
-    }
-
-    /// Sends a typed request; see [`request`](Self::request).
-    ///
-    /// # Errors
-    /// As for [`request`](Self::request), or the request cannot be encoded, or the reply cannot be decoded.
-    ///
-    /// # Cancel safety
-    /// Safe, as [`request`](Self::request) is, but a request with an order key is not cancelled once it is queued. For
-    /// that, send it with [`call`](Self::call) and [`Request::with_cancel_on_drop`].
-    pub async fn ask<R: TypedRequest + Sync>(
+    /// Safe.
+    pub async fn open_call<C: StreamingCall>(
         &self,
         node: &NodeId,
-        request: &R,
+        lasts: Option<Duration>,
         timeout: Duration,
-    ) -> Result<R::Reply, MessageError> {
-        let encode = || request_body(request).map_err(MessageError::from);
-        let span = tracing::debug_span!("request", peer = %node, channel = %R::CHANNEL);
-        let reply = match self.0.peers.own(node) {
-            None if request.order_key().is_none() => {
-                self.0.peers.get(node)?.request_lazily(R::CHANNEL, encode, timeout).instrument(span).await?
-            }
-            _ => self.call(node, Request::of(request, timeout)?).await?,
-        };
-        reply.read::<R>().map_err(|source| MessageError::Unreadable { node: node.clone(), source })
+    ) -> Result<(ItemSender<C::Request>, ItemReceiver<C::Reply>), MessageError> {
+        // A duration too long for the clock means no deadline.
+        let ends = lasts.and_then(|span| Instant::now().checked_add(span));
+        let stream = self.open_stream_with(node, C::CHANNEL, Headers::new(), ends, timeout).await?;
+        Ok(cluster_pool::calls::begin::<C>(stream, ends))
     }
 
     /// Opens a stream to the handler of a channel at a member, which may be this node. It shares the link with messages
@@ -203,27 +225,6 @@ impl Cluster {
         }
     }
 
-    /// Starts a [streaming call](StreamingCall), in which both sides send items. `lasts` limits its duration; inside a
-    /// handler, the call also ends when the deadline of the request being handled passes. `timeout` limits the wait for
-    /// a link.
-    ///
-    /// # Errors
-    /// As for [`open_stream`](Self::open_stream). The [receiver](ItemReceiver::next) reports how the call ended.
-    ///
-    /// # Cancel safety
-    /// Safe.
-    pub async fn open_call<C: StreamingCall>(
-        &self,
-        node: &NodeId,
-        lasts: Option<Duration>,
-        timeout: Duration,
-    ) -> Result<(ItemSender<C::Request>, ItemReceiver<C::Reply>), MessageError> {
-        // A duration too long for the clock means no deadline.
-        let ends = lasts.and_then(|span| Instant::now().checked_add(span));
-        let stream = self.open_stream_with(node, C::CHANNEL, Headers::new(), ends, timeout).await?;
-        Ok(cluster_pool::calls::begin::<C>(stream, ends))
-    }
-
     /// Opens a stream with a connection of its own, for large transfers: a snapshot, a backup, a shard that moves. It
     /// does not hold up the shared link, and it fills long paths; see [`Peer::open_bulk`].
     ///
@@ -245,37 +246,5 @@ impl Cluster {
             Some(own) => Ok(own.open_stream(channel, Headers::new(), None, timeout).await?),
             None => Ok(self.0.peers.get(node)?.open_bulk(channel, timeout).await?),
         }
-    }
-
-    /// Sends a message to every other member that matches `filter`, and yields each outcome as it arrives. Dropping the
-    /// stream cancels no message.
-    ///
-    /// Unlike with [`broadcast`](Self::broadcast), the message may be long. A member whose queue is full (4 MiB by
-    /// default) counts as having rejected it. One that is away is waited for, within the message's time to live.
-    #[must_use = "it says what became of them"]
-    pub fn send_to(&self, filter: impl Fn(&MemberInfo) -> bool, message: Message) -> Outcomes {
-        let ended = FuturesUnordered::new();
-        for node in self.0.peers.others() {
-            if !self.member(node.as_str()).is_some_and(|member| filter(&member)) {
-                continue;
-            }
-            // A full queue of one member must not delay the others.
-            let ticket =
-                self.0.peers.get(&node).and_then(|peer| Ok(peer.try_send(message.clone()).map_err(Box::new)?));
-            ended.push(async move {
-                let outcome = match ticket {
-                    Ok(ticket) => Ok(ticket.await),
-                    Err(error) => Err(error),
-                };
-                (node, outcome)
-            });
-        }
-        Box::pin(ended)
-    }
-
-    /// The state of the link to each member that was contacted, and the reason for it.
-    #[must_use]
-    pub fn peers(&self) -> Vec<PeerReport> {
-        self.0.peers.all().iter().map(Peer::explain).collect()
     }
 }

@@ -133,6 +133,7 @@ impl<T> Stream for OtherOutcomes<T> {
     }
 }
 
+/// # Calling replicas
 impl Cluster {
     /// A handle for requests to several replicas that return with the first good replies. It does not keep the node
     /// alive, so a handler may hold it.

@@ -55,6 +55,7 @@ impl fmt::Debug for MemberService {
     }
 }
 
+/// # Calling through tower
 impl Cluster {
     /// A member as a service. The layers of tower work with it as they are: timeouts, limits, load shedding, retries by
     /// [`MessageError::fate`](crate::MessageError::fate).

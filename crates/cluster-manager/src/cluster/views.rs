@@ -82,6 +82,7 @@ impl ViewChanges {
     }
 }
 
+/// # Views of the membership
 impl Cluster {
     /// The members that are present now, and the id of that set.
     #[must_use]

@@ -44,13 +44,8 @@ impl WeakCluster {
     }
 }
 
+/// # Handles for handlers
 impl Cluster {
-    /// A handle that does not keep the node alive.
-    #[must_use]
-    pub fn downgrade(&self) -> WeakCluster {
-        WeakCluster(Arc::downgrade(&self.0))
-    }
-
     /// The node whose handler has this context. `None` once no other handle keeps the node alive, and in handlers that
     /// do not belong to a node.
     ///
@@ -67,6 +62,12 @@ impl Cluster {
     #[must_use]
     pub fn of(context: &Context) -> Option<Self> {
         context.owner::<OwnHandle>()?.get()?.upgrade()
+    }
+
+    /// A handle that does not keep the node alive.
+    #[must_use]
+    pub fn downgrade(&self) -> WeakCluster {
+        WeakCluster(Arc::downgrade(&self.0))
     }
 }
 
