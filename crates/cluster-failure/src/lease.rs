@@ -4,7 +4,7 @@
 //! A voter grants a name to one process for a duration, counted from when the question arrived. The holder counts a
 //! little less, from when it asked, so it stops first (Gray and Cheriton, "Leases", SOSP 1989). Two majorities share a
 //! voter. A voter that starts waits until the grants that it has forgotten must have ended. `docs/dev/leases.md` has
-//! the whole argument, and the tests in `model.rs` check this code against it.
+//! the whole argument.
 
 mod agenda;
 mod campaign;

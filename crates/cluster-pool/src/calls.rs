@@ -3,28 +3,17 @@
 //! Each call has a stream of its own, so a slow reader delays only its own call. The handler reports
 //! the outcome after its last item.
 //!
-//! ```text
-//! caller:  stream (channel, headers, deadline) | item | item | ... | end of the stream
-//! handler:                                       item | item | ... | outcome: code, words
-//! ```
-//!
-//! `unary` has a peer's `ask` and `tell`, which send one typed request or message. A client's `ask` is in this file.
-//! `error` has the error of all these calls.
-//!
-//! [`begin`] makes the caller's two halves from an open stream, and [`streaming_fn`] the handler's. Both use the same
-//! two types, which differ in how the items end: the caller finishes its stream, and the handler writes an outcome. The
-//! outcome travels in the frame of a refusal, with the code `DONE` for success. These frames are part of the wire
-//! format.
-//!
-//! # Terms
-//!
-//! - A *channel* is the number that selects the handler. A *peer* is the handle for another member, and a
-//!   [`ManagedConnection`] is a client's connection to one.
-//! - A *frame* is a header with a kind and a length, and then a body. *Words* are the text of a handler's reason.
-//! - A stream has two *halves*. `finish` on the sending half marks its data as complete. Dropping that half without it,
-//!   or `reset`, makes the other side's read fail. Dropping the receiving half tells the other side to stop.
-//! - An error's *fate* says whether the other side may have acted, and so whether a retry is safe. Its *blame* says
-//!   whose fault it is: the caller's, the peer's or the environment's.
+//! The server registers a [`streaming_fn`], and the caller uses [`Peer::open_call`](crate::Peer::open_call), or [`begin`] on
+//! a stream that is open already.
+
+// ```text
+// caller:  stream (channel, headers, deadline) | item | item | ... | end of the stream
+// handler:                                       item | item | ... | outcome: code, words
+// ```
+//
+// Both sides use the same two types, which differ in how the items end: the caller finishes its stream, and the handler
+// writes an outcome. The outcome travels in the frame of a refusal, with the code `DONE` for success. These frames are
+// part of the wire format.
 
 mod error;
 pub mod traits;

@@ -3,51 +3,40 @@
 //!
 //! A client is not a member. It knows hosts by name or address, and learns from their certificates which nodes answer
 //! there. A host that fails is avoided for a while. It is tried again after that, or when no other host is left.
-//!
-//! # Terms
-//!
-//! - A *host* is one address. It comes from a configured name, or from a list of members that the client *follows*.
-//! - A *call* is what the application asks for, and consists of one or more *attempts*.
-//! - An *avoided* host gets calls only if no other can. Afterwards it is *on trial*, with one call at a time, until one
-//!   succeeds.
-//! - A *link* is a connection in the client's pool, which lends it as a *lease*. A *life* is one run of a node's
-//!   process.
-//! - A process has *departed* when it has left the list of members that the client follows.
-//! - The *subset* is the hosts that the client keeps to, if its pool cannot hold connections to all.
-//! - An error's *fate* says whether a handler may have acted: `NotSent` or `MaybeDelivered`. Its *blame* says whose
-//!   fault it is. `CallerMisused` means that the application must change its call.
-//! - `Loss` names bugs that tests plant. A branch behind `rules.has(Loss::..)` is never taken in production.
-//!
-//! # Files
-//!
-//! | file | what it does |
-//! |---|---|
-//! | `table`, `health`, `outlier` | makes all decisions, without I/O |
-//! | `driver` | runs the table's dials and look-ups |
-//! | `further_links` | dials further connections for the streams that find the first one full |
-//! | `lifeline` | learns from a server's kernel that its process has exited |
-//! | `connection` | makes calls on the chosen host, and reports their outcomes to the table |
-//! | `attempts`, `retry`, `retry_budget` | retries a call |
-//! | `options` | makes handles whose calls prefer a node, or have another deadline |
-//! | `config`, `error`, `report` | has the types of the interface |
-//!
-//! The typed methods, `ask` and `open_call`, are in `crate::calls`. `ConnectionManager::ask` wraps
-//! `execute_with_retry`.
-//!
-//! # The way of an attempt
-//!
-//! The table counts two things for each host, and each count must be undone exactly once:
-//!
-//! 1. The table chooses a host, and counts the caller as one of its *users*. The caller gets a [`ManagedConnection`],
-//!    and dropping that calls the table's `handle_returned`.
-//! 2. A request or an operation on that connection is an *open call*, from the table's `begin_call` until its
-//!    `handle_outcome`. A [`TrackedCall`] makes both calls. The outcome decides the host's health.
-//!
-//! A user may have no open call, or many. The larger of the two counts is the host's load.
-//!
-//! The table is reached only through `Driver::update`, which locks it for one closure, and then starts the dials and
-//! look-ups that it has asked for. The table's time is a `cluster_types::Instant` from `Driver::now`, which counts from
-//! the client's start. Deadlines and sleeps use tokio's `Instant`.
+
+// # Terms
+// - A *host* is one address. It comes from a configured name, or from a list of members that the client *follows*.
+// - A *call* is what the application asks for, and consists of one or more *attempts*.
+// - An *avoided* host gets calls only if no other can. Afterwards it is *on trial*, with one call at a time, until one
+//   succeeds.
+// - A process has *departed* when it has left the list of members that the client follows.
+// - The *subset* is the hosts that the client keeps to, if its pool cannot hold connections to all.
+//
+// # Files
+// | file | what it does |
+// |---|---|
+// | `table`, `health`, `outlier` | makes all decisions, without I/O |
+// | `driver` | runs the table's dials and look-ups |
+// | `further_links` | dials further connections for the streams that find the first one full |
+// | `lifeline` | learns from a server's kernel that its process has exited |
+// | `connection` | makes calls on the chosen host, and reports their outcomes to the table |
+// | `attempts`, `retry`, `retry_budget` | retries a call |
+// | `options` | makes handles whose calls prefer a node, or have another deadline |
+// | `config`, `error`, `report` | has the types of the interface |
+//
+// # The way of an attempt
+// The table counts two things for each host, and each count must be undone exactly once:
+//
+// 1. The table chooses a host, and counts the caller as one of its *users*. The caller gets a `ManagedConnection`,
+//    and dropping that calls the table's `handle_returned`.
+// 2. A request or an operation on that connection is an *open call*, from the table's `begin_call` until its
+//    `handle_outcome`. A `TrackedCall` makes both calls. The outcome decides the host's health.
+//
+// A user may have no open call, or many. The larger of the two counts is the host's load.
+//
+// The table is reached only through `Driver::update`, which locks it for one closure, and then starts the dials and
+// look-ups that it has asked for. The table's time is a `cluster_types::Instant` from `Driver::now`, which counts from
+// the client's start. Deadlines and sleeps use tokio's `Instant`.
 
 mod attempts;
 mod config;

@@ -9,33 +9,28 @@
 //! - [`ConnectionManager`] connects a client that is not a member.
 //! - [`calls::traits`] has the pool, peers and clients as traits, for code that is tested with mocks.
 //!
-//! # A map of the source
-//!
-//! Each module is a layer, and uses none in a row above its own. Its documentation says what its terms mean.
-//! Log targets stay the same from one release to the next, so they need not match the files.
-//!
-//! | module | what it does | technique |
-//! |---|---|---|
-//! | [`typed`], [`calls`], [`service`] | gives bodies types, and puts the layers below behind traits, ours and tower's | serde, streaming RPC |
-//! | [`client`], [`resolver`] | spreads the calls of a non-member over hosts | load balancing, outlier detection, retry budget |
-//! | [`peer`] | sends to one node, across reconnects | send queue, retransmission, circuit breaker |
-//! | [`router`] | reads inbound streams, and answers them | dispatch by channel |
-//! | `handler` | runs the application's code, and records its outcomes | task-local context, deduplication |
-//! | [`pool`] | dials, accepts, shares and closes links | connection pool, single flight, heartbeats |
-//! | [`link`] | counts and limits the streams of one connection | multiplexing, graceful drain |
-//! | `wire` | encodes frames and the hello | length-prefixed framing |
-//! | `flow` | bounds memory and waits | semaphores, load shedding |
-//! | `message` | defines what is sent, and its outcomes | plain data |
-//! | `sync` | has small tools for tasks | |
-//!
-//! Beside the layers, `compat` keeps the names of version 0.1, and `fuzzing`, `planted` and `sites` serve the tests.
-//!
-//! To follow one request, start at `peer/requests/call.rs`. It goes through `peer/requests/exchange.rs` and
-//! `link/request_lane.rs`, and arrives in `router/request_lane.rs` and `router/requests.rs`. For a message, start at
-//! `peer/send.rs`, then read `peer/driver/session.rs` and `router/message_lane.rs`. For a connection, start at
-//! `pool/checkout.rs`.
-//!
 #![doc = include_str!("../README.md")]
+
+// `docs/dev/code-map.md` lists the layers. These terms are used in several of them; a module defines only its own.
+//
+// - A *link* is a connection after the *hello*, in which both sides say who they are. The *peer* is its other end: a
+//   *member* of the cluster, or a *client*, which only calls members.
+// - A *life* is one run of a node's process. Membership *reaps* a member when it forgets it.
+// - A *lease* marks a link as in use. A link without leases and streams is *idle*, and the pool may *evict* it.
+// - A link that *winds down* accepts nothing new. It is *drained*, and closed, once both sides agree that nothing is in
+//   flight. It is *dead* once it is known to have ended.
+// - A stream has a sending and a receiving *half*. A half is *finished* when it ends normally, and *reset* or *stopped*
+//   when its writer or reader aborts or drops it. A finished stream is *cut* if its link ends before the peer has
+//   acknowledged its data.
+// - A *channel* is the number that selects a handler. A *lane* is a stream that many messages or requests share.
+// - A *frame* is a header with a kind and a length, and then a body. A body is *short* up to 4 KiB, and *long* above. A
+//   *packed* one is compressed. *Words* are the text of a handler's reason.
+// - A message is *settled* once it has an *outcome*, which resolves the sender's *ticket*.
+// - An error's *fate* says whether the other side may have acted. Its *blame* says whose fault it is.
+// - To *shed* a request is to refuse it as overloaded before its handler begins, so that it is safe to retry.
+// - A *stall* is work that has made no progress for `REPORT_AFTER`. It is logged and listed, not ended.
+// - A *planted bug* (`Bug`, `Loss`) is a wrong branch that tests switch on, to check that the simulations find it. The
+//   *sites* mark what simulations must reach. Neither changes what a normal build does.
 
 pub mod calls;
 pub mod client;

@@ -1,56 +1,41 @@
 //! A link: a connection on which both sides have exchanged hellos. [`Link`] is a handle that is cheap to clone.
 //!
-//! The transport provides streams and datagrams. A link adds the bookkeeping that the pool needs: which streams are
-//! open, how many of each kind may be, and when it can be closed without losing data. It runs no task itself; the pool
-//! drives it.
-//!
-//! # Terms
-//!
-//! - A link's *class* is *control* (membership), *data* (shared by all callers), *private* (one caller) or *bulk* (one
-//!   large transfer).
-//! - A link is *idle* without open streams and without *leases*, which callers hold while they use it. A *permit* is
-//!   its part of the pool's limit on connections. The pool *evicts* an idle link, which winds it down and frees its
-//!   permit, after the idle timeout or to make room for another.
-//! - A link that *winds down* opens no new streams. It is then *drained*: closed once both sides agree that nothing is
-//!   in flight. It is *dead* once it is known to have ended.
-//! - A stream has a sending and a receiving *half*. A half is *finished* when it ends normally, and *reset* or
-//!   *stopped* when its writer or reader aborts it.
-//! - The *request lane* is one stream that carries many small requests.
-//! - A *stripe* is one of the streams over which a large transfer is spread.
-//! - A request, answer or body is *long* if it is too large for the request lane, and gets a stream of its own.
-//! - The *peer* is the other end. It is a *member* of the cluster, or a *client*, which only calls members. Its *hello*
-//!   says who it is, and which *life*, that is which run of its process.
-//! - A *slot* is the pool's entry for the shared link to one member. The *router* serves inbound streams, and passes
-//!   them to the *handler* of their *channel*.
-//! - A request is *answered* by a reply or a refusal. *Credit* is what flow control allows a sender to send.
-//! - A *planted bug* (`Bug`, `Loss`) is a wrong branch that tests switch on, to check that the simulations find it.
-//!   `reachable!` and `sometimes!` mark what the simulations must reach. Neither changes what a normal build does.
-//!
-//! # Rules
-//!
-//! - Every stream is opened or accepted through `open`, which counts it. A stream that is not counted can be lost when
-//!   the link is evicted or drained.
-//! - An error of the whole connection marks the link as dead before a caller sees it, so that a retry gets a new link.
-//!   `note_dead` and `end` do that, and may be called more than once.
-//! - The application gets its halves inside wrappers, each of which adds one duty. From the inside, they count the
-//!   stream (`stream`), follow its acknowledgement (`unacknowledged`), and share it with the link (`ended_streams`,
-//!   `unread`). A wrapper must pass on the methods that the layers outside it use. Only `unacknowledged` calls
-//!   `acknowledgement`, so the wrappers outside it leave that out.
-//!
-//! # Files
-//!
-//! Each file adds its methods to [`Link`], and most keep their state in one field of it.
-//!
-//! | file | what it does |
-//! |---|---|
-//! | `open`, `stream` | opens and accepts streams, and counts them while they exist |
-//! | `credit`, `client_streams`, `turns` | limits streams and bytes in flight |
-//! | `request_lane` | multiplexes small requests |
-//! | `stripes`, `stripe_assembler` | spreads a large transfer over streams, and collects them |
-//! | `clock` | estimates how long a request was delayed |
-//! | `lifeline` | records what a client's lifeline has reported |
-//! | `unread` | bounds the memory of streams that nobody reads |
-//! | `drain`, `ended_streams`, `unacknowledged` | ends the link without losing data |
+//! A link's *class* is *control* (membership), *data* (shared by all callers), *private* (one caller) or *bulk* (one
+//! large transfer).
+
+// The transport provides streams and datagrams. A link adds the bookkeeping that the pool needs: which streams are
+// open, how many of each kind may be, and when it can be closed without losing data. It runs no task itself; the pool
+// drives it.
+//
+// # Terms
+// - The *request lane* is one stream that carries many small requests. A request or an answer that is too large for it
+//   gets a stream of its own.
+// - A *stripe* is one of the streams over which a large transfer is spread.
+// - A request is *answered* by a reply or a refusal. *Credit* is what flow control allows a sender to send.
+//
+// # Rules
+// - Every stream is opened or accepted through `open`, which counts it. A stream that is not counted can be lost when
+//   the link is evicted or drained.
+// - An error of the whole connection marks the link as dead before a caller sees it, so that a retry gets a new link.
+//   `note_dead` and `end` do that, and may be called more than once.
+// - The application gets its halves inside wrappers, each of which adds one duty. From the inside, they count the
+//   stream (`stream`), follow its acknowledgement (`unacknowledged`), and share it with the link (`ended_streams`,
+//   `unread`). A wrapper must pass on the methods that the layers outside it use. Only `unacknowledged` calls
+//   `acknowledgement`, so the wrappers outside it leave that out.
+//
+// # Files
+// Each file adds its methods to `Link`, and most keep their state in one field of it.
+//
+// | file | what it does |
+// |---|---|
+// | `open`, `stream` | opens and accepts streams, and counts them while they exist |
+// | `credit`, `client_streams`, `turns` | limits streams and bytes in flight |
+// | `request_lane` | multiplexes small requests |
+// | `stripes`, `stripe_assembler` | spreads a large transfer over streams, and collects them |
+// | `clock` | estimates how long a request was delayed |
+// | `lifeline` | records what a client's lifeline has reported |
+// | `unread` | bounds the memory of streams that nobody reads |
+// | `drain`, `ended_streams`, `unacknowledged` | ends the link without losing data |
 
 mod client_streams;
 mod clock;

@@ -1,12 +1,5 @@
 //! A peer: one other node, for code that wants to send to it without managing connections.
 //!
-//! ```text
-//!   send ---> queue ---> lane of its priority ====> the receiver's handler or inbox
-//!               ^             |      ^                        |
-//!               |   link lost |      '------- settled <-------'
-//!               '-- unwritten-'
-//! ```
-//!
 //! Messages wait in a bounded queue. The *driver*, one future that its owner runs, keeps a link open while there is
 //! something to send and moves messages onto it. Each priority has a stream of its own, so messages of one priority
 //! stay in order, and a slow receiver delays only that priority. When a link ends, the messages in flight are sent
@@ -15,59 +8,48 @@
 //!
 //! Requests and streams bypass the queue, and run in their callers' tasks. Only a request with an order key is queued,
 //! like a message.
-//!
-//! # Terms
-//!
-//! - A *link* is an authenticated connection, which the pool lends as a *lease*. A *life* is one run of a node's
-//!   process.
-//! - A *channel* is the number that selects the receiver's handler.
-//! - A *lane* is the part of the queue, and the stream, for one priority. All messages and requests with an *order key*
-//!   share one more, the *keyed lane*. The indices of the lanes are 0 to 2 for high, normal and low, and then
-//!   `KEYED_LANE`.
-//! - A *flow* is what must stay in order: the messages of one priority, or of one key.
-//! - A message is *settled* when the receiver has reported its *outcome*, which resolves the sender's *ticket*.
-//! - A *packed* body is compressed.
-//! - The *reserve* is room beyond the queue's limits. A sender may *bypass* the wait and use it, if waiting could
-//!   deadlock.
-//! - The *inbox* holds the messages from this node that no handler serves.
-//! - A message is *outstanding* from when it is queued until it has an outcome, and *in flight* while it is written
-//!   and not settled. A lane's *window* limits what is in flight on it.
-//! - A message's *weight* is what it counts against a limit in bytes: its body, its headers and a fixed overhead.
-//! - A `Limiter` is a semaphore of weights. It *sheds* its waiters, with an error that is safe to retry, if they would
-//!   come too late or if it is stuck. It counts a permit as progress only if `succeed` is called on it.
-//! - A `KeyOrder` is a FIFO queue for each key. `enter` takes a *position* at once, `first` waits until those before
-//!   it have left, and dropping the position leaves.
-//! - A *stall* is work that has made no progress for `REPORT_AFTER`, ten seconds. A wait that may be a deadlock is
-//!   checked every `STALL_TIMEOUT`, one second.
-//! - `anywhere` polls a future inside a spare tokio runtime if the caller has none, since timers would panic there.
-//! - `Bug` and `Loss` name bugs that tests plant, and `sites` the points that the simulator watches. Neither has an
-//!   effect in production.
-//!
-//! # The handles and the driver
-//!
-//! They share one `State` under a lock that is not reentrant. Most methods of `Shared` take it themselves.
-//!
-//! - The driver dials only while a message is queued or `callers` is above zero, and only when the back-off and the
-//!   breaker allow it. `wait_for_link` returns a lease on the pool's link. If there is none, it counts itself in
-//!   `callers` and waits, until its deadline or until the peer is closed, the breaker is open or the pool shuts down.
-//! - The driver does not watch the state. Whoever gives it something to do calls `wake.notify_one()` afterwards.
-//! - The lifecycle is changed through `update_lifecycle`, which publishes its events and copies its state to `status`,
-//!   where callers can wait for a change. It does not wake the driver.
-//! - The lifecycle and `status` describe only the driver. They stay `Idle` while requests use a link that the pool
-//!   already has, and do not change when such a link comes or goes. [`Peer::state`] therefore asks the pool too.
-//! - `ended` wakes its present waiters whenever messages get their outcomes. `queued` is for the driver's watchdog.
-//!
-//! # Files
-//!
-//! | file | what it does |
-//! |---|---|
-//! | `send`, `queue` | queues messages, with backpressure |
-//! | `driver` | dials, and moves messages from the queue onto the link |
-//! | `lifecycle` | decides when to dial, with back-off and a circuit breaker |
-//! | `requests`, `admission` | makes requests and opens streams, and limits those in flight |
-//! | `shared` | has the state that the handles and the driver share |
-//! | `to_self` | offers the same calls to the node itself |
-//! | `config`, `error`, `metrics`, `report`, `owned` | has the types of the interface |
+
+// ```text
+//   send ---> queue ---> lane of its priority ====> the receiver's handler or inbox
+//               ^             |      ^                        |
+//               |   link lost |      '------- settled <-------'
+//               '-- unwritten-'
+// ```
+//
+// # Terms
+// - Each priority has a lane, which is a part of the queue and a stream. All messages and requests with an order key
+//   share one more, the *keyed lane*. The indices are 0 to 2 for high, normal and low, and then `KEYED_LANE`.
+// - A *flow* is what must stay in order: the messages of one priority, or of one key.
+// - The *reserve* is room beyond the queue's limits. A sender may *bypass* the wait and use it, if waiting could
+//   deadlock.
+// - The *inbox* holds the messages from this node that no handler serves.
+// - A message is *outstanding* from when it is queued until it has an outcome, and *in flight* while it is written
+//   and not settled. A lane's *window* limits what is in flight on it.
+// - A message's *weight* is what it counts against a limit in bytes: its body, its headers and a fixed overhead.
+//
+// # The handles and the driver
+// They share one `State` under a lock that is not reentrant. Most methods of `Shared` take it themselves.
+//
+// - The driver dials only while a message is queued or `callers` is above zero, and only when the back-off and the
+//   breaker allow it. `wait_for_link` returns a lease on the pool's link. If there is none, it counts itself in
+//   `callers` and waits, until its deadline or until the peer is closed, the breaker is open or the pool shuts down.
+// - The driver does not watch the state. Whoever gives it something to do calls `wake.notify_one()` afterwards.
+// - The lifecycle is changed through `update_lifecycle`, which publishes its events and copies its state to `status`,
+//   where callers can wait for a change. It does not wake the driver.
+// - The lifecycle and `status` describe only the driver. They stay `Idle` while requests use a link that the pool
+//   already has, and do not change when such a link comes or goes. `Peer::state` therefore asks the pool too.
+// - `ended` wakes its present waiters whenever messages get their outcomes. `queued` is for the driver's watchdog.
+//
+// # Files
+// | file | what it does |
+// |---|---|
+// | `send`, `queue` | queues messages, with backpressure |
+// | `driver` | dials, and moves messages from the queue onto the link |
+// | `lifecycle` | decides when to dial, with back-off and a circuit breaker |
+// | `requests`, `admission` | makes requests and opens streams, and limits those in flight |
+// | `shared` | has the state that the handles and the driver share |
+// | `to_self` | offers the same calls to the node itself |
+// | `config`, `error`, `metrics`, `report`, `owned` | has the types of the interface |
 
 mod admission;
 mod config;

@@ -6,51 +6,33 @@
 //! are dialled when a caller asks for one. A link that the peer has dialled carries this side's traffic as well.
 //! *Private* and *bulk* links serve one caller, and are not shared. A *data connection* is a link of any class but
 //! control.
-//!
-//! # Terms
-//!
-//! - A *link* is a connection after the *hello*, in which both sides say who they are. A *life* is one run of a node's
-//!   process.
-//! - The *owner* is the code that has started the pool and reads its events. In a node, that is the membership loop.
-//! - A *slot* holds a peer's shared link of one class, and the dial in flight for it.
-//! - A *permit* is the right to one data connection, under the limits of [`PoolConfig`]. Statistics call permits
-//!   *places*.
-//! - A [`Lease`] marks a link as in use. A link without leases and streams is *idle*, and may be *evicted* to free its
-//!   permit.
-//! - A link that *winds down* accepts nothing new, and is closed once it is *drained*, with nothing in flight. A
-//!   finished stream is *cut* if its link ends before the peer has acknowledged its data.
-//! - A *peer* is the other end of a link: a *member* of the cluster, or a *client*, which only calls members.
-//!   Membership *reaps* a member when it forgets it, some time after it has failed or left.
-//! - The *transport* makes the connections, usually with QUIC. A *spawner* is the runtime on which a task runs.
-//! - A *planted bug* (`Bug`, `Loss`) is a wrong branch that tests switch on, to check that the simulations find it.
-//!   `has` and `has_loss` ask for one, and are false without the feature `planted`. `reachable!` and `sometimes!` mark
-//!   what the simulations must reach.
-//!
-//! # Rules
-//!
-//! - A permit is taken before a data connection is made or admitted, and is returned by dropping it.
-//! - The pool's tasks are spawned by `Shared`, so that `close` can wait for them. They hold an `Arc<Shared>` and never
-//!   a [`ConnectionPool`], which would keep the pool from stopping when its last handle is dropped. `Owner` is the drop
-//!   guard that stops it, and `Owned` is a handle to that which dereferences to `Shared`.
-//! - No lock is held across an await.
-//! - `Link::close` ends a link at once, and discards what is in flight. `Link::wind_down` returns at once too, and the
-//!   link's task then drains a data connection. Both take a `CloseCode`, which tells the peer why.
-//! - Times come from `tokio::time`, never from `std::time::Instant`, because simulations and tests run in virtual time.
-//! - Public items, error texts, log targets and the bytes that peers exchange are released, and must stay. A log target
-//!   therefore need not match its file.
-//!
-//! # Files
-//!
-//! | file | what it does |
-//! |---|---|
-//! | `checkout`, `lease` | hands out links |
-//! | `address_probe`, `happy_eyeballs` | finds out who is at an address, and chooses between two addresses |
-//! | `shared`, `table/` | has the state that handles and tasks share |
-//! | `tasks/` | dials, accepts, and runs each link |
-//! | `shutdown`, `close`, `owner` | has the phases of a shutdown, and goes through them on `close` or on drop |
-//! | `client_lifelines` | lets clients hold lifelines to this process |
-//! | `renewal` | reloads credentials |
-//! | `config`, `event`, `error`, `stats`, `limit_counters` | has the types of the interface |
+
+// # Terms
+// - The *owner* is the code that has started the pool and reads its events. In a node, that is the membership loop.
+// - A *slot* holds a peer's shared link of one class, and the dial in flight for it.
+// - A *permit* is the right to one data connection, under the limits of `PoolConfig`. Statistics call permits
+//   *places*.
+//
+// # Rules
+// - A permit is taken before a data connection is made or admitted, and is returned by dropping it.
+// - The pool's tasks are spawned by `Shared`, so that `close` can wait for them. They hold an `Arc<Shared>` and never
+//   a `ConnectionPool`, which would keep the pool from stopping when its last handle is dropped. `Owner` is the drop
+//   guard that stops it, and `Owned` is a handle to that which dereferences to `Shared`.
+// - `Link::close` ends a link at once, and discards what is in flight. `Link::wind_down` returns at once too, and the
+//   link's task then drains a data connection. Both take a `CloseCode`, which tells the peer why.
+// - Times come from `tokio::time`, never from `std::time::Instant`, because simulations and tests run in virtual time.
+//
+// # Files
+// | file | what it does |
+// |---|---|
+// | `checkout`, `lease` | hands out links |
+// | `address_probe`, `happy_eyeballs` | finds out who is at an address, and chooses between two addresses |
+// | `shared`, `table/` | has the state that handles and tasks share |
+// | `tasks/` | dials, accepts, and runs each link |
+// | `shutdown`, `close`, `owner` | has the phases of a shutdown, and goes through them on `close` or on drop |
+// | `client_lifelines` | lets clients hold lifelines to this process |
+// | `renewal` | reloads credentials |
+// | `config`, `event`, `error`, `stats`, `limit_counters` | has the types of the interface |
 
 mod address_probe;
 mod checkout;

@@ -2,7 +2,6 @@
 //! pool itself dials only addresses.
 //!
 //! The callers set their own timeouts, and may drop a lookup before it ends, so a resolver needs no timeout.
-//! Applications implement [`Resolver`], so a new method needs a default.
 
 use std::fmt;
 use std::net::SocketAddr;

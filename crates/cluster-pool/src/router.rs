@@ -3,90 +3,75 @@
 //!
 //! It serves the streams of a pool. A slow handler delays only the senders of its own messages. A handler that panics
 //! is counted and reported to the sender, and affects nothing else.
-//!
-//! # How a stream is served
-//!
-//! `dispatch` reads the first frame of each inbound stream, and passes the stream on:
-//!
-//! | the stream carries | it is read in | the handler is called in |
-//! |---|---|---|
-//! | the messages of one priority | `message_lane` | `messages` |
-//! | messages and requests with order keys | `keyed_lane` | `messages`, `requests` |
-//! | many small requests | `request_lane` | `requests` |
-//! | one long request | `dispatch` | `requests` |
-//! | the application's own bytes | | `streams` |
-//!
-//! `table` has the handlers, `lane_order` keeps messages in order across reconnects, and `memory` and `decompression`
-//! account for memory.
-//!
-//! # Terms
-//!
-//! - A *channel* is the number that selects a handler. A *lane* is a stream that many messages or requests share.
-//! - A *link* is an authenticated connection. One that *winds down* is about to close, and accepts nothing new.
-//! - A *member* is a node of the cluster, and a *client* is not. A *life* is one run of a sender's process. A member is
-//!   *reaped* when membership has removed it from its list.
-//! - Each `Peer` of a sender numbers its messages across links. Its *series* tells these numbers from those of the
-//!   sender's other peers.
-//! - A message is *settled* once it has an outcome, which is then *reported* on its lane. A *detail* adds the reason
-//!   for a refusal, or a reply. A `Detail` of `None` means that the message was taken.
-//! - A *stamp* is the time of sending, on the sender's clock. The link's clock turns it into the time when the request
-//!   was *due*: when it would have arrived without queueing. Its timeout counts from then.
-//! - A body is *short* up to 4 KiB, and *long* above. A *packed* one is compressed.
-//! - A *stall* is work that has made no progress for `REPORT_AFTER`, ten seconds. It is logged and listed, not ended.
-//! - To *shed* a request is to refuse it as overloaded before its handler begins, so that it is safe to retry.
-//! - A link's `credit()` has its flow-control state, such as its unsent replies and its *start limit*. That limits the
-//!   handlers which have been given a task and have not yielded yet.
-//! - A channel's *placement* decides from the time that its handlers take whether the next one gets a task.
-//! - `Own` is how a node sends to itself. It calls handlers without a link.
-//! - `Loss` and `buggify!` inject faults for the simulator. Their branches are never taken in production. `sometimes!`
-//!   only records that a simulation has met a case.
-//!
-//! # Streams and codes
-//!
-//! A `FrameBuffer` reads the frames of a stream. Its `next` waits for a frame, reserves the memory of a long one, and
-//! is cancel safe. Its `take` returns only a frame that is buffered already, and reserves nothing. After `TooLong`,
-//! `skip` discards that frame as it arrives. `FrameError::Io` means that the stream or the link has ended; any other
-//! error is the sender's fault. Released versions use these frames, so what `docs/dev/wire.md` specifies must stay.
-//!
-//! A stream's `end` aborts both directions with a code. On the sending half, `finish` ends it after the data written so
-//! far, and `poll_stopped` is ready once the other side has everything, has stopped reading, or is gone.
-//!
-//! The code of an outcome tells a message's sender whether it may retry. `DONE` means taken. `REFUSED`, `UNSUPPORTED`,
-//! `OVERLOADED`, `DRAINING`, `TOO_LARGE` and `MISMATCH` promise that nothing was done. Any other code leaves that open.
-//!
-//! If a lane of messages, keyed or not, ends while its link lives, the sender does not repeat the unreported ones. They
-//! end as maybe delivered, and it opens a new lane for the rest. The codes `DRAINING` and `UNSUPPORTED` tell it instead
-//! that none was looked at, so they may end a lane only before its first message.
-//!
-//! # Handling each message once
-//!
-//! A sender repeats its unreported messages after a reconnect. So each lane of a series has a `DeliveryLog`, which
-//! outlives the link. A lane calls it in this order for each message:
-//!
-//! 1. `is_new` says whether the number is above all that the log has seen. If not, the lane skips the message, and the
-//!    log has its outcome reported again.
-//! 2. `enter` records the number, if the lane will read on before the message is settled. Its guard takes the number
-//!    back when it is dropped, unless `arrived` has been called.
-//! 3. `handle` returns a guard that settles the message: with the detail given to `ended`, or as failed if it is just
-//!    dropped. A message in the inbox is settled when it is taken or refused there, so `pass_on` disarms the guard.
-//!
-//! Only the latest lane of a log reports. `begin_lane` gives it a *generation*, `has_outcomes` waits for something to
-//! report or returns `false` to an older generation, and `report` returns the frames to write.
-//!
-//! # Memory
-//!
-//! Every charge is a guard, and is released by dropping it. So where a guard is dropped decides what is bounded.
-//!
-//! | what | charged by | held until | without room |
-//! |---|---|---|---|
-//! | a long body | the `FrameBuffer`, as a `Reservation` from `read_budget` | it is handled | reading waits |
-//! | a long unpacked body | `decompression`, from `unpacked_budget` | it is handled | unpacking waits |
-//! | a request, or a message with a key | `Memory::hold_item` | it is handled | it is shed |
-//! | a long reply | `Memory::hold_reply` | it is sent, or in the next report | an error replaces it |
-//!
-//! After each frame, the lane takes the reservation from its reader with `take_reservation`. A sender has a separate
-//! `Share` of each budget for messages, for items with keys and for requests, so that slow handlers of one kind do not
-//! use up the share of another.
+
+// # How a stream is served
+// `dispatch` reads the first frame of each inbound stream, and passes the stream on:
+//
+// | the stream carries | it is read in | the handler is called in |
+// |---|---|---|
+// | the messages of one priority | `message_lane` | `messages` |
+// | messages and requests with order keys | `keyed_lane` | `messages`, `requests` |
+// | many small requests | `request_lane` | `requests` |
+// | one long request | `dispatch` | `requests` |
+// | the application's own bytes | | `streams` |
+//
+// `table` has the handlers, `lane_order` keeps messages in order across reconnects, and `memory` and `decompression`
+// account for memory.
+//
+// # Terms
+// - Each `Peer` of a sender numbers its messages across links. Its *series* tells these numbers from those of the
+//   sender's other peers.
+// - A settled message is *reported* on its lane. A *detail* adds the reason for a refusal, or a reply. A `Detail` of
+//   `None` means that the message was taken.
+// - A *stamp* is the time of sending, on the sender's clock. The link's clock turns it into the time when the request
+//   was *due*: when it would have arrived without queueing. Its timeout counts from then.
+// - A link's `credit()` has its flow-control state, such as its unsent replies and its *start limit*. That limits the
+//   handlers which have been given a task and have not yielded yet.
+// - A channel's *placement* decides from the time that its handlers take whether the next one gets a task.
+//
+// # Streams and codes
+// A `FrameBuffer` reads the frames of a stream. Its `next` waits for a frame, reserves the memory of a long one, and
+// is cancel safe. Its `take` returns only a frame that is buffered already, and reserves nothing. After `TooLong`,
+// `skip` discards that frame as it arrives. `FrameError::Io` means that the stream or the link has ended; any other
+// error is the sender's fault. Released versions use these frames, so what `docs/dev/wire.md` specifies must stay.
+//
+// A stream's `end` aborts both directions with a code. On the sending half, `finish` ends it after the data written so
+// far, and `poll_stopped` is ready once the other side has everything, has stopped reading, or is gone.
+//
+// The code of an outcome tells a message's sender whether it may retry. `DONE` means taken. `REFUSED`, `UNSUPPORTED`,
+// `OVERLOADED`, `DRAINING`, `TOO_LARGE` and `MISMATCH` promise that nothing was done. Any other code leaves that open.
+//
+// If a lane of messages, keyed or not, ends while its link lives, the sender does not repeat the unreported ones. They
+// end as maybe delivered, and it opens a new lane for the rest. The codes `DRAINING` and `UNSUPPORTED` tell it instead
+// that none was looked at, so they may end a lane only before its first message.
+//
+// # Handling each message once
+// A sender repeats its unreported messages after a reconnect. So each lane of a series has a `DeliveryLog`, which
+// outlives the link. A lane calls it in this order for each message:
+//
+// 1. `is_new` says whether the number is above all that the log has seen. If not, the lane skips the message, and the
+//    log has its outcome reported again.
+// 2. `enter` records the number, if the lane will read on before the message is settled. Its guard takes the number
+//    back when it is dropped, unless `arrived` has been called.
+// 3. `handle` returns a guard that settles the message: with the detail given to `ended`, or as failed if it is just
+//    dropped. A message in the inbox is settled when it is taken or refused there, so `pass_on` disarms the guard.
+//
+// Only the latest lane of a log reports. `begin_lane` gives it a *generation*, `has_outcomes` waits for something to
+// report or returns `false` to an older generation, and `report` returns the frames to write.
+//
+// # Memory
+// Every charge is a guard, and is released by dropping it. So where a guard is dropped decides what is bounded.
+//
+// | what | charged by | held until | without room |
+// |---|---|---|---|
+// | a long body | the `FrameBuffer`, as a `Reservation` from `read_budget` | it is handled | reading waits |
+// | a long unpacked body | `decompression`, from `unpacked_budget` | it is handled | unpacking waits |
+// | a request, or a message with a key | `Memory::hold_item` | it is handled | it is shed |
+// | a long reply | `Memory::hold_reply` | it is sent, or in the next report | an error replaces it |
+//
+// After each frame, the lane takes the reservation from its reader with `take_reservation`. A sender has a separate
+// `Share` of each budget for messages, for items with keys and for requests, so that slow handlers of one kind do not
+// use up the share of another.
 
 mod admission;
 mod builder;

@@ -4,7 +4,7 @@
 //!
 //! Tower asks a service whether it is ready before it gives it a request. On the calling side, readiness is a permit of
 //! the peer's `requests_max`. On the serving side, the error decides whether the caller may retry: `Rejected` promises
-//! that nothing was done, so this module makes it only before the service is called. `Failed` says that the
+//! that nothing was done, so it is returned only before the service is called. `Failed` says that the
 //! request may have had an effect.
 
 use std::fmt;

@@ -6,13 +6,11 @@
 //! The body of a [`TypedMessage`] or [`TypedRequest`] begins with two bytes derived from the type's name. Two programs
 //! that use a channel for different types find out at the first message, instead of reading nonsense.
 //!
-//! The two bytes are the type's *mark*. A reply has none, and nor has a *plain* value, which [`Message::encode`] and
-//! [`Request::encode`] make. Marks and encodings are part of the wire format, so they must not change. A body that
-//! cannot be decoded is refused as a mismatch, before the application's function is called. Its sender then learns that
-//! nothing was done. A reply that cannot be encoded is a failure instead, because the function has run.
-//!
-//! This layer adds only encoding: each function here wraps the untyped one of a message, a peer or the router. A
-//! *channel* is the number that selects a handler.
+//! A body that cannot be decoded is refused as a mismatch, before the application's function is called. Its sender then
+//! learns that nothing was done. A reply that cannot be encoded is a failure instead, because the function has run.
+
+// The two bytes are the type's *mark*. A reply has none, and nor has a *plain* value, which `Message::encode` and
+// `Request::encode` make. Marks and encodings are part of the wire format, so they must not change.
 #![deny(clippy::cast_possible_truncation)]
 
 mod error;

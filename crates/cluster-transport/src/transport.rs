@@ -1,7 +1,6 @@
 //! The interface below every link: what a transport and its connections must provide.
 //!
-//! QUIC is the production implementation, over real sockets or over the simulated network. No layer above this file
-//! names quinn or rustls.
+//! QUIC is the production implementation, over real sockets or over the simulated network.
 
 mod class;
 mod code;

@@ -2,10 +2,10 @@
 //!
 //! Calls that the handler makes pick the context up by themselves: a request made while another one is handled has no
 //! later deadline than that one, and belongs to the same trace.
-//!
-//! The router makes a context for each message, request or stream, whether from a link or from its own node. It calls
-//! `Context::begin`, and runs the handler with the context as a task-local. Code that sends reads it through the
-//! functions at the end of this file, which must also work outside any handler.
+
+// The router makes a context for each message, request or stream, whether from a link or from its own node. It calls
+// `Context::begin`, and runs the handler with the context as a task-local. Code that sends reads it through the
+// functions at the end of this file, which must also work outside any handler.
 
 mod for_tests;
 

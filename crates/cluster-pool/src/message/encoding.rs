@@ -1,14 +1,11 @@
 //! How typed values become bytes, and why that fails.
 //!
-//! Typed messages, requests and streaming calls name an [`Encoding`] in their trait, and the layers above call `encode`
-//! and `decode` with it. Nodes of different versions read the bytes. So those of an existing encoding never change, and
-//! another format for serde becomes a new variant. `Protobuf` is no variant, but a wrapper that serde sees as bytes.
-//!
-//! A new variant also needs a mark of its own in `typed.rs`. The mark is the two bytes in front of a typed body, and
-//! `mark_in` there tells only postcard from all other encodings.
-//!
-//! The input comes from other nodes, so bytes that do not fit must give an error. So must a value that is nested too
-//! deeply, in either direction; `stack` sees to that.
+//! Typed messages, requests and streaming calls name an [`Encoding`] in their trait. Bytes that do not fit the type give an
+//! error. So does a value that is nested too deeply, in either direction.
+
+// Nodes of different versions read the bytes. So those of an existing encoding never change, and another format for
+// serde becomes a new variant. That also needs a mark of its own in `typed.rs`, whose `mark_in` tells only postcard from
+// all other encodings. `Protobuf` is no variant, but a wrapper that serde sees as bytes.
 
 #[cfg(feature = "protobuf")]
 mod protobuf;

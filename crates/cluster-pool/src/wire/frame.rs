@@ -1,18 +1,13 @@
-//! Length-prefixed framing on streams: an envelope with the kind and the length, then the body. The length is checked
-//! before anything is allocated.
+//! Length-prefixed framing on streams: an *envelope* of seven bytes with a version, the kind and the length, then the body.
+//! The length is checked before anything is allocated.
 //!
-//! [`read_frame`] and [`write_frame`] are for streams with a frame or two, such as those of control links. Inside the
-//! crate, `FrameBuffer` reads a sequence of frames, is cancel safe, and counts long frames against the receiver's
-//! memory.
-//!
-//! The *envelope* is the seven bytes before each body: a version, the kind and the length. `cluster-types` defines it.
-//! A frame is *long* above 4 KiB. Its memory is reserved in the receiver's budget while it is read, and whoever takes
-//! the frame must also take that reservation, with `FrameBuffer::take_reservation`, before reading the next.
-//!
-//! `envelope::parse_header` fails for an unknown version, and with `EnvelopeError::TooLong` for a body that is longer
-//! than `max`. The *budget* has a share for each sender and a total for all senders. When the total is used up, one
-//! frame at a time is still read to its end, so half-read frames cannot wait for each other. Dropping a `Reservation`
-//! returns its memory to both.
+//! [`read_frame`] and [`write_frame`] are for streams with a frame or two, such as those of control links.
+
+// `FrameBuffer` reads a sequence of frames. The memory of a long one is reserved in the receiver's budget while it is
+// read, and whoever takes the frame must also take that reservation, with `take_reservation`, before reading the next.
+//
+// The *budget* has a share for each sender and a total for all senders. When the total is used up, one frame at a time
+// is still read to its end, so half-read frames cannot wait for each other.
 
 use std::io;
 use std::pin::pin;

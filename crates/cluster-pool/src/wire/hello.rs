@@ -11,25 +11,19 @@
 //! without a common version can say so. Unknown fields after the known ones are skipped, and so are up to eight frames
 //! of unknown kinds.
 //!
-//! On the client, a TLS connect returns before the server has checked the client's certificate. So a link is up, and
-//! the back-off reset, only after the welcome.
-//!
-//! A *link* is a connection after the welcome. A *control* link carries membership, and the other classes carry the
-//! application's data. A *life* is one run of a node's process, and its *incarnation* orders what it says about itself.
-//!
-//! `fields` has the contents of a hello, `codec` its bytes, and `limit` the reason why a full server refuses.
-//!
 //! Here *server* and *client* mean the side that accepts and the side that dials. The field `Hello::client` means
-//! something else: a process that calls members without being one. A hello's *facts* are the features that its node
-//! supports.
-//!
-//! The bytes are released, and `docs/dev/wire.md` specifies them. Nothing in a hello is believed before its names have
-//! been checked against the peer's certificate, and every wait for the peer has a timeout. A new [`Refusal`] needs a
-//! code in `codec`; older versions read an unknown code as [`Refusal::Other`] with its text.
-//!
-//! The accepting pool only logs a [`HelloError`]. On the dialling side it fails the dial, except that `WrongNode` first
-//! makes the pool try the peer's second address. A `Peer` counts each as a failure for its circuit breaker, except
-//! `Full` and a connection that was `GivenUp`. `cluster-manager` matches on the variants to explain a failed join.
+//! something else: a process that calls members without being one.
+
+// On the client, a TLS connect returns before the server has checked the client's certificate. So a link is up, and
+// the back-off reset, only after the welcome.
+//
+// The bytes are released, and `docs/dev/wire.md` specifies them. Nothing in a hello is believed before its names have
+// been checked against the peer's certificate, and every wait for the peer has a timeout. A new `Refusal` needs a
+// code in `codec`; older versions read an unknown code as `Refusal::Other` with its text.
+//
+// The accepting pool only logs a `HelloError`. On the dialling side it fails the dial, except that `WrongNode` first
+// makes the pool try the peer's second address. A `Peer` counts each as a failure for its circuit breaker, except
+// `Full` and a connection that was `GivenUp`. `cluster-manager` matches on the variants to explain a failed join.
 
 mod codec;
 mod fields;
