@@ -12,18 +12,6 @@
 // - A process has *departed* when it has left the list of members that the client follows.
 // - The *subset* is the hosts that the client keeps to, if its pool cannot hold connections to all.
 //
-// # Files
-// | file | what it does |
-// |---|---|
-// | `table`, `health`, `outlier` | makes all decisions, without I/O |
-// | `driver` | runs the table's dials and look-ups |
-// | `further_links` | dials further connections for the streams that find the first one full |
-// | `lifeline` | learns from a server's kernel that its process has exited |
-// | `connection` | makes calls on the chosen host, and reports their outcomes to the table |
-// | `attempts`, `retry`, `retry_budget` | retries a call |
-// | `options` | makes handles whose calls prefer a node, or have another deadline |
-// | `config`, `error`, `report` | has the types of the interface |
-//
 // # The way of an attempt
 // The table counts two things for each host, and each count must be undone exactly once:
 //

@@ -23,19 +23,7 @@
 //   `unread`). A wrapper must pass on the methods that the layers outside it use. Only `unacknowledged` calls
 //   `acknowledgement`, so the wrappers outside it leave that out.
 //
-// # Files
-// Each file adds its methods to `Link`, and most keep their state in one field of it.
-//
-// | file | what it does |
-// |---|---|
-// | `open`, `stream` | opens and accepts streams, and counts them while they exist |
-// | `credit`, `client_streams`, `turns` | limits streams and bytes in flight |
-// | `request_lane` | multiplexes small requests |
-// | `stripes`, `stripe_assembler` | spreads a large transfer over streams, and collects them |
-// | `clock` | estimates how long a request was delayed |
-// | `lifeline` | records what a client's lifeline has reported |
-// | `unread` | bounds the memory of streams that nobody reads |
-// | `drain`, `ended_streams`, `unacknowledged` | ends the link without losing data |
+// Each file of this folder adds its methods to `Link`, and most keep their state in one field of it.
 
 mod client_streams;
 mod clock;

@@ -39,17 +39,6 @@
 // - The lifecycle and `status` describe only the driver. They stay `Idle` while requests use a link that the pool
 //   already has, and do not change when such a link comes or goes. `Peer::state` therefore asks the pool too.
 // - `ended` wakes its present waiters whenever messages get their outcomes. `queued` is for the driver's watchdog.
-//
-// # Files
-// | file | what it does |
-// |---|---|
-// | `send`, `queue` | queues messages, with backpressure |
-// | `driver` | dials, and moves messages from the queue onto the link |
-// | `lifecycle` | decides when to dial, with back-off and a circuit breaker |
-// | `requests`, `admission` | makes requests and opens streams, and limits those in flight |
-// | `shared` | has the state that the handles and the driver share |
-// | `to_self` | offers the same calls to the node itself |
-// | `config`, `error`, `metrics`, `report`, `owned` | has the types of the interface |
 
 mod admission;
 mod config;

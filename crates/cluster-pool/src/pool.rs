@@ -21,18 +21,6 @@
 // - `Link::close` ends a link at once, and discards what is in flight. `Link::wind_down` returns at once too, and the
 //   link's task then drains a data connection. Both take a `CloseCode`, which tells the peer why.
 // - Times come from `tokio::time`, never from `std::time::Instant`, because simulations and tests run in virtual time.
-//
-// # Files
-// | file | what it does |
-// |---|---|
-// | `checkout`, `lease` | hands out links |
-// | `address_probe`, `happy_eyeballs` | finds out who is at an address, and chooses between two addresses |
-// | `shared`, `table/` | has the state that handles and tasks share |
-// | `tasks/` | dials, accepts, and runs each link |
-// | `shutdown`, `close`, `owner` | has the phases of a shutdown, and goes through them on `close` or on drop |
-// | `client_lifelines` | lets clients hold lifelines to this process |
-// | `renewal` | reloads credentials |
-// | `config`, `event`, `error`, `stats`, `limit_counters` | has the types of the interface |
 
 mod address_probe;
 mod checkout;
