@@ -6,6 +6,8 @@
 //! voter. A voter that starts waits until the grants that it has forgotten must have ended. `docs/dev/leases.md` has
 //! the whole argument.
 
+// The tests in `model.rs` check this code against that argument.
+
 mod agenda;
 mod campaign;
 mod candidate;

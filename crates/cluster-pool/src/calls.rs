@@ -3,13 +3,11 @@
 //! Each call has a stream of its own, so a slow reader delays only its own call. The handler reports
 //! the outcome after its last item.
 //!
-//! The server registers a [`streaming_fn`], and the caller uses [`Peer::open_call`](crate::Peer::open_call), or [`begin`] on
-//! a stream that is open already.
+//! The server registers a [`streaming_fn`], and the caller uses [`Peer::open_call`](crate::Peer::open_call), or
+//! [`begin`] on a stream that is open already.
 
-// ```text
 // caller:  stream (channel, headers, deadline) | item | item | ... | end of the stream
 // handler:                                       item | item | ... | outcome: code, words
-// ```
 //
 // Both sides use the same two types, which differ in how the items end: the caller finishes its stream, and the handler
 // writes an outcome. The outcome travels in the frame of a refusal, with the code `DONE` for success. These frames are

@@ -9,12 +9,10 @@
 //! Requests and streams bypass the queue, and run in their callers' tasks. Only a request with an order key is queued,
 //! like a message.
 
-// ```text
 //   send ---> queue ---> lane of its priority ====> the receiver's handler or inbox
 //               ^             |      ^                        |
 //               |   link lost |      '------- settled <-------'
 //               '-- unwritten-'
-// ```
 //
 // # Terms
 // - Each priority has a lane, which is a part of the queue and a stream. All messages and requests with an order key

@@ -2,6 +2,8 @@
 //!
 //! QUIC is the production implementation, over real sockets or over the simulated network.
 
+// No layer above this file names quinn or rustls.
+
 mod class;
 mod code;
 mod error;
