@@ -1,13 +1,13 @@
 //! The admin interface of a node, and its start from the environment.
 //!
-//! # Entry points
+#![doc = include_str!("../README.md")]
+//!
+//! ## Entry points
 //!
 //! - [`Node::from_env`] starts a node with the agent's settings, and [`Node::run`] runs it until it is told to stop.
 //! - [`Admin::builder`] gives the admin interface to a node that you have started yourself.
 //! - [`Probes`] mounts the probes and metrics in your own server.
 //! - [`init_logging`] logs as the agent does.
-//!
-#![doc = include_str!("../README.md")]
 
 mod cause;
 mod echo;

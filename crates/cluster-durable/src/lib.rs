@@ -1,14 +1,14 @@
 //! State by key that survives crashes, and is changed once by each request.
 //!
-//! # Entry points
+#![cfg_attr(feature = "sqlite", doc = include_str!("../README.md"))]
+//!
+//! ## Entry points
 //!
 //! - [`Entity`] is what you implement: a state and a handler.
 //! - [`Durable`] is a group of keys: it sends requests, and serves this node's share.
 //! - [`Turn`] lets a handler leave messages and timers, and [`testing`] runs one without a node.
 //! - `start`, with the feature `node`, starts a node from a token and a database's URL.
 //! - [`store::connect`] opens the database for a node that you have started yourself.
-//!
-#![cfg_attr(feature = "sqlite", doc = include_str!("../README.md"))]
 
 mod arbiter;
 mod caller;

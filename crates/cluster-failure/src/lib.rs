@@ -1,14 +1,14 @@
 //! Pure decisions: from evidence and `now` to a verdict, a timeout or a delay.
 //!
-//! # Entry points
+#![doc = include_str!("../README.md")]
+//!
+//! ## Entry points
 //!
 //! - [`PhiAccrualDetector`] is a [`FailureDetector`] that learns the rhythm of heartbeats.
 //! - [`PauseBudget`] turns the votes and the silence in a [`Case`] into a [`Verdict`].
 //! - [`ExitCheck`] decides whether a closed connection means that a process has ended.
 //! - [`Backoff`] spaces out retries, and [`CircuitBreaker`] stops calls to a peer that keeps failing.
 //! - The re-export `types` has the other types that these signatures name, such as `Instant` and `Seed`.
-//!
-#![doc = include_str!("../README.md")]
 
 #[doc(hidden)]
 pub mod arrival;
@@ -47,6 +47,7 @@ mod tests;
 pub use arrival::ArrivalWindow;
 pub use awareness::LocalHealth;
 pub use backoff::{Backoff, BackoffConfig, Jitter};
+#[doc(inline)]
 pub use breaker::{BreakerConfig, BreakerState, CircuitBreaker};
 #[expect(deprecated, reason = "the path of version 0.1")]
 #[doc(hidden)]

@@ -1,6 +1,8 @@
 //! Membership: which nodes are in the cluster and alive. A pure core decides it; the caller drives the core.
 //!
-//! # Entry points
+#![doc = include_str!("../README.md")]
+//!
+//! ## Entry points
 //!
 //! - [`Swim`] is the core of one node. Create it from a [`SwimConfig`] and the node's own `types::Claim`.
 //! - Tell it what happens with [`Swim::handle_link_up`], [`Swim::handle_datagram`], [`Swim::handle_request`] and
@@ -11,8 +13,6 @@
 //! - A [`HealthChecker`] monitors the members of a registry by your own heartbeats, without a [`Swim`].
 //! - [`traits`] has the registry and the health checker as traits, for code that is tested with mocks.
 //! - The re-exports `types` and `failure` have the other types that these signatures name.
-//!
-#![doc = include_str!("../README.md")]
 
 #[doc(hidden)]
 pub mod broadcast;

@@ -1,12 +1,12 @@
 //! gRPC between the members of a cluster, and from its clients.
 //!
-//! # Entry points
+#![doc = include_str!("../README.md")]
+//!
+//! ## Entry points
 //!
 //! - [`serve`] offers [`Services`] on a `Cluster`.
 //! - [`channel`] and [`channel_to_any`] return the [`MemberChannel`] that a generated client takes.
 //! - [`client_channel`] does so for a `ConnectionManager`, which reaches the services that are [open to clients](Services::open_to_clients).
-//!
-#![doc = include_str!("../README.md")]
 
 mod call;
 mod client;

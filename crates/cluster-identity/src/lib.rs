@@ -1,17 +1,20 @@
-//! A node's identity is its certificate: a name in the subject alternative names tells the cluster and the node.
+//! Who a node is: tokens, certificates and revocations.
 //!
+#![doc = include_str!("../README.md")]
+//!
+//! ## Names in certificates
+//!
+//! A node's identity is its certificate: one of its subject alternative names tells the cluster and the node.
 //! Certificates made by this project's own tools hold a URI. `cluster://<cluster>/<node>` is a member.
 //! `cluster://<cluster>/client/<name>` may open links, but never appears in membership. `cluster://<cluster>` is in the
 //! authority's own certificate, so that a directory with an authority tells which cluster it is for. For certificates
 //! of other authorities there is [`Naming`].
 //!
-//! # Entry points
+//! ## Entry points
 //!
 //! - [`Credentials`] are a node's certificate, its key and the authorities that it trusts. They prove an [`Identity`].
 //! - They come from a shared [`Token`], an [`Authority`] in memory, or a [`Pki`] directory.
 //! - A [`CredentialsSource`] supplies renewed ones, and [`Revocations`] lists who is no longer admitted.
-//!
-#![doc = include_str!("../README.md")]
 
 mod armour;
 #[doc(hidden)]

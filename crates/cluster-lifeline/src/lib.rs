@@ -1,12 +1,12 @@
 //! Learns from the remote kernel that a process has ended.
 //!
-//! # Entry points
+#![doc = include_str!("../README.md")]
+//!
+//! ## Entry points
 //!
 //! - The watched process listens with an [`Acceptor`], and admits the [`Keys`] of each observer.
 //! - An observer connects with [`Lifeline::hold`], and waits in [`Lifeline::ended`].
 //! - [`port_probe`] then checks that nothing listens at the address any more. [`Lifeline::wait_for_exit`] does both.
-//!
-#![doc = include_str!("../README.md")]
 
 mod acceptor;
 mod descriptors;

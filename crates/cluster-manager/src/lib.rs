@@ -1,6 +1,8 @@
-//! Membership and links, behind one handle.
+//! Cluster membership, failure detection, calls between nodes and leader election, behind one handle.
 //!
-//! # Entry points
+#![doc = include_str!("../README.md")]
+//!
+//! ## Entry points
 //!
 //! - [`Cluster`] is a running node. [`Cluster::from_token`] and [`Cluster::local`] return the [`ClusterBuilder`] that
 //!   starts one, and [`ClusterConfig`] has its settings.
@@ -11,8 +13,6 @@
 //! - The crate `cluster-shards` builds on this one, and gives each shard of your state exactly one owner.
 //! - [`cluster::traits`] has a trait for each layer, for code that is tested with mocks.
 //! - [`prelude`] has the imports that most programs need.
-//!
-#![doc = include_str!("../README.md")]
 
 pub mod cluster;
 mod compat;
@@ -46,27 +46,38 @@ pub use report::{explain, health, metrics};
 pub use services::keys;
 pub use state::state_file;
 
+#[doc(inline)]
 pub use cluster::{
     Change, Cluster, ClusterBuilder, Events, FollowConfig, LeaderWatch, MemberInfo, MemberService, NoQuorum, Observer,
     OtherOutcomes, Outcomes, PLACE_KEY, QuorumCaller, QuorumReplies, Replies, View, ViewChanges, Watch, WeakCluster,
     follow_members, follow_members_with,
 };
+#[doc(inline)]
 pub use config::{ClusterConfig, InvalidConfig, Profile};
 #[cfg(feature = "dns")]
+#[doc(inline)]
 pub use discovery::DnsDiscovery;
+#[doc(inline)]
 pub use discovery::{Discovery, DiscoveryError, DiscoveryStatus, FileDiscovery, FixedDiscovery};
 pub use driver::standing::Standing;
 #[doc(hidden)]
 pub use engine::Engine;
 pub use error::{JoinError, MessageError, StartError};
+#[doc(inline)]
 pub use explain::{ExplainError, Explanation, LinkReport};
+#[doc(inline)]
 pub use health::{Health, Quorum};
+#[doc(inline)]
 pub use host::{Host, WallClock};
 pub use joining::join::{JoinReport, Seed as JoinSeed, SeedError, SeedFailure, SeedOutcome};
+#[doc(inline)]
 pub use keys::{KeyEntry, KeyEvent, KeyObserver, KeyWatch, Keys};
+#[doc(inline)]
 pub use lifelines::{LifelineEnded, Lifelines};
+#[doc(inline)]
 pub use metrics::Metrics;
 pub use problem::{Problem, ProblemKind, ProblemSlot, Severity};
+#[doc(inline)]
 pub use readiness::Readiness;
 pub use services::leading::{LeadError, Leader, StopReason, Term};
 pub use services::placement::{Placement, PlacementId};
@@ -74,6 +85,7 @@ pub use services::shards;
 pub use shutdown::{Phase, PhaseReport, ShutdownError, ShutdownReport};
 #[doc(hidden)]
 pub use state_file::StateFile;
+#[doc(inline)]
 pub use storage::{Storage, SystemStorage};
 
 pub use cluster_failure::lease::{RecoveryError, Roster, RosterError};

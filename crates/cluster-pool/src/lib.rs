@@ -1,6 +1,8 @@
 //! Links between the nodes of a cluster.
 //!
-//! # Entry points
+#![doc = include_str!("../README.md")]
+//!
+//! ## Entry points
 //!
 //! - [`ConnectionPool`] dials, accepts and shares [`Link`]s over a [`Transport`] such as [`QuicTransport`].
 //! - A [`Peer`] sends [`Message`]s and [`Request`]s to one node across reconnects, while its [`PeerDriver`] runs.
@@ -8,8 +10,6 @@
 //!   [`Channel`] its types.
 //! - [`ConnectionManager`] connects a client that is not a member.
 //! - [`calls::traits`] has the pool, peers and clients as traits, for code that is tested with mocks.
-//!
-#![doc = include_str!("../README.md")]
 
 // `docs/dev/code-map.md` lists the layers. These terms are used in several of them; a module defines only its own.
 //
@@ -87,29 +87,40 @@ pub mod identity {
     pub use crate::pool::renewal::{CredentialsUser, Renewal, RenewalError, RenewalStatus};
 }
 
+#[doc(inline)]
 pub use calls::{CallError, ItemReceiver, ItemSender, StreamingCall, streaming_fn};
+#[doc(inline)]
 pub use client::{ClientError, ConnectionConfig, ConnectionManager, ManagedConnection, Policy, Retry, RetryBudget};
+#[doc(inline)]
 pub use context::Context;
+#[doc(inline)]
 pub use encoding::Encoding;
 pub use flow::read_budget::{MESSAGE_LEN_MAX, ReadLimits};
+#[doc(inline)]
 pub use hello::{Admission, AdmitAll, Hello, HelloError, Refusal};
 pub use identity::{
     Authority, Credentials, Fingerprint, Identity, IdentityError, NodeSecret, Pki, PkiError, ReloadError, Revocations,
     Role, Token, TokenError, TokenSource, Tokens,
 };
+#[doc(inline)]
 pub use link::{Link, LinkStream, RequestError};
+#[doc(inline)]
 pub use peer::to_self::Own;
+#[doc(inline)]
 pub use peer::{
     Channel, Compression, Fate, HeaderError, Headers, Message, OrderKey, Outcome, Overflow, OwnedPeer, Peer,
     PeerConfig, PeerDriver, PeerError, PeerEvent, PeerEvents, PeerMetrics, PeerReport, PeerState, Priority, Receipt,
     Received, Rejected, Reply, Request, Ticket, TraceParent, TraceParentError,
 };
+#[doc(inline)]
 pub use pool::{
     ConnectionPool, DialError, DialTarget, InboundRequest, Lease, NoStreams, PeerStats, PoolConfig, PoolError,
     PoolEvent, PoolStats, Serving, StreamServer, WeakPool,
 };
 pub use quic::{BindError, Congestion, OverTcp, QuicConfig, QuicTransport};
+#[doc(inline)]
 pub use resolver::{Resolver, SystemResolver};
+#[doc(inline)]
 pub use router::{
     ChannelTaken, Handled, HandlerError, MessageHandler, RequestHandler, Router, Stall, StallKind, StreamHandler,
     message_fn, request_fn, stream_fn,
@@ -119,6 +130,7 @@ pub use transport::{
     CertificateFault, CloseCode, ConnectError, Connection, ConnectionError, Incoming, LinkClass, PathStats, Side,
     Silence, StreamPriority, Transport, Way,
 };
+#[doc(inline)]
 pub use typed::{TypedError, TypedMessage, TypedRequest, typed_message_fn, typed_request_fn};
 
 #[expect(deprecated, reason = "the path of version 0.1")]

@@ -1,13 +1,13 @@
 //! Consensus between the members of a cluster.
 //!
-//! # Entry points
+#![doc = include_str!("../README.md")]
+//!
+//! ## Entry points
 //!
 //! - [`RaftBuilder`] starts a [`RaftNode`] on a `Cluster`, and [`config`] returns settings
 //!   that suit it.
 //! - [`RaftId`] and [`Runtime`] go into the declaration of your openraft types.
 //! - These are for openraft 0.9. The module `v0_10` has the builder, node, settings and runtime for 0.10.
-//!
-#![doc = include_str!("../README.md")]
 
 mod answering;
 mod asking;

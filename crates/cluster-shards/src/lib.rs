@@ -1,11 +1,11 @@
 //! Exactly one owner for each shard.
 //!
-//! # Entry points
+#![doc = include_str!("../README.md")]
+//!
+//! ## Entry points
 //!
 //! - [`Shards`] is a group of shards: it sends requests by key, and serves this node's share.
 //! - [`Service`] is what you implement.
-//!
-#![doc = include_str!("../README.md")]
 
 mod assignment;
 mod caller;

@@ -1,12 +1,12 @@
 //! Markers in the code for what test runs should reach, and points where a test can ask for unusual behaviour.
 //!
-//! # Entry points
+#![doc = include_str!("../README.md")]
+//!
+//! ## Entry points
 //!
 //! - [`sites!`] declares the coverage points of a crate.
 //! - [`reachable!`], [`sometimes!`] and [`always!`] record what happens at one.
 //! - [`buggify!`] takes an unusual path now and then, while a [`storm`] lasts.
-//!
-#![doc = include_str!("../README.md")]
 
 mod buggify;
 mod crossing;

@@ -1,14 +1,14 @@
 //! Tests of whole clusters in one process, with every packet reproducible from a seed.
 //!
-//! # Entry points
+#![doc = include_str!("../README.md")]
+//!
+//! ## Entry points
 //!
 //! - A [`Simulation`] runs your program on each [`SimNode`] and your workload on a [`SimClient`], while a [`Nemesis`]
 //!   injects faults.
 //! - [`StackWorld`] and [`EngineWorld`] are clusters that a test drives step by step.
 //! - [`TestNet`] starts whole nodes and clients inside an ordinary `#[tokio::test]` with paused time.
 //! - [`TestCluster`] and [`TestServer`] give you links without membership.
-//!
-#![doc = include_str!("../README.md")]
 
 pub mod assertions;
 mod bounds;
@@ -72,20 +72,29 @@ pub use fixtures::test_net::TestNet;
 pub use host::disk::{BlockingFile, Disk, DiskFile};
 pub use judge::Finding;
 pub use killable::KillableNode;
+#[doc(inline)]
 pub use links::{TestCluster, TestNode, TestServer, Wire};
+#[doc(inline)]
 pub use memory::{MemoryNet, MemoryTransport};
+#[doc(inline)]
 pub use net::LinkModel;
+#[doc(inline)]
 pub use paths::Paths;
 #[doc(hidden)]
 pub use relay::Relay;
+#[doc(inline)]
 pub use scenario::{Act, Level, Scenario};
+#[doc(inline)]
 pub use simulation::{End, Nemesis, SimClient, SimNode, Simulation};
 pub use store::{SimStore, StaleServer, StoreCosts, StoreFault, StoreServer, StoreUsage, Volume};
 pub use trace::Trace;
+#[doc(inline)]
 pub use world::engine::{EngineWorld, Traffic, Work, WorldConfig};
 #[doc(hidden)]
 pub use world::loopback::LoopbackWorld;
+#[doc(inline)]
 pub use world::stack::{StackConfig, StackWorld};
+#[doc(inline)]
 pub use world::{Reported, World};
 
 #[doc(hidden)]

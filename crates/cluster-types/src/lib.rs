@@ -1,16 +1,14 @@
-//! The types that all crates of the cluster fabric share: nodes, lives, incarnations, members, events.
-//!
-//! This crate has no clock, socket, thread or runtime. It holds one rule, the merge rule for claims
-//! ([`Claim::supersedes`]), because every part of the system must agree on it.
-//!
-//! # Entry points
-//!
-//! - [`NodeId`] names a node, [`Life`] one run of its process, and [`Incarnation`] orders what it says about itself.
-//! - A [`Claim`] is a membership update. A [`Member`] is the record of a node, with its [`State`] and [`Metadata`].
-//! - An [`Event`] reports a change, and arrives through a [`Subscription`].
-//! - [`Instant`] and [`Seed`] bring time and randomness into the sans-IO crates.
+//! The types that all crates of the cluster fabric share.
 //!
 #![doc = include_str!("../README.md")]
+//!
+//! ## Entry points
+//!
+//! - [`NodeId`] names a node, [`Life`] one run of its process, and [`Incarnation`] orders what it says about itself.
+//! - A [`Claim`] is a membership update, and [`Claim::supersedes`] is the rule by which all nodes merge them.
+//! - A [`Member`] is the record of a node, with its [`State`] and [`Metadata`].
+//! - An [`Event`] reports a change, and arrives through a [`Subscription`].
+//! - [`Instant`] and [`Seed`] bring time and randomness into the sans-IO crates.
 
 #[doc(hidden)]
 pub mod blame;
