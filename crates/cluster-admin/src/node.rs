@@ -172,7 +172,8 @@ impl Node {
     }
 
     /// At SIGTERM or SIGINT, the node [announces a restart](Cluster::shutdown_to_restart) instead of leaving for good, and so
-    /// keeps its keys. `cluster leave` does as it says all the same.
+    /// keeps its keys. `cluster leave` does as it says all the same. Call this before any slow work of your start, during
+    /// which a signal may come.
     pub fn with_restart_on_signal(self, back_within: Duration) -> Self {
         *self.restart_on_signal.lock() = Some(back_within);
         self
@@ -218,7 +219,7 @@ impl Node {
         let hang_up = HangUp::listen().map_err(Error)?;
         let outcome = self.run_until_stopped(stop, hang_up, work.into_future()).await;
         if matches!(outcome, Ok(Some(_))) {
-            tracing::info!(target: "cluster::node", "the node has left its cluster");
+            tracing::info!(target: "cluster::node", "the node has stopped, and has told its cluster");
         }
         // The process is about to end, and would lose its last lines.
         logging::finish();

@@ -316,7 +316,7 @@ impl Swim {
     /// no news. A link alone tells of one member.
     #[must_use]
     pub const fn has_whole_view(&self) -> bool {
-        matches!(self.first_view, FirstView::Whole { .. })
+        matches!(self.first_view, FirstView::Whole)
     }
 
     /// Whether many members have joined within the last seconds. Their machines are probably busy, so a driver should

@@ -62,7 +62,7 @@ pub use discovery::{Discovery, DiscoveryError, DiscoveryStatus, FileDiscovery, F
 pub use driver::standing::Standing;
 #[doc(hidden)]
 pub use engine::Engine;
-pub use error::{JoinError, MessageError, StartError};
+pub use error::{JoinError, MessageError, PlacementError, StartError};
 #[doc(inline)]
 pub use explain::{ExplainError, Explanation, LinkReport};
 #[doc(inline)]

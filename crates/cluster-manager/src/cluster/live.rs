@@ -11,6 +11,7 @@ use futures_util::stream::{self, Stream};
 use super::member_changes::{MemberChange, MemberChanges};
 use super::seats::{by_place, placement_of};
 use super::{Cluster, Events, MemberInfo};
+use crate::error::PlacementError;
 use crate::services::placement::Placement;
 
 /// A change of the live set. A test makes one from [`MemberInfo::new`].
@@ -108,7 +109,7 @@ impl Watch {
     }
 
     /// Keeps a failed member until it is forgotten or reaped, as [`Placement::with_failed`] does. Call this before the
-    /// first read. That placement is then out of date only after a change of this watch.
+    /// first read.
     pub fn with_failed(mut self) -> Self {
         self.has_failed_members = true;
         self
@@ -275,9 +276,12 @@ impl Cluster {
 
     /// As [`placement`](Self::placement), but a failed member keeps its keys until it is [forgotten](Self::forget) or
     /// reaped. Use it for stored data: see [`Placement::with_failed`].
-    #[must_use]
-    pub fn placement_with_failed(&self, weight: impl Fn(&MemberInfo) -> u32) -> Placement {
-        Placement::with_failed(self.members(), weight)
+    ///
+    /// # Errors
+    /// This node is joining, or has not heard of all members in its [state file](crate::ClusterBuilder::state) since it
+    /// started. It would give their keys to others.
+    pub fn placement_with_failed(&self, weight: impl Fn(&MemberInfo) -> u32) -> Result<Placement, PlacementError> {
+        Ok(Placement::with_failed(self.all_members()?.iter().map(|member| self.info(member)), weight))
     }
 }
 

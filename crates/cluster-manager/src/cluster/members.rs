@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_gossip::ForgetError;
+use cluster_gossip::{ForgetError, MemberTable};
 use cluster_pool::LinkClass;
 use cluster_types::{Claim, Features, Incarnation, Instant, Life, Member, Metadata, NodeId, State};
 use tokio::sync::oneshot;
@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use super::Cluster;
 use crate::driver::Command;
 use crate::engine::reported_features;
+use crate::error::PlacementError;
 
 /// One member, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,12 +122,30 @@ impl Cluster {
 
     /// As [`features_on`](Self::features_on), but a failed member that lacks a feature keeps it off too, until that member
     /// is [forgotten](Self::forget) or reaped. It may only be cut off, and later get what was written meanwhile. A member
-    /// that is not [proven](MemberInfo::is_proven) does not count.
+    /// that is not [proven](MemberInfo::is_proven) does not count. No feature is on while
+    /// [`placement_with_failed`](Self::placement_with_failed) fails.
     ///
     /// No event announces these features, so call this wherever you decide.
     #[must_use]
     pub fn features_on_with_failed(&self) -> Features {
-        self.0.registry.snapshot().features_on_with_failed()
+        self.all_members().map_or(Features::NONE, |members| members.features_on_with_failed())
+    }
+
+    /// The members, unless this node knows that it lacks some.
+    pub(super) fn all_members(&self) -> Result<MemberTable, PlacementError> {
+        if self.0.first_join.is_pending() {
+            return Err(PlacementError::Joining);
+        }
+        let absentees = self.0.peer_cache.absentees();
+        let (members, unheard) = absentees.unheard(&self.0.registry);
+        if unheard.is_empty() {
+            return Ok(members);
+        }
+        let error = PlacementError::Unheard { members: unheard };
+        if absentees.note_missed() {
+            tracing::warn!("{error}");
+        }
+        Err(error)
     }
 
     /// Forgets a member that has failed or left and will not return, before its time. This node is then no

@@ -37,7 +37,7 @@ type Outcome<T> = (NodeId, Result<T, MessageError>);
 /// as [`MessageError::Abandoned`].
 ///
 /// ```
-/// use cluster_manager::{Channel, Cluster, NoQuorum, NodeId, TypedRequest};
+/// use cluster_manager::{Channel, Cluster, TypedRequest};
 /// use std::time::Duration;
 ///
 /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -49,8 +49,8 @@ type Outcome<T> = (NodeId, Result<T, MessageError>);
 /// }
 ///
 /// /// The highest version that two of the key's three owners have.
-/// async fn read(cluster: &Cluster, key: &str) -> Result<Option<u64>, NoQuorum<u64>> {
-///     let placement = cluster.placement_with_failed(|_member| 1);
+/// async fn read(cluster: &Cluster, key: &str) -> Result<Option<u64>, Box<dyn std::error::Error + Send + Sync>> {
+///     let placement = cluster.placement_with_failed(|_member| 1)?;
 ///     let (owners, get) = (placement.owners(key, 3), Get(key.to_owned()));
 ///     let quorum = cluster.quorum_caller().ask(owners, 2, &get, Duration::from_secs(1)).await?;
 ///     Ok(quorum.replies.into_iter().map(|(_node, version)| version).max())
@@ -145,8 +145,8 @@ impl Cluster {
 }
 
 impl QuorumCaller {
-    /// Calls through any messenger, such as a mock. The requests that are left when a call returns run on `spawner`.
-    /// A node's own is [`Cluster::quorum_caller`].
+    /// Calls through any messenger, such as a mock. The requests that are left when a call returns run on `spawner`,
+    /// such as [`RuntimeSpawner::current`](cluster_pool::RuntimeSpawner::current). A node's own is [`Cluster::quorum_caller`].
     #[must_use]
     pub fn new(messenger: Arc<dyn Messenger>, spawner: Arc<dyn Spawner>) -> Self {
         Self { route: Route::Messenger(messenger), spawner, stragglers: Arc::default() }

@@ -21,7 +21,7 @@ pub(crate) struct JoinProgress {
 }
 
 impl JoinProgress {
-    pub(crate) const fn new(
+    pub(crate) fn new(
         (first_join, clients): (Arc<FirstJoin>, Arc<ClientHold>),
         expect: Option<usize>,
         discoveries: usize,

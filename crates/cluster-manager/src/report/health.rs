@@ -172,6 +172,7 @@ pub struct Health {
     pub keys: KeyStatus,
     /// Whether a watch of keys waits for this node to be in touch again.
     pub(crate) are_keys_awaited: bool,
+    pub(crate) members_unheard: Vec<NodeId>,
     /// Messages and requests that have made no progress for ten seconds, by member and channel.
     pub stalls: Vec<Stall>,
     /// Counters of the membership core.

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use cluster_gossip::{MemberTable, SharedNodeRegistry};
 use cluster_types::sync::Mutex;
 use cluster_types::{Member, NodeId};
 use tokio::sync::Notify;
@@ -15,6 +17,8 @@ pub(crate) struct Absentees {
     /// Locked for one read or write.
     all: Mutex<BTreeMap<NodeId, Saved>>,
     forgotten: Notify,
+    /// Whether the application has asked for something that needs all members, and did not get it for lack of these.
+    are_missed: AtomicBool,
 }
 
 /// When a member's process started, in milliseconds since 1970.
@@ -25,12 +29,32 @@ pub(crate) fn boot_ms(member: &Member) -> u64 {
 impl Absentees {
     pub(crate) fn new(saved: Vec<Saved>) -> Self {
         let all = saved.into_iter().map(|saved| (saved.member.node.clone(), saved)).collect();
-        Self { all: Mutex::new(all), forgotten: Notify::new() }
+        Self { all: Mutex::new(all), ..Self::default() }
     }
 
     /// The addresses of those that had not left.
     pub(crate) fn places(&self) -> Vec<SocketAddr> {
         self.all.lock().values().filter(|saved| !saved.member.left).flat_map(|saved| saved.member.places()).collect()
+    }
+
+    /// The members of a registry, and those of these that it lacks and that had not left.
+    pub(crate) fn unheard(&self, registry: &SharedNodeRegistry) -> (MemberTable, Vec<NodeId>) {
+        // In this order, because a member is listed before it stops being absent.
+        let absent = |(node, saved): (&NodeId, &Saved)| (!saved.member.left).then(|| node.clone());
+        let mut unheard: Vec<NodeId> = self.all.lock().iter().filter_map(absent).collect();
+        let members = registry.snapshot();
+        unheard.retain(|node| members.member(node.as_str()).is_none());
+        (members, unheard)
+    }
+
+    /// Returns whether that is news.
+    pub(crate) fn note_missed(&self) -> bool {
+        !self.are_missed.swap(true, Ordering::Relaxed)
+    }
+
+    /// The unheard members, if the application waits for them.
+    pub(crate) fn missed(&self, registry: &SharedNodeRegistry) -> Vec<NodeId> {
+        if self.are_missed.load(Ordering::Relaxed) { self.unheard(registry).1 } else { Vec::new() }
     }
 
     /// A member is forgotten, whether it is one of these or not. Returns it if it is.
@@ -59,8 +83,8 @@ impl Absentees {
 
 #[cfg(test)]
 mod tests {
+    use cluster_gossip::Statement;
     use cluster_gossip::traits::NodeRegistry;
-    use cluster_gossip::{SharedNodeRegistry, Statement};
     use cluster_types::{Claim, Incarnation, Instant, Life};
 
     use super::*;

@@ -1,14 +1,16 @@
 //! The placement and the features that count failed members.
 
 use cluster_manager::cluster::traits::NodeRegistry;
-use cluster_manager::{Cluster, ConnectionConfig, Feature, Observer, PLACE_KEY, Placement, PlacementId, State};
+use cluster_manager::{
+    Cluster, ConnectionConfig, Feature, Observer, PLACE_KEY, Placement, PlacementError, PlacementId, State,
+};
 use cluster_testkit::TestNet;
 use tokio::time::{sleep, timeout};
 
 use crate::member_list::{S, changes, share, store, stores, until};
 
 fn id(node: &Cluster) -> PlacementId {
-    node.placement_with_failed(share).id()
+    node.placement_with_failed(share).unwrap().id()
 }
 
 async fn until_failed(node: &Cluster, name: &str) {
@@ -94,8 +96,11 @@ async fn two_nodes_that_restart_together_learn_of_a_failed_member_from_the_third
     net.partition(&["a", "d"], &["b"]);
     let restarted = ["a", "d"].map(|name| net.start(name, |node| store(name, 0, node).seeds(["a", "b", "d"])).unwrap());
     restarted[0].ready().await.unwrap();
+    sleep(20 * S).await;
     net.heal();
-    sleep(5 * S).await;
+    until(&restarted[0], |live| live.len() == 3).await;
+    // One teller alone would be believed only after 38 s.
+    sleep(10 * S).await;
     assert_eq!(restarted.each_ref().map(id), [four; 2]);
 }
 
@@ -166,7 +171,7 @@ async fn a_replacement_gets_the_keys_of_a_failed_member_once_that_is_forgotten()
     let net = TestNet::new();
     let [a, _b, c] = stores(&net, 0).await;
     let owners = |node: &Cluster| {
-        let placement = node.placement_with_failed(share);
+        let placement = node.placement_with_failed(share).unwrap();
         (0..100_u8).map(|key| placement.owner([key]).unwrap().to_string()).collect::<String>()
     };
     let before = owners(&a);
@@ -202,4 +207,51 @@ async fn an_old_node_that_is_cut_off_keeps_a_feature_off_until_it_is_forgotten()
 
     a.forget(old.node()).await.unwrap();
     assert_eq!(on(&a), (true, true));
+}
+
+/// No running node that they reach knows the others, so only the state files do.
+#[tokio::test(start_paused = true)]
+async fn nodes_that_restart_without_the_members_that_they_remember_refuse_to_place_keys() {
+    const NEW: Feature = Feature::application(0).unwrap();
+    let net = TestNet::new();
+    let start = |name| {
+        net.start(name, |node| store(name, 0, node).features([NEW]).state("state.json").seeds(["a", "b"])).unwrap()
+    };
+    let [a, _b, _c, d] = ["a", "b", "c", "d"].map(start);
+    sleep(10 * S).await;
+    let four = id(&a);
+    net.partition(&["a", "b"], &["c", "d"]);
+    let a = start("a");
+    assert_eq!(a.placement_with_failed(share), Err(PlacementError::Joining));
+    let b = start("b");
+    sleep(30 * S).await;
+    let error = a.placement_with_failed(share).unwrap_err();
+    assert!(error.to_string().contains("(c, d)"), "{error}");
+    assert!(a.features_on().has(NEW) && !a.features_on_with_failed().has(NEW));
+    let is_reported =
+        async || a.health().await.diagnose().iter().any(|problem| problem.kind.as_str() == "members_unheard");
+    assert!(is_reported().await);
+
+    b.forget(d.node()).await.unwrap();
+    assert!(b.placement_with_failed(share).unwrap_err().to_string().contains("(c)"));
+    net.heal();
+    until(&a, |live| live.len() == 4).await;
+    sleep(10 * S).await;
+    assert_eq!((id(&a), id(&b), is_reported().await), (four, four, false));
+    assert!(a.features_on_with_failed().has(NEW));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_was_forgotten_while_a_node_was_down_is_not_waited_for() {
+    let net = TestNet::new();
+    let start = |name| net.start(name, |node| store(name, 0, node).state("state.json").seeds(["a"])).unwrap();
+    let [a, _b, c] = ["a", "b", "c"].map(start);
+    sleep(10 * S).await;
+    net.crash("b");
+    c.shutdown(5 * S).await;
+    until(&a, |live| live.len() == 1).await;
+    a.forget(c.node()).await.unwrap();
+    let b = start("b");
+    sleep(3 * S).await;
+    assert_eq!(id(&b), id(&a));
 }

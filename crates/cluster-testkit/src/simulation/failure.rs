@@ -207,9 +207,11 @@ impl Simulation {
         let kept = Saved::new(Level::L1, failure.seed, smallest.clone()).save(&file);
         let acts = if acts == 1 { "one act".to_owned() } else { format!("{acts} acts") };
         let nodes = if nodes == 1 { "one node".to_owned() } else { format!("{nodes} nodes") };
-        let mut lines = vec![format!("shrunk to {acts} on {nodes} in {:.0} s:", ms as f64 / 1_000.0)];
+        let ran_out = tries.ran_out.into_inner();
+        let result = if ran_out && smallest == failure.scenario { "not shrunk below" } else { "shrunk to" };
+        let mut lines = vec![format!("{result} {acts} on {nodes} in {:.0} s:", ms as f64 / 1_000.0)];
         lines.extend(steps(&smallest));
-        if tries.ran_out.into_inner() {
+        if ran_out {
             let advice = format!("a smaller schedule may fail, too: set {SHRINK_VARIABLE} to more seconds");
             lines.push(format!("shrinking ran out of time after {timeout:?}, so {advice}"));
         }

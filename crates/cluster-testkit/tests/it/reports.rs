@@ -130,7 +130,7 @@ fn the_events_are_the_trace_without_its_packets() {
 fn shrinking_says_whether_it_ran_out_of_time() {
     let simulation = failing(Simulation::new(1).pause(S..2 * S, 0));
     let hurried = Saved::of(&simulation, Duration::from_nanos(1)).report;
-    assert!(hurried.contains("shrunk to one act") && hurried.contains("ran out of time"), "{hurried}");
+    assert!(hurried.contains("not shrunk below one act") && hurried.contains("ran out of time"), "{hurried}");
     assert!(hurried.contains("SIMULATION_SHRINK"), "{hurried}");
     let finished = Saved::of(&simulation, 600 * S).report;
     assert!(finished.contains("shrunk to 0 acts") && !finished.contains("ran out of time"), "{finished}");

@@ -55,7 +55,7 @@ impl Store {
     }
 
     async fn write(&self, cluster: &Cluster, put: Put) -> Result<(), Failure> {
-        let placement = cluster.placement_with_failed(share);
+        let placement = cluster.placement_with_failed(share)?;
         let mut quorum = cluster.quorum_caller().ask(placement.owners(&put.key, 3), 2, &put, S).await?;
         let hints = self.hints.clone();
         cluster.spawner().spawn(Box::pin(async move {

@@ -247,7 +247,7 @@ impl Swim {
 
     fn learn_all(&mut self, now: Instant, entries: Vec<Entry>, from: &NodeId, source: Source) {
         let arrival = if entries.len() > WHOLE_MAX { Arrival::Bulk } else { Arrival::List };
-        let is_first_list = source != Source::Other && self.is_view_new(now);
+        let is_first_list = source != Source::Other && self.has_just_met(now, from);
         for entry in entries {
             let claim = &entry.update.claim;
             let listed = (source == Source::Seed).then(|| claim.clone());

@@ -20,7 +20,7 @@ pub(crate) enum Arrival {
     /// In a long list. Its changes are not gossiped one by one; comparing views passes them on. Otherwise a thousand
     /// members that have just met would gossip about each other for a minute.
     Bulk,
-    /// An unknown failed member, in a list for which this node has asked while its view was new. One report is
+    /// An unknown failed member, in a list for which this node has asked from a peer that it has just met. One report is
     /// enough then: waiting for a second would leave the member out of the placement for half a minute in a small cluster.
     /// It is not gossiped, and counts as unproven.
     FirstList,

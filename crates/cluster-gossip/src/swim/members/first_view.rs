@@ -18,9 +18,7 @@ pub(crate) enum FirstView {
         /// The seeds that have let this node in.
         joins: Vec<NodeId>,
     },
-    Whole {
-        since: Instant,
-    },
+    Whole,
 }
 
 impl FirstView {
@@ -30,10 +28,11 @@ impl FirstView {
 }
 
 impl Swim {
-    /// Whether this node has known its cluster for less than a failure timeout. Its first list may have come from a node
-    /// that has only just started too.
-    pub(crate) fn is_view_new(&self, now: Instant) -> bool {
-        !matches!(self.first_view, FirstView::Whole { since } if now.since(since) >= self.config.budget.total())
+    /// Whether this node is learning its cluster, or has listed this peer as alive for less than a failure timeout. Its
+    /// first list may have come from a node that had only just started too.
+    pub(crate) fn has_just_met(&self, now: Instant, peer: &NodeId) -> bool {
+        let is_old = |since| now.since(since) >= self.config.budget.total();
+        !self.has_whole_view() || !self.view.get(peer).is_some_and(|known| is_old(known.member.since))
     }
 
     /// This node lists all members that a peer lists. That peer is `seed` if it has answered a join.
@@ -60,7 +59,7 @@ impl Swim {
             || self.incomplete_down_members().any(has_keys);
         if now >= *until || !is_incomplete {
             joins.iter().for_each(|via| self.outbox.emit(Output::Joined { via: via.clone() }));
-            self.first_view = FirstView::Whole { since: now };
+            self.first_view = FirstView::Whole;
         }
     }
 }

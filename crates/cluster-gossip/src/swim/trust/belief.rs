@@ -7,7 +7,7 @@
 //! | a member has left | the member itself, likewise |
 //! | an accusation | the accuser, signed, because this node may have to pass it on; only about what its subject has announced here |
 //! | a member has failed, in the same life | any member, but it is believed only when the votes or a second member confirm it, or much later |
-//! | an unknown node has failed | two members, one that says so for long enough, or one whose list this node has asked for just after its start |
+//! | an unknown node has failed | two members, one that says so for long enough, or one that this node has just met and asked for its list |
 
 use cluster_types::{Claim, NodeId, State};
 
