@@ -11,15 +11,23 @@ DO $index$ BEGIN
 EXCEPTION WHEN lock_not_available OR insufficient_privilege THEN NULL;
 END $index$;
 
-CREATE OR REPLACE FUNCTION durable_has_name_index() RETURNS boolean LANGUAGE plpgsql AS $$ BEGIN
-    RETURN EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass('durable_messages_by_name') AND indisvalid);
+CREATE OR REPLACE FUNCTION durable_has_name_index() RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    -- In the query, a sequential scan would look the name up again for each row.
+    _index oid := to_regclass('durable_messages_by_name');
+BEGIN
+    IF _index IS NULL THEN RETURN false; END IF;
+    RETURN EXISTS (SELECT FROM pg_index WHERE indexrelid = _index AND indisvalid);
 END $$;
 
 -- As `durable_due_packed` for a poll that inspects. It adds 2 to the byte for the index by key if the index by name exists.
 CREATE OR REPLACE PROCEDURE durable_inspect(_arguments text, INOUT a bytea) LANGUAGE plpgsql AS $$
 DECLARE
-    _has_name_index boolean := durable_has_name_index();
+    _has_name_index boolean;
 BEGIN
+    -- The session's commits reuse the function's plan, so it must be made with their settings.
+    PERFORM durable_begin();
+    _has_name_index := durable_has_name_index();
     CALL durable_due_packed(_arguments, a);
     a := set_byte(a, 8, get_byte(a, 8) + 2 * _has_name_index::int);
 END $$;

@@ -1,4 +1,4 @@
-//! What the commit of a named timer reads on PostgreSQL. It shares that commit with the node's other entities.
+//! What the commit of a named timer reads. It shares that commit with the node's other entities.
 
 use std::time::Duration;
 
@@ -93,6 +93,57 @@ async fn behind_a_long_transaction_a_timer_does_not_pass_its_own_deleted_setting
         server.until("SELECT count(*) FROM durable_messages", rows).await.unwrap();
     }
     assert_eq!(node.text("k").await, "x");
+}
+
+/// A session keeps the plan of its first look for the index, which a poll makes.
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_commit_does_not_scan_the_catalog_for_the_index() {
+    skip_without!(POSTGRES);
+    let (server, node) = counting_server().await;
+    node.ask("k", &[set("idle", HOUR)]).await;
+    for change in ["SELECT", "DROP INDEX durable_messages_by_name"] {
+        server.sql(change).await.unwrap();
+        buffers_of(&server, &node, &vec![vec![set("idle", HOUR)]; 50]).await;
+        let buffers = "SELECT coalesce(max((shared_blks_hit + shared_blks_read) / calls), 0) FROM pg_stat_statements
+            WHERE query ~ 'FROM pg_index WHERE indexrelid' AND calls >= 50";
+        let buffers: u32 = server.sql(buffers).await.unwrap().parse().unwrap();
+        // A look-up reads one or two pages of the catalog's index, and one row.
+        assert!(buffers <= 3, "{change}: {buffers}");
+    }
+}
+
+/// SQLite caches 2 MiB of its file, so each pass over more than that shows in what the store's thread reads.
+#[cfg(target_os = "linux")]
+#[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+fn on_sqlite_setting_renewing_and_cancelling_pass_no_other_message_of_the_entity() {
+    const KEY_LEN: usize = 500;
+    const MESSAGES: usize = 8_000;
+    let bytes_read = async || {
+        let counts = tokio::task::spawn_blocking(|| std::fs::read_to_string("/proc/thread-self/io"));
+        let counts = counts.await.unwrap().unwrap();
+        counts.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse::<usize>().unwrap()
+    };
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_all().max_blocking_threads(1).thread_keep_alive(HOUR).build().unwrap().block_on(async {
+        let dir = tempfile::tempdir().unwrap();
+        let store = store::connect(&format!("sqlite:{}", dir.path().join("a.db").display())).await.unwrap();
+        let (node, key) = (Node::start(store, Settings::default()).await, "k".repeat(KEY_LEN));
+        for _ in 0..8 {
+            node.ask(&key, &vec![Step::Send(key.clone(), vec![], HOUR); MESSAGES / 8]).await;
+        }
+        assert!(bytes_read().await > MESSAGES * KEY_LEN, "the store's reads are counted");
+        let set_all = Vec::from_iter((0..100).map(|name| set(name, HOUR)));
+        let cancel_all = Vec::from_iter((0..100).map(cancel));
+        for (what, steps) in [("set", &set_all), ("renew", &set_all), ("cancel", &cancel_all)] {
+            let before = bytes_read().await;
+            node.ask(&key, steps).await;
+            // A checkpoint can read as much as a few passes do, whereas a scan for each timer would make 100.
+            let passes = (bytes_read().await - before) / (MESSAGES * KEY_LEN);
+            assert!(passes < 5, "{what}: {passes}");
+        }
+    });
 }
 
 /// The owner's memory of a timer must not hide a setting that it has not made itself.
