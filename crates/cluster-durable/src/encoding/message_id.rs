@@ -30,7 +30,7 @@ const AFTER_0_6_0: u64 = 1 << 63;
 const SENDER_LEN: usize = 13;
 
 /// The length of the kind and the hash in a named id.
-const NAME_LEN: usize = 17;
+pub(crate) const NAME_LEN: usize = 17;
 
 /// An id has 23 to 33 bytes before its trace, so its length tells whether it has one.
 const UNTRACED_LEN_MAX: usize = NAME_LEN + 16;
