@@ -221,7 +221,10 @@ impl GroupRows {
         // messages.
         for (key, prefix) in commit.withdrawn() {
             let all = self.of_key(key, Position::default(), Now::at(u64::MAX)).map(|(at, _)| at);
-            Vec::from_iter(all.filter(|at| at.id.starts_with(prefix))).iter().for_each(|at| self.remove(at));
+            // As in the real stores, a wrong bound leaves a row.
+            let from = commit.cancelled_from.get(prefix).map_or(prefix, Vec::as_slice);
+            let withdrawn = Vec::from_iter(all.filter(|at| at.id.starts_with(prefix) && at.id[..] >= *from));
+            withdrawn.iter().for_each(|at| self.remove(at));
         }
         if !commit.erased.is_empty() {
             for (id, _) in self.receipt_keys.iter().filter(|(_, key)| commit.erased.contains(*key)) {

@@ -62,6 +62,31 @@ fn a_timer_that_has_failed_is_cancelled_too_and_one_can_set_its_own_successor() 
     assert_eq!(fleet.text("k"), "ab");
 }
 
+/// A failure and a mark each put the timer's row back under its old id, which a later search must still reach.
+#[test]
+fn a_renewed_timer_is_replaced_and_cancelled_after_a_failure_or_a_mark() {
+    let failing = [Step::Timer("t".into(), vec![Step::Require("never".into())], S)];
+    let mut fleet = Fleet::new();
+    for is_inherited in [false, true] {
+        for (withdrawal, left) in [(timer("t", "x", 3600 * S), 1), (cancel("t"), 0)] {
+            for _twice in 0..2 {
+                fleet.ask("k", &failing).unwrap();
+            }
+            let owner = if is_inherited { 3 - left } else { 1 };
+            if is_inherited {
+                // The next owner marks what it inherits.
+                fleet.world.crash(owner - 1);
+                fleet.start(owner);
+                fleet.ask("k", &[]).unwrap();
+            }
+            fleet.world.run_for(4 * S);
+            assert!(fleet.problem(owner, "durable_message_fails").is_some());
+            fleet.ask("k", &[withdrawal]).unwrap();
+            assert_eq!(fleet.pending(), left, "inherited: {is_inherited}");
+        }
+    }
+}
+
 /// Each key withdraws a timer at a drawn moment around the time at which it is read, marked and run. It appends `|` in the
 /// same turn, and leaves a later message. Returns the texts.
 fn race(withdrawal: &Step, bug: Option<Bug>) -> Vec<String> {

@@ -137,6 +137,11 @@ async fn named_timers(case: &Case<'_>, other: &Case<'_>) -> io::Result<()> {
         "all settings of a key's timer are cancelled, and no others"
     );
     assert_eq!(other.due(&[start_of(0)], 9, 9).await?.len(), 5, "groups are kept apart");
+
+    let mut bounded = Commit { cancelled: [("k".into(), name([1, 255]).into())].into(), ..commit(0, 1) };
+    bounded.cancelled_from.insert(name([1, 255]).into(), cancelled[0].position.id.to_vec());
+    other.commit(&[&bounded]).await?;
+    assert_eq!(other.due(&[start_of(0)], 9, 9).await?, kept, "the settings at a bound and behind it are cancelled");
     Ok(())
 }
 
