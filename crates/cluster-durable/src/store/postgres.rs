@@ -20,6 +20,7 @@ mod inspection;
 mod packed;
 mod password;
 mod pool;
+mod probe;
 mod progress;
 mod rights;
 mod row_security;
@@ -58,6 +59,7 @@ use connector::Connector;
 use errors::describe;
 use inspection::Inspection;
 use pool::{InUse, Pool};
+use probe::SharedProbe;
 use schema::Schema;
 use search_path::SearchPath;
 use target::Target;
@@ -74,6 +76,7 @@ struct Postgres {
     bulkhead: Bulkhead,
     /// Admits one transaction of operators at a time, so that they leave the other connections to commits.
     scans: Semaphore,
+    probe: SharedProbe,
     /// What the polls have learned about a missing index or an old snapshot, for health.
     inspection: Mutex<Inspection>,
     /// The store's name, with which each error begins.
@@ -112,6 +115,7 @@ pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Sql>,
         pool: Pool::new(name.clone(), Connector::new(target).await?),
         bulkhead: Bulkhead::new(),
         scans: Semaphore::new(1),
+        probe: SharedProbe::new(),
         inspection: Mutex::default(),
         name,
         qualifies_calls: AtomicBool::new(schema.is_some()),
@@ -182,6 +186,43 @@ impl Postgres {
         let in_use = self.pool.acquire().await?.for_one_statement();
         let outcome = rights::check(in_use.client(), schema).await;
         in_use.end(outcome)
+    }
+
+    async fn call_read(
+        &self,
+        group: Group,
+        shards: &[u32],
+        lookups: &[Lookup],
+        len_max: usize,
+    ) -> Result<Row, StoreError> {
+        let is_state = Vec::from_iter(lookups.iter().map(|lookup| matches!(lookup, Lookup::State(_))));
+        let names = lookups.iter().map(|lookup| match lookup {
+            Lookup::State(key) => key.as_bytes(),
+            Lookup::Receipt(id) => id,
+        });
+        let arguments =
+            Arguments::of(group).ints(shards.iter().copied()).with(is_state, Type::BOOL_ARRAY).byteas(names);
+        self.call("durable_read_checked", arguments.int(len_max.min(i32::MAX as usize) as u32), 3).await
+    }
+
+    async fn call_commit(&self, group: Group, commits: &[Arc<Commit>]) -> Result<Row, StoreError> {
+        self.call("durable_commit_ranged", arguments::of_commits(group, commits), 1).await
+    }
+
+    async fn read_and_commit_nothing(&self, group: Group) -> Result<(), StoreError> {
+        // Each look-up takes about 8 bytes in both directions. No entity has the empty key, so no row's versions are read.
+        let lookups = vec![Lookup::State(String::new()); PROBE_LEN / 8];
+        // Together, so that the probe is as prompt as a single call is. Both must end, because dropping a statement in
+        // flight retires all connections.
+        let (read, commit) =
+            tokio::join!(biased; self.call_read(group, &[], &lookups, 0), self.call_commit(group, &[]));
+        read?;
+        match commit {
+            // The way has carried the commit, and the lock stops all nodes. Those of 0.8.0 do not notice it, because their
+            // probe only reads, so a failure here would give them this node's shards.
+            Err(error) if errors::has_waited_too_long(&error) => Ok(()),
+            commit => commit.map(drop),
+        }
     }
 
     /// Makes an *ordinary* call, which is any but a heartbeat. `outputs` counts the parameters that only return values.
@@ -271,19 +312,12 @@ impl Store for Postgres {
         lookups: &[Lookup],
         len_max: usize,
     ) -> io::Result<Proven<Found>> {
-        let is_state = Vec::from_iter(lookups.iter().map(|lookup| matches!(lookup, Lookup::State(_))));
-        let names = lookups.iter().map(|lookup| match lookup {
-            Lookup::State(key) => key.as_bytes(),
-            Lookup::Receipt(id) => id,
-        });
-        let arguments =
-            Arguments::of(group).ints(shards.iter().copied()).with(is_state, Type::BOOL_ARRAY).byteas(names);
-        let row = self.call("durable_read_checked", arguments.int(len_max.min(i32::MAX as usize) as u32), 3).await?;
+        let row = self.call_read(group, shards, lookups, len_max).await?;
         Ok(Proven::new(answers::found(&row)?, heads(&row, "_heads")?))
     }
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
-        let row = self.call("durable_commit_ranged", arguments::of_commits(group, commits), 1).await?;
+        let row = self.call_commit(group, commits).await?;
         let heads = heads(&row, "_heads")?;
         let have_all_applied = heads.is_empty();
         Ok(if have_all_applied { commits.iter().map(|commit| commit.head).collect() } else { heads })
@@ -344,10 +378,7 @@ impl Store for Postgres {
     }
 
     async fn probe_reads_and_commits(&self, group: Group) -> io::Result<()> {
-        // Each look-up takes about 8 bytes in both directions. No entity has the empty key, so no row's versions are read.
-        let lookups = vec![Lookup::State(String::new()); PROBE_LEN / 8];
-        // Together, so that the probe is as prompt as a single call is.
-        tokio::try_join!(biased; self.read_proven(group, &[], &lookups, 0), self.commit(group, &[])).map(drop)
+        Ok(self.probe.run(self.read_and_commit_nothing(group)).await?)
     }
 
     fn reconnect(&self) {

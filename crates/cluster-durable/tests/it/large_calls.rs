@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use cluster_durable::store::{
-    Bytes, Commit, Group, Head, Heartbeat, Lookup, Message, Position, Ruling, Store, Tables, async_trait,
+    self, Bytes, Commit, Group, Head, Heartbeat, Lookup, Message, Position, Ruling, Store, Tables, async_trait,
 };
 use cluster_manager::Profile;
 use cluster_testkit::SimStore;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
@@ -314,4 +314,63 @@ async fn on_postgres_no_server_yields_for_a_locked_table_or_row() {
         no_server_yields_for("LOCK durable_states IN SHARE MODE"),
         no_server_yields_for("SELECT FROM durable_states ORDER BY key LIMIT 1 FOR UPDATE"),
     );
+}
+
+async fn store_with_group(server: &Postgres) -> (Arc<dyn Store>, Group) {
+    let store = store::connect(&server.url()).await.unwrap();
+    let group = store.open("g", 1, 0).await.unwrap();
+    (store, group)
+}
+
+/// The probe of 0.8.0 only reads. A node would yield to such a node if a lock failed only its own probe.
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn on_postgres_a_lock_fails_the_probe_only_if_it_fails_reads() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let (store, group) = store_with_group(&server).await;
+    for (lock, are_reads_allowed) in [
+        ("LOCK durable_states IN SHARE MODE", true),
+        ("LOCK durable_receipts IN EXCLUSIVE MODE", true),
+        ("LOCK durable_states", false),
+    ] {
+        let holder = Transaction::begin(&server, lock).await;
+        assert_eq!(store.probe_reads_and_commits(group).await.is_ok(), are_reads_allowed, "{lock}");
+        holder.commit().await;
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn on_postgres_the_groups_of_a_store_share_one_probe_and_its_outcome() {
+    skip_without!(POSTGRES);
+    let mut server = Postgres::new().await.unwrap();
+    server.options.extend(["--log_lock_waits=on", "--deadlock_timeout=10ms"].map(String::from));
+    server.restart().await.unwrap();
+    let (store, group) = store_with_group(&server).await;
+    // Under the second lock, both the read and the commit wait.
+    for (lock, waits, passes) in [("LOCK durable_states IN SHARE MODE", 1, true), ("LOCK durable_states", 2, false)] {
+        let count = || std::fs::read_to_string(server.host().join("log")).unwrap().matches("still waiting for").count();
+        let (before, holder) = (count(), Transaction::begin(&server, lock).await);
+        let outcomes = join_all((0..6).map(async |_| store.probe_reads_and_commits(group).await.is_ok())).await;
+        assert_eq!((count() - before, outcomes), (waits, vec![passes; 6]), "{lock}");
+        holder.commit().await;
+    }
+    store.probe_reads_and_commits(group).await.unwrap();
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn on_postgres_a_probe_whose_commit_is_refused_before_its_read_ends_closes_no_connection() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    let (store, group) = store_with_group(&server).await;
+    let refusal = "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'refused'; END $$;
+        CREATE TRIGGER refuse BEFORE INSERT ON durable_states EXECUTE FUNCTION refuse()";
+    server.sql(refusal).await.unwrap();
+    let session = server.sql("SELECT min(pid) FROM pg_stat_activity WHERE query ~ '^CALL'").await.unwrap();
+    let _holder = Transaction::begin(&server, "LOCK durable_receipts").await;
+    store.probe_reads_and_commits(group).await.unwrap_err();
+    server.until("SELECT count(*) FROM pg_locks WHERE NOT granted", "0").await.unwrap();
+    assert_eq!(server.sql(&format!("SELECT state FROM pg_stat_activity WHERE pid = {session}")).await.unwrap(), "idle");
 }

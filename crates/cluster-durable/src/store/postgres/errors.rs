@@ -38,6 +38,11 @@ pub(super) fn is_unknown_routine(error: &StoreError) -> bool {
     error.code() == Some("42883")
 }
 
+/// Whether the server has ended the statement at its `lock_timeout` or `statement_timeout`.
+pub(super) fn has_waited_too_long(error: &StoreError) -> bool {
+    matches!(error.code(), Some("55P03" | "57014"))
+}
+
 /// Whether the server has refused only the statement.
 pub(super) fn leaves_session_usable(error: &StoreError) -> bool {
     error.code().is_some() && !matches!(error.kind(), StoreErrorKind::Unreachable | StoreErrorKind::Unavailable)
