@@ -21,6 +21,7 @@ use super::registration::Obstacle;
 use super::timing::Timing;
 use crate::caller::affinity::OTHER_DATABASE;
 use crate::readiness::{StoreReadiness, UsableStore, UsableStores};
+use crate::store::Arbiter;
 
 const AWAITED: ProblemKind = ProblemKind::new("durable_store_awaited");
 const STORE_LOST: ProblemKind = ProblemKind::new("durable_store_lost");
@@ -151,7 +152,8 @@ impl HealthReport {
 
     /// Shows the cause for as long as there is one.
     pub(super) fn show_obstacle(&mut self, cause: Option<Cause>) {
-        self.usable = cause.is_none().then(|| self.usable.take().unwrap_or_else(|| self.usable_stores.add()));
+        self.usable =
+            cause.is_none().then(|| self.usable.take().unwrap_or_else(|| self.usable_stores.add(Arbiter::Store)));
         let Some((Cause { kind, text }, cluster)) = cause.zip(self.cluster.upgrade()) else {
             if self.obstacle.take().is_some_and(|shown| shown.logged.is_some()) {
                 // The default filter lets this target through.

@@ -103,7 +103,7 @@ impl Opening {
             spawn_until_draining(cluster, &address, self.wait(cluster.downgrade(), life, health));
             return Ok(());
         }
-        NodeState::of(cluster).usable_stores.require_one(cluster);
+        NodeState::of(cluster).usable_stores.require_one(cluster, self.settings.arbiter);
         // Otherwise the store's return would make all instances unready at once that have started during its outage.
         address.shards.await_first_shard_only_if_served();
         let behind = show_while_others_serve(Arc::clone(&address), cluster.problem_slot(AWAITED));
@@ -178,7 +178,7 @@ impl Opening {
         }
         let node = NodeState::of(cluster);
         if settings.readiness == StoreReadiness::Any {
-            node.usable_stores.require_one(cluster);
+            node.usable_stores.require_one(cluster, settings.arbiter);
         }
         let poller = node.pollers.get_or_create(&store, |_| Poller::start(cluster, &store));
         let database = Database::new(cluster, poller.clock(), name, opened, &settings);
@@ -199,7 +199,7 @@ impl Opening {
             )
         });
         // With voters, an outage after the start makes no node unready.
-        let usable = arbiter.is_none().then(|| node.usable_stores.add());
+        let usable = arbiter.is_none().then(|| node.usable_stores.add(Arbiter::Voters));
         let group = GroupContext::new(address, entity, settings, database, Arc::clone(&node.directory));
         Ok(owner::start(cluster, &Arc::new(group), poller, arbiter, usable)?)
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_durable::store::{Arbiter, Tables};
 use cluster_durable::{Durable, Settings, StoreReadiness};
-use cluster_manager::Health;
+use cluster_manager::{Health, Roster};
 use cluster_testkit::{SimStore, StackConfig, StackWorld, StoreFault};
 use futures_util::future::join_all;
 
@@ -165,6 +165,24 @@ fn only_the_outage_of_a_required_store_makes_a_node_unready() {
         service.world.run_for(P + S);
         assert_eq!(service.ready(), ready);
         service.stores[store].set_fault(None);
+    }
+}
+
+#[test]
+fn a_store_whose_group_has_voters_keeps_a_node_ready_only_if_no_store_is_an_arbiter() {
+    for (arbiter, ready) in [(Arbiter::Store, &[][..]), (Arbiter::Voters, &[0])] {
+        let mut service = Service::new(ANY);
+        (service.settings[0].arbiter, service.settings[1].arbiter) = (Some(Arbiter::Voters), Some(arbiter));
+        service.start_node(0);
+        let roster = Roster::new([service.world.name(0).clone()]).unwrap();
+        service.world.cluster(0).set_roster(roster);
+        (0..2).for_each(|store| service.serve(0, store));
+        service.until_all_serve();
+        service.stores.iter().for_each(|store| store.set_fault(Some(StoreFault::Down)));
+        service.world.run_for(P + S);
+        assert_eq!(service.ready(), ready, "{arbiter:?}");
+        service.stores.iter().for_each(|store| store.set_fault(None));
+        service.until_all_serve();
     }
 }
 
