@@ -110,7 +110,7 @@ const LOCAL_URL: &str = "sqlite:durable.db";
 ///   repeatedly, it serves again only after they have worked for 13 s. Milder loss takes longer to notice.
 /// - If large packets between one instance and the database are lost, as with a wrong MTU, or if all its commits hang, the
 ///   others have its shards after about 20 s. Nothing moves if the database is equally slow or lossy for all instances.
-/// - An instance keeps its shards if only those of its commits hang that write a state. Drain it.
+/// - An instance keeps its shards if its commits hang only when they write a row. Drain it.
 /// - An instance that starts while the database is down forwards no request until the database has answered, even if it
 ///   has joined through a seed node.
 /// - If the database is restored by its own tools while instances run, they divide the shards again within about 6 s.
