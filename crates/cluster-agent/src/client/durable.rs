@@ -108,7 +108,7 @@ async fn keys(agent: &Agent, args: KeysArgs) -> Result<(), Failure> {
         let page: Keys = match read(agent, "keys", &[&query[..], &range].concat()).await {
             // A long page of large states can take longer than the node waits.
             Err(_) if page_len > limit => {
-                page_len = limit;
+                page_len = (page_len / 4).max(limit);
                 continue;
             }
             answer => parsed(&answer?)?,

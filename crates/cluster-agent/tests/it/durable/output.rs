@@ -88,8 +88,9 @@ async fn a_search_by_state_with_a_small_limit_makes_no_more_requests_than_one_wi
         has(with_limit(limit).await.0.unwrap_err(), "limit").unwrap();
     }
     // A long page of large states can take longer than the node waits.
-    let arguments = ["--state", &rich, "--limit", "1", "--prefix", "rich"];
-    assert_eq!(search(&admin, &arguments, Some("limit=1000")).await.0, first);
+    let arguments = ["--state", &rich, "--limit", "1"];
+    // One request is lost, and the first match is the 1,502nd key, on the seventh page of 250.
+    assert_eq!(search(&admin, &arguments, Some("limit=1000")).await, (first, 8));
 }
 
 #[cfg(target_os = "linux")]
