@@ -41,6 +41,8 @@ impl Service {
     fn command(&self, program: impl AsRef<std::ffi::OsStr>, instance: &str) -> Command {
         let mut command = Command::new(program);
         command.env_clear().envs(&self.variables).env("HTTP_ADDRESS", &self.addresses[instance]);
+        command.env("CLUSTER_NAME", instance).env("CLUSTER_BIND", "127.0.0.1:0");
+        command.env("CLUSTER_ADMIN", format!("./{instance}.sock"));
         command.current_dir(self.processes.dir()).kill_on_drop(true);
         command
     }
@@ -49,8 +51,12 @@ impl Service {
         self.addresses.insert(name, format!("127.0.0.1:{}", free_port().unwrap()));
         let mut command = self.command(env::current_exe().unwrap(), name);
         command.args([std::thread::current().name().unwrap(), "--exact", "--include-ignored", "--nocapture"]);
-        command.envs([(IS_INSTANCE, "1"), ("CLUSTER_NAME", name), ("CLUSTER_BIND", "127.0.0.1:0")]);
-        command.env("CLUSTER_RUNTIME_DIR", self.processes.dir()).stdout(Stdio::null());
+        for (variable, _) in command.as_std().get_envs() {
+            let variable = variable.to_str().unwrap();
+            let is_on_page = include_str!(block!("starting-the-instances-2.sh")).contains(&format!(" {variable}="));
+            assert!(is_on_page || ["PATH", "NEW_URL"].contains(&variable), "the page does not set {variable}");
+        }
+        command.env(IS_INSTANCE, "1").env("CLUSTER_RUNTIME_DIR", self.processes.dir()).stdout(Stdio::null());
         self.processes.spawn(name, &mut command).unwrap();
         self.until_health(name, "\"ready\":true").await;
     }
@@ -91,6 +97,13 @@ impl Service {
         .await;
     }
 
+    /// Whether the page's check after a move says that an instance waits for its store.
+    async fn waits_for_store(&self, instance: &str) -> bool {
+        let output = self.run(instance, include_str!(block!("moving-a-group-to-another-server-2.sh"))).await;
+        assert!(!output.stdout.is_empty(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap().contains("waits for its store")
+    }
+
     /// Makes the page's deposits of 5 and 7, and returns the two answers.
     async fn deposit(&self, instance: &str) -> Vec<String> {
         let mut answers = Vec::new();
@@ -109,8 +122,8 @@ fn tenants_on_two_servers_outlast_the_others_outage_a_restore_and_a_move() {
     }
     skip_without!(POSTGRES, CURL);
     let programs = env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
-    if !programs.join("cluster-durable").exists() {
-        return report_missing("cluster-durable, which `cargo xtask test` builds");
+    if let Some(program) = ["cluster", "cluster-durable"].iter().find(|name| !programs.join(name).exists()) {
+        return report_missing(&format!("{program}, which `cargo xtask test` builds"));
     }
     let path = format!("{}:{}", programs.display(), env::var("PATH").unwrap());
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(follow_the_page(path));
@@ -152,17 +165,26 @@ async fn follow_the_page(path: String) {
     for name in INSTANCES {
         service.until_health(name, "\"ready\":false").await;
     }
+
+    // All instances start while the database of `start` is down, so they find each other through the second.
     second.restart().await.unwrap();
+    service.while_stopped("", second.url()).await;
+    let answers = service.deposit("b").await;
+    assert!(answers[0].parse::<u64>().is_err() && answers[1] == "21", "{answers:?}");
     first.restart().await.unwrap();
-    assert_eq!([service.deposit("a").await, service.deposit("b").await], [["20", "21"], ["25", "28"]]);
+    assert_eq!([service.deposit("a").await, service.deposit("b").await], [["20", "28"], ["25", "35"]]);
 
     // The second tenant is back at 14.
     service.while_stopped(include_str!(block!("backing-up-each-database-2.sh")), second.url()).await;
     assert_eq!(service.deposit("a").await, ["30", "21"]);
 
-    service.while_stopped(include_str!(block!("moving-a-group-to-another-server-1.sh")), new.url()).await;
+    // The instances become ready with the old URL too.
+    service.while_stopped(include_str!(block!("moving-a-group-to-another-server-1.sh")), second.url()).await;
+    assert!(service.waits_for_store("b").await);
+    service.while_stopped("", new.url()).await;
     drop(second);
     assert_eq!(service.deposit("b").await, ["35", "28"]);
+    assert!(!service.waits_for_store("b").await);
     assert_eq!(new.sql(states).await.unwrap(), "accounts-2|2000/ann|28");
     service.processes.check_alive().unwrap();
 }
