@@ -38,7 +38,7 @@ pub(super) struct Cause {
 /// Says why the terms have expired. If no heartbeat has failed, none was sent in time.
 pub(super) fn why_silent(failure: Option<&str>) -> String {
     let failure = failure.unwrap_or("the process was paused");
-    format!("the store has not renewed this node's terms, so it serves no shard: {failure}")
+    format!("the store has not renewed this node's terms, so it serves no shard of that store's groups: {failure}")
 }
 
 fn name_and_address(description: &Description) -> String {
