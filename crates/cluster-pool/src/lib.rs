@@ -11,26 +11,7 @@
 //! - [`ConnectionManager`] connects a client that is not a member.
 //! - [`calls::traits`] has the pool, peers and clients as traits, for code that is tested with mocks.
 
-// `docs/dev/code-map.md` lists the layers. These terms are used in several of them; a module defines only its own.
-//
-// - A *link* is a connection after the *hello*, in which both sides say who they are. The *peer* is its other end: a
-//   *member* of the cluster, or a *client*, which only calls members.
-// - A *life* is one run of a node's process. Membership *reaps* a member when it forgets it.
-// - A *lease* marks a link as in use. A link without leases and streams is *idle*, and the pool may *evict* it.
-// - A link that *winds down* accepts nothing new. It is *drained*, and closed, once both sides agree that nothing is in
-//   flight. It is *dead* once it is known to have ended.
-// - A stream has a sending and a receiving *half*. A half is *finished* when it ends normally, and *reset* or *stopped*
-//   when its writer or reader aborts or drops it. A finished stream is *cut* if its link ends before the peer has
-//   acknowledged its data.
-// - A *channel* is the number that selects a handler. A *lane* is a stream that many messages or requests share.
-// - A *frame* is a header with a kind and a length, and then a body. A body is *short* up to 4 KiB, and *long* above. A
-//   *packed* one is compressed. *Words* are the text of a handler's reason.
-// - A message is *settled* once it has an *outcome*, which resolves the sender's *ticket*.
-// - An error's *fate* says whether the other side may have acted. Its *blame* says whose fault it is.
-// - To *shed* a request is to refuse it as overloaded before its handler begins, so that it is safe to retry.
-// - A *stall* is work that has made no progress for `REPORT_AFTER`. It is logged and listed, not ended.
-// - A *planted bug* (`Bug`, `Loss`) is a wrong branch that tests switch on, to check that the simulations find it. The
-//   *sites* mark what simulations must reach. Neither changes what a normal build does.
+// `docs/dev/code-map.md` lists the layers, and `docs/dev/links.md` defines the terms of the comments.
 
 pub mod calls;
 pub mod client;
