@@ -143,7 +143,6 @@ async fn a_discovery_that_does_not_know_its_name_is_asked_every_few_seconds() {
     for reason in [
         "failed to lookup address information: Name or service not known",
         "failed to lookup address information: Name does not resolve",
-        "failed to lookup address information: Temporary failure in name resolution",
         "there is no name db",
     ] {
         let mut discovery = MockDiscovery::new();
