@@ -99,6 +99,22 @@ impl Chains {
         })
     }
 
+    /// The trusted authority of a certificate that is valid at `now`. Of an authority that was renewed with its key, this
+    /// is the certificate that lasts longest.
+    pub(super) fn authority_of(
+        &self,
+        leaf: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Option<&CertificateDer<'static>> {
+        let end = |certificate: &&CertificateDer<'_>| validity_of(certificate).ok().map(|valid| valid.until_unix_s);
+        let found = self.walk(TlsRole::Client, leaf, between, now, |way| {
+            let trusted = self.roots.roots.iter().zip(&*self.authorities).filter(|(root, _)| *root == way.anchor());
+            Ok(trusted.map(|(_, certificate)| certificate).max_by_key(end))
+        });
+        found.ok()?
+    }
+
     fn walk<T>(
         &self,
         shows: TlsRole,

@@ -11,7 +11,8 @@ use rustls::sign::CertifiedKey;
 
 pub use super::NodeSecret;
 use super::chains::{Chains, TlsRole};
-use super::facts::{CertificateFacts, build_chain};
+use super::expiry::{authority_warning, is_authority_ending};
+use super::facts::{CertificateFacts, build_chain, validity_of};
 use super::fault::{CredentialsError, fault_of_chain, unsupported_constraints, why_none_fits};
 use super::signature_cache::SignatureCache;
 use super::statements::CHAIN_MAX;
@@ -243,6 +244,21 @@ impl Credentials {
     #[must_use]
     pub fn valid_until(&self, unix_s: u64) -> Option<u64> {
         self.accepted_until(unix_s).ok()
+    }
+
+    /// A warning if the authority that has signed these credentials expires soon or has expired.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn authority_warning(&self, unix_s: u64) -> Option<String> {
+        // The usual answer needs only the dates, and no signature.
+        let is_ending = |authority| validity_of(authority).is_ok_and(|validity| is_authority_ending(validity, unix_s));
+        if !self.authorities.iter().any(is_ending) {
+            return None;
+        }
+        let chains = Chains::under(&self.authorities, &self.provider).ok()?.with_cache(self.signature_cache());
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(unix_s));
+        let authority = chains.authority_of(self.certificate(), self.certified_key.cert.get(1..)?, now)?;
+        authority_warning(&CertificateFacts::of(authority).ok()?, unix_s)
     }
 
     fn accepted_until(&self, unix_s: u64) -> Result<u64, CredentialsError> {

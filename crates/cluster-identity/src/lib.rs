@@ -53,6 +53,8 @@ pub mod trust;
 mod validity;
 #[doc(hidden)]
 pub mod verify;
+#[doc(hidden)]
+pub mod words;
 
 use std::fmt;
 

@@ -13,7 +13,9 @@ use serde::Serialize;
 use super::{CLIENTS, Pki};
 use crate::chains::{Chains, TlsRole};
 use crate::error::RESERVED;
+use crate::expiry::authority_warning;
 use crate::files::{file_error, read};
+use crate::words::rounded;
 use crate::{CertificateFacts, Fingerprint, PkiError, Role, date, default_provider, encoded, in_words};
 
 /// One certificate and its state.
@@ -40,6 +42,9 @@ pub struct CertificateReport {
     pub seconds_left: u64,
     /// What is wrong, if anything, and what to do about it.
     pub problem: Option<String>,
+    /// For a root or a trusted authority that expires soon or has expired: what that means, and what to do about it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 const REVOKED: &str = "it is revoked";
@@ -51,14 +56,18 @@ impl CertificateReport {
         self.problem.as_deref() == Some(REVOKED)
     }
 
-    fn new(file: &Path, certificate: &CertificateDer<'_>, unix_s: u64) -> Result<Self, PkiError> {
+    fn new(file: &Path, certificate: &CertificateDer<'_>, is_trusted: bool, unix_s: u64) -> Result<Self, PkiError> {
         let facts = CertificateFacts::of(certificate).map_err(|e| PkiError::unusable(file, &e))?;
+        let is_root = facts.is_authority && facts.subject == facts.issuer;
+        let warning = if is_root || is_trusted { authority_warning(&facts, unix_s) } else { None };
         let mut names: Vec<String> = facts.uris.into_iter().chain(facts.dns_names).collect();
         if names.is_empty() {
             names.push(facts.subject);
         }
         let problem = match facts.validity {
-            validity if unix_s > validity.until_unix_s => Some("it has expired: renew it".to_owned()),
+            validity if unix_s > validity.until_unix_s => {
+                warning.clone().or_else(|| Some("it has expired: renew it".to_owned()))
+            }
             validity if unix_s < validity.from_unix_s => Some("it is not valid yet: is a clock wrong?".to_owned()),
             _ => None,
         };
@@ -73,6 +82,7 @@ impl CertificateReport {
             valid_until: date(facts.validity.until_unix_s),
             seconds_left: facts.validity.left_at(unix_s).as_secs(),
             problem,
+            warning,
         })
     }
 
@@ -83,7 +93,7 @@ impl CertificateReport {
     /// The file cannot be read, or contains no certificate.
     pub fn of_file(file: &Path, unix_s: u64) -> Result<Vec<Self>, PkiError> {
         let all = encoded::certificates(&read(file)?).map_err(|e| PkiError::unusable(file, &e))?;
-        all.iter().map(|certificate| Self::new(file, certificate, unix_s)).collect()
+        all.iter().map(|certificate| Self::new(file, certificate, false, unix_s)).collect()
     }
 }
 
@@ -97,14 +107,13 @@ impl fmt::Display for CertificateReport {
         self.key_fingerprint.iter().try_for_each(|key| writeln!(f, "  key     key-sha256:{key}"))?;
         let left = match self.seconds_left {
             0 => "nothing left".to_owned(),
-            seconds @ 1..7_200 => format!("{} minutes left", seconds / 60),
-            seconds @ 7_200..172_800 => format!("{} hours left", seconds / 3_600),
-            seconds => format!("{} days left", seconds / 86_400),
+            seconds => format!("{} left", rounded(seconds)),
         };
         write!(f, "  valid   {} to {}, {left}", self.valid_from, self.valid_until)?;
-        match &self.problem {
-            Some(problem) => write!(f, "\n  WRONG   {problem}"),
-            None => Ok(()),
+        match (&self.problem, &self.warning) {
+            (Some(problem), _) => write!(f, "\n  WRONG   {problem}"),
+            (None, Some(warning)) => write!(f, "\n  WARNING {warning}"),
+            (None, None) => Ok(()),
         }
     }
 }
@@ -118,7 +127,7 @@ impl Pki {
     /// verified, or another `.crt` file contains no certificate. Any other fault of a file is in its report.
     pub fn report(&self, unix_s: u64) -> Result<Vec<CertificateReport>, PkiError> {
         let authorities = self.authorities()?;
-        let mut reports = CertificateReport::of_file(&self.authority_path("crt"), unix_s)?;
+        let mut reports = self.report_authorities(unix_s)?;
         let members = names_in(&self.dir)?.into_iter().filter(|name| name.as_str() != RESERVED).map(Role::Node);
         let holders: Vec<Role> =
             members.chain(names_in(&self.dir.join(CLIENTS))?.into_iter().map(Role::Client)).collect();
@@ -132,7 +141,7 @@ impl Pki {
         for holder in holders {
             let path = self.path(&holder, "crt");
             let chain = encoded::certificates(&read(&path)?).map_err(|e| PkiError::unusable(&path, &e))?;
-            let report = CertificateReport::new(&path, &chain[0], unix_s)?;
+            let report = CertificateReport::new(&path, &chain[0], false, unix_s)?;
             let problem = match revoked.holds(&holder) || chains.as_ref().is_ok_and(|by| is_revoked(by, &chain, unix_s))
             {
                 true => Some(REVOKED.to_owned()),
@@ -142,6 +151,13 @@ impl Pki {
             reports.push(CertificateReport { problem: report.problem.or(problem), ..report });
         }
         Ok(reports)
+    }
+
+    /// Reports on the trusted authorities alone, without the revocations.
+    #[doc(hidden)]
+    pub fn report_authorities(&self, unix_s: u64) -> Result<Vec<CertificateReport>, PkiError> {
+        let file = self.authority_path("crt");
+        self.authorities()?.iter().map(|authority| CertificateReport::new(&file, authority, true, unix_s)).collect()
     }
 }
 

@@ -197,3 +197,18 @@ fn checking_and_reporting_write_no_files() {
     assert!(pki.report(NOW).unwrap().iter().all(|report| report.problem.is_none()));
     assert_eq!(files(), before);
 }
+
+/// While an authority is being replaced, both have the same name, and both are trusted.
+#[test]
+fn only_the_holders_of_an_ending_authority_are_warned() {
+    const DAY_S: u64 = 86_400;
+    let end = NOW + 3_650 * DAY_S;
+    let [old, new] = [NOW, end].map(|made| Authority::generate("prod".parse().unwrap(), made).unwrap());
+    let is_warned = |signer: &Authority, other: &Authority, unix_s| {
+        let credentials = signer.issue(&node("a"), Validity::days(unix_s, 1)).unwrap();
+        credentials.trusting(other.certificate().clone()).authority_warning(unix_s).is_some()
+    };
+    let times = [end - 31 * DAY_S, end - 29 * DAY_S, end + DAY_S];
+    assert_eq!(times.map(|unix_s| is_warned(&old, &new, unix_s)), [false, true, true]);
+    assert_eq!(times.map(|unix_s| is_warned(&new, &old, unix_s)), [false; 3]);
+}

@@ -166,7 +166,13 @@ impl Watch {
     async fn run(mut self, unix_s: impl Fn() -> u64) {
         // The number of failed checks in a row.
         let mut failures = 0;
+        let mut last_warning = None;
         loop {
+            let warning = self.credentials.authority_warning(unix_s());
+            if let Some(warning) = warning.as_ref().filter(|_| warning != last_warning) {
+                tracing::warn!(target: "cluster_pool::identity::source::renewal", "{warning}");
+            }
+            last_warning = warning;
             let wait = match failures {
                 1..FAILURES_TO_REPORT => RETRY_AFTER,
                 _ => period(self.credentials.validity()),
