@@ -7,6 +7,7 @@
 use std::net::SocketAddr;
 
 use cluster_identity::PkiError;
+use cluster_identity::words::counted;
 use cluster_transport::quic::BindError;
 use cluster_types::{Blame, Blamed};
 
@@ -171,7 +172,7 @@ impl Blamed for ClientError {
 #[non_exhaustive]
 pub enum RetryError<E> {
     /// There was no connection for the last attempt.
-    #[error("no connection after {attempts} attempts")]
+    #[error("no connection after {}", counted(.attempts, "attempt"))]
     NoConnection {
         /// Attempts made.
         attempts: u32,
@@ -179,7 +180,7 @@ pub enum RetryError<E> {
         source: ClientError,
     },
     /// The last attempt failed.
-    #[error("failed after {attempts} attempts")]
+    #[error("failed after {}", counted(.attempts, "attempt"))]
     Operation {
         /// Attempts made.
         attempts: u32,

@@ -11,6 +11,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster_identity::words::counted;
 use cluster_transport::transport::CloseCode;
 use cluster_types::{Blame, Blamed, NodeId};
 
@@ -78,7 +79,7 @@ pub enum PeerError {
         max: usize,
     },
     /// So many attempts to connect have failed that no more are made for a while. Nothing was sent.
-    #[error("the circuit breaker is open, so {node} is not tried for {}: {failures} attempts in a row have failed, the last one because: {last}", in_words(*.retry_in))]
+    #[error("the circuit breaker is open, so {node} is not tried for {}: {} in a row failed, the last one because: {last}", in_words(*.retry_in), counted(.failures, "attempt"))]
     BreakerOpen {
         /// The peer.
         node: NodeId,
@@ -89,14 +90,14 @@ pub enum PeerError {
         /// Why the last one failed.
         last: String,
     },
-    /// There was no link within the deadline. Nothing was sent.
-    #[error("no link to {node} within {timeout:?}: {last}")]
+    /// There was no link within the deadline, or no room on it. Nothing was sent.
+    #[error("nothing could be sent to {node} within {timeout:?}: {last}")]
     NotConnected {
         /// The peer.
         node: NodeId,
         /// How long the caller waited.
         timeout: Duration,
-        /// Why the last attempt failed, or that it is still running.
+        /// Why the last attempt to connect failed, or what the call was waiting for.
         last: String,
     },
     /// The maximum number of requests was in flight for as long as this one could wait. Nothing was sent.

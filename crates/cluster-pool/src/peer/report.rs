@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_failure::BreakerState;
+use cluster_identity::words::counted;
 use cluster_transport::transport::PathStats;
 use cluster_types::{Life, NodeId};
 
@@ -110,7 +111,7 @@ impl fmt::Display for PeerReport {
             )?;
         }
         if let Some(error) = &self.last_error {
-            writeln!(f, "  failed {} times in a row, last because: {error}", self.failures)?;
+            writeln!(f, "  failed {} in a row, last because: {error}", counted(self.failures, "time"))?;
         }
         if let Some(retry_in) = self.retry_in {
             let why = if self.state == PeerState::BreakerOpen { "the breaker is open: " } else { "" };

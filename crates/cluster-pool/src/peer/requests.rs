@@ -252,7 +252,7 @@ impl Peer {
                 biased;
                 () = tokio::time::sleep_until(deadline) => {
                     let state = shared.state.lock();
-                    return not_connected(state.lifecycle.last_error().unwrap_or("the first attempt has not ended"));
+                    return not_connected(state.lifecycle.last_error().unwrap_or("the first attempt to connect has not ended"));
                 }
                 // The status and the pool live as long as this handle, so a change always wakes it.
                 _ = status.changed() => {}

@@ -275,6 +275,7 @@ async fn hosts_that_make_no_sense_are_named() {
     let closed =
         manager.execute_with_retry(Retry::Always, |node| async move { node.request(ECHO, "x", TIMEOUT).await }).await;
     assert!(matches!(closed, Err(RetryError::NoConnection { attempts: 1, source: ClientError::Closed })), "{closed:?}");
+    assert_eq!(closed.unwrap_err().to_string(), "no connection after 1 attempt");
 }
 
 /// A name that moves: an answer is used until it expires, and the name is looked up again at once if no server answers

@@ -223,7 +223,7 @@ impl<'a> Call<'a> {
                 NotSent::Expired => PeerError::NotConnected {
                     node,
                     timeout: self.timeout,
-                    last: "it has not left its queue".to_owned(),
+                    last: "the request has not left its queue".to_owned(),
                 },
             },
         })

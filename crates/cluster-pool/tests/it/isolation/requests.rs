@@ -59,6 +59,7 @@ async fn a_request_that_times_out_before_its_admission_is_not_sent() {
         sleep(2 * S).await;
         let error = caller.request(SLOW, 5_000, S).await.unwrap_err();
         assert!(matches!(&error, PeerError::NotConnected { last, .. } if last.contains("no memory")), "{error}");
+        assert!(error.to_string().starts_with("nothing could be sent to"), "the link is sound: {error}");
         assert_eq!((world.begun(), world.clients[0].hosts()[0].avoided_because), (1, None));
         world.released.cancel();
     };
