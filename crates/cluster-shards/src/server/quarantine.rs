@@ -57,7 +57,7 @@ impl Quarantine {
     pub(super) fn problem(&self, now: Instant) -> Option<String> {
         let ((shard, _), _) = self.refused_until.iter().find(|(_, until)| now < **until)?;
         Some(format!(
-            "shard {shard}: a request keeps failing and making it load anew, and is refused for now: see the log"
+            "shard {shard}: a request keeps failing and making it load again, and is refused for now: see the log"
         ))
     }
 }
