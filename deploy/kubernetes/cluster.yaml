@@ -31,7 +31,7 @@ spec:
   replicas: 3
   # After a power cut a pod waits for the members in its state file, so all must start at once.
   podManagementPolicy: Parallel
-  # Longer than the pause budget, so that a restarted voter votes before the next one goes, whatever its version.
+  # Longer than the failure timeout, so that a restarted voter votes before the next one goes, whatever its version.
   minReadySeconds: 20
   selector:
     matchLabels: { app: cluster }

@@ -37,7 +37,7 @@ spec:
   podManagementPolicy: Parallel
   # A rolling update would stop a voter while another is down. restart.sh replaces the pods instead.
   updateStrategy: { type: OnDelete }
-  # Longer than the pause budget, so that a restarted voter votes before the next one goes, whatever its version.
+  # Longer than the failure timeout, so that a restarted voter votes before the next one goes, whatever its version.
   minReadySeconds: 20
   selector:
     matchLabels: { app: cluster-voter }

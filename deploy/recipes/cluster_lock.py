@@ -57,7 +57,7 @@ class Lock:
             if took + seconds < left and (took < latency or not is_worker):
                 return self.token
             latency = 4 * max(latency, took)
-        why = grant["stopping"] or "the ttl or the pause budget is too short, or the agent or its voters are slow"
+        why = grant["stopping"] or "the ttl or the failure timeout is too short, or the agent or its voters are slow"
         raise LockError(f"{self.name} is valid for less than {seconds} s: {why}")
 
     def stopping(self) -> bool:
@@ -73,7 +73,7 @@ class Lock:
 def hold(admin: str, name: str, *, ttl: float | None = None, timeout: float | None = None) -> Iterator[Lock]:
     """Waits for the lock at the agent's socket. A block that ends without an error has held it throughout.
 
-    The lock is lost after `ttl` seconds without a `check`; the default is the agent's pause budget. `timeout` limits
+    The lock is lost after `ttl` seconds without a `check`; the default is the agent's failure timeout. `timeout` limits
     the wait, and 0 makes one attempt; by default there is no limit. `ttl` must be longer than the time that you pass
     to `check`.
     """

@@ -281,7 +281,7 @@ pub(crate) struct DemoArgs {
     #[arg(long, default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u16).range(3..=64))]
     pub(crate) nodes: u16,
     /// Stop one agent for good instead of killing it: its kernel reports that it still exists, so the others wait
-    /// for the whole pause budget
+    /// for the whole failure timeout
     #[arg(long)]
     pub(crate) hang: bool,
     /// Keep the remaining agents and their status page running until Ctrl-C

@@ -203,7 +203,7 @@ impl SwimConfig {
             return fail(
                 "reap_after",
                 given,
-                "it must be at least ten pause budgets, or members forget each other during a partition",
+                "it must be at least ten failure timeouts, or members forget each other during a partition",
             );
         }
         for (field, timer) in [("gossip_interval", self.gossip_interval), ("sync_interval", self.sync_interval)] {

@@ -86,7 +86,7 @@ enum What {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Compares settings, to choose the defaults: observers, probe rate, pause budget and votes.
+    /// Compares settings, to choose the defaults: observers, probe rate, failure timeout and votes.
     Decide {
         /// The seed of the first world in each cell.
         #[arg(long, default_value_t = 1)]

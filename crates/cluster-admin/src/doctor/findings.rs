@@ -213,7 +213,7 @@ fn settings(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
         let words = values.iter().map(|(value, nodes)| format!("{value} at {}", some(nodes))).collect::<Vec<_>>();
         // Agents of different versions compare settings by these names, so they are translated only here.
         let name = match name {
-            "silence that is forgiven" => "pause budget",
+            "silence that is forgiven" => "failure timeout",
             "death known by lifelines" => "lifelines",
             name => name,
         };

@@ -367,7 +367,7 @@ impl Leading {
             tracing::warn!(
                 name = term.name(),
                 terms = stalled.len(),
-                "terms are given up, because their tasks have not run for the pause budget"
+                "terms are given up, because their tasks have not run for the failure timeout"
             );
         }
         stalled.iter().for_each(|term| self.directory.announce_term(term, false));

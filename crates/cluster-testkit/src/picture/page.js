@@ -153,7 +153,7 @@
   function buildHeader() {
     byId("title").textContent = run.title;
     byId("command").textContent = run.again;
-    const budget = Number.isFinite(run.pause_budget_ms) ? `, pause budget ${seconds(run.pause_budget_ms)}` : "";
+    const budget = Number.isFinite(run.pause_budget_ms) ? `, failure timeout ${seconds(run.pause_budget_ms)}` : "";
     byId("facts").textContent = `${run.nodes.length} nodes, ${seconds(run.until_ms, 0)}${budget}`;
     const dropped = run.dropped_messages > 0 ? `, ${run.dropped_messages.toLocaleString("en")} left out` : "";
     byId("message-count").textContent = `${run.messages.length.toLocaleString("en")}${dropped}`;
@@ -222,7 +222,7 @@
   function pauseNote(fault) {
     if (fault.kind !== "pause" || !Number.isFinite(run.pause_budget_ms)) return "";
     const short = (fault.to_ms ?? run.until_ms) - fault.from_ms <= run.pause_budget_ms;
-    return `${short ? "within" : "longer than"} the pause budget of ${seconds(run.pause_budget_ms)}`;
+    return `${short ? "within" : "longer than"} the failure timeout of ${seconds(run.pause_budget_ms)}`;
   }
 
   const CARDS = {

@@ -21,7 +21,7 @@ const SPACING: Duration = Duration::from_micros(500);
 pub(super) async fn run(servers: u32, settings: Settings) -> Result<(), Failure> {
     let names = Vec::from_iter((1..=servers).map(|n| format!("server-{n}")));
     let (first, later) = names.split_at(names.len() / 2);
-    println!("starting 3 voters and {} of {servers} servers; the first leases take a pause budget", first.len());
+    println!("starting 3 voters and {} of {servers} servers; the first leases take a failure timeout", first.len());
     let mut fleet = Fleet::new(settings, first).await?;
     let load =
         Load { counters: fleet.counters.clone(), keys: fleet.keys(), phase: RefCell::default(), is_over: false.into() };

@@ -39,7 +39,7 @@ pub(in crate::admin) struct AcquireBody {
     /// A new random text for each acquisition, such as a UUID. Whoever knows it is the holder.
     #[schemars(length(min = SECRET_LEN_MIN, max = SECRET_LEN_MAX))]
     secret: String,
-    /// How long the agent keeps the lock after its last answer to the holder. By default, for the pause budget.
+    /// How long the agent keeps the lock after its last answer to the holder. By default, for the failure timeout.
     #[schemars(range(min = TTL_MS_MIN, max = TTL_MS_MAX))]
     #[serde(default, deserialize_with = "integer")]
     ttl_ms: Option<u64>,

@@ -52,7 +52,7 @@ pub(super) fn problems(now: Instant, lease: &Lease, swim: &Swim) -> Vec<Problem>
     let term = swim.config().budget.total();
     problems.extend(lease.view().era().filter(|era| era.longest < term).map(|era| {
         Kind::LEASE_SHORT.with(format!(
-            "leases last {:.1?}, less than this node's pause budget of {term:.1?}: give all voters the same profile",
+            "leases last {:.1?}, less than this node's failure timeout of {term:.1?}: give all voters the same profile",
             era.longest
         ))
     }));
