@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use cluster_gossip::{BroadcastError, ForgetError, Output as SwimOutput, Swim, SwimConfig};
 use cluster_pool::DialTarget;
-use cluster_types::{Claim, ClusterName, EventKind, Instant, Metadata, NodeId, Seed};
+use cluster_types::{Claim, ClusterName, EventKind, Instant, JoinFailure, Metadata, NodeId, Seed};
 
 pub use leases::{LEASES, LeaseSetup};
 pub use output::{DialFailure, Output};
@@ -83,6 +83,8 @@ pub struct Engine {
     seeds_to_dial: SeedDials,
     /// Why the seeds of the last round failed.
     seeds_failed: Vec<(String, String)>,
+    /// The kinds of those failures, also of the seeds that are not shown.
+    join_failures: Vec<JoinFailure>,
     /// `joined_through` before a join that is tried only once: restored if that join fails.
     before_join: Option<Vec<JoinSeed>>,
     /// Whether this node has ever been in a cluster of more than one.
@@ -138,6 +140,7 @@ impl Engine {
             joined_through: Vec::new(),
             seeds_to_dial: SeedDials::new(),
             seeds_failed: Vec::new(),
+            join_failures: Vec::new(),
             before_join: None,
             has_joined: false,
             most_seen: 1,
@@ -192,6 +195,7 @@ impl Engine {
             lost_because: lost_members.iter().find_map(|(node, _)| failure(node)),
             links_missing: missing.filter_map(|(node, _)| failure(node)).collect(),
             seeds_failed: if self.is_joining() { self.seeds_failed.clone() } else { Vec::new() },
+            join_failures: self.join_failures.clone(),
             only_itself_at: self.awaited.doubtful(&self.joined_through).filter(|_| !self.has_joined),
             links_wanted: wanted.len(),
             links_up: wanted.iter().filter(|(node, _)| swim.is_linked(node)).count(),

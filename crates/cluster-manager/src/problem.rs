@@ -129,6 +129,8 @@ impl ProblemKind {
     pub const CERTIFICATE_INVALID: Self = Self("certificate_invalid");
     /// The certificate expires soon, or its renewal fails.
     pub const CERTIFICATE_EXPIRING: Self = Self("certificate_expiring");
+    /// The certificate's authority expires soon or has expired, which stops no node.
+    pub const AUTHORITY_EXPIRING: Self = Self("authority_expiring");
     /// A revocation list cannot be verified.
     pub const CRL_UNVERIFIED: Self = Self("crl_unverified");
     /// A revocation list is past its next update.

@@ -13,6 +13,7 @@ use super::Cluster;
 use crate::config::readiness::Readiness;
 use crate::driver::Command;
 use crate::driver::standing::Standing;
+use crate::joining::address::other_source;
 use crate::problem::{ProblemKind, ProblemSlot};
 use crate::report::explain::{ExplainError, Explanation, LinkReport, RECENT_MAX};
 use crate::report::health::Health;
@@ -223,6 +224,8 @@ impl Cluster {
             discoveries: self.0.searches.statuses(),
             certificate_left: Some(certificate.left()),
             certificate_span: Some(certificate.span()),
+            authority_warning: certificate.authority_warning(),
+            other_source: other_source(self.local_addr(), self.advertised_addr(), &health.seeds_failed),
             renewal: self.0.renewal.as_ref().map(Renewal::status),
             tokens: certificate.tokens(),
             outdated_lists: certificate.outdated_lists(),

@@ -20,7 +20,7 @@ use super::unknown_addrs::UnknownAddresses;
 use super::{Discovery, DiscoveryError};
 use crate::driver::{Command, Whereabouts};
 use crate::joining::join::{Seed, Watched};
-use crate::report::health::{DiscoveryStatus, is_unknown_name};
+use crate::report::health::{DiscoveryStatus, NameFailure};
 
 /// The timeout of one query.
 const FIND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -140,7 +140,7 @@ impl Search {
                 alone.reset();
                 // Random, so that nodes that started together do not query together.
                 period.mul_f64(0.75 + draws.fraction() / 2.0)
-            } else if may_be_new && self.status.lock().last_error.as_deref().is_some_and(is_unknown_name) {
+            } else if may_be_new && self.status.lock().last_error.as_deref().and_then(NameFailure::of).is_some() {
                 unanswered.note_failure(now)
             } else {
                 alone.note_failure(now)

@@ -8,7 +8,7 @@ use crate::report::health::Health;
 impl Driver {
     pub(super) fn health(&self) -> Health {
         let (gaps, gaps_total) = self.gaps;
-        let (lifelines, lifelines_missing) = self.lifelines.count();
+        let without_lifeline = self.lifelines.missing();
         let (withheld, withheld_total) = (self.withheld.lately(), self.withheld.total());
         let held_up = Health { gaps, gaps_total, withheld, withheld_total, ..self.engine.health() };
         let held_up = self.leases.complete_health(self.clock.now(), &self.engine, held_up);
@@ -17,8 +17,9 @@ impl Driver {
         let detours = ways.filter(|(_, way)| *way != Way::Usual).collect();
         Health {
             name_lost,
-            lifelines,
-            lifelines_missing,
+            lifelines: self.lifelines.count_held(),
+            lifelines_missing: without_lifeline.len(),
+            without_lifeline,
             detours,
             remembers_others: !self.whereabouts.absentees.places().is_empty(),
             is_not_rejoining: self.rejoin_warning.applies(self.clock.now(), &self.engine, &self.whereabouts.absentees),

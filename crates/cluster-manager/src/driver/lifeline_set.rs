@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_lifeline::Keys;
 use cluster_pool::Link;
 use cluster_pool::link::LinkId;
+use cluster_types::sync::Mutex;
 use cluster_types::{Life, NodeId};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -39,8 +39,14 @@ pub(super) enum Report {
 /// A report, with the member and life that it is about.
 type News = (NodeId, Life, Report);
 
-/// The number of lifelines that are held, and of those that have failed for too long.
-type Counts = Arc<[AtomicUsize; 2]>;
+/// How a lifeline is doing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Connecting,
+    Held,
+    /// Connecting has failed for too long.
+    Missing,
+}
 
 /// The kernels' reports, and the lifelines that deliver them.
 #[derive(Debug)]
@@ -49,7 +55,6 @@ pub(super) struct LifelineSet {
     /// The keys that both ends of each link share: they admit a lifeline to this process.
     admitted: BTreeMap<NodeId, (LinkId, Keys)>,
     held: BTreeMap<NodeId, Lifeline>,
-    counts: Counts,
     /// The number of the plan that the lifelines follow; `None` if links have changed since.
     looked_at: Option<u64>,
     pub(super) news: mpsc::Receiver<News>,
@@ -62,45 +67,29 @@ struct Lifeline {
     life: Life,
     /// The keys of the latest link: the other side has forgotten earlier ones.
     keys: watch::Sender<Keys>,
+    /// Written by its task.
+    phase: Arc<Mutex<Phase>>,
     _guard: DropGuard,
 }
 
 impl LifelineSet {
     pub(super) fn new(lifelines: OwnLifelines) -> Self {
         let (sender, news) = mpsc::channel(NEWS_MAX);
-        Self {
-            lifelines,
-            admitted: BTreeMap::new(),
-            held: BTreeMap::new(),
-            counts: Arc::default(),
-            looked_at: None,
-            news,
-            sender,
-        }
+        Self { lifelines, admitted: BTreeMap::new(), held: BTreeMap::new(), looked_at: None, news, sender }
     }
-}
 
-impl LifelineSet {
-    /// The number of lifelines that are held, and of those that cannot be.
-    pub(super) fn count(&self) -> (usize, usize) {
-        let [held, missing] = &*self.counts;
-        (held.load(Ordering::Relaxed), missing.load(Ordering::Relaxed))
+    /// The number of lifelines that are held.
+    pub(super) fn count_held(&self) -> usize {
+        self.members_in(Phase::Held).count()
     }
-}
 
-/// Adds one to one of the two counts for as long as it exists.
-struct Counted(Counts, usize);
-
-impl Counted {
-    fn new(counts: &Counts, which: usize) -> Self {
-        counts[which].fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(counts), which)
+    /// The members to which none can be held.
+    pub(super) fn missing(&self) -> Vec<NodeId> {
+        self.members_in(Phase::Missing).cloned().collect()
     }
-}
 
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.0[self.1].fetch_sub(1, Ordering::Relaxed);
+    fn members_in(&self, phase: Phase) -> impl Iterator<Item = &NodeId> {
+        self.held.iter().filter(move |(_, lifeline)| *lifeline.phase.lock() == phase).map(|(node, _)| node)
     }
 }
 
@@ -148,19 +137,22 @@ impl Driver {
             }
             let (token, life) = (CancellationToken::new(), link.life());
             let (sender, keys) = watch::channel(keys.clone());
+            let phase = Arc::new(Mutex::new(Phase::Connecting));
             let hold = hold(
                 Arc::clone(&lifelines),
                 (node.clone(), life),
                 [Some(link.remote().addr), link.remote().facts.also_at()].into_iter().flatten().collect(),
                 keys,
-                (self.lifelines.sender.clone(), Arc::clone(&self.lifelines.counts)),
+                (self.lifelines.sender.clone(), Arc::clone(&phase)),
             );
             let held = token.clone().run_until_cancelled_owned(hold);
             self.spawner.spawn(Box::pin(self.tasks.track_future(async move {
                 // Ends with the link, or with the loop.
                 let _ = held.await;
             })));
-            self.lifelines.held.insert(node.clone(), Lifeline { life, keys: sender, _guard: token.drop_guard() });
+            self.lifelines
+                .held
+                .insert(node.clone(), Lifeline { life, keys: sender, phase, _guard: token.drop_guard() });
         }
     }
 
@@ -185,19 +177,18 @@ async fn hold(
     (node, life): (NodeId, Life),
     places: Vec<SocketAddr>,
     mut keys: watch::Receiver<Keys>,
-    (news, counts): (mpsc::Sender<News>, Counts),
+    (news, phase): (mpsc::Sender<News>, Arc<Mutex<Phase>>),
 ) {
-    let (mut pause, mut missing) = (AGAIN_AFTER, None);
+    let mut pause = AGAIN_AFTER;
     let mut places = places.iter().cycle();
     let Some(mut addr) = places.next() else { return };
     loop {
         let latest = keys.borrow_and_update().clone();
         match lifelines.hold(*addr, &latest).await {
             Ok(ended) => {
-                missing = None;
-                let held = Counted::new(&counts, 0);
+                *phase.lock() = Phase::Held;
                 let end = ended.await;
-                drop(held);
+                *phase.lock() = Phase::Connecting;
                 // A device between the two may cut it again and again.
                 pause = pause.max(Duration::from_secs(1));
                 if news.send((node.clone(), life, Report::Ended(end))).await.is_err() {
@@ -209,9 +200,7 @@ async fn hold(
                 if pause >= MISSING_AFTER {
                     // This address had its chance: perhaps only the second one can be reached from here.
                     addr = places.next().unwrap_or(addr);
-                }
-                if pause >= MISSING_AFTER && missing.is_none() {
-                    missing = Some(Counted::new(&counts, 1));
+                    *phase.lock() = Phase::Missing;
                 }
             }
         }

@@ -262,10 +262,12 @@ impl Engine {
             self.search(now, next);
         }
         let failed = report.seeds.iter().filter_map(|(seed, outcome)| match outcome {
-            SeedOutcome::Failed(failure) => Some((seed.clone(), failure.reason.clone())),
+            SeedOutcome::Failed(failure) => Some((seed, failure)),
             _ => None,
         });
-        self.seeds_failed = failed.take(SEEDS_SHOWN).collect();
+        self.join_failures = failed.clone().map(|(_, failure)| failure.failure).collect();
+        let shown = failed.take(SEEDS_SHOWN);
+        self.seeds_failed = shown.map(|(seed, failure)| (seed.clone(), failure.reason.clone())).collect();
         // A discovery may keep naming addresses where no node answers: once this node has, or had, company, that is not
         // worth an event.
         if was_search && self.has_joined {

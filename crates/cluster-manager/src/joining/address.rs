@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 pub use super::address_search::AddressError;
-use super::address_search::{AddressSearch, is_host_local};
+use super::address_search::{AddressSearch, is_host_local, source_towards};
 use super::interfaces;
 use super::join::Seed;
 
@@ -57,6 +57,23 @@ pub async fn search(bound: IpAddr, seeds: Vec<Seed>) -> Result<(IpAddr, Option<I
     Ok((found.ip, found.also))
 }
 
+/// The address that packets to one of the failed seeds come from, and the advertised one, if they differ and binding the
+/// latter would help. On a socket that is bound to every address, the kernel chooses the source.
+pub(crate) fn other_source(
+    bound: SocketAddr,
+    advertised: SocketAddr,
+    seeds_failed: &[(String, String)],
+) -> Option<(IpAddr, IpAddr)> {
+    if !bound.ip().is_unspecified() {
+        return None;
+    }
+    let advertised = advertised.ip();
+    let mut sources = seeds_failed.iter().filter_map(|(seed, _)| source_towards(seed.parse().ok()?));
+    let source = sources.find(|source| *source != advertised && source.is_ipv4() == advertised.is_ipv4())?;
+    // The address of a NAT cannot be bound.
+    UdpSocket::bind((advertised, 0)).is_ok().then_some((source, advertised))
+}
+
 /// The addresses at which no other node can be. An advertised address need not be one: it may have been copied from
 /// another node's settings.
 #[derive(Debug, Clone)]
@@ -96,5 +113,18 @@ mod tests {
         assert_eq!([here, copied, looped].map(|addr| own.contains(addr)), [true, false, true]);
         let own = OwnAddrs::new(here, vec![copied], |_| true);
         assert_eq!([here, copied, looped].map(|addr| own.contains(addr)), [true, false, false]);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_source_that_is_not_the_advertised_address_is_found() {
+        let seeds = [("127.0.0.1:7946".to_owned(), String::new())];
+        let source = |bound: &str, advertised: &str| {
+            let found = other_source(bound.parse().unwrap(), advertised.parse().unwrap(), &seeds);
+            found.map(|(source, advertised)| format!("{source} {advertised}"))
+        };
+        assert_eq!(source("0.0.0.0:1", "127.0.0.2:1").as_deref(), Some("127.0.0.1 127.0.0.2"));
+        assert_eq!(source("0.0.0.0:1", "127.0.0.1:1"), None);
+        assert_eq!(source("127.0.0.2:1", "127.0.0.2:1"), None);
     }
 }

@@ -170,7 +170,7 @@ fn route_from(addresses: &[Address], source: IpAddr, seed: IpAddr) -> Route {
 }
 
 /// Connecting a UDP socket only looks up the route.
-fn source_towards(there: SocketAddr) -> Option<IpAddr> {
+pub(super) fn source_towards(there: SocketAddr) -> Option<IpAddr> {
     let any = if there.is_ipv4() { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
     let socket = UdpSocket::bind((any, 0)).ok()?;
     socket.connect(there).ok()?;

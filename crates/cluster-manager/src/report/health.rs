@@ -13,14 +13,14 @@ use cluster_gossip::SwimStats;
 use cluster_gossip::swim::ClockOffset;
 use cluster_pool::identity::RenewalStatus;
 use cluster_pool::{Stall, Way};
-use cluster_types::NodeId;
+use cluster_types::{JoinFailure, NodeId};
 
 use crate::config::readiness::Readiness;
 use crate::problem::{Problem, Severity};
 use crate::services::keys::KeyStatus;
 use crate::services::shards::{ShardGroup, ShardStats};
 pub use discovery::DiscoveryStatus;
-pub(crate) use discovery::is_unknown_name;
+pub(crate) use discovery::{NameFailure, SERVER_SILENT};
 pub(crate) use problems::NOT_REJOINING;
 pub use quorum::Quorum;
 
@@ -99,6 +99,10 @@ pub struct Health {
     pub lost_because: Option<(NodeId, String)>,
     /// Why the first seeds of the last round failed, while a join is in progress.
     pub seeds_failed: Vec<(String, String)>,
+    /// The kinds of failure among all seeds of that round.
+    pub(crate) join_failures: Vec<JoinFailure>,
+    /// The address that packets to such a seed come from, and the advertised one, if this machine has both.
+    pub(crate) other_source: Option<(IpAddr, IpAddr)>,
     /// Whether its state file names members that it has not heard of since its start.
     pub remembers_others: bool,
     /// Whether it is alone, and nothing looks for those members.
@@ -131,6 +135,8 @@ pub struct Health {
     pub lifelines: usize,
     /// The number of observed members without one, because TCP does not get through to them.
     pub lifelines_missing: usize,
+    /// The names of those members.
+    pub(crate) without_lifeline: Vec<NodeId>,
     /// The number of observed members whose lifeline goes through a proxy, and so proves no crash.
     pub lifelines_proxied: usize,
     /// The number of lifelines that other members hold to this node.
@@ -158,6 +164,8 @@ pub struct Health {
     pub certificate_left: Option<Duration>,
     /// The certificate's whole validity period. `None` if unknown.
     pub certificate_span: Option<Duration>,
+    /// The warning if the authority that has signed the certificate expires soon or has expired.
+    pub(crate) authority_warning: Option<String>,
     /// The state of the renewal, if the credentials come from a [source](crate::Cluster::from_source).
     pub renewal: Option<RenewalStatus>,
     /// The fingerprints of the tokens that this node accepts. Whoever has one of them can take any name.
@@ -290,19 +298,19 @@ mod tests {
     fn each_fault_alone_says_what_it_takes_away() {
         assert!(healthy().is_live() && healthy().is_ready() && healthy().problems().is_empty());
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 35] = [
+        let faults: [(&str, Fault); 39] = [
             ("moved", |h| h.address_gone = Some("10.0.0.5".parse().unwrap())),
             ("not all yet", |h| (h.joining, h.expected, h.most_seen) = (true, Some(3), 2)),
             ("wrong address", |h| h.unreached_by = vec![("n2".parse().unwrap(), "10.0.0.9:7000".parse().unwrap())]),
             ("another's", |h| {
                 h.not_reached = vec![("n2".parse().unwrap(), "10.0.0.9:7000".parse().unwrap())];
-                h.lifelines_missing = 1;
+                h.without_lifeline = vec!["n2".parse().unwrap()];
             }),
             ("another port", |h| h.detours = vec![("n2".parse().unwrap(), Way::OtherPort)]),
             ("over tcp", |h| h.detours = vec![("n2".parse().unwrap(), Way::Tcp)]),
             ("throttled", |h| h.withheld = Duration::from_secs(48)),
-            ("no tcp", |h| h.lifelines_missing = 2),
-            ("some tcp", |h| (h.lifelines, h.lifelines_missing) = (1, 1)),
+            ("no tcp", |h| h.without_lifeline = vec!["n2".parse().unwrap(), "n3".parse().unwrap()]),
+            ("some tcp", |h| (h.lifelines, h.without_lifeline) = (1, vec!["n3".parse().unwrap()])),
             ("a proxy", |h| h.lifelines_proxied = 2),
             ("port taken", |h| h.tcp_closed = Some(("10.0.0.5:7000".parse().unwrap(), "Address in use".into()))),
             ("a mirror", |h| (h.live_others, h.only_itself_at) = (0, Some("db:7946".into()))),
@@ -355,6 +363,20 @@ mod tests {
                 h.lost_because = Some(("n1".parse().unwrap(), "it has revoked this node's certificate".into()));
             }),
             ("a broken file", |h| (h.live_others, h.state_set_aside) = (0, Some("/var/lib/state.damaged".into()))),
+            ("refused", |h| {
+                (h.joining, h.join_failures) = (true, vec![JoinFailure::OtherCluster]);
+                h.seeds_failed = vec![("10.0.0.9:7000".into(), "the cluster names differ".into())];
+            }),
+            ("two sources", |h| {
+                (h.joining, h.join_failures) = (true, vec![JoinFailure::Silent]);
+                h.seeds_failed = vec![("10.0.0.9:7000".into(), "nothing at all comes back".into())];
+                h.other_source = Some(("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap()));
+            }),
+            ("dead dns", |h| {
+                let last_error = Some(format!("dns srv db: {SERVER_SILENT}: request timed out"));
+                h.discoveries = vec![DiscoveryStatus { last_error, ..DiscoveryStatus::default() }];
+            }),
+            ("one missing", |h| (h.readiness, h.live_others, h.missing) = (Readiness::Majority, 0, 1)),
         ];
         let told = faults.map(|(name, fault)| {
             let mut health = healthy();

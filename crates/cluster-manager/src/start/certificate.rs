@@ -104,6 +104,12 @@ impl Certificate {
         self.held.lock().credentials.validity().span()
     }
 
+    /// The warning if the authority of the certificate expires soon or has expired.
+    pub(crate) fn authority_warning(&self) -> Option<String> {
+        let now = self.now();
+        self.held.lock().credentials.authority_warning(now)
+    }
+
     /// The fingerprints of the tokens that are accepted.
     pub(crate) fn tokens(&self) -> Vec<String> {
         self.held.lock().credentials.tokens()

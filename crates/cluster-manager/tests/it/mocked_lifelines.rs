@@ -9,6 +9,7 @@ use cluster_lifeline::Keys;
 use cluster_manager::{Cluster, Host, Profile, State};
 use cluster_testkit::MemoryNet;
 use cluster_testkit::mocks::{MockLifelines, MockResolver};
+use outside_tools::wait;
 use tokio::time::Instant;
 
 use crate::mocked_manager::{TIMEOUT, authority, credentials, host, until};
@@ -80,6 +81,38 @@ async fn a_lifeline_that_ends_is_a_question_and_the_process_may_answer_it() {
     assert!(admitted.lock().unwrap().is_empty(), "nobody may hold one to a node that has ended");
 }
 
+#[tokio::test(start_paused = true)]
+async fn health_names_the_one_member_that_tcp_does_not_reach() {
+    let (net, authority) = (MemoryNet::new(), authority());
+    let start = |name: &str, lifelines: MockLifelines| {
+        let credentials = credentials(&authority, name);
+        let transport = Arc::new(net.transport(&credentials));
+        let host = Host { lifelines: Some(Arc::new(lifelines)), ..host(transport, MockResolver::new()) };
+        Cluster::builder(credentials, Profile::Local).start_on(host).unwrap()
+    };
+    let (open, walled) = (start("open", kept_only().0), start("walled", kept_only().0));
+    let (mut lifelines, blocked) = (MockLifelines::new(), Arc::new(Mutex::new(Some(walled.local_addr()))));
+    lifelines.expect_admit().return_const(());
+    lifelines.expect_dismiss().return_const(());
+    let firewall = Arc::clone(&blocked);
+    lifelines.expect_hold().returning(move |addr, _| match *firewall.lock().unwrap() == Some(addr) {
+        true => Err("no way".to_owned()),
+        false => Ok(Box::pin(std::future::pending())),
+    });
+    let node = start("a", lifelines);
+    for other in [&open, &walled] {
+        other.join([node.local_addr()]).await.unwrap();
+    }
+    let problems_at = async |counts| {
+        let look = async || Some(node.health().await).filter(|h| (h.lifelines, h.lifelines_missing) == counts);
+        wait::until(TIMEOUT, Duration::from_millis(100), async || look().await.ok_or("other counts")).await.problems()
+    };
+    let problems = problems_at((1, 1)).await;
+    assert!(matches!(&problems[..], [one] if one.starts_with("TCP does not get through to walled:")), "{problems:?}");
+    *blocked.lock().unwrap() = None;
+    assert_eq!(problems_at((2, 0)).await, [""; 0]);
+}
+
 /// A firewall that blocks TCP only makes crash detection slower, and the node retries now and then.
 #[tokio::test(start_paused = true)]
 async fn a_lifeline_that_cannot_be_held_is_reported_and_retried_ever_more_rarely() {
@@ -101,6 +134,7 @@ async fn a_lifeline_that_cannot_be_held_is_reported_and_retried_ever_more_rarely
     let health = nodes[0].health().await;
     assert_eq!((health.lifelines, health.lifelines_missing), (0, 1));
     assert!(health.is_ready() && health.to_string().contains("no other member is reachable over TCP"), "{health}");
+    assert!(health.to_string().contains("TCP does not get through to b"), "{health}");
     for node in nodes {
         assert!(node.shutdown(TIMEOUT).await.is_clean());
     }

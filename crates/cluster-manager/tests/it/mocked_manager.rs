@@ -198,6 +198,33 @@ async fn health_says_that_the_absence_of_a_name_may_be_cached() {
     }
 }
 
+/// A name server often starts together with its clients, so it is asked as often as for a new name.
+#[tokio::test(start_paused = true)]
+async fn health_blames_a_dead_name_server_and_no_cache() {
+    // The words of glibc and of musl, for a server that is silent and for one that reports a failure.
+    for reason in [
+        "Temporary failure in name resolution",
+        "Try again",
+        "Non-recoverable failure in name resolution",
+        "Non-recoverable error",
+    ] {
+        let mut resolver = MockResolver::new();
+        resolver.expect_resolve().returning(move |_| Err(format!("failed to lookup address information: {reason}")));
+        let credentials = credentials(&authority(), "a");
+        let transport = Arc::new(MemoryNet::new().transport(&credentials));
+        let builder = Cluster::builder(credentials, Profile::Local).seeds(["seed:1"]).discover(discovery_of("db:1"));
+        let node = builder.start_on(host(transport, resolver)).unwrap();
+        let asked_often = async || ensure(node.health().await.discoveries[0].answers >= 20, reason);
+        wait::until(TIMEOUT, Duration::from_millis(100), asked_often).await;
+        let problems = node.health().await.problems();
+        for name in ["seed:1", "db:1"] {
+            let text = problems.iter().find(|text| text.contains(name)).expect(name);
+            assert!(text.contains("the name server does not answer"), "{text}");
+            assert!(!text.contains("cached") && !text.contains("check its name"), "{text}");
+        }
+    }
+}
+
 /// An answer that is too long is truncated. The names that are not resolved are counted, and so are those that the
 /// discovery itself left out.
 #[tokio::test(start_paused = true)]

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use cluster_gossip::keys::Lack;
 use cluster_pool::Way;
+use cluster_pool::identity::words::rounded;
+use cluster_types::{JoinFailure, NodeId};
 
-use super::{Health, is_unknown_name};
+use super::{Health, NameFailure, SERVER_SILENT};
 use crate::error::PlacementError;
 use crate::problem::{Problem, ProblemKind as Kind, Severity};
 use crate::services::keys::KEYS_AWAITED;
@@ -18,14 +20,19 @@ const CERTIFICATE_SOON: Duration = Duration::from_secs(7 * 86_400);
 /// The number of missing links that are reported with their reasons.
 const LINKS_SHOWN: usize = 3;
 
-/// The number of members whose missing keys are reported by name.
-const LACKING_SHOWN: usize = 10;
+/// The number of members that one problem names.
+const NAMES_SHOWN: usize = 10;
 
 /// The number of stalls that are reported one by one.
 const STALLS_SHOWN: usize = 10;
 
 /// More throttling in a minute than this is not just a burst that hit the limit.
 const WITHHELD_MUCH: Duration = Duration::from_secs(6);
+
+/// An unknown name may be right all the same.
+const MAY_BE_CACHED: &str = "if the name is new, that answer may be cached, often for 30 s";
+
+const AND_ITS_ADDRESS: &str = "and its address in /etc/resolv.conf";
 
 /// The same words go to the log.
 pub(crate) const NOT_REJOINING: &str = "this node is alone, and does not look for the members in its state file: call \
@@ -86,7 +93,7 @@ impl Health {
             self.leaving.then(|| Kind::LEAVING.with("the node is leaving")),
             self.joining.then(|| Kind::JOINING.with(self.join_problem())),
             self.only_itself_at.as_ref().filter(|_| !self.joining).map(|seed| {
-                Kind::ALONE.with(format!("this node is alone, and its seed {seed} has led to no other: it keeps polling the seed; if there are others, check the seed and the address that this node advertises; if not, expect 1 member"))
+                Kind::ALONE.with(format!("this node is alone, and its seed {seed} has led to no other: it keeps polling the seed; if there are others, check the seed and the address that this node advertises; if not, start it with `--expect 1`"))
             }),
             self.is_not_rejoining.then(|| Kind::NOT_REJOINING.with(NOT_REJOINING)),
             self.partition_problem(),
@@ -102,8 +109,13 @@ impl Health {
         problems.extend(self.shard_problems());
         let failing = self.discoveries.iter().filter_map(|discovery| discovery.last_error.as_ref());
         problems.extend(failing.map(|error| {
-            let cached = may_be_cached(error);
-            Kind::DISCOVERY_FAILING.with(format!("discovery is failing: {error}{cached}; check its name or path"))
+            let advice = match NameFailure::of(error) {
+                Some(NameFailure::ServerFailing) => server_failing(),
+                Some(NameFailure::Unknown) => format!("{MAY_BE_CACHED}; check its name or path"),
+                None if error.contains("name server") => format!("check the name server, {AND_ITS_ADDRESS}"),
+                None => "check its name or path".to_owned(),
+            };
+            Kind::DISCOVERY_FAILING.with(format!("discovery is failing: {error}; {advice}"))
         }));
         problems
     }
@@ -122,27 +134,45 @@ impl Health {
     }
 
     fn join_problem(&self) -> String {
+        let failed = self.seed_problems();
         if let Some(expected) = self.expected {
             return format!(
-                "{} of {expected} expected members have joined: start the others, or expect fewer",
+                "{} of {expected} expected members have joined: start the others, or expect fewer{failed}",
                 self.most_seen
             );
         }
-        let failed: String = self.seeds_failed.iter().map(|(seed, reason)| format!("; {seed}: {reason}")).collect();
         let remedy = match self.remembers_others {
             true => {
-                "it also waits for the members in its state file: start them without waiting for this one, forget them"
+                "it also waits for the members in its state file: start them without waiting for this one, or forget them"
             }
             false => "check the seeds",
         };
-        let cached = may_be_cached(&failed);
-        format!("no seed has let this node in yet{failed}{cached}; {remedy}, or expect 1 member to start a new cluster")
+        // A new cluster beside one that is running would split it.
+        let has_found_a_node = self.join_failures.iter().any(|failure| is_refusal(*failure));
+        let or_start = if has_found_a_node { "" } else { ", or start a new cluster with `--expect 1`" };
+        format!("no seed has let this node in yet{failed}; {remedy}{or_start}")
+    }
+
+    /// Why the seeds have failed, and the likely causes. Each clause begins with a semicolon.
+    fn seed_problems(&self) -> String {
+        let is_any = |kind| self.seeds_failed.iter().any(|(_, reason)| NameFailure::of(reason) == Some(kind));
+        let other_source = self.other_source.filter(|_| self.join_failures.contains(&JoinFailure::Silent));
+        let causes = [
+            is_any(NameFailure::Unknown).then(|| MAY_BE_CACHED.to_owned()),
+            is_any(NameFailure::ServerFailing).then(server_failing),
+            other_source.map(|(source, advertised)| {
+                format!("this node's packets come from {source}: if a firewall admits only {advertised}, bind that address (`--bind`)")
+            }),
+        ];
+        let reasons = self.seeds_failed.iter().map(|(seed, reason)| format!("{seed}: {reason}"));
+        reasons.chain(causes.into_iter().flatten()).fold(String::new(), |all, clause| format!("{all}; {clause}"))
     }
 
     fn partition_problem(&self) -> Option<Problem> {
         let what = match (self.isolated, self.reaches_enough()) {
             (true, _) => "this node is isolated, it hears no other member".to_owned(),
             (false, false) if self.missing == 0 => "this node is in a minority of its roster or its cluster".to_owned(),
+            (false, false) if self.missing == 1 => "this node is in a minority, 1 member is missing".to_owned(),
             (false, false) => format!("this node is in a minority, {} members are missing", self.missing),
             (false, true) => return None,
         };
@@ -178,6 +208,7 @@ impl Health {
         });
         self.certificate_problem()
             .into_iter()
+            .chain(self.authority_warning.as_ref().map(|warning| Kind::AUTHORITY_EXPIRING.with(warning)))
             .chain(self.unverified_list.as_ref().map(|why| Kind::CRL_UNVERIFIED.with(why)))
             .chain(outdated)
             .chain(muted)
@@ -188,13 +219,11 @@ impl Health {
     fn links(&self) -> Vec<Problem> {
         let down = self.links_wanted.saturating_sub(self.links_up);
         // A member whose address is wrong has no lifeline either, and no firewall is to blame.
-        let is_tcp_blocked = self.lifelines_missing > self.not_reached.len();
+        let is_dialable = |node: &&NodeId| self.not_reached.iter().all(|(other, _)| other != *node);
         present([
-            (self.lifelines == 0 && is_tcp_blocked).then(|| {
-                Kind::LIFELINES_MISSING.with("no other member is reachable over TCP: crashes take seconds to detect, not milliseconds; allow TCP on the same port as UDP")
-            }),
-            (self.lifelines > 0 && is_tcp_blocked).then(|| {
-                Kind::LIFELINES_MISSING.with(format!("TCP does not get through to {} of the observed members: their crashes take seconds to detect, not milliseconds; allow TCP on the same port as UDP", self.lifelines_missing))
+            listed(self.without_lifeline.iter().filter(is_dialable)).map(|blocked| {
+                let of_all = if self.lifelines == 0 { ", and no other member is reachable over TCP" } else { "" };
+                Kind::LIFELINES_MISSING.with(format!("TCP does not get through to {blocked}{of_all}: a crash there takes seconds to detect, not milliseconds; allow TCP on the same port as UDP"))
             }),
             (self.lifelines_proxied > 0).then(|| {
                 Kind::LIFELINES_PROXIED.with(format!("a proxy, or a NAT that changes source ports, is on the way to {} of the observed members: their crashes take seconds to detect, not milliseconds; exempt the port from it, or turn lifelines off", self.lifelines_proxied))
@@ -240,10 +269,8 @@ impl Health {
     /// The members whose keys this node lacks.
     fn key_problems(&self) -> Vec<Problem> {
         let of = |lack: Lack| {
-            let all = Vec::from_iter(self.keys.lacking.iter().filter(|of| of.1 == lack).map(|(node, _)| node.as_str()));
-            let (shown, rest) = all.split_at(all.len().min(LACKING_SHOWN));
-            let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
-            (!all.is_empty()).then(|| format!("this node lacks the keys of {}{more}", shown.join(", ")))
+            let lacking = self.keys.lacking.iter().filter(|of| of.1 == lack).map(|(node, _)| node);
+            listed(lacking).map(|names| format!("this node lacks the keys of {names}"))
         };
         let held = self.keys.size;
         present([
@@ -290,25 +317,31 @@ impl Health {
             );
         }
         let words = || {
-            Kind::CERTIFICATE_EXPIRING.with(format!("this node's certificate expires in {}; {cause}", rounded(left)))
+            Kind::CERTIFICATE_EXPIRING
+                .with(format!("this node's certificate expires in {}; {cause}", rounded(left.as_secs())))
         };
         (left < soon || failing.is_some()).then(words)
     }
 }
 
-fn rounded(left: Duration) -> String {
-    match left.as_secs() {
-        seconds @ 0..7_200 => format!("{} minutes", seconds / 60),
-        seconds @ 7_200..172_800 => format!("{} hours", seconds / 3_600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
+/// The first names and the number of the others; `None` if there are none.
+fn listed<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> Option<String> {
+    let all = Vec::from_iter(nodes.map(NodeId::as_str));
+    let (shown, rest) = all.split_at(all.len().min(NAMES_SHOWN));
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    (!all.is_empty()).then(|| format!("{}{more}", shown.join(", ")))
 }
 
 fn present(problems: impl IntoIterator<Item = Option<Problem>>) -> Vec<Problem> {
     problems.into_iter().flatten().collect()
 }
 
-/// What to add to a failure that is about an unknown name, which may be right all the same.
-fn may_be_cached(failure: &str) -> &'static str {
-    if is_unknown_name(failure) { "; if the name is new, that answer may be cached, often for 30 s" } else { "" }
+/// Whether a node has answered at the seed's address, and would not take this one in.
+const fn is_refusal(failure: JoinFailure) -> bool {
+    use JoinFailure::{Certificate, Clock, NameTaken, OtherCluster, Refused, Version};
+    matches!(failure, Certificate | Clock | NameTaken | OtherCluster | Refused | Version)
+}
+
+fn server_failing() -> String {
+    format!("{SERVER_SILENT}, or reports a failure: check it, {AND_ITS_ADDRESS}")
 }
