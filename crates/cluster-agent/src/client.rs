@@ -121,7 +121,10 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
         if response.drained {
             text += "it is drained of its shards, until `cluster undrain`\n";
         }
-        response.tokens.iter().for_each(|token| text += &format!("token {} is accepted; {CAUTION}\n", plain(token)));
+        response
+            .tokens
+            .iter()
+            .for_each(|token| text += &format!("token {} is trusted by this node; {CAUTION}\n", plain(token)));
         print(&text)?;
     }
     if status.is_success() { Ok(()) } else { Err(Failure::new(if args.live { "not live" } else { "not ready" })) }

@@ -10,6 +10,7 @@ mod error;
 #[doc(hidden)]
 pub mod pipe;
 mod silence;
+mod token_refusal;
 mod way;
 
 use std::fmt;

@@ -6,6 +6,7 @@ use std::{fmt, io};
 use cluster_types::{Blame, Blamed};
 
 use super::CloseCode;
+use super::token_refusal::TokenRefusal;
 
 /// Why a connection ended.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -176,6 +177,9 @@ pub enum ConnectError {
 }
 
 fn refusal_text(side: Side, fault: CertificateFault, detail: &str) -> String {
+    if let Some(refusal) = TokenRefusal::parse(detail).filter(|_| fault == CertificateFault::OtherToken) {
+        return refusal.in_words(side);
+    }
     let detail = if detail.is_empty() { String::new() } else { format!(" ({detail})") };
     match side {
         Side::Here => format!("the peer's certificate {fault}{detail}"),

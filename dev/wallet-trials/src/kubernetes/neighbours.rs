@@ -98,7 +98,8 @@ async fn until_refused(own: &Namespace, observer: &str, absent: &str, other: &Na
             return Ok(Err(exited));
         }
         let said = own.kubectl(&format!("exec {observer} -- cluster explain {absent}")).await?;
-        let refusal = said.lines().find(|line| line.contains("wrong token") || line.contains("another authority"));
+        let causes = ["wrong token", "cluster names differ", "another authority"];
+        let refusal = said.lines().find(|line| causes.iter().any(|cause| line.contains(cause)));
         println!("{observer} says: {}", refusal.ok_or_else(|| format!("no stranger was refused: {said}"))?.trim());
         Ok(Ok(()))
     };

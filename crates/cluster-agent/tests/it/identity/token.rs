@@ -35,23 +35,42 @@ fn path(path: &Path) -> &str {
     path.to_str().expect("a path")
 }
 
+/// What `cluster health` prints for an agent whose seed has refused it.
+fn health_of_refused(mut agent: Agent) -> String {
+    assert_eq!(agent.until("join_failed", |line| line["event"] == "join_failed")["failure"], "other_cluster");
+    text(&cluster(&["health", "--admin", admin(&agent)]).stdout)
+}
+
 #[test]
 fn a_wrong_token_is_reported_as_that_on_both_sides() {
     let (right, wrong) = (new_token(), new_token());
     let first = agent("n1", &right, &[]);
-    let accepted = format!("token {} is accepted; whoever has it can take any name", fingerprint(&right));
-    has(text(&cluster(&["health", "--admin", admin(&first)]).stdout), &accepted).expect("health says so");
-    for (token, name) in [(&wrong, "default"), (&right, "other")] {
-        let mut second = agent("n2", token, &["--join", &first.bind, "--cluster", name]);
-        let failed = second.until("join_failed", |line| line["event"] == "join_failed");
-        let (shown, own) = (fingerprint(&right), fingerprint(token));
-        let words = format!("(shown: token {shown} of cluster default; accepted: token {own} of cluster {name})");
-        assert_eq!(failed["failure"], "other_cluster");
-        has(failed["reason"].to_string(), "comes from a wrong token")
-            .and(has(failed.to_string(), &words))
-            .expect("why");
+    let (seed, own) = (fingerprint(&right), fingerprint(&wrong));
+    for expect in [&[][..], &["--expect", "3"]] {
+        let said = health_of_refused(agent("n2", &wrong, &[&["--join", &first.bind], expect].concat()));
+        for words in [
+            "this node refused the peer's certificate: it comes from a wrong token",
+            &format!("the peer has token {seed} of cluster default; this node trusts token {own} of cluster default"),
+            &format!("\ntoken {own} is trusted by this node; whoever has it can take any name"),
+        ] {
+            assert!(said.contains(words), "{words}: {said}");
+        }
+        assert!(!said.contains("accepted") && !said.contains("new cluster"), "{said}");
     }
-    first.until_error("comes from a wrong token");
+    first.until_error(&format!(
+        "the peer refused this node's certificate: it comes from a wrong token: give both nodes the same token \
+         (this node has token {seed} of cluster default; the peer trusts token {own} of cluster default)"
+    ));
+}
+
+#[test]
+fn a_wrong_cluster_name_is_reported_as_that_on_both_sides() {
+    let token = new_token();
+    let first = agent("n1", &token, &["--cluster", "prod"]);
+    let said = health_of_refused(agent("n2", &token, &["--join", &first.bind, "--cluster", "staging"]));
+    assert!(said.contains("the cluster names differ: the peer is in prod, and this node in staging"), "{said}");
+    assert!(!said.contains("wrong token") && !said.contains("same token"), "{said}");
+    first.until_error("the cluster names differ: this node is in prod, and the peer in staging");
 }
 
 #[test]
