@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::fmt;
 
+use crate::origin::config_file;
 use crate::plain;
 
 /// Why a command failed: a sentence, with what to do about it if that is known.
@@ -55,7 +56,7 @@ impl Failure {
 
     /// The settings file, or an option that overrides it, has an invalid value.
     pub fn in_file(key: &str, problem: &dyn fmt::Display) -> Self {
-        Self::usage(format!("the --config file's {key}: {}", plain::plain(&problem.to_string())))
+        Self::usage(format!("{}'s {key}: {}", config_file(), plain::plain(&problem.to_string())))
     }
 }
 

@@ -77,6 +77,8 @@ pub struct Node {
     starting: ProblemSlot,
     leave: watch::Receiver<Option<Leave>>,
     stopping: DropGuard,
+    /// The advice if another process has the name.
+    how_to_rename: String,
     #[cfg(unix)]
     early_stop: Option<early_stop::EarlyStop>,
     drain_timeout: Duration,

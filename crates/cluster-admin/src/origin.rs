@@ -17,5 +17,10 @@ pub(crate) fn given_as(long: &str) -> Option<String> {
 
 /// Where a setting that has a value came from.
 pub(crate) fn origin(long: &str) -> String {
-    given_as(long).unwrap_or_else(|| format!("the --config file's {long}"))
+    given_as(long).unwrap_or_else(|| format!("{}'s {long}", config_file()))
+}
+
+/// The settings file, by the flag or the variable that gave it.
+pub(crate) fn config_file() -> String {
+    format!("the {} file", given_as("config").as_deref().unwrap_or("--config"))
 }

@@ -15,7 +15,7 @@ use crate::discover::{Discover, Seed};
 use crate::failure::Failure;
 use crate::keys::{KeyArgs, Keys, refuse_key};
 use crate::list::{self, List};
-use crate::origin::{given_as, origin};
+use crate::origin::{config_file, given_as, origin};
 pub use check::check;
 use file::read;
 
@@ -24,6 +24,10 @@ use file::read;
 pub struct Settings {
     /// If absent, the name is that in the certificate, or with a token the host's.
     pub(crate) name: Option<NodeId>,
+    /// The flag, variable or key that gave the name, if one did.
+    pub(crate) name_origin: Option<String>,
+    /// The same for the bound address.
+    pub(crate) bind_origin: Option<String>,
     pub(crate) join: Vec<JoinSeed>,
     pub(crate) discover: Vec<Discover>,
     /// Only a replica has these: the remote hosts of its database, whose routes tell its address.
@@ -176,6 +180,9 @@ impl Settings {
         // directory with another authority's keys may be read-only.
         let secret = state.as_ref().map(|state| state.with_extension("secret"));
         let keys = args.keys.over(filed);
+        let origin_of = |key, is_in_file: bool| given_as(key).or_else(|| is_in_file.then(|| origin(key)));
+        let (name_origin, bind_origin) =
+            (origin_of("name", file_name.is_some()), origin_of("bind", file.bind.is_some()));
         let name = args.name.or(file_name);
         let has_token = keys.token()?.is_some();
         if name.is_none() && keys.cert.is_none() && (keys.pki.is_some() || !has_token) {
@@ -204,12 +211,14 @@ impl Settings {
         config.roster = roster.transpose().map_err(|e| Failure::usage(format!("{}: {e}", origin("roster"))))?;
         config.trust_kernel = args.trust_kernel.or(file.trust_kernel).unwrap_or_default();
         config.set_metadata(metadata).map_err(|e| invalid_metadata(&e, has_filed_metadata))?;
-        let invalid = |e| Failure::usage(format!("the --config file: {e}"));
+        let invalid = |e| Failure::usage(format!("{}: {e}", config_file()));
         tuning.apply(&mut config).map_err(invalid)?;
         config.check().map_err(invalid)?;
         let join = if args.join.is_empty() { file.join.0 } else { list::all(args.join) };
         Ok(Self {
             name,
+            name_origin,
+            bind_origin,
             config,
             join: join.into_iter().map(|seed| seed.0).collect(),
             discover: if args.discover.is_empty() { file.discover.0 } else { list::all(args.discover) },
@@ -247,7 +256,7 @@ fn refuse_database(state: &Path) -> Result<(), Failure> {
 
 /// Metadata is merged from several places, and its size is that of all.
 fn invalid_metadata(error: &cluster_manager::MetadataError, is_in_file: bool) -> Failure {
-    let origins = [given_as("meta"), given_as("zone"), is_in_file.then(|| "the --config file".to_owned())];
+    let origins = [given_as("meta"), given_as("zone"), is_in_file.then(config_file)];
     Failure::usage(format!("the metadata ({}): {error}", Vec::from_iter(origins.into_iter().flatten()).join(", ")))
 }
 

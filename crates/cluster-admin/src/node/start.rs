@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use cluster_manager::pool::BindError;
-use cluster_manager::{Cluster, ClusterBuilder, ClusterConfig, ProblemKind, Profile, Severity, StartError};
+use cluster_manager::{Cluster, ClusterBuilder, ProblemKind, Profile, Severity, StartError};
 use tokio_util::sync::CancellationToken;
 
 use super::{DRAIN_TIMEOUT, Node, RestartOnSignal, SHUTDOWN_TIMEOUT};
@@ -25,9 +25,8 @@ pub(crate) async fn prepare(settings: &Settings) -> Result<ClusterBuilder, Failu
     if let Some(name) =
         settings.name.as_ref().filter(|name| builder.identity().is_ok_and(|i| i.as_node() != Some(name)))
     {
-        return Err(Failure::usage(
-            builder.identity().map_or_else(ToString::to_string, |holder| other_name(name, holder)),
-        ));
+        let why = builder.identity().map_or_else(ToString::to_string, |holder| other_name(name, holder));
+        return Err(Failure::usage(format!("{}: {why}", origin("name"))));
     }
     if let Some(roster) = &settings.config.roster
         && let Some(node) = builder.identity().ok().and_then(|identity| identity.as_node())
@@ -51,7 +50,7 @@ pub(crate) async fn prepare(settings: &Settings) -> Result<ClusterBuilder, Failu
         Some(path) => builder.state(path),
         None => builder,
     };
-    builder.wait_for_network().await.map_err(|e| not_started(&e, &settings.config))
+    builder.wait_for_network().await.map_err(|e| not_started(&e, settings))
 }
 
 /// Tells the builder which address to advertise, or how to find it.
@@ -74,14 +73,14 @@ async fn with_address(builder: ClusterBuilder, settings: &Settings) -> Result<Cl
         return Ok(builder.find_address(towards));
     }
     let ((first, second), spare) =
-        own_address::of_replica(bound, towards).await.map_err(|e| not_started(&e.into(), config))?;
+        own_address::of_replica(bound, towards).await.map_err(|e| not_started(&e.into(), settings))?;
     Ok(builder.found_addresses(first, second, spare))
 }
 
 pub(crate) async fn start(builder: ClusterBuilder, settings: Settings) -> Result<Node, Failure> {
     let settings = Arc::new(settings);
     let bound = AdminBuilder::of(Arc::clone(&settings)).bind().await?;
-    let (cluster, events) = builder.start_subscribed().await.map_err(|e| not_started(&e, &settings.config))?;
+    let (cluster, events) = builder.start_subscribed().await.map_err(|e| not_started(&e, &settings))?;
     // Nothing is awaited from here on: members may be waiting with calls for a node that has restarted.
     let starting = cluster.problem_slot(ProblemKind::STARTING);
     starting.set(Severity::Unready, "the application is starting: it has not called `Node::run` yet");
@@ -106,6 +105,7 @@ pub(crate) async fn start(builder: ClusterBuilder, settings: Settings) -> Result
         starting,
         leave,
         stopping,
+        how_to_rename: how_to_rename(&settings),
         #[cfg(unix)]
         early_stop: None,
         drain_timeout: DRAIN_TIMEOUT,
@@ -114,7 +114,21 @@ pub(crate) async fn start(builder: ClusterBuilder, settings: Settings) -> Result
     })
 }
 
-fn not_started(error: &StartError, config: &ClusterConfig) -> Failure {
+/// How the user gives this node another name, which depends on where its name came from.
+fn how_to_rename(settings: &Settings) -> String {
+    match (settings.name_origin.as_deref(), &settings.keys) {
+        (Some("--name"), _) => "choose another --name".to_owned(),
+        (Some("CLUSTER_NAME"), _) => {
+            "choose another CLUSTER_NAME, which names this node and not its cluster".to_owned()
+        }
+        (Some(key), _) => format!("change {key}"),
+        (None, Keys::Token(_, None)) => "this node is named after its host, so set --name".to_owned(),
+        (None, _) => "give this node a certificate for another name".to_owned(),
+    }
+}
+
+fn not_started(error: &StartError, settings: &Settings) -> Failure {
+    let config = &settings.config;
     let undialable = |key, addr| {
         Failure::usage(format!(
             "{}: {addr} cannot be dialled by others: give the address and port that they reach",
@@ -126,8 +140,10 @@ fn not_started(error: &StartError, config: &ClusterConfig) -> Failure {
         StartError::NotDialable { addr } if config.advertise_also == Some(addr) => undialable("advertise-also", addr),
         StartError::NotDialable { .. } => Failure::usage(format!("{error}: give it as --advertise IP:PORT")),
         StartError::Address(_) => Failure::usage(format!("{error}: --advertise IP, or --bind IP")),
-        StartError::Bind(BindError::Socket { ref source, .. }) if source.kind() == ErrorKind::AddrInUse => {
-            Failure::from_error(error).for_taken_port()
+        StartError::Bind(BindError::Socket { ref source, .. }) => {
+            let origin = settings.bind_origin.as_ref().map(|origin| format!("; the address comes from {origin}"));
+            let failure = Failure::new(format!("{}{}", Failure::from_error(error), origin.unwrap_or_default()));
+            if source.kind() == ErrorKind::AddrInUse { failure.for_taken_port() } else { failure }
         }
         _ => Failure::from_error(error),
     }

@@ -60,7 +60,7 @@ impl Node {
             drop(work);
             // The name may also be lost during the drain. The node must not leave in another one's name.
             if let Some(holder) = unconstrained(cluster.name_lost()).now_or_never() {
-                return (Err(name_taken(cluster.node(), holder)), None);
+                return (Err(name_taken(cluster.node(), holder, &self.how_to_rename)), None);
             }
             if has_ended {
                 return (Err(ended_otherwise()), None);
@@ -110,8 +110,8 @@ fn ended_otherwise() -> Failure {
     )
 }
 
-fn name_taken(name: &NodeId, holder: std::net::SocketAddr) -> Failure {
+fn name_taken(name: &NodeId, holder: std::net::SocketAddr, how_to_rename: &str) -> Failure {
     Failure::new(format!(
-        "the name {name} is taken: another live process at {holder} has it; choose another --name, or stop that process first"
+        "the name {name} is taken: another live process at {holder} has it; {how_to_rename}, or stop that process first"
     ))
 }
