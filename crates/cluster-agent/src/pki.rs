@@ -18,7 +18,10 @@ pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
     let done = match command {
         PkiCommand::Init { dir, cluster } => {
             let made = Pki::new(&dir).init(cluster.clone(), now);
-            made.map(|()| format!("made an authority for cluster {cluster} in {}; keep ca.key safe", dir.display()))
+            made.map(|()| {
+                let expiry = expiry_of(&dir.join("ca.crt"), now);
+                format!("made an authority for cluster {cluster} in {}{expiry}; keep ca.key safe", dir.display())
+            })
         }
         PkiCommand::Issue { dir, whom, lifetime } => {
             let (pki, holder) = (Pki::new(&dir), whom.role()?);
@@ -29,7 +32,8 @@ pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
             made.map(|()| {
                 let certificate = pki.certificate_path(holder);
                 warn_if_revoked(&pki, &certificate, now);
-                format!("issued {}", certificate.display())
+                warn_of_authorities(&pki, now);
+                format!("issued {}{}", certificate.display(), expiry_of(&certificate, now))
             })
         }
         PkiCommand::Csr { dir, whom, cluster, identity } => {
@@ -59,7 +63,8 @@ pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
             let signed = Pki::new(&dir).sign(&request, holder, now, *lifetime);
             signed.map(|(holder, certificate)| {
                 warn_if_revoked(&Pki::new(&dir), &certificate, now);
-                format!("signed {holder}: {}", certificate.display())
+                warn_of_authorities(&Pki::new(&dir), now);
+                format!("signed {holder}: {}{}", certificate.display(), expiry_of(&certificate, now))
             })
         }
         PkiCommand::Show { path, json } => return show(&path, json, now),
@@ -83,6 +88,17 @@ pub(crate) fn run(command: PkiCommand) -> Result<(), Failure> {
     };
     say(&plain(&done.map_err(|e| Failure::from_error(&e))?));
     Ok(())
+}
+
+/// The words after the name of a certificate that was just written. It exists even if it cannot be read back.
+pub(crate) fn expiry_of(certificate: &Path, now: u64) -> String {
+    let report = CertificateReport::of_file(certificate, now).into_iter().flatten().next();
+    report.map(|report| format!(" (valid until {})", report.valid_until)).unwrap_or_default()
+}
+
+fn warn_of_authorities(pki: &Pki, now: u64) {
+    let reports = pki.report_authorities(now).into_iter().flatten();
+    reports.filter_map(|report| report.warning).for_each(|warning| warn(&warning));
 }
 
 /// A new certificate keeps its holder's key, even one that was stolen.
@@ -122,9 +138,12 @@ fn show(path: &Path, json: bool, now: u64) -> Result<(), Failure> {
     } else {
         reports.iter().for_each(|report| say(&plain_lines(&with_plain_fields(report).to_string())));
     }
-    match reports.iter().filter(|report| report.problem.is_some()).count() {
-        0 => Ok(()),
-        wrong => Err(Failure::new(format!("{wrong} of {} certificates cannot be used", reports.len()))),
+    let wrong = Vec::from_iter(reports.iter().filter(|report| report.problem.is_some()));
+    // An authority that has only expired can be used.
+    match wrong.iter().filter(|report| report.problem != report.warning).count() {
+        0 if wrong.is_empty() => Ok(()),
+        0 => Err(Failure::new("an authority has expired")),
+        unusable => Err(Failure::new(format!("{unusable} of {} certificates cannot be used", reports.len()))),
     }
 }
 
@@ -132,6 +151,7 @@ fn show(path: &Path, json: bool, now: u64) -> Result<(), Failure> {
 fn with_plain_fields(report: &CertificateReport) -> CertificateReport {
     let mut report = report.clone();
     report.file = plain(&report.file.to_string_lossy()).into();
-    report.names.iter_mut().chain(&mut report.problem).chain([&mut report.issuer]).for_each(|text| *text = plain(text));
+    let remarks = report.problem.iter_mut().chain(&mut report.warning);
+    report.names.iter_mut().chain(remarks).chain([&mut report.issuer]).for_each(|text| *text = plain(text));
     report
 }

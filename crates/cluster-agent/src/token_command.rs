@@ -9,6 +9,7 @@ use cluster_manager::pool::identity::Validity;
 use cluster_manager::{Pki, Token, TokenSource};
 
 use crate::cli::TokenCommand;
+use crate::pki::expiry_of;
 
 pub(crate) fn run(command: TokenCommand) -> Result<(), Failure> {
     let failed = |e| Failure::from_error(&e);
@@ -30,7 +31,8 @@ pub(crate) fn run(command: TokenCommand) -> Result<(), Failure> {
             let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
             let pki = Pki::new(dir);
             pki.issue_from_token(&tokens, &holder, Validity::lasting(now, *lifetime)).map_err(failed)?;
-            plain(&format!("issued {}", pki.certificate_path(holder.role).display()))
+            let certificate = pki.certificate_path(holder.role);
+            plain(&format!("issued {}{}", certificate.display(), expiry_of(&certificate, now)))
         }
     };
     // A token that was not written must not look like a success.

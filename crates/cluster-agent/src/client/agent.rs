@@ -108,7 +108,7 @@ impl Agent {
             Way::Address(addr) => Box::new(TcpStream::connect(addr).await.map_err(unreachable)?),
             Way::Socket(path) => Socket::connect(path).await.map_err(unreachable)?,
             Way::DefaultSocket => Socket::connect_default().await.map_err(|e| {
-                Failure::usage(format!("no agent of this user answers at {at} ({e}): give --admin or --remote; under the systemd unit, that is --admin /run/cluster/admin"))
+                Failure::usage(format!("no agent of this user answers at {at} ({e}): give --admin or --remote; under the systemd unit, that is --admin /run/cluster/admin; an agent without a token has no admin socket unless it was started with --admin"))
             })?,
             Way::Links(connections) => {
                 let connection = connections.get_connection().await.map_err(|e| Failure::from_error(&e))?;

@@ -1,6 +1,7 @@
 //! Agents with certificates of another authority, and changes of certificates in a running cluster: they are renewed,
 //! their authorities are replaced, they are revoked, and they expire.
 
+mod expiry;
 mod load;
 mod token;
 
