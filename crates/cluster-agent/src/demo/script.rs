@@ -86,7 +86,7 @@ fn why(finding: Option<&str>) -> &'static str {
         Some("process_hangs") => {
             "why so late: its kernel still answers for it, so it may be a pause, and pauses of up to 5 s are tolerated"
         }
-        _ => "no response from its kernel: a silent member gets the full pause budget",
+        _ => "no response from its kernel: a silent member gets the full failure timeout",
     }
 }
 
@@ -133,7 +133,8 @@ impl DemoRun {
         self.started = Instant::now();
         self.start_agent(None)?;
         let (seed, page) = self.first_addresses().await?;
-        self.say(&format!("watch them at {page} for as long as they run"));
+        let how_long = if self.args.keep { "for as long as they run" } else { "if you keep them running with --keep" };
+        self.say(&format!("watch them at {page} {how_long}"));
         for _ in 1..nodes {
             self.start_agent(Some(&seed))?;
         }
