@@ -105,7 +105,7 @@ pub(crate) enum Refusal {
 
 impl Refusal {
     pub(crate) fn shard_moved() -> Self {
-        Self::Again("the key's shard is moving, or is loaded anew".into())
+        Self::Again("the key's shard is moving, or is loaded again".into())
     }
 
     pub(crate) fn stale_answer() -> Self {

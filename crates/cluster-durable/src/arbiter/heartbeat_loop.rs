@@ -247,7 +247,7 @@ impl HeartbeatLoop {
             Loss::Partition => "it does not reach all other servers, and they go on without it",
             Loss::GroupTaken => "one of its groups has gone to voters or to another cluster",
         };
-        tracing::warn!(target: LOG_TARGET, node = %self.context.node, cause, "this node gives up all its shards, and applies anew");
+        tracing::warn!(target: LOG_TARGET, node = %self.context.node, cause, "this node gives up all its shards, and applies again");
         std::mem::replace(&mut state.session, Arc::new(self.context.host.session())).end();
         state.registration.replace_row(Instant::now());
     }

@@ -31,7 +31,7 @@ pub(super) async fn remove(url: &str, source: &Source, is_confirmed: bool) -> io
     if !is_confirmed {
         return Err(failed(match group.role {
             Role::Closed(reason) => {
-                format!("the group {name:?} is closed, because {reason}; add --yes to let nodes create it anew, empty")
+                format!("the group {name:?} is closed, because {reason}; add --yes to let nodes create it again, empty")
             }
             _ => format!("the group {name:?} has {counts}: add --yes to delete them for good"),
         }));
