@@ -5,12 +5,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use cluster_manager::pool::Revocations;
+use cluster_manager::pool::identity::CertificateReport;
 use cluster_manager::{ClusterConfig, Storage, SystemStorage, address};
 
 use super::{File, Settings, read};
 use crate::cli::{AdminAt, AgentArgs};
 use crate::failure::Failure;
 use crate::keys::{KeyArgs, Keys};
+use crate::plain::plain;
 use crate::{own_address, reload, token};
 
 /// Reads and checks a file as an agent would, and returns a summary in one line. Settings that can also come from flags
@@ -38,6 +40,7 @@ pub fn check(path: &Path) -> Result<String, Failure> {
     };
     let (has_name, without_keys) = (file.name.is_some(), has_no_keys.then(|| revoked_by(&file)));
     let has_unverified_lists = has_no_keys && !file.crl.0.is_empty();
+    let authorities = file.ca.clone().or_else(|| file.pki.as_ref().map(|dir| dir.join("ca.crt")));
     let settings = Settings::merge(args, file)?;
     check_places(&settings)?;
     if let Some(filter) = &settings.address_filter {
@@ -48,9 +51,19 @@ pub fn check(path: &Path) -> Result<String, Failure> {
     let mut words = vec![format!("pauses of {:?} are tolerated", settings.config.swim.budget.pause())];
     words.push(format!("a silent member is declared failed after {:?}", settings.config.swim.budget.total()));
     words.extend(has_unverified_lists.then(|| "crl is not verified, because the file names no authority".to_owned()));
+    words.extend(authorities.iter().flat_map(|file| authority_warnings(file)));
     words.extend(reload::summary("revoked", &revoked.in_words()));
     words.extend(missing.into_iter().map(|missing| format!("{missing} in the file, so a flag must provide it")));
     Ok(words.join("; "))
+}
+
+/// A file that cannot be read has failed the check of the keys.
+fn authority_warnings(file: &Path) -> impl Iterator<Item = String> + use<> {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    CertificateReport::of_file(file, now)
+        .into_iter()
+        .flatten()
+        .filter_map(|report| report.warning.as_deref().map(plain))
 }
 
 /// Checks what otherwise only a start would reveal: addresses that this machine does not have, files that cannot be made.

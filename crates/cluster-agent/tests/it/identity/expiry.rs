@@ -46,10 +46,12 @@ fn an_authority_that_expires_is_warned_of_wherever_it_is_used_and_nodes_go_on() 
         Pki::new(site.pki()).init("prod".parse().expect("a name"), made).expect("an authority");
         let warning = format!("the authority CN=prod cluster authority {words}");
 
+        std::fs::write(site.dir.path().join("a.toml"), "pki = 'pki'").expect("written");
         assert!(run(site.dir.path(), "pki csr own --name c --cluster prod").status.success());
         for (args, code) in [
             ("pki issue pki --name n1", 0),
             ("pki sign pki own/c.csr", 0),
+            ("config check a.toml", 0),
             ("pki show pki", code_of_show),
             ("pki show pki/ca.crt", code_of_show),
         ] {
