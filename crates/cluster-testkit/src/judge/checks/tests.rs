@@ -242,7 +242,7 @@ fn the_same_view_with_other_metadata_or_owners_is_found() {
     let scenario = three().at(Duration::ZERO, Act::Metadata { node: 2, zone: "a".to_owned(), version: 2 });
     let down = |version: Option<u64>, is_proven| {
         let claim = cluster_types::Claim::alive(
-            crate::world::name_of(2),
+            name_of(2),
             Life::new(1, 1),
             Incarnation::from_raw(1),
             ([10, 0, 0, 3], 1).into(),
