@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use cluster_manager::ProblemKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -160,6 +161,10 @@ fn own_problems(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
             finding.nodes.push((*node).to_owned());
             if let Some(kind) = answer.checkup.kinds.get(index) {
                 finding.kind.clone_from(kind);
+                // Nodes go on working with an expired authority, so it must not fail a script that runs the doctor.
+                if kind == ProblemKind::AUTHORITY_EXPIRING.as_str() {
+                    finding.level = Level::Note;
+                }
             }
         }
     }

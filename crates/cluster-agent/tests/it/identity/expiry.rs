@@ -63,7 +63,10 @@ fn an_authority_that_expires_is_warned_of_wherever_it_is_used_and_nodes_go_on() 
 
         let agents = site.cluster(2, &["--admin", "127.0.0.1:0"]);
         agents[0].until_error(&warning);
-        let health = cluster(&["health", "--admin", agents[0].admin.as_deref().expect("an address")]);
+        let admin = agents[0].admin.as_deref().expect("an address");
+        let doctor = cluster(&["doctor", "--admin", admin]);
+        assert!(doctor.status.success() && text(&doctor.stdout).contains(&warning), "{doctor:?}");
+        let health = cluster(&["health", "--admin", admin]);
         let said = text(&health.stdout);
         assert!(health.status.success() && said.contains(&warning) && said.contains("[authority_expiring]"), "{said}");
     }
