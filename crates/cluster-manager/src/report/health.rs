@@ -293,6 +293,17 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_refused_node_is_never_advised_to_start_a_cluster_of_its_own() {
+        for expected in [None, Some(3)] {
+            let advises_it = |failure| {
+                let health = Health { joining: true, expected, join_failures: vec![failure], ..healthy() };
+                health.problems().iter().any(|text| text.contains("expect fewer") || text.contains("new cluster"))
+            };
+            assert!(advises_it(JoinFailure::Silent) && !advises_it(JoinFailure::OtherCluster), "{expected:?}");
+        }
+    }
+
     /// Each fault alone: whether the node is still live and ready, and what is reported.
     #[test]
     fn each_fault_alone_says_what_it_takes_away() {

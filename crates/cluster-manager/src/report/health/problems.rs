@@ -93,7 +93,7 @@ impl Health {
             self.leaving.then(|| Kind::LEAVING.with("the node is leaving")),
             self.joining.then(|| Kind::JOINING.with(self.join_problem())),
             self.only_itself_at.as_ref().filter(|_| !self.joining).map(|seed| {
-                Kind::ALONE.with(format!("this node is alone, and its seed {seed} has led to no other: it keeps polling the seed; if there are others, check the seed and the address that this node advertises; if not, start it with `--expect 1`"))
+                Kind::ALONE.with(format!("this node is alone, and its seed {seed} has led to no other: it keeps polling the seed; if there are others, check the seed and the address that this node advertises; if not, set `expect` to 1"))
             }),
             self.is_not_rejoining.then(|| Kind::NOT_REJOINING.with(NOT_REJOINING)),
             self.partition_problem(),
@@ -135,11 +135,11 @@ impl Health {
 
     fn join_problem(&self) -> String {
         let failed = self.seed_problems();
+        // A new cluster beside one that is running would split it.
+        let has_found_a_node = self.join_failures.iter().any(|failure| is_refusal(*failure));
         if let Some(expected) = self.expected {
-            return format!(
-                "{} of {expected} expected members have joined: start the others, or expect fewer{failed}",
-                self.most_seen
-            );
+            let remedy = if has_found_a_node { "" } else { ": start the others, or expect fewer" };
+            return format!("{} of {expected} expected members have joined{remedy}{failed}", self.most_seen);
         }
         let remedy = match self.remembers_others {
             true => {
@@ -147,9 +147,7 @@ impl Health {
             }
             false => "check the seeds",
         };
-        // A new cluster beside one that is running would split it.
-        let has_found_a_node = self.join_failures.iter().any(|failure| is_refusal(*failure));
-        let or_start = if has_found_a_node { "" } else { ", or start a new cluster with `--expect 1`" };
+        let or_start = if has_found_a_node { "" } else { ", or set `expect` to 1 to start a new cluster" };
         format!("no seed has let this node in yet{failed}; {remedy}{or_start}")
     }
 
@@ -161,7 +159,9 @@ impl Health {
             is_any(NameFailure::Unknown).then(|| MAY_BE_CACHED.to_owned()),
             is_any(NameFailure::ServerFailing).then(server_failing),
             other_source.map(|(source, advertised)| {
-                format!("this node's packets come from {source}: if a firewall admits only {advertised}, bind that address (`--bind`)")
+                format!(
+                    "this node's packets come from {source}: if a firewall admits only {advertised}, bind that address"
+                )
             }),
         ];
         let reasons = self.seeds_failed.iter().map(|(seed, reason)| format!("{seed}: {reason}"));
