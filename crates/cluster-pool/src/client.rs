@@ -5,12 +5,9 @@
 //! there. A host that fails is avoided for a while. It is tried again after that, or when no other host is left.
 
 // # Terms
-// - A *host* is one address. It comes from a configured name, or from a list of members that the client *follows*.
 // - A *call* is what the application asks for, and consists of one or more *attempts*.
-// - An *avoided* host gets calls only if no other can. Afterwards it is *on trial*, with one call at a time, until one
-//   succeeds.
+// - An *avoided* host gets calls only if no other can.
 // - A process has *departed* when it has left the list of members that the client follows.
-// - The *subset* is the hosts that the client keeps to, if its pool cannot hold connections to all.
 //
 // # The way of an attempt
 // The table counts two things for each host, and each count must be undone exactly once:

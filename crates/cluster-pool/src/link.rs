@@ -8,9 +8,6 @@
 // drives it.
 //
 // # Terms
-// - The *request lane* is one stream that carries many small requests. A request or an answer that is too large for it
-//   gets a stream of its own.
-// - A *stripe* is one of the streams over which a large transfer is spread.
 // - A request is *answered* by a reply or a refusal. *Credit* is what flow control allows a sender to send.
 //
 // # Rules

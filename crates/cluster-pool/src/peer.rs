@@ -21,9 +21,7 @@
 // - The *reserve* is room beyond the queue's limits. A sender may *bypass* the wait and use it, if waiting could
 //   deadlock.
 // - The *inbox* holds the messages from this node that no handler serves.
-// - A message is *outstanding* from when it is queued until it has an outcome, and *in flight* while it is written
-//   and not settled. A lane's *window* limits what is in flight on it.
-// - A message's *weight* is what it counts against a limit in bytes: its body, its headers and a fixed overhead.
+// - A lane's *window* limits what is in flight on it.
 //
 // # The handles and the driver
 // They share one `State` under a lock that is not reentrant. Most methods of `Shared` take it themselves.

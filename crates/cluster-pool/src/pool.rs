@@ -7,12 +7,6 @@
 //! *Private* and *bulk* links serve one caller, and are not shared. A *data connection* is a link of any class but
 //! control.
 
-// # Terms
-// - The *owner* is the code that has started the pool and reads its events. In a node, that is the membership loop.
-// - A *slot* holds a peer's shared link of one class, and the dial in flight for it.
-// - A *permit* is the right to one data connection, under the limits of `PoolConfig`. Statistics call permits
-//   *places*.
-//
 // # Rules
 // - A permit is taken before a data connection is made or admitted, and is returned by dropping it.
 // - The pool's tasks are spawned by `Shared`, so that `close` can wait for them. They hold an `Arc<Shared>` and never

@@ -19,12 +19,6 @@
 // account for memory.
 //
 // # Terms
-// - Each `Peer` of a sender numbers its messages across links. Its *series* tells these numbers from those of the
-//   sender's other peers.
-// - A settled message is *reported* on its lane. A *detail* adds the reason for a refusal, or a reply. A `Detail` of
-//   `None` means that the message was taken.
-// - A *stamp* is the time of sending, on the sender's clock. The link's clock turns it into the time when the request
-//   was *due*: when it would have arrived without queueing. Its timeout counts from then.
 // - A link's `credit()` has its flow-control state, such as its unsent replies and its *start limit*. That limits the
 //   handlers which have been given a task and have not yielded yet.
 // - A channel's *placement* decides from the time that its handlers take whether the next one gets a task.
