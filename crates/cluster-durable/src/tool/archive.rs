@@ -110,6 +110,10 @@ impl Archive {
         self.write(Transaction::Write, self.session.load(table.name(), &columns, rows)).await
     }
 
+    pub(super) const fn dialect(&self) -> Dialect {
+        self.session.dialect()
+    }
+
     async fn write<T>(&self, kind: Transaction, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         let result = self.session.transact(kind, work).await?;
         #[cfg(feature = "planted")]
