@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cluster_types::Instant;
 use cluster_types::seed::Draws;
+use cluster_types::{Instant, NodeId};
 
 use crate::config::SwimConfig;
 
@@ -29,6 +29,8 @@ pub(crate) struct Timers {
     /// Before this, no subject's heartbeat can be overdue.
     pub(crate) heartbeats_due_at: Instant,
     pub(crate) next_sync: Instant,
+    /// The peer with which the next comparison would only repeat what it has just reported.
+    pub(crate) sync_avoids: Option<NodeId>,
 }
 
 impl Timers {
@@ -43,6 +45,7 @@ impl Timers {
             next_judgement: Instant::END,
             excused_until: now,
             next_sync: now + config.sync_interval.mul_f64(0.5 + draws.fraction()),
+            sync_avoids: None,
         }
     }
 
@@ -58,6 +61,12 @@ impl Timers {
     /// Compares views soon rather than at the next regular time, because a link came up or a difference was found.
     pub(crate) fn sync_soon(&mut self, now: Instant, draws: &mut Draws) {
         self.next_sync = self.next_sync.min(now + SYNC_SOON.mul_f64(1.0 + draws.fraction()));
+    }
+
+    /// Compares views soon with a third node, which may confirm what `reporter` has said, or may not have heard it.
+    pub(crate) fn sync_soon_with_third(&mut self, now: Instant, reporter: &NodeId, draws: &mut Draws) {
+        self.sync_avoids = Some(reporter.clone());
+        self.sync_soon(now, draws);
     }
 
     /// When everything that arrived during the last gap has been read. Until then, answers may be waiting behind it.

@@ -88,20 +88,23 @@ async fn a_node_that_has_just_joined_places_keys_as_the_others_do_whatever_the_l
 /// They let each other in before they reach the survivor, which alone knows of the failed member.
 #[tokio::test(start_paused = true)]
 async fn two_nodes_that_restart_together_learn_of_a_failed_member_from_the_third() {
-    let net = TestNet::new();
-    let [_a, b, _c, _d] = stores(&net, 0).await;
-    let four = id(&b);
-    net.crash("c");
-    until_failed(&b, "c").await;
-    net.partition(&["a", "d"], &["b"]);
-    let restarted = ["a", "d"].map(|name| net.start(name, |node| store(name, 0, node).seeds(["a", "b", "d"])).unwrap());
-    restarted[0].ready().await.unwrap();
-    sleep(20 * S).await;
-    net.heal();
-    until(&restarted[0], |live| live.len() == 3).await;
-    // One teller alone would be believed only after 38 s.
-    sleep(10 * S).await;
-    assert_eq!(restarted.each_ref().map(id), [four; 2]);
+    for seed in 0..8 {
+        let net = TestNet::with_seed(seed);
+        let [_a, b, _c, _d] = stores(&net, 0).await;
+        let four = id(&b);
+        net.crash("c");
+        until_failed(&b, "c").await;
+        net.partition(&["a", "d"], &["b"]);
+        let restarted =
+            ["a", "d"].map(|name| net.start(name, |node| store(name, 0, node).seeds(["a", "b", "d"])).unwrap());
+        restarted[0].ready().await.unwrap();
+        sleep(20 * S).await;
+        net.heal();
+        until(&restarted[0], |live| live.len() == 3).await;
+        // One teller alone would be believed only after 38 s.
+        sleep(10 * S).await;
+        assert_eq!(restarted.each_ref().map(id), [four; 2], "seed {seed}");
+    }
 }
 
 /// The newcomer has only its seed's list for that member, and never a link to it.

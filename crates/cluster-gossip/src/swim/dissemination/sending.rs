@@ -240,7 +240,11 @@ impl Swim {
     }
 
     pub(crate) fn sync_with_any(&mut self, now: Instant) {
-        if let Some(peer) = any_of(&self.gossip_peers(), &mut self.draws) {
+        let mut peers = self.gossip_peers();
+        if let Some(avoided) = self.timers.sync_avoids.take().filter(|_| peers.len() > 1) {
+            peers.retain(|peer| *peer != avoided);
+        }
+        if let Some(peer) = any_of(&peers, &mut self.draws) {
             self.sync_with(now, &peer);
         }
     }

@@ -37,10 +37,16 @@ impl Swim {
                 self.timers.sync_soon(now, &mut self.draws);
                 return self.ledger.note_contest(now, &claim.node, from).then_some(entry);
             }
-            Belief::UnknownFailed if arrival == Arrival::FirstList => return Some(entry),
+            Belief::UnknownFailed if arrival == Arrival::FirstList => {
+                // A node that knew its cluster has lacked this member, so its older peers may lack it too.
+                if self.has_whole_view() {
+                    self.timers.sync_soon_with_third(now, from, &mut self.draws);
+                }
+                return Some(entry);
+            }
             Belief::UnknownFailed => match self.ledger.note_failure_report(now, &claim.node, from) {
                 FailureReport::Confirmed => return Some(entry),
-                FailureReport::New => self.timers.sync_soon(now, &mut self.draws),
+                FailureReport::New => self.timers.sync_soon_with_third(now, from, &mut self.draws),
                 FailureReport::Unconfirmed => {}
             },
             Belief::Overtaken => self.show_own_record(now, from),
