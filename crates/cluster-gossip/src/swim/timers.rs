@@ -29,8 +29,26 @@ pub(crate) struct Timers {
     /// Before this, no subject's heartbeat can be overdue.
     pub(crate) heartbeats_due_at: Instant,
     pub(crate) next_sync: Instant,
-    /// The peer with which the next comparison would only repeat what it has just reported.
-    pub(crate) sync_avoids: Option<NodeId>,
+    pub(crate) sync_partner: SyncPartner,
+}
+
+/// With which peer the next comparison is.
+#[derive(Debug, Default)]
+pub(crate) enum SyncPartner {
+    #[default]
+    Any,
+    Only(NodeId),
+    OtherThan(NodeId),
+}
+
+impl SyncPartner {
+    pub(crate) fn allows(&self, peer: &NodeId) -> bool {
+        match self {
+            Self::Any => true,
+            Self::Only(node) => node == peer,
+            Self::OtherThan(node) => node != peer,
+        }
+    }
 }
 
 impl Timers {
@@ -45,7 +63,7 @@ impl Timers {
             next_judgement: Instant::END,
             excused_until: now,
             next_sync: now + config.sync_interval.mul_f64(0.5 + draws.fraction()),
-            sync_avoids: None,
+            sync_partner: SyncPartner::Any,
         }
     }
 
@@ -63,9 +81,8 @@ impl Timers {
         self.next_sync = self.next_sync.min(now + SYNC_SOON.mul_f64(1.0 + draws.fraction()));
     }
 
-    /// Compares views soon with a third node, which may confirm what `reporter` has said, or may not have heard it.
-    pub(crate) fn sync_soon_with_third(&mut self, now: Instant, reporter: &NodeId, draws: &mut Draws) {
-        self.sync_avoids = Some(reporter.clone());
+    pub(crate) fn sync_soon_with(&mut self, now: Instant, partner: SyncPartner, draws: &mut Draws) {
+        self.sync_partner = partner;
         self.sync_soon(now, draws);
     }
 

@@ -241,8 +241,9 @@ impl Swim {
 
     pub(crate) fn sync_with_any(&mut self, now: Instant) {
         let mut peers = self.gossip_peers();
-        if let Some(avoided) = self.timers.sync_avoids.take().filter(|_| peers.len() > 1) {
-            peers.retain(|peer| *peer != avoided);
+        let partner = std::mem::take(&mut self.timers.sync_partner);
+        if peers.iter().any(|peer| partner.allows(peer)) {
+            peers.retain(|peer| partner.allows(peer));
         }
         if let Some(peer) = any_of(&peers, &mut self.draws) {
             self.sync_with(now, &peer);

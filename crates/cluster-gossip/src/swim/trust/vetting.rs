@@ -13,6 +13,7 @@ use super::ledger::FailureReport;
 use super::parked::Waiting;
 use crate::sites;
 use crate::swim::known::records::Arrival;
+use crate::swim::timers::SyncPartner;
 use crate::swim::{Output, Swim};
 use crate::wire::{Entry, Request, Update};
 
@@ -40,13 +41,17 @@ impl Swim {
             Belief::UnknownFailed if arrival == Arrival::FirstList => {
                 // A node that knew its cluster has lacked this member, so its older peers may lack it too.
                 if self.has_whole_view() {
-                    self.timers.sync_soon_with_third(now, from, &mut self.draws);
+                    self.timers.sync_soon_with(now, SyncPartner::OtherThan(from.clone()), &mut self.draws);
                 }
                 return Some(entry);
             }
             Belief::UnknownFailed => match self.ledger.note_failure_report(now, &claim.node, from) {
                 FailureReport::Confirmed => return Some(entry),
-                FailureReport::New => self.timers.sync_soon_with_third(now, from, &mut self.draws),
+                FailureReport::New => {
+                    // The list of a peer that this node has just met is believed. Any other report needs a second member.
+                    let partner = if self.has_just_met(now, from) { SyncPartner::Only } else { SyncPartner::OtherThan };
+                    self.timers.sync_soon_with(now, partner(from.clone()), &mut self.draws);
+                }
                 FailureReport::Unconfirmed => {}
             },
             Belief::Overtaken => self.show_own_record(now, from),
