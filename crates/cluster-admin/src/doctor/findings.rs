@@ -218,7 +218,8 @@ fn settings(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
         let words = values.iter().map(|(value, nodes)| format!("{value} at {}", some(nodes))).collect::<Vec<_>>();
         // Agents of different versions compare settings by these names, so they are translated only here.
         let name = match name {
-            "silence that is forgiven" => "failure timeout",
+            // The manual says "failure timeout", but scripts find this finding by its released words.
+            "silence that is forgiven" => "pause budget",
             "death known by lifelines" => "lifelines",
             name => name,
         };
