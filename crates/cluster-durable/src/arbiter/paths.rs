@@ -21,7 +21,10 @@ pub(super) enum Path {
 /// A path that breaks this often while it is under suspicion is *flapping*.
 const BREAKS_TO_FLAP: u32 = 3;
 
-/// This many good probes in a row clear a path that has been broken. They take two pause budgets.
+/// A path that has failed works again after this many good probes in a row. A single one may be luck.
+const PROBES_TO_WORK: u32 = 2;
+
+/// This many good probes in a row clear a path that has been broken. They take two failure timeouts.
 const PROBES_TO_CLEAR: u32 = 24;
 
 /// What the probes have shown of the direct path to a member. A path that loses most packets passes some probes, so
@@ -59,8 +62,12 @@ impl Suspicion {
         self.breaks >= BREAKS_TO_FLAP
     }
 
+    const fn is_recovering(&self) -> bool {
+        self.breaks > 0 && self.successes < PROBES_TO_WORK
+    }
+
     const fn is_broken(&self) -> bool {
-        self.has_just_failed || self.is_flapping()
+        self.has_just_failed || self.is_recovering() || self.is_flapping()
     }
 }
 
