@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use crate::shell::run as run_visibly;
-use crate::{Outcome, sim, target};
+use crate::shell::{run as run_visibly, text_of};
+use crate::{Outcome, compat, sim, target};
 
 /// A named benchmark.
 #[derive(Debug)]
@@ -15,7 +15,7 @@ pub(crate) struct Bench {
     measure: fn(&Path, Option<&str>) -> Outcome,
 }
 
-static BENCHES: [Bench; 9] = [
+static BENCHES: [Bench; 10] = [
     Bench { name: "layer1", parts: &["heartbeat", "phi", "merge_rule", "publish"], measure: layer1 },
     Bench {
         name: "links",
@@ -43,6 +43,7 @@ static BENCHES: [Bench; 9] = [
         measure: |root, part| peers(root, &["raft"], part),
     },
     Bench { name: "sim", parts: &["targets", "stack", "engine"], measure: worlds },
+    Bench { name: "wire", parts: &["offloads", "software", "limited"], measure: wire },
 ];
 
 const WHOLE_NODES: [&str; 10] =
@@ -105,6 +106,24 @@ fn others(root: &Path, part: Option<&str>) -> Outcome {
 
 fn manager(root: &Path, part: Option<&str>) -> Outcome {
     peers(root, &["manager", "--agent", &agent(root)?], part)
+}
+
+/// Runs the program in bench/wire, with the same program on the last release's crates as a further side.
+fn wire(root: &Path, part: Option<&str>) -> Outcome {
+    let (own, source) = (root.join("bench/wire"), target(root).join("releases/wire").join(compat::last_name()));
+    let cargo = ["run", "--release", "--quiet", "--"];
+    // What it needs is said before the second build.
+    run_visibly(&own, "cargo", &[&cargo[..], &["check"]].concat())?;
+    let copy = source.join("bench/wire");
+    if !copy.exists() {
+        compat::extract_last(root, &source)?;
+        std::fs::create_dir_all(&copy).map_err(|error| format!("{}: {error}", copy.display()))?;
+    }
+    run_visibly(&own, "cp", &["-Rp", "Cargo.toml", "Cargo.lock", "src", text_of(&copy)?])?;
+    run_visibly(&copy, "cargo", &["build", "--release", "--quiet", "--target-dir", "target"])?;
+    let released = copy.join("target/release/wire");
+    let compare = ["compare", "--released", text_of(&released)?];
+    run_visibly(&own, "cargo", &Vec::from_iter(cargo.into_iter().chain(compare).chain(part)))
 }
 
 /// Builds the agent as it is installed, and returns its path.

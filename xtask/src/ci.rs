@@ -236,6 +236,7 @@ fn defaults(root: &Path) -> Outcome {
 
 fn benchmarks(root: &Path) -> Outcome {
     type_check(root, "bench/peers")?;
+    type_check(root, "bench/wire")?;
     shell::run(root, "cargo", &["clippy", "--locked", "--package=counter", "--features=bench", "--", "-Dwarnings"])
 }
 

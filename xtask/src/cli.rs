@@ -215,7 +215,7 @@ pub(crate) enum Step {
     Kubernetes,
     /// `cargo xtask stable`
     Stable,
-    /// `bench/peers` and `counter bench` type-check
+    /// `bench/peers`, `bench/wire` and `counter bench` type-check
     Bench,
     /// The targets in `fuzz` type-check
     Fuzz,

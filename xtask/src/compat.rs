@@ -72,6 +72,15 @@ pub(crate) fn run(root: &Path, CompatArgs { mut filter, all, keep, random }: Com
     integration::run(root, &args).and(outcome)
 }
 
+pub(crate) const fn last_name() -> &'static str {
+    RELEASES[RELEASES.len() - 1].name
+}
+
+/// Leaves the last release's files in `dir`.
+pub(crate) fn extract_last(root: &Path, dir: &Path) -> Outcome {
+    RELEASES[RELEASES.len() - 1].extract(root, dir)
+}
+
 impl Release {
     /// Leaves its files in `dir`, which it empties first. They have the present time, so cargo takes them for changed.
     fn extract(&self, root: &Path, dir: &Path) -> Outcome {

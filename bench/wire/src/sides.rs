@@ -1,0 +1,105 @@
+//! What is compared. Each side has a server, and a caller that can apply every load.
+
+mod grpc;
+mod links;
+mod tls;
+
+use std::any::Any;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Result;
+use async_trait::async_trait;
+use bytes::Bytes;
+use clap::ValueEnum;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use crate::ends::Role;
+
+/// A transfer is written and read in parts of this length.
+pub(crate) const CHUNK_LEN: usize = 256 * 1024;
+static CHUNK: [u8; CHUNK_LEN] = [7; CHUNK_LEN];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Side {
+    /// A complete node with its defaults.
+    Links,
+    /// The same with `cluster-grpc`.
+    Grpc,
+    /// tonic over mutual TLS.
+    Tonic,
+    /// Mutual TLS over TCP, with a connection for each call in flight.
+    Rustls,
+}
+
+#[async_trait]
+pub(crate) trait Caller: Send + Sync {
+    async fn echo(&self, body: Bytes) -> Result<Bytes>;
+
+    /// Sends one-way messages, and returns once the server has all.
+    async fn send(&self, body: Bytes, count: usize) -> Result<()>;
+
+    /// Returns once the receiver has all.
+    async fn transfer(&self, sender: Role, chunks: usize) -> Result<()>;
+}
+
+/// Writes the certificates of all sides.
+pub(crate) fn prepare(dir: &Path) -> Result<()> {
+    links::prepare(dir).and_then(|()| tls::prepare(dir))
+}
+
+impl Side {
+    /// Serves until the result is dropped.
+    pub(crate) async fn serve(self, port: u16, dir: &Path) -> Result<Box<dyn Any>> {
+        Ok(match self {
+            Self::Links | Self::Grpc => Box::new(links::serve(port, dir).await?),
+            Self::Tonic => Box::new(grpc::serve(port, dir)?),
+            Self::Rustls => Box::new(tls::serve(port, dir).await?),
+        })
+    }
+
+    pub(crate) async fn connect(self, port: u16, dir: &Path) -> Result<Arc<dyn Caller>> {
+        Ok(match self {
+            Self::Links => Arc::new(links::connect(port, dir).await?),
+            Self::Grpc => Arc::new(grpc::over_links(links::connect(port, dir).await?)),
+            Self::Tonic => Arc::new(grpc::connect(port, dir).await?),
+            Self::Rustls => Arc::new(tls::Pool::new(port, dir)?),
+        })
+    }
+}
+
+async fn write_chunks(to: &mut (impl AsyncWrite + Unpin), chunks: usize) -> Result<()> {
+    for _ in 0..chunks {
+        to.write_all(&CHUNK).await?;
+    }
+    Ok(to.flush().await?)
+}
+
+async fn read_chunks(from: &mut (impl AsyncRead + Unpin), chunks: usize) -> Result<()> {
+    let mut buffer = vec![0; CHUNK_LEN];
+    for _ in 0..chunks {
+        from.read_exact(&mut buffer).await?;
+    }
+    Ok(())
+}
+
+/// The caller's part of a transfer over a stream of bytes. It first says who sends how much.
+async fn call_transfer(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), sender: Role, chunks: usize) -> Result<()> {
+    stream.write_all(&[&[sender as u8][..], &(chunks as u64).to_be_bytes()].concat()).await?;
+    stream.flush().await?;
+    if sender == Role::Server {
+        return read_chunks(stream, chunks).await;
+    }
+    write_chunks(stream, chunks).await?;
+    Ok(stream.read_u8().await.map(drop)?)
+}
+
+async fn serve_transfer(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<()> {
+    let (sender, chunks) = (stream.read_u8().await?, stream.read_u64().await? as usize);
+    if sender == Role::Server as u8 {
+        return write_chunks(stream, chunks).await;
+    }
+    read_chunks(stream, chunks).await?;
+    stream.write_u8(0).await?;
+    Ok(stream.flush().await?)
+}
