@@ -328,10 +328,9 @@ impl QuicConfig {
         u64::from(self.stream_window) * u64::from(STREAMS_RESERVED + 2 * streams.saturating_sub(STREAMS_RESERVED))
     }
 
-    /// The same for a large transfer: what 20 Gbit/s carry in a round trip. More would only wait in memory, and have
-    /// left the processor's cache when its turn comes.
-    pub(super) fn bulk_send_window(&self, rtt: Duration) -> u64 {
-        ((rtt.as_secs_f64() * 2.5e9) as u64).clamp(self.stream_window.into(), self.send_window(STREAMS_RESERVED))
+    /// The bounds of the same for a large transfer.
+    pub(super) fn bulk_send_windows(&self) -> (u64, u64) {
+        (self.stream_window.into(), self.send_window(STREAMS_RESERVED))
     }
 
     fn transport(&self, class: LinkClass, announced: Announced, route_mtu: Option<u32>) -> TransportConfig {

@@ -4,6 +4,7 @@ mod backlog;
 mod client_memory;
 mod credit;
 mod halves;
+mod transfer;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,6 +37,7 @@ use backlog::{Backlog, Needs};
 use client_memory::Clients;
 use credit::Credit;
 use halves::{Crowd, QuicRecv, QuicSend};
+use transfer::Transfer;
 
 /// State shared by a transport and its connections.
 #[derive(Debug)]
@@ -320,7 +322,7 @@ impl Connection for QuicConnection {
             super::observed::inner_of(&self.connection).into_iter().for_each(window::lift);
         }
         if class == LinkClass::Bulk {
-            self.connection.set_send_window(self.common.config.bulk_send_window(self.rtt()));
+            self.crowd.carry(|| Transfer::start(&self.connection, self.common.config.bulk_send_windows()));
         }
         // A client's window is the same in every class, and only its backlog changes it.
         if self.is_of_client() {

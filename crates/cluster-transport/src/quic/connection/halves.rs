@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
@@ -11,24 +11,36 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::backlog::{Backlog, Reader};
 use super::credit::{Credit, WriterCredit};
+use super::transfer::Transfer;
 use crate::quic::tasks::Mover;
 use crate::transport::{Acknowledgement, CloseCode, RecvHalf, SendHalf, StreamEnded, StreamPriority};
 
 /// More open halves than a link's lanes have.
 const CROWD_MIN: usize = 24;
 
-/// The task of a connection. Each open half has a clone, which counts it.
+/// What the halves of a connection share. Each open half has a clone, which counts it.
 #[derive(Debug, Clone)]
-pub(super) struct Crowd(Arc<Option<Mover>>);
+pub(super) struct Crowd(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    task: Option<Mover>,
+    transfer: OnceLock<Transfer>,
+}
 
 impl Crowd {
     pub(super) fn new(task: Option<Mover>) -> Self {
-        Self(Arc::new(task))
+        Self(Arc::new(Shared { task, transfer: OnceLock::new() }))
+    }
+
+    /// Makes the halves those of a large transfer.
+    pub(super) fn carry(&self, start: impl FnOnce() -> Transfer) {
+        self.0.transfer.get_or_init(start);
     }
 
     /// Among many streams, others are likely to finish at the same time.
     fn note_finish(&self) {
-        if let Some(task) = &*self.0
+        if let Some(task) = &self.0.task
             && Arc::strong_count(&self.0) >= CROWD_MIN
         {
             task.go_last();
@@ -57,6 +69,7 @@ impl QuicSend {
 
     /// How many of `len` bytes our own credit allows. A stream that has ended may try all, and gets quinn's error.
     fn poll_allowed(&mut self, cx: &mut Context<'_>, len: usize) -> Poll<usize> {
+        self.crowd.0.transfer.get().inspect(|transfer| transfer.prepare_write(&self.stream));
         match self.credit.as_mut().filter(|_| !self.ended).map(|credit| credit.poll_allowed(cx, len)) {
             Some(Poll::Pending) => self.poll_stopped(cx).map(|_| len),
             Some(allowed) => allowed,
@@ -66,6 +79,7 @@ impl QuicSend {
 
     fn note_written(&mut self, len: usize) {
         self.credit.iter_mut().for_each(|credit| credit.note_written(len));
+        self.crowd.0.transfer.get().inspect(|transfer| transfer.note_written(len));
     }
 }
 
