@@ -36,6 +36,8 @@ use cluster_types::sync::Mutex;
 use quinn::{AsyncUdpSocket, Endpoint, Runtime, VarInt};
 
 pub use config::{Congestion, OverTcp, QuicConfig, UnixTime};
+#[doc(hidden)]
+pub use socket::BufferShortage;
 pub use socket::tunnels::MAGIC as OVER_TCP_WORD;
 #[doc(hidden)]
 pub use socket::tunnels::carrying::check_tunnel;
@@ -220,6 +222,13 @@ impl QuicTransport {
     #[must_use]
     pub fn socket_stats(&self) -> Option<&SocketStats> {
         self.receiver.as_ref().map(|receiver| receiver.socket.stats())
+    }
+
+    /// For a node's health.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn buffer_shortage(&self) -> BufferShortage {
+        self.receiver.as_ref().map(|receiver| receiver.socket.buffer_shortage()).unwrap_or_default()
     }
 
     /// Accepts a TCP connection that begins with [`OVER_TCP_WORD`], and takes packets from it. Useful if a TCP listener

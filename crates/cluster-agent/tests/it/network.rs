@@ -11,6 +11,7 @@ mod disks;
 mod joining;
 mod lan;
 mod names;
+mod queues;
 mod replicas;
 mod token;
 

@@ -7,13 +7,18 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpSocket, TcpStream};
 
 pub(super) fn udp(addr: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = unbound_udp(addr)?;
+    socket.bind(&addr.into())?;
+    Ok(socket.into())
+}
+
+pub(super) fn unbound_udp(addr: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
     if addr.is_ipv6() {
         // A system without dual-stack sockets still serves IPv6.
         let _ = socket.set_only_v6(false);
     }
-    socket.bind(&addr.into())?;
-    Ok(socket.into())
+    Ok(socket)
 }
 
 /// Connects from `own`, as UDP is sent: routes and firewalls may depend on the source.

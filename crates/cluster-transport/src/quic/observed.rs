@@ -1,5 +1,5 @@
-//! A wrapper around each congestion controller, for two things that quinn offers no other way to do: following a
-//! connection's batches, and letting its close frame pass a full window.
+//! A wrapper around each congestion controller, for what quinn offers no other way to do: following a
+//! connection's batches and its bytes in flight, and letting its close frame pass a full window.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use quinn_proto::RttEstimator;
 use quinn_proto::congestion::{Controller, ControllerFactory, ControllerMetrics};
 
 use super::offload::Offload;
+use super::socket::outbox;
 
 /// quinn neither limits nor paces a connection with this window.
 const UNLIMITED: u64 = 1 << 32;
@@ -40,7 +41,7 @@ pub(super) struct ObservedConfig {
 impl ControllerFactory for ObservedConfig {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
         let (inner, offload) = (Arc::clone(&self.inner).build(now, mtu), Offload::new(now, self.initial_rtt));
-        Box::new(Observed { inner, offload, mtu, last_packet_number: 0, is_closing: Arc::default() })
+        Box::new(Observed { inner, offload, mtu, last_packet_number: 0, in_flight: 0, is_closing: Arc::default() })
     }
 }
 
@@ -49,6 +50,8 @@ struct Observed {
     offload: Offload,
     mtu: u16,
     last_packet_number: u64,
+    /// As of the latest acknowledgement, and all that was sent since.
+    in_flight: u64,
     /// Shared by all copies.
     is_closing: Arc<AtomicBool>,
 }
@@ -59,16 +62,20 @@ impl Controller for Observed {
         let has_several = bytes > u64::from(self.mtu) || last_packet_number > self.last_packet_number + 1;
         self.last_packet_number = last_packet_number;
         self.offload.prepare_send(now, bytes, has_several);
+        self.in_flight += bytes;
+        outbox::note_in_flight(self.in_flight);
         self.inner.on_sent(now, bytes, last_packet_number);
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
         self.offload.rtt = rtt.get();
         self.offload.handle_ack(now, sent, bytes);
-        self.inner.on_ack(now, sent, bytes, app_limited, rtt);
+        // A window that is not used says nothing about the path, and must not grow (RFC 9002, 7.8).
+        self.inner.on_ack(now, sent, bytes, app_limited || outbox::is_held_back(), rtt);
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest_acked: Option<u64>) {
+        self.in_flight = in_flight;
         self.inner.on_end_acks(now, in_flight, app_limited, largest_acked);
     }
 

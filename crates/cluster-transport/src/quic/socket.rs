@@ -4,7 +4,10 @@
 mod batches;
 mod buffers;
 mod given;
+pub(super) mod outbox;
+mod queue_limit;
 mod replies;
+mod siblings;
 pub(super) mod tunnels;
 mod writable;
 
@@ -13,8 +16,8 @@ use std::collections::BTreeSet;
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, ready};
 
 use cluster_types::sync::{Mutex, RwLock};
@@ -26,9 +29,11 @@ use tokio::sync::Notify;
 use super::packet_len::ETHERNET;
 use super::question;
 use super::tasks::moves;
+pub use buffers::BufferShortage;
 pub(super) use given::GivenSocket;
 use replies::Replies;
 pub(super) use replies::Reply;
+use siblings::Siblings;
 use tunnels::Tunnels;
 use writable::WritablePoller;
 
@@ -90,8 +95,12 @@ pub struct NodeSocket {
     tunnels: Tunnels,
     /// Whether the packets received last came over TCP.
     tcp_was_last: AtomicBool,
-    /// How many sends have found the buffer full.
+    /// How many sends have found the buffer full, and no spare.
     refills: AtomicU64,
+    small: buffers::Small,
+    siblings: Siblings,
+    /// Set once a connection uses the socket, for its outbox.
+    this: OnceLock<Weak<Self>>,
 }
 
 impl NodeSocket {
@@ -102,7 +111,7 @@ impl NodeSocket {
     pub fn bind(addr: SocketAddr) -> io::Result<Self> {
         let socket = super::binding::udp(addr)?;
         let state = UdpSocketState::new((&socket).into())?;
-        buffers::ask_for(&socket, BUFFER_BYTES);
+        let (small, siblings) = (buffers::ask_for(&socket, BUFFER_BYTES), Siblings::of(&socket)?);
         socket.set_nonblocking(true)?;
         let io = tokio::net::UdpSocket::from_std(socket)?;
         let local_addr = io.local_addr()?;
@@ -120,6 +129,9 @@ impl NodeSocket {
             tunnels: Tunnels::default(),
             tcp_was_last: AtomicBool::new(false),
             refills: AtomicU64::new(0),
+            small,
+            siblings,
+            this: OnceLock::new(),
         })
     }
 
@@ -145,6 +157,31 @@ impl NodeSocket {
         buffers::dropped(self.local_addr)
     }
 
+    pub(super) fn buffer_shortage(&self) -> BufferShortage {
+        BufferShortage {
+            dropped: if self.small.receive { self.packets_dropped() } else { 0 },
+            delayed: if self.small.send { self.refills.load(Ordering::Relaxed) } else { 0 },
+        }
+    }
+
+    /// Sends on the socket that all connections share, or on its spare.
+    fn send_shared(&self, io: &tokio::net::UdpSocket, transmit: &Transmit<'_>) -> io::Result<()> {
+        match batches::send(&self.state, &io.into(), transmit) {
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
+                self.siblings.send_on_spare(|spare| batches::send(&self.state, &spare, transmit))
+            }
+            other => other,
+        }
+    }
+
+    fn note_unsent(&self, to: SocketAddr, error: &io::Error) {
+        self.stats.send_errors.fetch_add(1, Ordering::Relaxed);
+        if is_refusal(error) {
+            self.note_refused(to);
+        }
+        tracing::debug!(target: "cluster_pool::quic::socket", %to, %error, "packet not sent");
+    }
+
     /// Starts to watch whether any packet comes from an address.
     pub(super) fn expect(&self, addr: SocketAddr) -> Reply {
         self.replies.expect(addr)
@@ -154,7 +191,7 @@ impl NodeSocket {
     pub(super) fn ask(&self, addr: SocketAddr) {
         let destination = tunnels::as_known_by(self.local_addr, addr);
         if let Some(io) = &*self.io.read() {
-            question::send(destination, |transmit| self.state.try_send((&**io).into(), transmit));
+            question::send(destination, |transmit| self.send_shared(io, transmit));
         }
     }
 
@@ -165,7 +202,7 @@ impl NodeSocket {
             if self.tunnels.is_impostor(meta.addr) {
                 meta.len = 0;
             }
-            question::intercept(buf, meta, |transmit| self.state.try_send(io.into(), transmit));
+            question::intercept(buf, meta, |transmit| self.send_shared(io, transmit));
         }
     }
 
@@ -178,6 +215,7 @@ impl NodeSocket {
         if let Some(current) = &mut *io {
             let socket = std::net::UdpSocket::from(socket2::SockRef::from(&**current).try_clone()?);
             *current = Arc::new(tokio::net::UdpSocket::from_std(socket)?);
+            self.siblings.watch_here();
         }
         Ok(())
     }
@@ -194,6 +232,7 @@ impl NodeSocket {
 
     /// Closes the socket and frees its port.
     pub fn release(&self) {
+        self.siblings.release();
         *self.io.write() = None;
     }
 
@@ -281,6 +320,7 @@ impl NodeSocket {
 
 impl AsyncUdpSocket for NodeSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        self.this.get_or_init(|| Arc::downgrade(&self));
         Box::pin(WritablePoller { socket: self, waiting: None, moves: moves(), refills: 0 })
     }
 
@@ -290,8 +330,11 @@ impl AsyncUdpSocket for NodeSocket {
         if self.tunnels.send(transmit) {
             return Ok(());
         }
+        if let Some(taken) = outbox::send(self, transmit) {
+            return taken;
+        }
         // Tried directly each time, because the runtime that reports free space may be blocked or have ended.
-        match batches::send(&self.state, io, transmit) {
+        match self.send_shared(io, transmit) {
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                 self.refills.fetch_add(1, Ordering::Relaxed);
                 // Makes the runtime report when there is space again.
@@ -299,11 +342,7 @@ impl AsyncUdpSocket for NodeSocket {
                 full.and(Err(e))
             }
             Err(e) => {
-                self.stats.send_errors.fetch_add(1, Ordering::Relaxed);
-                if is_refusal(&e) {
-                    self.note_refused(transmit.destination);
-                }
-                tracing::debug!(target: "cluster_pool::quic::socket", to = %transmit.destination, error = %e, "packet not sent");
+                self.note_unsent(transmit.destination, &e);
                 Ok(())
             }
             other => other,

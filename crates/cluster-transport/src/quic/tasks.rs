@@ -23,6 +23,7 @@ use cluster_types::sync::Mutex;
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+use super::socket::outbox::{self, Polled};
 use crate::spawn::Spawner;
 
 /// quinn's tokio runtime, except that all tasks run on one runtime, wherever they are spawned.
@@ -76,7 +77,11 @@ struct Work {
     number: u64,
     /// `None` once it has completed. Locked while it is polled.
     future: Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>,
+    /// Locked while the future is.
+    outbox: Mutex<outbox::Slot>,
     task: Mutex<Option<Waker>>,
+    /// Whether it has been woken since its latest poll began.
+    is_woken: AtomicBool,
     /// Where it is to continue.
     way: Mutex<Option<Arc<dyn Spawner>>>,
     moves: AtomicU32,
@@ -99,6 +104,7 @@ impl Wake for Work {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
+        self.is_woken.store(true, Ordering::Relaxed);
         if let Some(task) = &*self.task.lock() {
             task.wake_by_ref();
         }
@@ -112,8 +118,12 @@ impl Work {
         let waker = Waker::from(Arc::clone(self));
         let companion = self.companion.get().and_then(Weak::upgrade);
         companion.iter().for_each(|companion| companion.before_poll());
-        let over =
-            future.as_mut().is_none_or(|future| future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready());
+        let mut over = false;
+        self.outbox.lock().lend(&waker, || {
+            self.is_woken.store(false, Ordering::Relaxed);
+            over = future.as_mut().is_none_or(|it| it.as_mut().poll(&mut Context::from_waker(&waker)).is_ready());
+            if !over && self.is_woken.load(Ordering::Relaxed) { Polled::HasMore } else { Polled::Waits }
+        });
         companion.iter().for_each(|companion| companion.after_poll());
         if over {
             *future = None;
@@ -212,9 +222,9 @@ impl Runtime for Tasks {
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
         let number = self.0.next.fetch_add(1, Ordering::Relaxed);
         let (future, task, way) = (Mutex::new(Some(future)), Mutex::default(), Mutex::default());
-        let (moves, goes_last, companion) = Default::default();
+        let (outbox, is_woken, moves, goes_last, companion) = Default::default();
         let home = Arc::clone(&self.0.home);
-        let work = Arc::new(Work { number, future, task, way, moves, goes_last, companion, home });
+        let work = Arc::new(Work { number, future, outbox, task, is_woken, way, moves, goes_last, companion, home });
         self.0.works.lock().insert(number, Arc::clone(&work));
         NEWEST.set(Some(Mover(Arc::clone(&work))));
         self.0.home.spawn(Box::pin(Task { work, state: Arc::clone(&self.0), place: Place::Home, has_yielded: false }));
@@ -288,6 +298,7 @@ impl Task {
     fn moved(&mut self, place: Place) -> Pin<Box<Self>> {
         self.place = Place::Left;
         self.work.moves.fetch_add(1, Ordering::Relaxed);
+        self.work.outbox.lock().note_moved();
         Box::pin(Self { work: Arc::clone(&self.work), state: Arc::clone(&self.state), place, has_yielded: false })
     }
 }
@@ -343,5 +354,8 @@ impl Drop for Task {
         // something.
         let future = self.work.future.lock().take();
         drop(future);
+        // So does an outbox that waits for room.
+        let outbox = std::mem::take(&mut *self.work.outbox.lock());
+        drop(outbox);
     }
 }

@@ -3,6 +3,7 @@
 use std::io::{self, IoSliceMut};
 
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
+use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
@@ -11,14 +12,22 @@ use crate::quic::offload;
 /// The most bytes that the system splits into packets in one call: one IP packet less its headers.
 const AT_ONCE: usize = 65_000;
 
+/// Linux before 6.9 splits a call into no more packets.
+const PACKETS_MAX: usize = 64;
+
+/// How many packets make a call of at most `len` bytes. It is at least one.
+pub(super) fn packets_in(len: usize, packet_len: usize) -> usize {
+    (len.min(AT_ONCE) / packet_len).clamp(1, PACKETS_MAX)
+}
+
 /// Sends packets in as few calls as the system and the path accept. If the buffer fills between two of them, quinn
 /// sends all again, and the peer drops those that it has.
-pub(super) fn send(state: &UdpSocketState, io: &UdpSocket, transmit: &Transmit<'_>) -> io::Result<()> {
-    let Some(each) = transmit.segment_size else { return state.try_send(io.into(), transmit) };
+pub(super) fn send(state: &UdpSocketState, io: &SockRef<'_>, transmit: &Transmit<'_>) -> io::Result<()> {
+    let Some(each) = transmit.segment_size else { return state.try_send((&**io).into(), transmit) };
     // quinn-udp asks for no offload if a call has only one packet.
     let per_call = if offload::must_split(transmit.contents.len()) { 1 } else { (AT_ONCE / each).max(1) };
     let mut batches = transmit.contents.chunks(each * per_call);
-    batches.try_for_each(|contents| state.try_send(io.into(), &Transmit { contents, ..transmit.clone() }))
+    batches.try_for_each(|contents| state.try_send((&**io).into(), &Transmit { contents, ..transmit.clone() }))
 }
 
 /// Receives the packets that are waiting, if the runtime has reported any.

@@ -1,46 +1,71 @@
 //! The kernel's buffers of a socket: their size, and how many packets were dropped because they were full.
 
+use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Once;
 
 use socket2::SockRef;
 
-/// Asks for buffers of this size in both directions. If the system allows less, a warning is logged once.
-pub(super) fn ask_for(socket: &UdpSocket, bytes: usize) {
-    let _ = SockRef::from(socket).set_send_buffer_size(bytes);
-    let _ = SockRef::from(socket).set_recv_buffer_size(bytes);
-    if granted(socket) < bytes {
-        force(socket, bytes);
-    }
-    let granted = granted(socket);
-    if granted < bytes {
+/// What it has cost that the system granted smaller buffers than were asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[doc(hidden)]
+pub struct BufferShortage {
+    /// Received packets that were dropped.
+    pub dropped: u64,
+    /// Sends that had to wait.
+    pub delayed: u64,
+}
+
+/// Which of a socket's buffers are smaller than was asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Small {
+    pub(super) receive: bool,
+    pub(super) send: bool,
+}
+
+/// Asks for buffers of this size in both directions. If the system allows less for receiving, a warning is logged once.
+pub(super) fn ask_for(socket: &UdpSocket, bytes: usize) -> Small {
+    let socket = SockRef::from(socket);
+    let _ = socket.set_send_buffer_size(bytes);
+    let _ = socket.set_recv_buffer_size(bytes);
+    force(&socket, bytes);
+    let (receive, send) = (granted(socket.recv_buffer_size()), granted(socket.send_buffer_size()));
+    if receive < bytes {
         static SAID: Once = Once::new();
         SAID.call_once(|| {
             tracing::warn!(
                 target: "cluster_pool::quic::socket::buffers",
-                granted,
+                granted = receive,
                 wanted = bytes,
                 "the system allows a receive buffer that is too small for a burst of packets: raise net.core.rmem_max"
             );
         });
     }
+    Small { receive: receive < bytes, send: send < bytes }
 }
 
-/// The size that was granted. Linux reports twice the requested size.
-fn granted(socket: &UdpSocket) -> usize {
-    let shown = SockRef::from(socket).recv_buffer_size().unwrap_or(0);
-    if cfg!(target_os = "linux") { shown / 2 } else { shown }
+/// Linux grants and reports twice the requested size, because it also charges its own bookkeeping.
+const DOUBLED: usize = if cfg!(target_os = "linux") { 2 } else { 1 };
+
+fn granted(shown: io::Result<usize>) -> usize {
+    shown.unwrap_or(0) / DOUBLED
 }
 
-/// A process that may administrate the network can exceed the limit.
+/// Lets the socket refuse packets once so many bytes are charged to it, or fewer if the system allows no more.
+pub(super) fn limit_queue(socket: SockRef<'_>, bytes: usize) {
+    let _ = socket.set_send_buffer_size(bytes / DOUBLED);
+}
+
+/// A process that may administrate the network can exceed the limits.
 #[cfg(target_os = "linux")]
-fn force(socket: &UdpSocket, bytes: usize) {
-    // Fails for all other processes.
+fn force(socket: &socket2::Socket, bytes: usize) {
+    // Both fail for all other processes.
     let _ = rustix::net::sockopt::set_socket_recv_buffer_size_force(socket, bytes);
+    let _ = rustix::net::sockopt::set_socket_send_buffer_size_force(socket, bytes);
 }
 
 #[cfg(not(target_os = "linux"))]
-fn force(_socket: &UdpSocket, _bytes: usize) {}
+fn force(_socket: &socket2::Socket, _bytes: usize) {}
 
 /// Packets that were dropped because the buffer of the socket at this address was full.
 #[cfg(target_os = "linux")]
@@ -87,12 +112,13 @@ mod tests {
     #[test]
     fn a_buffer_has_the_size_asked_for_and_exceeds_the_limit_only_with_the_privilege() {
         let [socket, trial] = [(); 2].map(|()| UdpSocket::bind(("127.0.0.1", 0)).unwrap());
-        ask_for(&socket, 50_000);
+        let granted = |socket: &UdpSocket| granted(SockRef::from(socket).recv_buffer_size());
+        assert_eq!(ask_for(&socket, 50_000), Small { receive: false, send: false });
         assert_eq!(granted(&socket), 50_000);
         let huge = 1 << 29;
         let is_privileged = rustix::net::sockopt::set_socket_recv_buffer_size_force(&trial, huge).is_ok();
         SockRef::from(&trial).set_recv_buffer_size(huge).unwrap();
-        ask_for(&socket, huge);
+        assert_eq!(ask_for(&socket, huge), Small { receive: !is_privileged, send: !is_privileged });
         assert_eq!(granted(&socket), if is_privileged { huge } else { granted(&trial) });
     }
 }

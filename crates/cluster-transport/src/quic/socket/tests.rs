@@ -125,3 +125,94 @@ async fn udp_and_tcp_take_turns_and_only_unread_packets_are_neglected() {
         assert!(!socket.is_neglected(&mut seen), "it has just been read");
     }
 }
+
+#[cfg(target_os = "linux")]
+mod siblings {
+    use std::task::Waker;
+
+    use super::*;
+    use crate::quic::socket::outbox::{Polled, Slot, note_in_flight};
+
+    fn bound() -> Arc<NodeSocket> {
+        let socket = Arc::new(NodeSocket::bind(([127, 0, 0, 1], 0).into()).unwrap());
+        drop(Arc::clone(&socket).create_io_poller());
+        socket
+    }
+
+    /// Sends ten packets of 1,452 B, as a connection with much in flight does.
+    fn send_batch(from: &NodeSocket, destination: SocketAddr, byte: u8) {
+        note_in_flight(1 << 20);
+        let contents = &[byte; 14_520];
+        from.try_send(&Transmit { destination, ecn: None, contents, segment_size: Some(1_452), src_ip: None }).unwrap();
+    }
+
+    /// Loopback delivers what was sent in one call as a whole.
+    async fn receive_call(socket: &NodeSocket) -> (SocketAddr, Vec<u8>) {
+        let (mut call, mut meta) = (vec![0; 65_536], [RecvMeta::default()]);
+        let read = std::future::poll_fn(|cx| socket.poll_recv(cx, &mut [IoSliceMut::new(&mut call)], &mut meta));
+        tokio::time::timeout(Duration::from_secs(5), read).await.expect("nothing is held back").unwrap();
+        (meta[0].addr, call[..meta[0].len].to_vec())
+    }
+
+    #[tokio::test]
+    async fn batches_are_joined_in_order_and_none_stays_when_the_task_yields() {
+        let (here, there, mut slot) = (bound(), bound(), Slot::default());
+        let mut batches = 0..6;
+        while !batches.is_empty() {
+            slot.lend(Waker::noop(), || {
+                batches.by_ref().take(2).for_each(|byte| send_batch(&here, there.local_addr, byte));
+                if batches.is_empty() { Polled::Waits } else { Polled::HasMore }
+            });
+        }
+        for joined in [0..4, 4..6] {
+            let (from, call) = receive_call(&there).await;
+            assert_eq!(from, here.local_addr);
+            assert!(call == Vec::from_iter(joined.flat_map(|byte| [byte; 14_520])), "{} bytes", call.len());
+        }
+    }
+
+    #[tokio::test]
+    async fn the_first_socket_receives_everything_and_its_release_frees_the_port() {
+        let (here, there) = (bound(), bound());
+        let mut slots = [(); 8].map(|()| Slot::default());
+        for slot in &mut slots {
+            slot.lend(Waker::noop(), || {
+                send_batch(&here, there.local_addr, 0);
+                Polled::Waits
+            });
+        }
+        here.siblings.send_on_spare(|_| Ok(())).unwrap();
+        // Without the program, Linux would spread these over the sockets by their source ports.
+        for byte in 0..32 {
+            std::net::UdpSocket::bind("127.0.0.1:0").unwrap().send_to(&[byte], here.local_addr).unwrap();
+            assert_eq!(receive_call(&here).await.1, [byte]);
+        }
+        assert_eq!(NodeSocket::bind(here.local_addr).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        here.release();
+        NodeSocket::bind(here.local_addr).unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_bounded_number_of_connections_have_a_socket_of_their_own() {
+        let socket = bound();
+        let mut owned = Vec::from_iter(std::iter::from_fn(|| socket.siblings.open_owned()).take(100));
+        assert_eq!(owned.len(), 64);
+        owned.pop();
+        assert!(socket.siblings.open_owned().is_some());
+    }
+
+    #[tokio::test]
+    async fn dropped_packets_are_blamed_on_the_buffer_only_if_it_is_small() {
+        let mut socket = NodeSocket::bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let io = socket.io.read().clone().unwrap();
+        socket2::SockRef::from(&*io).set_recv_buffer_size(4_096).unwrap();
+        let from = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        for _ in 0..100 {
+            from.send_to(&[0; 1_000], socket.local_addr).unwrap();
+        }
+        socket.small.receive = false;
+        assert_eq!(socket.buffer_shortage().dropped, 0);
+        socket.small.receive = true;
+        assert!((50..100).contains(&socket.buffer_shortage().dropped));
+    }
+}

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use quinn::UdpPoller;
 
-use super::NodeSocket;
+use super::{NodeSocket, outbox};
 use crate::quic::tasks::moves;
 
 type Waiting = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 
 /// Sending is tried again after this time, because the runtime that reports free space may be blocked.
-const FULL_FOR: Duration = Duration::from_millis(2);
+pub(super) const FULL_FOR: Duration = Duration::from_millis(2);
 
 /// Waits until the socket accepts packets again. Each connection has its own poller, because tokio's `poll_send_ready`
 /// would wake only the last caller.
@@ -38,6 +38,9 @@ impl fmt::Debug for WritablePoller {
 impl UdpPoller for WritablePoller {
     fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // quinn asks before every send.
+        if let Some(has_room) = outbox::has_room() {
+            return if has_room { Poll::Ready(Ok(())) } else { Poll::Pending };
+        }
         let refills = self.socket.refills.load(Ordering::Relaxed);
         if refills == self.refills {
             return Poll::Ready(Ok(()));
