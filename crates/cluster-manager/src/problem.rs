@@ -121,6 +121,8 @@ impl ProblemKind {
     pub const SHARD_COUNT_MISMATCH: Self = Self("shard_count_mismatch");
     /// A CPU quota throttles the process.
     pub const CPU_THROTTLED: Self = Self("cpu_throttled");
+    /// The system limits a socket's buffer, and that has cost packets.
+    pub const BUFFER_SMALL: Self = Self("buffer_small");
     /// The machine is overloaded or loses packets.
     pub const LOCAL_HEALTH_POOR: Self = Self("local_health_poor");
     /// The clock is far from those of the others.

@@ -64,7 +64,7 @@ pub(crate) struct Handles {
     /// If the credentials come from a source.
     pub(crate) renewal: Option<Renewal>,
     pub(crate) peer_cache: PeerCache,
-    pub(crate) tcp_port: Weak<TcpPort>,
+    pub(crate) ports: Ports,
     pub(crate) standing: Arc<OwnStanding>,
     pub(crate) leading: Arc<Leading>,
     pub(crate) clock: Clock,
@@ -87,8 +87,14 @@ pub(crate) struct Options {
     pub(crate) first_join: Arc<FirstJoin>,
     /// The address to advertise, with the bound port, unless the settings name one.
     pub(crate) found_ip: Option<Found>,
-    /// If the host is this machine.
-    pub(crate) tcp_port: Weak<TcpPort>,
+    pub(crate) ports: Ports,
+}
+
+/// The node's port over both protocols, if the host is this machine.
+#[derive(Debug, Default)]
+pub(crate) struct Ports {
+    pub(crate) udp: Weak<QuicTransport>,
+    pub(crate) tcp: Weak<TcpPort>,
 }
 
 /// Runs the endpoint and the loop on this thread until the node ends.
@@ -109,8 +115,8 @@ pub(crate) fn io_thread(
         Err(error) => return drop(started.send(Err(StartError::Thread(error)))),
     };
     runtime.block_on(async {
-        let host = bind(&config, credentials)
-            .map(|(host, tcp_port)| (Host { links, ..host }, Options { tcp_port, ..options }));
+        let host =
+            bind(&config, credentials).map(|(host, ports)| (Host { links, ..host }, Options { ports, ..options }));
         match host.and_then(|(host, options)| assemble(host, config, credentials, options)) {
             Ok((node, parts)) => match started.send(Ok(parts)) {
                 Ok(()) => node.run().await,
@@ -130,7 +136,7 @@ pub(crate) fn io_thread(
 const PORTS_TRIED: usize = 16;
 
 /// Binds the node's port and returns this machine as its host.
-fn bind(config: &ClusterConfig, credentials: &Credentials) -> Result<(Host, Weak<TcpPort>), StartError> {
+fn bind(config: &ClusterConfig, credentials: &Credentials) -> Result<(Host, Ports), StartError> {
     let mut tries = if config.bind.port() == 0 { PORTS_TRIED } else { 1 };
     loop {
         tries -= 1;
@@ -150,10 +156,11 @@ fn bind(config: &ClusterConfig, credentials: &Credentials) -> Result<(Host, Weak
         };
         let transport = Arc::new(transport);
         let host = Host::system(Arc::clone(&transport) as _).map_err(StartError::Thread)?;
-        let Some(port) = port else { return Ok((host, Weak::new())) };
-        let tcp_port = Arc::downgrade(&port);
-        host.spawner.spawn(Box::pin(TcpPort::serve(tcp_port.clone(), visitors, Arc::downgrade(&transport))));
-        return Ok((Host { lifelines: Some(port), ..host }, tcp_port));
+        let udp = Arc::downgrade(&transport);
+        let Some(port) = port else { return Ok((host, Ports { udp, tcp: Weak::new() })) };
+        let tcp = Arc::downgrade(&port);
+        host.spawner.spawn(Box::pin(TcpPort::serve(tcp.clone(), visitors, udp.clone())));
+        return Ok((Host { lifelines: Some(port), ..host }, Ports { udp, tcp }));
     }
 }
 
@@ -268,7 +275,7 @@ pub(crate) fn assemble(
         registry: registry.clone(),
         released,
         peers_closed: peers.closed(),
-        tcp_port: options.tcp_port.upgrade(),
+        tcp_port: options.ports.tcp.upgrade(),
     };
     let held = Handles {
         own,
@@ -284,7 +291,7 @@ pub(crate) fn assemble(
         certificate,
         renewal,
         peer_cache,
-        tcp_port: options.tcp_port,
+        ports: options.ports,
         standing,
         leading,
         clock,

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::pin::pin;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use cluster_gossip::keys::{KeyBatch, Writer};
 use cluster_pool::anywhere::anywhere;
@@ -405,7 +405,6 @@ impl ClusterBuilder {
             ..
         } = self;
         let seeds = seeds.transpose()?;
-        let tcp_port = Weak::new();
         let first_join = Arc::default();
         metadata_error.map_or(Ok(()), Err)?;
         config.check()?;
@@ -431,7 +430,7 @@ impl ClusterBuilder {
                 seeds,
                 first_join,
                 found_ip,
-                tcp_port,
+                ports: crate::start::Ports::default(),
             },
             handle,
         ))

@@ -213,7 +213,7 @@ impl Cluster {
 
     /// Adds what is known without the membership loop.
     fn complete_health(&self, mut health: Health) -> Health {
-        if let Some(port) = self.0.tcp_port.upgrade() {
+        if let Some(port) = self.0.ports.tcp.upgrade() {
             port.complete(&mut health);
         }
         let certificate = &self.0.certificate;
@@ -221,6 +221,7 @@ impl Cluster {
         Health {
             reported,
             reported_severity,
+            buffer_shortage: self.0.ports.udp.upgrade().map(|udp| udp.buffer_shortage()).unwrap_or_default(),
             discoveries: self.0.searches.statuses(),
             certificate_left: Some(certificate.left()),
             certificate_span: Some(certificate.span()),

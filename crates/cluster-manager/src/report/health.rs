@@ -159,6 +159,7 @@ pub struct Health {
     pub withheld: Duration,
     /// The same since its control group was created.
     pub withheld_total: Duration,
+    pub(crate) buffer_shortage: cluster_pool::quic::BufferShortage,
     /// How long this node's certificate is still accepted; zero if it has expired or is not valid yet. `None` if
     /// unknown.
     pub certificate_left: Option<Duration>,
@@ -320,6 +321,8 @@ mod tests {
             ("another port", |h| h.detours = vec![("n2".parse().unwrap(), Way::OtherPort)]),
             ("over tcp", |h| h.detours = vec![("n2".parse().unwrap(), Way::Tcp)]),
             ("throttled", |h| h.withheld = Duration::from_secs(48)),
+            ("tiny receive", |h| h.buffer_shortage.dropped = 1_274),
+            ("tiny send", |h| h.buffer_shortage.delayed = 90),
             ("no tcp", |h| h.without_lifeline = vec!["n2".parse().unwrap(), "n3".parse().unwrap()]),
             ("some tcp", |h| (h.lifelines, h.without_lifeline) = (1, vec!["n3".parse().unwrap()])),
             ("a proxy", |h| h.lifelines_proxied = 2),

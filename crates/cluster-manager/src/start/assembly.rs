@@ -128,7 +128,7 @@ impl Assembly {
         let (spawner, transport) = (Arc::clone(&host.spawner), Arc::clone(&host.transport));
         let (pool, events) = ConnectionPool::start_on(spawner, transport, hello, self.config.pool.clone(), serving);
         pool.pace_handshakes();
-        pool.offer_lifelines(options.tcp_port.clone());
+        pool.offer_lifelines(options.ports.tcp.clone());
         pool.revoke(options.revoked.all());
         // Set only here.
         let _ = guard.pool.set(pool.downgrade());

@@ -188,9 +188,16 @@ impl Health {
     /// The problems of the machine that the node runs on.
     fn machine(&self) -> Vec<Problem> {
         let seconds = self.withheld.as_secs();
+        let cluster_pool::quic::BufferShortage { dropped, delayed } = self.buffer_shortage;
         present([
             (self.withheld >= WITHHELD_MUCH).then(|| {
                 Kind::CPU_THROTTLED.with(format!("a CPU quota throttled this process for {seconds} s of the last minute: give it more, or a limit that lets it run in bursts (cpu.max of its control group)"))
+            }),
+            (dropped > 0).then(|| {
+                Kind::BUFFER_SMALL.with(format!("the socket's receive buffer is too small, and has dropped {dropped} of its packets: raise net.core.rmem_max to 2097152, and restart the node"))
+            }),
+            (delayed > 0).then(|| {
+                Kind::BUFFER_SMALL.with(format!("the socket's send buffer is too small, and has held up {delayed} of its sends: raise net.core.wmem_max to 2097152, and restart the node"))
             }),
             (self.local_health >= 4).then(|| Kind::LOCAL_HEALTH_POOR.with("this node's local health is poor: check the machine's load and packet loss")),
             self.clock_offset.map(|offset| Kind::CLOCK_OFFSET.with(format!("this node's clock is {offset} most others: sync it with NTP"))),
