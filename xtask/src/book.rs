@@ -1,11 +1,13 @@
 //! Builds the manual and the API reference into one folder, and checks the links from the first to the second.
+//!
+//! In the repository, those links lead to source files. mdbook reads a copy of the pages, in which they lead to rustdoc.
 
-use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
+use std::{fs, io};
 
 use crate::tidy::{self, ApiLink};
-use crate::{Outcome, build, shell};
+use crate::{Outcome, build, markdown, shell};
 
 /// `cargo xtask book`.
 pub(crate) fn run(root: &Path) -> Outcome {
@@ -44,10 +46,43 @@ fn mdbook(root: &Path, book: &Path) -> Outcome {
     if api.is_symlink() {
         fs::remove_file(&api).map_err(|e| format!("{}: {e}", api.display()))?;
     }
-    shell::run(root, "mdbook", &["build", "docs", "--dest-dir", shell::text_of(book)?])?;
+    let pages = tempfile::tempdir().map_err(|e| format!("no folder for a copy of the manual: {e}"))?;
+    copy_pages(&root.join("docs"), pages.path(), "api").map_err(|e| format!("the manual cannot be copied: {e}"))?;
+    shell::run(root, "mdbook", &["build", shell::text_of(pages.path())?, "--dest-dir", shell::text_of(book)?])?;
     symlink("../doc", &api).map_err(|e| format!("{}: {e}", api.display()))?;
     println!("the book begins at {}", book.join("index.html").display());
     Ok(())
+}
+
+/// Copies a folder of the manual. `api` is the way from that folder to rustdoc's in the built book.
+fn copy_pages(from: &Path, to: &Path, api: &str) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let name = entry?.file_name();
+        let (from, to) = (from.join(&name), to.join(&name));
+        if from.is_dir() {
+            // `mdbook serve` writes its output there.
+            if name != "book" {
+                copy_pages(&from, &to, &format!("../{api}"))?;
+            }
+        } else if from.extension().is_some_and(|ending| ending == "md") {
+            fs::write(to, with_links_to_rustdoc(&fs::read_to_string(from)?, api))?;
+        } else {
+            fs::copy(from, to)?;
+        }
+    }
+    Ok(())
+}
+
+fn with_links_to_rustdoc(page: &str, api: &str) -> String {
+    let mut lines = Vec::from_iter(page.split_inclusive('\n').map(str::to_owned));
+    for link in markdown::links(page) {
+        if let Some(item) = link.rustdoc() {
+            let line = &mut lines[link.line - 1];
+            *line = line.replace(&format!("]({})", link.target), &format!("]({api}/{item})"));
+        }
+    }
+    lines.concat()
 }
 
 fn finding(rustdoc: &Path, ApiLink { place, file, anchor }: &ApiLink) -> Option<String> {
@@ -62,6 +97,25 @@ fn finding(rustdoc: &Path, ApiLink { place, file, anchor }: &ApiLink) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn in_the_book_a_link_to_an_item_leads_to_rustdoc() {
+        let (docs, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let source = r#"[`A::b`](../src/a.rs "a/struct.A.html#method.b")"#;
+        let page = |link: &str| format!("# A\n\n{link}, [c](c.md \"C\") and {link}\n```\n{source}\n```\n");
+        let cases = [("a.md", "api"), ("guide/a.md", "../api")];
+        fs::create_dir(docs.path().join("guide")).unwrap();
+        fs::write(docs.path().join("a.png"), [0xff]).unwrap();
+        for (file, _) in cases {
+            fs::write(docs.path().join(file), page(source)).unwrap();
+        }
+        copy_pages(docs.path(), copy.path(), "api").unwrap();
+        for (file, api) in cases {
+            let wanted = page(&format!("[`A::b`]({api}/a/struct.A.html#method.b)"));
+            assert_eq!(fs::read_to_string(copy.path().join(file)).unwrap(), wanted);
+        }
+        assert_eq!(fs::read(copy.path().join("a.png")).unwrap(), [0xff]);
+    }
 
     #[test]
     fn a_link_to_an_item_needs_its_file_and_its_anchor() {

@@ -1,6 +1,7 @@
 //! Reads the links, headings and code blocks of a Markdown page.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 /// A link to a file of the repository, or to a place in one.
 #[derive(Debug, PartialEq, Eq)]
@@ -9,6 +10,16 @@ pub(crate) struct Link<'a> {
     /// Relative to the page, and empty for the page itself.
     pub(crate) file: &'a str,
     pub(crate) anchor: Option<&'a str>,
+    pub(crate) title: Option<&'a str>,
+    /// All that stands between the parentheses.
+    pub(crate) target: &'a str,
+}
+
+impl<'a> Link<'a> {
+    /// For a link to an item's source file, the item's page and anchor, relative to rustdoc's folder.
+    pub(crate) fn rustdoc(&self) -> Option<&'a str> {
+        self.title.filter(|_| Path::new(self.file).extension().is_some_and(|ending| ending == "rs"))
+    }
 }
 
 /// A fenced block of code.
@@ -63,11 +74,17 @@ pub(crate) fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
 pub(crate) fn links(text: &str) -> impl Iterator<Item = Link<'_>> {
     prose(text).flat_map(|(line, text)| {
         let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-        targets.filter(|target| !target.is_empty() && !target.contains([':', ' ', '`'])).map(move |target| {
-            let (file, anchor) = target.split_once('#').map_or((target, None), |(file, anchor)| (file, Some(anchor)));
-            Link { line, file, anchor }
+        targets.filter_map(move |target| {
+            let titled = target.strip_suffix('"').and_then(|it| it.split_once(" \""));
+            let (url, title) = titled.map_or((target, None), |(url, title)| (url, Some(title)));
+            let (file, anchor) = split_anchor(url);
+            (!url.is_empty() && !url.contains([':', ' ', '`'])).then_some(Link { line, file, anchor, title, target })
         })
     })
+}
+
+pub(crate) fn split_anchor(url: &str) -> (&str, Option<&str>) {
+    url.split_once('#').map_or((url, None), |(file, anchor)| (file, Some(anchor)))
 }
 
 pub(crate) fn headings(text: &str) -> impl Iterator<Item = &str> {
