@@ -3,8 +3,9 @@
 
 use std::path::Path;
 
+use crate::releases::RELEASES;
 use crate::shell::{run as run_visibly, text_of};
-use crate::{Outcome, compat, sim, target};
+use crate::{Outcome, sim, target};
 
 /// A named benchmark.
 #[derive(Debug)]
@@ -110,13 +111,14 @@ fn manager(root: &Path, part: Option<&str>) -> Outcome {
 
 /// Runs the program in bench/wire, with the same program on the last release's crates as a further side.
 fn wire(root: &Path, part: Option<&str>) -> Outcome {
-    let (own, source) = (root.join("bench/wire"), target(root).join("releases/wire").join(compat::last_name()));
+    let [.., last] = &RELEASES;
+    let (own, source) = (root.join("bench/wire"), target(root).join("releases/wire").join(last.name));
     let cargo = ["run", "--release", "--quiet", "--"];
     // What it needs is said before the second build.
     run_visibly(&own, "cargo", &[&cargo[..], &["check"]].concat())?;
     let copy = source.join("bench/wire");
     if !copy.exists() {
-        compat::extract_last(root, &source)?;
+        last.extract(root, &source)?;
         std::fs::create_dir_all(&copy).map_err(|error| format!("{}: {error}", copy.display()))?;
     }
     run_visibly(&own, "cp", &["-Rp", "Cargo.toml", "Cargo.lock", "src", text_of(&copy)?])?;

@@ -8,35 +8,11 @@ use std::fs;
 use std::path::Path;
 
 use crate::cli::{BuiltReleases, CompatArgs, IntegrationArgs};
-use crate::shell::{output, run as run_visibly, text_of};
+use crate::releases::{DURABLE_TOOL, RELEASES, Release, SHARD_SERVER, STREAMER};
+use crate::shell::run as run_visibly;
 use crate::{Outcome, integration};
 
-struct Release {
-    name: &'static str,
-    commit: &'static str,
-    /// The binaries to build, with their packages.
-    programs: &'static [(&'static str, &'static str)],
-}
-
-const AGENT: (&str, &str) = ("cluster", "cluster-agent");
-/// Programs of this tree. That package has the dependencies that they need, so the release's lock file holds.
-const SHARD_SERVER: (&str, &str) = ("shard_server", "counter");
-const STREAMER: (&str, &str) = ("streamer", "counter");
-const WALLET: (&str, &str) = ("wallet", "wallet");
-const DURABLE_TOOL: (&str, &str) = ("cluster-durable", "cluster-durable");
-
 const OWN_PROGRAMS: &str = "crates/cluster-agent/tests/programs";
-
-const RELEASES: [Release; 8] = [
-    Release { name: "0.1", commit: "a5c2d36", programs: &[AGENT] },
-    Release { name: "0.2.0", commit: "41b66869", programs: &[AGENT] },
-    Release { name: "0.3.0", commit: "221c92f6", programs: &[AGENT] },
-    Release { name: "0.4.0", commit: "8b53ca64", programs: &[AGENT, SHARD_SERVER] },
-    Release { name: "0.5.0", commit: "11c305e6", programs: &[AGENT, SHARD_SERVER, WALLET] },
-    Release { name: "0.6.0", commit: "83466a0e", programs: &[AGENT, SHARD_SERVER, WALLET, DURABLE_TOOL] },
-    Release { name: "0.7.0", commit: "bfe2eeed", programs: &[AGENT, SHARD_SERVER, WALLET, DURABLE_TOOL] },
-    Release { name: "0.8.0", commit: "2ff56070", programs: &[AGENT, SHARD_SERVER, STREAMER, WALLET, DURABLE_TOOL] },
-];
 
 /// The oldest release that speaks today's wire version. It and the last one are rolled routinely.
 const FIRST_OF_WIRE: &str = "0.2.0";
@@ -72,28 +48,7 @@ pub(crate) fn run(root: &Path, CompatArgs { mut filter, all, keep, random }: Com
     integration::run(root, &args).and(outcome)
 }
 
-pub(crate) const fn last_name() -> &'static str {
-    RELEASES[RELEASES.len() - 1].name
-}
-
-/// Leaves the last release's files in `dir`.
-pub(crate) fn extract_last(root: &Path, dir: &Path) -> Outcome {
-    RELEASES[RELEASES.len() - 1].extract(root, dir)
-}
-
 impl Release {
-    /// Leaves its files in `dir`, which it empties first. They have the present time, so cargo takes them for changed.
-    fn extract(&self, root: &Path, dir: &Path) -> Outcome {
-        let failed = |error| format!("{}: {error}", dir.display());
-        if dir.exists() {
-            fs::remove_dir_all(dir).map_err(failed)?;
-        }
-        fs::create_dir_all(dir).map_err(failed)?;
-        output(root, "git", &["archive", "--output", text_of(&dir.join("source.tar"))?, self.commit])
-            .map_err(|why| format!("{why}this needs the whole history: `git fetch --unshallow`"))?;
-        output(dir, "tar", &["-xmf", "source.tar"]).map(drop)
-    }
-
     /// Leaves its programs in a directory of its name, unless they are there.
     fn build(&self, root: &Path, built: &Path) -> Outcome {
         let dir = built.join(self.name);

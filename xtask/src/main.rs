@@ -30,6 +30,7 @@ mod markdown;
 mod mutants;
 mod process_group;
 mod release;
+mod releases;
 mod shell;
 mod sim;
 mod slowest_tests;

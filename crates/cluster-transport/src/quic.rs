@@ -9,6 +9,7 @@ mod dialling;
 mod fault;
 mod headroom;
 mod inquiry;
+mod moves;
 mod observed;
 mod offload;
 mod packet_len;

@@ -19,6 +19,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use cluster_types::sync::{Mutex, RwLock};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
@@ -26,9 +27,9 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
 use tokio::sync::Notify;
 
+use super::moves::moves;
 use super::packet_len::ETHERNET;
 use super::question;
-use super::tasks::moves;
 pub use buffers::BufferShortage;
 pub(super) use given::GivenSocket;
 use replies::Replies;
@@ -39,6 +40,9 @@ use writable::WritablePoller;
 
 /// Holds a burst from 200 joining nodes, with a few packets of 1,200 B per handshake.
 const BUFFER_BYTES: usize = 2 * 1024 * 1024;
+
+/// Sending is tried again after this time, because the runtime that reports free space may be blocked.
+const FULL_FOR: Duration = Duration::from_millis(2);
 
 /// Addresses that may wait to be reported. A node with more unreachable peers than this has lost its network, and
 /// learns that from these.

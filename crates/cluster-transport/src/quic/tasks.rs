@@ -8,7 +8,7 @@
 //! connection is known, its task is moved. If the other runtime ends and drops the task, it continues on the first one,
 //! so that its peer is told of its end.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::UdpSocket;
@@ -23,6 +23,7 @@ use cluster_types::sync::Mutex;
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+use super::moves::MOVES;
 use super::socket::outbox::{self, Polled};
 use crate::spawn::Spawner;
 
@@ -135,13 +136,6 @@ impl Work {
 thread_local! {
     /// The task that was spawned last on this thread.
     static NEWEST: RefCell<Option<Mover>> = const { RefCell::new(None) };
-    /// How often the task that is being polled has been moved.
-    static MOVES: Cell<u32> = const { Cell::new(0) };
-}
-
-/// How often the task that is being polled has been moved.
-pub(super) fn moves() -> u32 {
-    MOVES.get()
 }
 
 /// Moves one task.

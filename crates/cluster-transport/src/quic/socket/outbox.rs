@@ -22,8 +22,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::queue_limit::QueueLimit;
 use super::siblings::Owned;
-use super::writable::FULL_FOR;
-use super::{NodeSocket, batches, buffers};
+use super::{FULL_FOR, NodeSocket, batches, buffers};
 use crate::quic::offload;
 
 /// A connection with less in flight cannot queue much, and has too few packets to join.

@@ -1,7 +1,5 @@
 //! Tests of a node's socket alone.
 
-use std::time::Duration;
-
 use super::*;
 
 #[tokio::test]

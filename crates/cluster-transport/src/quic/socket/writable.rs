@@ -6,17 +6,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use quinn::UdpPoller;
 
-use super::{NodeSocket, outbox};
-use crate::quic::tasks::moves;
+use super::{FULL_FOR, NodeSocket, outbox};
+use crate::quic::moves::moves;
 
 type Waiting = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
-
-/// Sending is tried again after this time, because the runtime that reports free space may be blocked.
-pub(super) const FULL_FOR: Duration = Duration::from_millis(2);
 
 /// Waits until the socket accepts packets again. Each connection has its own poller, because tokio's `poll_send_ready`
 /// would wake only the last caller.
