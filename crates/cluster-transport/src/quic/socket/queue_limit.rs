@@ -1,6 +1,6 @@
 //! How many bytes a connection may have queued in its own host: what leaves in a millisecond, as with Linux's TCP.
 //!
-//! The limit is the size of a socket's send buffer. If less than the limit was sent between two moments at which the
+//! The limit is the size of a socket's send buffer. If at most the limit was sent between two moments at which the
 //! buffer was full, the queue cannot have run empty, so those bytes show the rate at which it drains. Otherwise the
 //! limit itself may have slowed the sender, and it grows.
 
@@ -66,7 +66,7 @@ impl QueueLimit {
         }
         let sent = std::mem::take(&mut self.sent_since);
         let Some(before) = self.full_at.replace(now) else { return };
-        if sent >= self.bytes {
+        if sent > self.bytes {
             self.bytes = MAX.min(self.bytes + self.bytes / 4);
             return;
         }
