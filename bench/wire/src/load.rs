@@ -95,7 +95,7 @@ async fn echoes(caller: &Arc<dyn Caller>, len: usize, in_flight: usize) -> Resul
     JoinSet::from_iter(workers).join_all().await.into_iter().sum()
 }
 
-/// Requests start on schedule, however long earlier ones take.
+/// Requests start on schedule, however long earlier ones take, and are timed from when they were due.
 async fn beside(caller: &Arc<dyn Caller>, sender: Role, chunks: usize) -> Result<Vec<u64>> {
     let sending = Arc::clone(caller);
     let mut transfer = tokio::spawn(async move { sending.transfer(sender, chunks).await });
@@ -103,15 +103,15 @@ async fn beside(caller: &Arc<dyn Caller>, sender: Role, chunks: usize) -> Result
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
     let mut requests = JoinSet::new();
     loop {
-        tokio::select! {
+        let due = tokio::select! {
             transferred = &mut transfer => break transferred??,
-            _ = ticks.tick() => {}
-        }
+            due = ticks.tick() => due,
+        };
         for _ in 0..REQUESTS_PER_TICK {
-            let (caller, began) = (Arc::clone(caller), Instant::now());
+            let caller = Arc::clone(caller);
             requests.spawn(async move {
                 echo(&*caller, &Bytes::from_static(&[7; 64])).await?;
-                Ok(began.elapsed().as_micros() as u64)
+                Ok(due.elapsed().as_micros() as u64)
             });
         }
     }

@@ -24,13 +24,18 @@ const PAUSE_GROWTH: u32 = 4;
 thread_local! {
     /// Whether the batch that quinn built last on this thread is to be split. quinn does not tell the socket which
     /// connection sends, but calls that connection's controller just before. A batch that had to wait for room in the
-    /// socket may get another connection's value, and is at worst lost and retransmitted.
+    /// shared socket may get another connection's value, and is at worst lost and retransmitted.
     static SPLITS: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether the batch of `len` bytes that quinn is sending must go as single packets.
 pub(super) fn must_split(len: usize) -> bool {
     is_short(len as u64) || SPLITS.get()
+}
+
+/// Exchanges this thread's decision, so that a connection can keep its own for a batch that waits.
+pub(super) fn replace_decision(splits: bool) -> bool {
+    SPLITS.replace(splits)
 }
 
 /// A short batch, such as two loss probes, is always split. It would be a poor sample, because it passes a path that

@@ -102,6 +102,8 @@ pub struct NodeSocket {
     /// How many sends have found the buffer full, and no spare.
     refills: AtomicU64,
     small: buffers::Small,
+    /// The dropped packets and the delayed sends, as health has last seen them.
+    shortage: Mutex<[buffers::Growing; 2]>,
     siblings: Siblings,
     /// Set once a connection uses the socket, for its outbox.
     this: OnceLock<Weak<Self>>,
@@ -134,6 +136,7 @@ impl NodeSocket {
             tcp_was_last: AtomicBool::new(false),
             refills: AtomicU64::new(0),
             small,
+            shortage: Mutex::default(),
             siblings,
             this: OnceLock::new(),
         })
@@ -162,16 +165,17 @@ impl NodeSocket {
     }
 
     pub(super) fn buffer_shortage(&self) -> BufferShortage {
-        BufferShortage {
-            dropped: if self.small.receive { self.packets_dropped() } else { 0 },
-            delayed: if self.small.send { self.refills.load(Ordering::Relaxed) } else { 0 },
-        }
+        let dropped = if self.small.receive { self.packets_dropped() } else { 0 };
+        let delayed = if self.small.send { self.refills.load(Ordering::Relaxed) } else { 0 };
+        let ([of_dropped, of_delayed], now) = (&mut *self.shortage.lock(), tokio::time::Instant::now());
+        BufferShortage { dropped: of_dropped.shown(dropped, now), delayed: of_delayed.shown(delayed, now) }
     }
 
-    /// Sends on the socket that all connections share, or on its spare.
+    /// Sends on the socket that all connections share, or on its spare. A busy connection waits for room instead, because
+    /// it could flood the interface.
     fn send_shared(&self, io: &tokio::net::UdpSocket, transmit: &Transmit<'_>) -> io::Result<()> {
         match batches::send(&self.state, &io.into(), transmit) {
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock && !outbox::is_busy() => {
                 self.siblings.send_on_spare(|spare| batches::send(&self.state, &spare, transmit))
             }
             other => other,

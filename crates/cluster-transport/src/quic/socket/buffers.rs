@@ -3,10 +3,13 @@
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Once;
+use std::time::Duration;
 
 use socket2::SockRef;
+use tokio::time::Instant;
 
-/// What it has cost that the system granted smaller buffers than were asked for.
+/// What it has cost that the system granted smaller buffers than were asked for. Each count is a total, and is 0
+/// once it has not been seen to grow for a minute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[doc(hidden)]
 pub struct BufferShortage {
@@ -14,6 +17,20 @@ pub struct BufferShortage {
     pub dropped: u64,
     /// Sends that had to wait.
     pub delayed: u64,
+}
+
+const SHOWN_FOR: Duration = Duration::from_secs(60);
+
+/// A count that matters while it grows.
+#[derive(Debug, Default)]
+pub(super) struct Growing(Option<(u64, Instant)>);
+
+impl Growing {
+    pub(super) fn shown(&mut self, total: u64, now: Instant) -> u64 {
+        self.0.take_if(|(seen, _)| *seen != total);
+        let (_, since) = *self.0.get_or_insert((total, now));
+        if now < since + SHOWN_FOR { total } else { 0 }
+    }
 }
 
 /// Which of a socket's buffers are smaller than was asked for.
@@ -51,9 +68,9 @@ fn granted(shown: io::Result<usize>) -> usize {
     shown.unwrap_or(0) / DOUBLED
 }
 
-/// Lets the socket refuse packets once so many bytes are charged to it, or fewer if the system allows no more.
-pub(super) fn limit_queue(socket: SockRef<'_>, bytes: usize) {
-    let _ = socket.set_send_buffer_size(bytes / DOUBLED);
+/// Lets the socket refuse packets once so many bytes are charged to it. Returns what the system has granted.
+pub(super) fn limit_queue(socket: &SockRef<'_>, bytes: usize) -> usize {
+    socket.set_send_buffer_size(bytes / DOUBLED).and_then(|()| socket.send_buffer_size()).unwrap_or(bytes)
 }
 
 /// A process that may administrate the network can exceed the limits.
@@ -107,6 +124,13 @@ mod tests {
         }
         let dropped = dropped(addr);
         assert!((50..100).contains(&dropped), "{dropped}");
+    }
+
+    #[test]
+    fn a_count_is_shown_until_it_has_stood_still_for_a_minute() {
+        let (mut count, start) = (Growing::default(), Instant::now());
+        let looks = [(0, 0), (10, 5), (69, 5), (70, 5), (500, 5), (501, 6)];
+        assert_eq!(looks.map(|(s, total)| count.shown(total, start + Duration::from_secs(s))), [0, 5, 5, 0, 0, 6]);
     }
 
     #[test]

@@ -54,6 +54,10 @@ pub(in crate::quic) fn note_in_flight(bytes: u64) {
     IS_BUSY.set(bytes >= BUSY_FROM);
 }
 
+pub(super) fn is_busy() -> bool {
+    IS_BUSY.get()
+}
+
 /// Whether the host, and not the congestion window, limits the connection that is being polled.
 pub(in crate::quic) fn is_held_back() -> bool {
     IS_HELD_BACK.get()
@@ -86,6 +90,7 @@ impl Slot {
             polled = poll();
         }
         IS_HELD_BACK.set(false);
+        IS_BUSY.set(false);
         if let Lent::Outbox(mut outbox) = LENT.replace(Lent::Nothing) {
             outbox.pause(waker, polled);
             self.0 = outbox.is_needed().then_some(outbox);
@@ -147,6 +152,8 @@ struct Outbox {
     is_held_back: bool,
     /// Ends the wait for room, because the runtime that reports it may be blocked.
     retry: Option<Pin<Box<Sleep>>>,
+    /// Whether the batch that quinn keeps while the buffer is full must be split.
+    splits: bool,
     was_busy: bool,
     busy_at: Instant,
 }
@@ -163,6 +170,7 @@ impl Outbox {
             is_full: false,
             is_held_back: false,
             retry: None,
+            splits: false,
             was_busy: true,
             busy_at: Instant::now(),
         }))
@@ -216,16 +224,21 @@ impl Outbox {
         let call_len = self.call_len(envelope);
         let sibling = self.sibling.lock();
         let Some(io) = &*sibling else { return packets.len() };
-        if std::mem::replace(&mut self.buffer_len, self.limit.bytes()) != self.limit.bytes() {
-            buffers::limit_queue(io.into(), self.buffer_len);
+        if self.buffer_len != self.limit.bytes() {
+            self.limit.note_granted(buffers::limit_queue(&io.into(), self.limit.bytes()));
+            self.buffer_len = self.limit.bytes();
         }
         for (calls, contents) in packets.chunks(call_len).enumerate() {
             let transmit = Transmit { destination, ecn, src_ip, contents, segment_size: Some(packet_len) };
-            match self.shared.state.try_send(io.into(), &transmit) {
+            let (send, mut was_tried) = (|| self.shared.state.try_send(io.into(), &transmit), false);
+            // After a failure in here, the runtime reports when there is room. It may not know yet that there is some.
+            let sent = io.try_io(Interest::WRITABLE, || {
+                was_tried = true;
+                send()
+            });
+            match if was_tried { sent } else { send() } {
                 Ok(()) => self.limit.note_sent(contents.len()),
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
-                    // Makes the runtime report when there is room again.
-                    let _ = io.try_io(Interest::WRITABLE, || io::Result::<()>::Err(e));
                     self.limit.note_full(Instant::now());
                     (self.is_full, self.is_held_back) = (true, true);
                     return calls * call_len;
@@ -248,6 +261,7 @@ impl Outbox {
 
     /// Before a poll.
     fn resume(&mut self, waker: &Waker) {
+        offload::replace_decision(self.splits);
         if self.is_full && self.is_room_likely(waker) {
             (self.is_full, self.retry) = (false, None);
             self.flush();
@@ -257,7 +271,11 @@ impl Outbox {
     /// After a poll.
     fn pause(&mut self, waker: &Waker, polled: Polled) {
         self.flush();
-        self.is_held_back &= self.is_full || polled == Polled::HasMore;
+        self.splits = offload::replace_decision(false);
+        if !self.is_full && polled == Polled::Waits {
+            self.is_held_back = false;
+            self.limit.note_idle();
+        }
         if self.is_full && self.is_room_likely(waker) {
             waker.wake_by_ref();
         }

@@ -60,6 +60,16 @@ impl QueueLimit {
         }
     }
 
+    /// The system may allow less than the limit.
+    pub(super) fn note_granted(&mut self, bytes: usize) {
+        self.bytes = self.bytes.min(bytes).max(MIN);
+    }
+
+    /// The sender has nothing more, so the time until the buffer is next full says nothing.
+    pub(super) const fn note_idle(&mut self) {
+        self.full_at = None;
+    }
+
     pub(super) fn note_full(&mut self, now: Instant) {
         if self.sent_since == 0 {
             return;
@@ -122,6 +132,19 @@ mod tests {
             let (used, _) = send(&mut QueueLimit::new(), &mut Instant::now(), mbit_per_s, 3_000);
             assert!(used > 0.7, "{mbit_per_s} Mbit/s: {used} used");
         }
+    }
+
+    #[test]
+    fn bursts_with_pauses_do_not_raise_the_limit() {
+        let (mut limit, mut now) = (QueueLimit::new(), Instant::now());
+        for _ in 0..20 {
+            (0..3).for_each(|_| limit.note_sent(60_000));
+            limit.note_full(now);
+            limit.note_sent(60_000);
+            limit.note_idle();
+            now += Duration::from_millis(100);
+        }
+        assert_eq!(limit.bytes(), FIRST);
     }
 
     #[test]

@@ -7,13 +7,17 @@
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use cluster_types::sync::Mutex;
 use socket2::SockRef;
 use tokio::runtime::Handle;
+use tokio::time::Instant;
 
 /// Each takes a file descriptor. Further busy connections share the first socket.
 const OWNED_MAX: usize = 64;
+
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// A sibling for one connection. It is empty once the port has been released.
 pub(super) type Owned = Mutex<Option<tokio::net::UdpSocket>>;
@@ -33,6 +37,17 @@ struct Open {
     owned: Vec<Weak<Owned>>,
     /// Takes the packets for which the first socket has no room.
     spare: Option<UdpSocket>,
+    /// When a sibling last could not be opened, as without a free descriptor.
+    failed_at: Option<Instant>,
+}
+
+impl Open {
+    fn join_port(&mut self, addr: SocketAddr) -> Option<UdpSocket> {
+        if self.failed_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
+            return None;
+        }
+        system::join_port(addr).inspect_err(|_| self.failed_at = Some(Instant::now())).ok()
+    }
 }
 
 impl Siblings {
@@ -40,7 +55,7 @@ impl Siblings {
     pub(super) fn of(first: &UdpSocket) -> io::Result<Self> {
         let addr = first.local_addr()?;
         let open = match system::share_port(first, addr) {
-            Ok(()) => Some(Open { runtime: Handle::current(), owned: Vec::new(), spare: None }),
+            Ok(()) => Some(Open { runtime: Handle::current(), owned: Vec::new(), spare: None, failed_at: None }),
             Err(error) => {
                 tracing::debug!(target: "cluster_pool::quic::socket", %error, "all connections share one send buffer");
                 None
@@ -57,15 +72,15 @@ impl Siblings {
     /// `None` if there can be no further one now.
     pub(super) fn open_owned(&self) -> Option<Arc<Owned>> {
         let mut open = self.open.lock();
-        let Open { runtime, owned, .. } = open.as_mut()?;
-        owned.retain(|sibling| sibling.strong_count() > 0);
-        if owned.len() >= OWNED_MAX {
+        let open = open.as_mut()?;
+        open.owned.retain(|sibling| sibling.strong_count() > 0);
+        if open.owned.len() >= OWNED_MAX {
             return None;
         }
-        let _entered = runtime.enter();
-        let sibling =
-            Arc::new(Mutex::new(Some(system::join_port(self.addr).and_then(tokio::net::UdpSocket::from_std).ok()?)));
-        owned.push(Arc::downgrade(&sibling));
+        let socket = open.join_port(self.addr)?;
+        let _entered = open.runtime.enter();
+        let sibling = Arc::new(Mutex::new(Some(tokio::net::UdpSocket::from_std(socket).ok()?)));
+        open.owned.push(Arc::downgrade(&sibling));
         Some(sibling)
     }
 
@@ -74,14 +89,12 @@ impl Siblings {
     pub(super) fn send_on_spare(&self, mut send: impl FnMut(SockRef<'_>) -> io::Result<()>) -> io::Result<()> {
         let is_full = |sent: &io::Result<()>| sent.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock);
         let mut open = self.open.lock();
-        let Some(Open { spare, .. }) = &mut *open else { return Err(io::ErrorKind::WouldBlock.into()) };
-        if let Some(sent) = spare.as_ref().map(|spare| send(spare.into())).filter(|sent| !is_full(sent)) {
+        let open = open.as_mut().ok_or(io::ErrorKind::WouldBlock)?;
+        if let Some(sent) = open.spare.as_ref().map(|spare| send(spare.into())).filter(|sent| !is_full(sent)) {
             return sent;
         }
-        match system::join_port(self.addr) {
-            Ok(new) => send((&*spare.insert(new)).into()),
-            Err(_no_descriptor) => Err(io::ErrorKind::WouldBlock.into()),
-        }
+        let new = open.join_port(self.addr).ok_or(io::ErrorKind::WouldBlock)?;
+        send((&*open.spare.insert(new)).into())
     }
 
     /// Closes all, because each holds the port.
