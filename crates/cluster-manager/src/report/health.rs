@@ -310,7 +310,7 @@ mod tests {
     fn each_fault_alone_says_what_it_takes_away() {
         assert!(healthy().is_live() && healthy().is_ready() && healthy().problems().is_empty());
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 39] = [
+        let faults: [(&str, Fault); 41] = [
             ("moved", |h| h.address_gone = Some("10.0.0.5".parse().unwrap())),
             ("not all yet", |h| (h.joining, h.expected, h.most_seen) = (true, Some(3), 2)),
             ("wrong address", |h| h.unreached_by = vec![("n2".parse().unwrap(), "10.0.0.9:7000".parse().unwrap())]),
