@@ -21,8 +21,8 @@ pub(super) enum Path {
 /// A path that breaks this often while it is under suspicion is *flapping*.
 const BREAKS_TO_FLAP: u32 = 3;
 
-/// A path that has failed works again after this many good probes in a row. A single one may be luck.
-const PROBES_TO_WORK: u32 = 2;
+/// After a failed probe, the next is good only if this many requests in a row are answered. A single one may be luck.
+const ANSWERS_AFTER_FAILURE: usize = 4;
 
 /// This many good probes in a row clear a path that has been broken. They take two failure timeouts.
 const PROBES_TO_CLEAR: u32 = 24;
@@ -41,6 +41,11 @@ pub(super) struct Suspicion {
 impl Suspicion {
     pub(super) const fn new(life: u64) -> Self {
         Self { life, breaks: 0, successes: 0, has_just_failed: false }
+    }
+
+    /// How many answers make the next probe a good one.
+    pub(super) const fn answers_needed(&self) -> usize {
+        if self.has_just_failed { ANSWERS_AFTER_FAILURE } else { 1 }
     }
 
     pub(super) fn handle_probe(&mut self, was_reached: bool) {
@@ -62,12 +67,8 @@ impl Suspicion {
         self.breaks >= BREAKS_TO_FLAP
     }
 
-    const fn is_recovering(&self) -> bool {
-        self.breaks > 0 && self.successes < PROBES_TO_WORK
-    }
-
     const fn is_broken(&self) -> bool {
-        self.has_just_failed || self.is_recovering() || self.is_flapping()
+        self.has_just_failed || self.is_flapping()
     }
 }
 

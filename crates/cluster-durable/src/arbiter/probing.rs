@@ -86,9 +86,11 @@ pub(super) async fn probe(context: &ArbiterContext) {
     loop {
         let Some(cluster) = context.cluster.upgrade() else { return std::future::pending().await };
         let suspects = prune_suspects(context);
-        let outcomes = join_all(suspects.iter().map(|node| is_reached(&cluster, node, context.timing.late()))).await;
+        let outcomes =
+            join_all(suspects.iter().map(|(node, needed)| answers(&cluster, node, *needed, context.timing.late())))
+                .await;
         drop(cluster);
-        for (node, was_reached) in suspects.iter().zip(outcomes) {
+        for ((node, _), was_reached) in suspects.iter().zip(outcomes) {
             context.state().suspects.entry(node.clone()).and_modify(|suspicion| suspicion.handle_probe(was_reached));
         }
         if suspects.is_empty() {
@@ -99,13 +101,24 @@ pub(super) async fn probe(context: &ArbiterContext) {
     }
 }
 
+/// Whether so many requests in a row are answered, all within the timeout.
+async fn answers(messenger: &impl Messenger, node: &NodeId, needed: usize, timeout: Duration) -> bool {
+    let deadline = Instant::now() + timeout;
+    for _ in 0..needed {
+        if !is_reached(messenger, node, deadline.saturating_duration_since(Instant::now())).await {
+            return false;
+        }
+    }
+    true
+}
+
 async fn is_reached(messenger: &impl Messenger, node: &NodeId, timeout: Duration) -> bool {
     let outcome = messenger.call(node, Request::new(PROBE, "", timeout)).await;
     matches!(outcome, Ok(_) | Err(MessageError::Peer(PeerError::Refused { .. })))
 }
 
-/// Drops the suspects that are cleared or have no row, and returns the others.
-fn prune_suspects(context: &ArbiterContext) -> Vec<NodeId> {
+/// Drops the suspects that are cleared or have no row, and returns the others with the answers that they need.
+fn prune_suspects(context: &ArbiterContext) -> Vec<(NodeId, usize)> {
     let state = &mut *context.state();
     state.suspects.retain(|_, suspicion| {
         let peer = state.registration.peers.running().find(|peer| peer.description.life == suspicion.life);
@@ -114,7 +127,7 @@ fn prune_suspects(context: &ArbiterContext) -> Vec<NodeId> {
         }
         peer.is_some() && !suspicion.is_cleared()
     });
-    state.suspects.keys().cloned().collect()
+    state.suspects.iter().map(|(node, suspicion)| (node.clone(), suspicion.answers_needed())).collect()
 }
 
 #[cfg(test)]

@@ -44,8 +44,6 @@ pub(crate) fn started_in_order(count: usize, bug: Option<Bug>) -> Replicas {
 
 fn heals(mut replicas: Replicas) {
     replicas.world.heal();
-    // Shards also stand still just before a node is admitted.
-    replicas.until(60 * S, "all are ready", |replicas| replicas.serve_all(&replicas.running()));
     replicas.settle();
     assert!(replicas.running().into_iter().all(|node| !replicas.shards_of(node).is_empty()));
     replicas.audit();
