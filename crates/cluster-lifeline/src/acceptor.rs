@@ -265,7 +265,9 @@ enum Phase {
 /// The state of the lifeline thread.
 struct Worker {
     poll: Poll,
-    listener: mio::net::TcpListener,
+    /// `None` from when the system has destroyed it, as `ss --kill` does, until it can be opened again.
+    listener: Option<mio::net::TcpListener>,
+    addr: SocketAddr,
     waker: mio::net::UdpSocket,
     lines: BTreeMap<usize, Line>,
     next: usize,
@@ -287,7 +289,14 @@ impl Worker {
         let (poll, addrs) = (Poll::new()?, (listener.local_addr()?, waker.local_addr()?));
         poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
         poll.registry().register(&mut waker, WAKER, Interest::READABLE)?;
-        Ok((Self { poll, listener, waker, lines: BTreeMap::new(), next: 0, limits, forwarder }, addrs))
+        let (listener, addr) = (Some(listener), addrs.0);
+        Ok((Self { poll, listener, addr, waker, lines: BTreeMap::new(), next: 0, limits, forwarder }, addrs))
+    }
+
+    fn listen_again(&self) -> io::Result<mio::net::TcpListener> {
+        let mut listener = mio::net::TcpListener::from_std(listener(self.addr)?);
+        self.poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
+        Ok(listener)
     }
 
     fn run(mut self, known: &Known) {
@@ -310,6 +319,9 @@ impl Worker {
                 } else if self.turn(token.0, known).is_none() {
                     self.lines.remove(&token.0);
                 }
+            }
+            if self.listener.is_none() {
+                self.listener = self.listen_again().ok();
             }
             let now = now();
             self.lines.retain(|_, line| !matches!(line.phase, Phase::Asking { until } if now >= until));
@@ -365,10 +377,15 @@ impl Worker {
     }
 
     fn accept(&mut self, known: &Known) {
-        loop {
-            let (stream, observer) = match self.listener.accept() {
+        while let Some(listener) = &self.listener {
+            let (stream, observer) = match listener.accept() {
                 Ok(accepted) => accepted,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
+                // The socket no longer listens.
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                    self.listener = None;
+                    return;
+                }
                 // Out of file descriptors.
                 Err(error) if error.kind() != io::ErrorKind::WouldBlock && self.make_room(known) => continue,
                 Err(_) => return,

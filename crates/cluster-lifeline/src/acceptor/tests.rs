@@ -87,3 +87,25 @@ async fn a_process_that_goes_on_serving_resets_only_the_lifelines_of_clients() {
     drop(acceptor);
     assert_eq!([end_of(of_client).await, end_of(of_member).await], [LifelineEnd::Broken, LifelineEnd::Closed]);
 }
+
+/// As `ss --kill` does. A shutdown leaves a listening socket in the same state, and needs no privilege.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_destroyed_listener_is_opened_again_and_costs_no_lifeline() {
+    let (worker, (addr, waker)) = Worker::listen((Ipv4Addr::LOCALHOST, 0).into(), None, Limits::DEFAULT).unwrap();
+    let listener = socket2::SockRef::from(worker.listener.as_ref().unwrap()).try_clone().unwrap();
+    let known = Arc::<Known>::default();
+    let threads = vec![spawn("lifelines", &known, move |known| worker.run(known)).unwrap()];
+    let acceptor = Acceptor { addr, known, threads, waker };
+    let [client, member] = [1, 2].map(|n| Keys { question: [n; 32], answer: [n; 32] });
+    acceptor.admit_client(&client);
+    acceptor.admit(&member);
+    let of_client = Lifeline::hold(addr, &client).await.unwrap();
+
+    listener.shutdown(std::net::Shutdown::Read).unwrap();
+    let is_held = async { while Lifeline::hold(addr, &member).await.is_err() {} };
+    tokio::time::timeout(Duration::from_secs(10), is_held).await.expect("it listens again");
+    assert_eq!(acceptor.refused(), 0);
+    drop(acceptor);
+    assert_eq!(end_of(of_client).await, LifelineEnd::Closed, "it was kept to the end");
+}
