@@ -42,8 +42,10 @@ impl CertificateFacts {
     /// # Errors
     /// [`IdentityError::Unreadable`]: the bytes are not an X.509 certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, IdentityError> {
-        let body = Certificate::from_der(certificate).map_err(unreadable)?.tbs_certificate;
-        let names = body.get::<SubjectAltName>().map_err(unreadable)?.map_or_else(Vec::new, |(_, names)| names.0);
+        let certificate = Certificate::from_der(certificate).map_err(unreadable)?;
+        let body = certificate.tbs_certificate();
+        let names =
+            body.get_extension::<SubjectAltName>().map_err(unreadable)?.map_or_else(Vec::new, |(_, names)| names.0);
         let uri = |name: &GeneralName| match name {
             GeneralName::UniformResourceIdentifier(uri) => Some(uri.to_string()),
             _ => None,
@@ -52,19 +54,19 @@ impl CertificateFacts {
             GeneralName::DnsName(name) => Some(name.to_string()),
             _ => None,
         };
-        let constraints = body.get::<BasicConstraints>().map_err(unreadable)?;
-        let usages = body.get::<ExtendedKeyUsage>().map_err(unreadable)?.map(|(_, usages)| usages.0);
+        let constraints = body.get_extension::<BasicConstraints>().map_err(unreadable)?;
+        let usages = body.get_extension::<ExtendedKeyUsage>().map_err(unreadable)?.map(|(_, usages)| usages.0);
         // A certificate without this extension is valid for every usage.
         let is_for = |usage: &str| {
             usages.as_ref().is_none_or(|all| all.iter().map(ToString::to_string).any(|u| u == usage || u == ANY_USAGE))
         };
         Ok(Self {
-            subject: body.subject.to_string(),
-            issuer: body.issuer.to_string(),
-            serial: hex::encode(body.serial_number.as_bytes()),
+            subject: body.subject().to_string(),
+            issuer: body.issuer().to_string(),
+            serial: hex::encode(body.serial_number().as_bytes()),
             uris: names.iter().filter_map(uri).collect(),
             dns_names: names.iter().filter_map(dns).collect(),
-            validity: period(body.validity),
+            validity: period(body.validity()),
             is_authority: constraints.is_some_and(|(_, constraints)| constraints.ca),
             usages: (is_for(SERVER), is_for(CLIENT)),
         })
@@ -73,14 +75,14 @@ impl CertificateFacts {
 
 /// Reads only the dates. The names cost far more: formatting one searches the table of all object identifiers.
 pub(super) fn validity_of(certificate: &CertificateDer<'_>) -> Result<Validity, IdentityError> {
-    Ok(period(Certificate::from_der(certificate).map_err(unreadable)?.tbs_certificate.validity))
+    Ok(period(Certificate::from_der(certificate).map_err(unreadable)?.tbs_certificate().validity()))
 }
 
 fn unreadable(error: x509_cert::der::Error) -> IdentityError {
     IdentityError::Unreadable { reason: error.to_string() }
 }
 
-fn period(validity: x509_cert::time::Validity) -> Validity {
+fn period(validity: &x509_cert::time::Validity) -> Validity {
     Validity { from_unix_s: unix_s(validity.not_before), until_unix_s: unix_s(validity.not_after) }
 }
 

@@ -128,8 +128,9 @@ pub(super) fn unsupported_constraints<'a>(
     mut authorities: impl Iterator<Item = &'a CertificateDer<'static>>,
 ) -> Option<CredentialsError> {
     let constrained = |authority: &CertificateDer<'_>| {
-        let body = Certificate::from_der(authority).ok()?.tbs_certificate;
-        let (_, constraints) = body.get::<NameConstraints>().ok()??;
+        let authority = Certificate::from_der(authority).ok()?;
+        let body = authority.tbs_certificate();
+        let (_, constraints) = body.get_extension::<NameConstraints>().ok()??;
         let mut names = constraints.permitted_subtrees.into_iter().chain(constraints.excluded_subtrees).flatten();
         let kind = names.find_map(|subtree| match subtree.base {
             GeneralName::UniformResourceIdentifier(_) => Some("URIs"),
@@ -138,7 +139,7 @@ pub(super) fn unsupported_constraints<'a>(
         })?;
         Some(format!(
             "{} has name constraints on {kind}, which are not supported: use an authority without them, or one that constrains only DNS names",
-            body.subject
+            body.subject()
         ))
     };
     let reason = error.to_string().contains("NameConstraint").then(|| authorities.find_map(constrained))??;

@@ -50,7 +50,7 @@ impl<'a> Signed<'a> {
 
     /// The tag of the body's first field. That field is the version, which version 1 leaves out.
     pub(super) fn first_tag(&self) -> der::Result<Tag> {
-        SliceReader::new(AnyRef::from_der(self.body)?.value())?.peek_tag()
+        Tag::peek(&SliceReader::new(AnyRef::from_der(self.body)?.value())?)
     }
 
     pub(super) fn signer(&self, key: &SubjectPublicKeyInfoDer<'_>, algorithms: &WebPkiSupportedAlgorithms) -> Signer {
@@ -69,7 +69,8 @@ impl<'a> Signed<'a> {
     }
 
     fn twin(&self, order: &[u8]) -> der::Result<Vec<u8>> {
-        let [r, s] = <[UintRef<'_>; 2]>::from_der(self.signature)?;
+        let (r, s) = AnyRef::from_der(self.signature)?
+            .sequence(|numbers| der::Result::Ok((UintRef::decode(numbers)?, UintRef::decode(numbers)?)))?;
         let other = difference(order, s.as_bytes()).ok_or_else(|| Tag::Integer.value_error())?;
         let signature = [r, UintRef::new(&other)?].to_der()?;
         sequence(&[self.body, &self.algorithm.to_der()?, &BitStringRef::from_bytes(&signature)?.to_der()?].concat())

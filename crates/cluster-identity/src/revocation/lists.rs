@@ -59,7 +59,7 @@ impl List {
         let one = |der: CertificateRevocationListDer<'static>| {
             // All entries are parsed now, so that a malformed one is found here and not during a handshake.
             let parsed = OwnedCertRevocationList::from_der(&der).map_err(|e| unreadable(&der, &e))?.into();
-            let read = CertificateList::from_der(&der).map_err(|e| format!("it is malformed ({e})"))?.tbs_cert_list;
+            let read = <CertificateList>::from_der(&der).map_err(|e| format!("it is malformed ({e})"))?.tbs_cert_list;
             let (issuer, len) = (read.issuer.to_string(), read.revoked_certificates.map_or(0, |all| all.len()));
             let next_unix_s = read.next_update.map(|next| next.to_unix_duration().as_secs());
             let (file, beside) = (file.map(Path::to_owned), Arc::clone(&beside));
@@ -87,8 +87,9 @@ impl List {
 
     /// Parsed again, because they are seldom needed and may be a million.
     fn serials(&self) -> BTreeSet<Vec<u8>> {
-        let entries =
-            CertificateList::from_der(&self.contents.der).ok().and_then(|list| list.tbs_cert_list.revoked_certificates);
+        let entries = <CertificateList>::from_der(&self.contents.der)
+            .ok()
+            .and_then(|list| list.tbs_cert_list.revoked_certificates);
         entries.iter().flatten().map(|entry| entry.serial_number.as_bytes().to_vec()).collect()
     }
 

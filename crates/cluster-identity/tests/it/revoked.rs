@@ -6,8 +6,7 @@ use outside_tools::openssl::{BOTH_USAGES, Openssl};
 use outside_tools::skip_without;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use x509_cert::Certificate;
-use x509_cert::der::asn1::{BitString, UintRef};
+use x509_cert::der::asn1::{Any, BitString, UintRef};
 use x509_cert::der::{Decode, Encode};
 
 use crate::node::{Node, unix_s};
@@ -119,16 +118,17 @@ fn write_twin(files: &Openssl, curve: &str) {
     let text = String::from_utf8(files.read("curve")).unwrap();
     let digits = text.split("Order:").nth(1).unwrap().split("Cofactor").next().unwrap();
     let mut number: Vec<i32> = digits.split(':').map(|pair| i32::from_str_radix(pair.trim(), 16).unwrap()).collect();
-    let mut certificate = Certificate::from_der(&der(files, "b.crt")).unwrap();
-    let signature = certificate.signature.raw_bytes().to_vec();
-    let [r, s] = <[UintRef<'_>; 2]>::from_der(&signature).unwrap();
+    let mut parts = Vec::<Any>::from_der(&der(files, "b.crt")).unwrap();
+    let signature: BitString = parts[2].decode_as().unwrap();
+    let [r, s] = Vec::<UintRef<'_>>::from_der(signature.raw_bytes()).unwrap()[..] else { panic!("not ECDSA") };
     number.iter_mut().rev().zip(s.as_bytes().iter().rev()).for_each(|(digit, less)| *digit -= i32::from(*less));
     for at in (1..number.len()).rev() {
         number[at - 1] += number[at].div_euclid(256);
     }
     let bytes: Vec<u8> = number.iter().map(|digit| digit.rem_euclid(256) as u8).collect();
-    certificate.signature = BitString::from_bytes(&[r, UintRef::new(&bytes).unwrap()].to_der().unwrap()).unwrap();
-    files.write("twin.crt", certificate.to_der().unwrap());
+    let twin = BitString::from_bytes(&[r, UintRef::new(&bytes).unwrap()].to_der().unwrap()).unwrap();
+    parts[2] = Any::encode_from(&twin).unwrap();
+    files.write("twin.crt", parts.to_der().unwrap());
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use webpki::RawPublicKeyEntity;
 use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
-use x509_cert::der::{Decode as _, Encode as _};
+use x509_cert::der::{AnyRef, Decode as _, Encode as _, Reader as _, SliceReader};
 use x509_cert::ext::pkix::{BasicConstraints, NameConstraints, SubjectAltName};
 use x509_cert::{Certificate, Version};
 
@@ -44,7 +44,7 @@ fn parse(der: &CertificateDer<'_>) -> Result<Certificate, Error> {
 }
 
 fn public_key(certificate: &Certificate) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
-    let key = certificate.tbs_certificate.subject_public_key_info.to_der();
+    let key = certificate.tbs_certificate().subject_public_key_info().to_der();
     key.map(SubjectPublicKeyInfoDer::from).map_err(|_cause| CertificateError::BadEncoding.into())
 }
 
@@ -62,20 +62,19 @@ fn is_signed(
 
 fn is_of_an_old_style(certificate: &Certificate) -> bool {
     let is_authority =
-        matches!(certificate.tbs_certificate.get::<BasicConstraints>(), Ok(Some((_, found))) if found.ca);
-    certificate.tbs_certificate.version == Version::V1 || is_authority
+        matches!(certificate.tbs_certificate().get_extension::<BasicConstraints>(), Ok(Some((_, found))) if found.ca);
+    certificate.tbs_certificate().version() == Version::V1 || is_authority
 }
 
 /// As for libpq, the common name counts only in a certificate without other names.
 fn has_common_name(certificate: &Certificate, host: &str) -> bool {
-    let mut subject = certificate.tbs_certificate.subject.0.iter().flat_map(|part| part.0.iter());
-    let common = subject.find(|attribute| attribute.oid == COMMON_NAME);
+    let common = certificate.tbs_certificate().subject().iter().find(|attribute| attribute.oid == COMMON_NAME);
     let name = common.and_then(|attribute| str::from_utf8(attribute.value.value()).ok()).unwrap_or_default();
     let is_host = match name.strip_prefix("*.") {
         Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
         None => name.eq_ignore_ascii_case(host),
     };
-    is_host && matches!(certificate.tbs_certificate.get::<SubjectAltName>(), Ok(None))
+    is_host && matches!(certificate.tbs_certificate().get_extension::<SubjectAltName>(), Ok(None))
 }
 
 impl Verifier {
@@ -95,8 +94,9 @@ impl Verifier {
     ) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities.iter().cloned());
-        let is_unconstrained =
-            |authority: &Certificate| matches!(authority.tbs_certificate.get::<NameConstraints>(), Ok(None));
+        let is_unconstrained = |authority: &Certificate| {
+            matches!(authority.tbs_certificate().get_extension::<NameConstraints>(), Ok(None))
+        };
         let own = authorities.iter().flat_map(parse).filter(is_unconstrained).collect();
         (!roots.is_empty()).then(|| Self { check, roots: Arc::new(roots), own, algorithms })
     }
@@ -104,14 +104,15 @@ impl Verifier {
     /// The certificate, if it is valid now, and one of the user's own authorities has signed it.
     fn issued_directly(&self, der: &CertificateDer<'_>, now: UnixTime) -> Option<Certificate> {
         let certificate = parse(der).ok()?;
-        let content = &certificate.tbs_certificate;
+        let content = certificate.tbs_certificate();
         let [from, until] =
-            [content.validity.not_before, content.validity.not_after].map(|time| time.to_unix_duration().as_secs());
-        let message = content.to_der().ok()?;
-        let signature = certificate.signature.as_bytes()?;
+            [content.validity().not_before, content.validity().not_after].map(|time| time.to_unix_duration().as_secs());
+        // Encoding the content again would rewrite some dates.
+        let message = SliceReader::new(AnyRef::from_der(der).ok()?.value()).ok()?.tlv_bytes().ok()?;
+        let signature = certificate.signature().as_bytes()?;
         let has_signed = |authority: &Certificate| {
-            authority.tbs_certificate.subject == content.issuer
-                && is_signed(authority, self.algorithms.all, &message, signature)
+            authority.tbs_certificate().subject() == content.issuer()
+                && is_signed(authority, self.algorithms.all, message, signature)
         };
         let is_trusted = (from..=until).contains(&now.as_secs()) && self.own.iter().any(has_signed);
         is_trusted.then_some(certificate)
@@ -170,5 +171,36 @@ impl ServerCertVerifier for Verifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rustls::pki_types::pem::PemObject as _;
+
+    use super::*;
+
+    /// Self-signed, of version 1, and valid from 2026 to 2036. Its years have four digits, where RFC 5280 asks for two.
+    const WITH_LONG_YEARS: &str = "-----BEGIN CERTIFICATE-----
+MIHEMHgCAQEwBQYDK2VwMA0xCzAJBgNVBAMMAmRiMCIYDzIwMjYwMTAxMDAwMDAw
+WhgPMjAzNjAxMDEwMDAwMDBaMA0xCzAJBgNVBAMMAmRiMCowBQYDK2VwAyEAe4nh
+occVx7zt/gAF9YFIbgT4aKGwvYL2sTQdcwOnXL8wBQYDK2VwA0EAtSYEEyQ+i+cQ
+vO3JDnFuROCzO/LXCopOFr3NH/1R8+5nLAEYi/3UIlXtB94QXOZ7p7V3aR/MEztR
+K13vQd9jCg==
+-----END CERTIFICATE-----";
+
+    #[test]
+    fn a_signature_is_checked_over_the_bytes_that_were_signed() {
+        let certificate = CertificateDer::from_pem_slice(WITH_LONG_YEARS.as_bytes()).unwrap();
+        let algorithms = cluster_manager::pool::identity::default_provider().signature_verification_algorithms;
+        let verifier = Verifier::of_own(Check::Name, std::slice::from_ref(&certificate), algorithms).unwrap();
+        let in_2027 = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
+        assert!(verifier.issued_directly(&certificate, in_2027).is_some());
+
+        let mut forged = certificate.to_vec();
+        *forged.last_mut().unwrap() ^= 1;
+        assert!(verifier.issued_directly(&forged.into(), in_2027).is_none());
     }
 }
