@@ -12,7 +12,7 @@ services:
       DATABASE_URL: postgres://service@database/service?sslmode=disable
       PGPASSWORD: ${DATABASE_PASSWORD:?choose a password for the database}
       CLUSTER_METRICS: 0.0.0.0:8002
-      # Whoever has the token may see and mend data, with `cluster durable ... --remote CONTAINER_IP --as ops`.
+      # Whoever has the token may see and repair data, with `cluster durable ... --remote CONTAINER_IP --as ops`.
       CLUSTER_OPERATOR: ops
     # Each replica gets a free port of this machine. Other containers reach any of them as service:8080.
     ports: ["127.0.0.1::8080"]

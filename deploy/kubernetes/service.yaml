@@ -70,7 +70,7 @@ spec:
           env:
             # The status page and the `cluster` command, through `kubectl port-forward`.
             - { name: CLUSTER_ADMIN, value: "127.0.0.1:8001" }
-            # Whoever has the token may see and mend data, with `cluster durable ... --remote POD_IP --as ops`.
+            # Whoever has the token may see and repair data, with `cluster durable ... --remote POD_IP --as ops`.
             - { name: CLUSTER_OPERATOR, value: ops }
             # Without IPv6 in the kernel: "0.0.0.0:8002"
             - { name: CLUSTER_METRICS, value: "[::]:8002" }

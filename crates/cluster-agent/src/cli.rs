@@ -120,7 +120,7 @@ pub(crate) enum Command {
     Drain(DrainArgs),
     /// Make a drained member take its share of the shards again.
     Undrain(AdminArgs),
-    /// Show the groups, keys, states and messages of durable state, and mend them.
+    /// Show the groups, keys, states and messages of durable state, and repair them.
     #[command(subcommand)]
     Durable(DurableCommand),
     /// Change what an agent logs, until it stops.

@@ -16,7 +16,7 @@
 //!
 //! One statement renews the row for all groups that share a store. It uses no session state, so it works behind a pooler
 //! in transaction mode. One of a node's four connections is kept free for it, unless the server grants fewer. The others
-//! delete the row of a process that has ended, and forget it as a member ten pause budgets later.
+//! delete the row of a process that has ended, and forget it as a member ten failure timeouts later.
 
 mod admission;
 mod allowlist;

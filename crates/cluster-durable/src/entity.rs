@@ -121,7 +121,7 @@ pub trait Entity: Send + Sync + Sized + 'static {
     ) -> impl Future<Output = Result<Self::Reply, HandlerError>> + Send;
 
     /// Whether an operator may send this request with `cluster durable ask`. By default, none is allowed. Allow those
-    /// that mend a key, such as one that settles a payment in doubt. They pass none of the checks in your own routes.
+    /// that repair a key, such as one that settles a payment in doubt. They pass none of the checks in your own routes.
     ///
     /// The operator writes the request as `serde_json` would, with up to 64 KiB and 256 fields. The node's log records
     /// which operator has sent it.

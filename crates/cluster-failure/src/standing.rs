@@ -4,7 +4,7 @@
 //! a node that knows when the others last heard it also knows how long it is safe. An answer to a question proves that
 //! the peer heard this node after the question was sent. The node needs answers from a majority: any two majorities
 //! have a member in common, and a node without a majority must not act on its own verdicts. This is the reasoning
-//! behind leases (Gray and Cheriton, "Leases", SOSP 1989), with the pause budget as the term.
+//! behind leases (Gray and Cheriton, "Leases", SOSP 1989), with the failure timeout as the term.
 //!
 //! All times are on the node's own clock, and are the times at which it *asked*. A process that was stopped therefore
 //! does not overrate answers that were waiting for it.

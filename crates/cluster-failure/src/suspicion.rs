@@ -1,4 +1,4 @@
-//! The pause budget: how long a node must be silent before it is declared failed.
+//! The failure timeout: how long a node must be silent before it is declared failed.
 //!
 //! A crashed node and a paused one (a stopped process, a stalled disk, a frozen virtual machine) look alike: both are
 //! silent. All observers see the same silence, so asking more of them guards against a faulty *observer*, but not
@@ -106,7 +106,7 @@ pub enum Verdict {
     Failed,
 }
 
-/// The pause budget P and its parts.
+/// The failure timeout P and its parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[doc(alias = "suspicion timeout")]
 pub struct PauseBudget {

@@ -133,7 +133,7 @@ impl SwimConfig {
         false
     }
 
-    /// On a local network, the pause budget P is 6.3 s, and each member is probed once a second.
+    /// On a local network, the failure timeout P is 6.3 s, and each member is probed once a second.
     #[must_use]
     pub const fn lan() -> Self {
         Self::preset(PauseBudget::lan(), 500, 10)

@@ -1,4 +1,4 @@
-//! The membership core: SWIM with Lifeguard's local health and a pause budget, as a plain struct.
+//! The membership core: SWIM with Lifeguard's local health and a failure timeout, as a plain struct.
 //!
 //! The caller passes in `now` and what arrived from the network (`handle_*`), then acts on each [`Swim::poll_output`]
 //! until there are none left, and sleeps until [`Swim::next_deadline`]. The core has no socket, clock or thread; the
@@ -28,7 +28,7 @@
 // - A *vote* is an *accuser's* signed statement of how long it has not heard a member. An *exit vote* says instead that
 //   the member's kernel has reported the end of the process. A *forwarder* passes on another node's vote.
 // - A *verdict* is the decision of one node, the *judge*, that a suspect has failed. A *reporter* tells of a verdict.
-// - *P* is the pause budget: the silence after which enough votes make a verdict.
+// - *P* is the failure timeout: the silence after which enough votes make a verdict.
 // - A node is *deaf* while it has heard no member for two probe periods. A suspicion or verdict that it reaches while
 //   it hears no member is *unshared*: its application sees it, but no other member does.
 // - A *gap* is a time in which this node's own loop did not run.
@@ -101,7 +101,7 @@ use trust::ledger::Ledger;
 use trust::parked::Parked;
 use trust::rivals::Rivals;
 
-/// The membership core of one node: SWIM with Lifeguard's local health and a pause budget.
+/// The membership core of one node: SWIM with Lifeguard's local health and a failure timeout.
 ///
 /// A driver passes in the time and what arrived from the network (`handle_*`), carries out each
 /// [`poll_output`](Self::poll_output) until there is none left, and waits until [`next_deadline`](Self::next_deadline).

@@ -1,5 +1,5 @@
 //! Remembers which members crash again and again. Each crash takes a member's shards out of service, so such a member
-//! gets none until it has stayed up for a while. Time is counted in ticks of one pause budget.
+//! gets none until it has stayed up for a while. Time is counted in ticks of one failure timeout.
 //!
 //! A supervisor may give each start a new name. So an unknown member inherits the record of one that has crashed.
 

@@ -108,7 +108,7 @@ fn admit_suspect<S: Service>(slots: &Slots<S>, shard: u32, suspect: Suspect) -> 
     slots.group.host.update_stats(|stats| stats.requests_refused += 1);
     Err(HandlerError::Overloaded(format!(
         "requests like this one keep failing, and each makes shard {shard} load again, so they are refused for another \
-         {pause:.1?}: mend what makes the handler fail, or let it reject them"
+         {pause:.1?}: fix what makes the handler fail, or let it reject them"
     )))
 }
 

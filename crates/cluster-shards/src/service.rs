@@ -40,7 +40,7 @@ use crate::tasks::Tasks;
 /// }
 /// ```
 ///
-/// [`Shards`](crate::Shards) shows how it is served. The times below are for the default pause budget of 6.3 s, and
+/// [`Shards`](crate::Shards) shows how it is served. The times below are for the default failure timeout of 6.3 s, and
 /// scale with it.
 ///
 /// # Overload
@@ -87,7 +87,7 @@ pub trait Service: Send + Sync + 'static {
     const TIMEOUT: Duration = Duration::from_secs(30);
 
     /// Whether a killed owner's shards move as soon as its kernel reports that the process has ended, instead of after
-    /// the pause budget. A false report can give a shard two owners for that long, so set this only if your store
+    /// the failure timeout. A false report can give a shard two owners for that long, so set this only if your store
     /// checks the [token](Shard::token) of each write, and of each read that must not be stale. It affects no other
     /// group and no lock. It does not help if the owner's whole machine is lost.
     const FAST_FAILOVER: bool = false;

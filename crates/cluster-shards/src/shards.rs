@@ -218,7 +218,7 @@ impl<R: TypedRequest + Sync> Shards<R> {
     /// same if requests of this key and variant have just made its handler fail twice in a row.
     ///
     /// Nothing checks that `key` is the key in the request, so take both from one value. The wait for an owner ends an
-    /// eighth of `timeout` early, and at most an eighth of the pause budget, so that the request's fate is known.
+    /// eighth of `timeout` early, and at most an eighth of the failure timeout, so that the request's fate is known.
     ///
     /// Requests are not forwarded, so the caller must reach the owner itself.
     ///

@@ -194,7 +194,7 @@ impl Table {
         indices.into_iter().map(|index| Arc::clone(&servers[index])).collect()
     }
 
-    /// A pause budget has passed.
+    /// A failure timeout has passed.
     pub(crate) fn tick(&mut self) {
         self.is_outdated |= self.crashes.tick();
         self.revision += u64::from(!self.standing_in.is_empty());

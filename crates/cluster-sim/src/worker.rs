@@ -27,7 +27,7 @@ pub(crate) struct Job {
     /// How much of the real stack runs.
     #[arg(long, value_parser = super::parse_level)]
     pub(crate) level: Level,
-    /// Turns lifelines on, whatever the seed draws.
+    /// Turns lifelines on, whatever the seed chooses.
     #[arg(long)]
     pub(crate) lifelines: bool,
     /// Keep the lines of the trace from this event on.

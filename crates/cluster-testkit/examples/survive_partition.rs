@@ -2,8 +2,8 @@
 //! the nodes.
 //!
 //! The leader is the node with the lowest name among a majority that it can see. This is not an election: until the
-//! pause budget is used up, both sides of a partition may see a leader, so a leader first checks whether it still hears
-//! a majority. The same seed reproduces the run down to each packet.
+//! failure timeout is used up, both sides of a partition may see a leader, so a leader first checks whether it still
+//! hears a majority. The same seed reproduces the run down to each packet.
 //! `cargo run --release -p cluster-testkit --example survive_partition`
 #![expect(clippy::print_stdout, reason = "an example shows what happens")]
 

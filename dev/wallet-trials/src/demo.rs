@@ -9,7 +9,7 @@ use crate::Failure;
 use crate::customers::Customers;
 use crate::fleet::Fleet;
 
-/// Longer than the pause budget, so the node loses its shards without knowing it.
+/// Longer than the failure timeout, so the node loses its shards without knowing it.
 const PAUSE: Duration = Duration::from_secs(8);
 
 pub(crate) async fn run(store: Option<String>, arguments: &[&str]) -> Result<(), Failure> {

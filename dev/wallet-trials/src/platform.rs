@@ -15,7 +15,7 @@ use crate::fleet::Fleet;
 use crate::http::Http;
 use crate::{Failure, until};
 
-/// Longer than the pause budget.
+/// Longer than the failure timeout.
 const LONG: Duration = Duration::from_secs(8);
 
 #[derive(Args)]

@@ -110,7 +110,7 @@ fn term_events(cluster: Cluster, body: LockBody, permit: Permit) -> impl Stream<
     // A term has two events.
     let (news, events) = mpsc::channel(2);
     let holding = Box::pin(async move {
-        // No answer of `/lock/left` promises more than the pause budget.
+        // No answer of `/lock/left` promises more than the failure timeout.
         let patience = if body.confirm { cluster.config().swim.budget.total() } else { Duration::MAX };
         let mut news = Some(news);
         let job = |term| report(term, news.take(), permit.unconfirmed_for(patience));

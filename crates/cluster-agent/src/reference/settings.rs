@@ -21,7 +21,7 @@ const SECTIONS: [(&str, &str, &str); 6] = [
     ("peers.breaker", FILE, "BreakerSettings"),
 ];
 
-/// The parts of the pause budget, which have no field in `SwimConfig`.
+/// The parts of the failure timeout, which have no field in `SwimConfig`.
 const BUDGET: [&str; 3] = ["pause", "period", "wake"];
 
 #[test]

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::agent::{Agent, Site, TIMEOUT, cluster, cluster_command, cluster_command_by, has, text, within};
 
-/// The pause budget of the profile `local`.
+/// The failure timeout of the profile `local`.
 pub(crate) const P: Duration = Duration::from_secs(2);
 
 const VOTERS: [&str; 6] = ["--profile", "local", "--admin", "127.0.0.1:0", "--roster", "n1,n2,n3"];

@@ -26,7 +26,7 @@ use serde_json::Value;
 use crate::agent::{Agent, TIMEOUT, checked, nodes_or, rest, text};
 use lan::Lan;
 
-/// The pause budget of the `lan` profile: a node that is heard again within it is never declared failed.
+/// The failure timeout of the `lan` profile: a node that is heard again within it is never declared failed.
 const P: Duration = Duration::from_millis(6_300);
 /// How much earlier a verdict may be: packets in flight when the path was cut still count as signs of life.
 const EARLY: Duration = Duration::from_millis(1_400);

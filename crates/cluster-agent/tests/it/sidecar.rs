@@ -161,7 +161,7 @@ fn a_sidecar_answering_for_a_dead_process_only_delays_the_verdict() {
         let failed = agent.until_event("failed", "behind");
         assert_eq!(failed["evidence"]["finding"], "process_hangs", "so it looks from here: {failed}");
     }
-    // The full pause budget, as if no kernel could be asked.
+    // The full failure timeout, as if no kernel could be asked.
     let took = onset.elapsed();
     assert!((Duration::from_secs(5)..Duration::from_secs(8)).contains(&took), "{took:?}");
 }

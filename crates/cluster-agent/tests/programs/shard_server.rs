@@ -21,7 +21,7 @@ use tokio::time::{MissedTickBehavior, interval};
 /// The time between two requests of this process to one shard.
 const SPACING: Duration = Duration::from_millis(100);
 
-/// Several pause budgets, so that a caller waits out a crash.
+/// Several failure timeouts, so that a caller waits out a crash.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
 #[derive(Parser)]

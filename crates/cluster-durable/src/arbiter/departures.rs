@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::registration::Registration;
 use super::timing::Timing;
 
-/// A failed member is forgotten this many pause budgets after this node has learnt that its row has gone.
+/// A failed member is forgotten this many failure timeouts after this node has learnt that its row has gone.
 const BUDGETS_TO_FORGET: u32 = 10;
 
 pub(super) struct Departures {

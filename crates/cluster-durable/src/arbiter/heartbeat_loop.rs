@@ -11,9 +11,9 @@
 //! The others see each heartbeat that arrives, whether or not its answer does. So a node whose terms have expired
 //! sends none until the store has answered a call without effect. Otherwise it would keep shards that it cannot serve.
 //!
-//! A term lasts for the *pause budget*, the longest pause of a process that the cluster tolerates. The *session* renews
-//! and ends all terms of a row together. `Ruling::previous` is the *beat*, a rising number, that the row had before,
-//! and is `None` if the row is gone. A *life* is the id of one run of a process.
+//! A term lasts for the *failure timeout*, the longest pause of a process that the cluster tolerates. The *session*
+//! renews and ends all terms of a row together. `Ruling::previous` is the *beat*, a rising number, that the row had
+//! before, and is `None` if the row is gone. A *life* is the id of one run of a process.
 
 use std::io;
 use std::sync::Arc;

@@ -1,13 +1,13 @@
 //! A heartbeat failure detector over the other processes' rows in the store's membership table. It does no I/O.
 //!
 //! A row's *beat* is a number that each heartbeat raises, and its *silence* is the time for which that has stood
-//! still. A row is *late* after three missed heartbeats, and is *evicted*, which deletes it, after a pause budget of
+//! still. A row is *late* after three missed heartbeats, and is *evicted*, which deletes it, after a failure timeout of
 //! silence.
 //!
 //! Silence counts only while the store answers this node, so an outage of the store evicts nobody.
 //!
-//! The *pause budget* is the longest pause of a process that the cluster tolerates. A beat follows its process's wall
-//! clock, in milliseconds. The *ring* is the rows in the order of their ids.
+//! The *failure timeout* is the longest pause of a process that the cluster tolerates. A beat follows its process's
+//! wall clock, in milliseconds. The *ring* is the rows in the order of their ids.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::store::{Heartbeat, Ruling};
 /// At rest, a node reads the beats of this many rows after its own. So each row is watched, whatever their number.
 const WATCHED: usize = 8;
 
-/// A row's own pause budget is believed up to this.
+/// A row's own failure timeout is believed up to this.
 const BUDGET_MAX: Duration = Duration::from_secs(600);
 
 /// Evicts a row whatever its beat. This is the largest integer of SQL.

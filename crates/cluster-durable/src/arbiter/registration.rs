@@ -12,7 +12,7 @@
 //! *body*, the encoded `Description`, and a *beat*, which each heartbeat raises. A *peer* is another row. It
 //! `has_beaten` once its beat was seen to rise, is *verified* once it is known not to have come with a copy of the
 //! database, and is *late* after three missed heartbeats. It is *evicted*, or deleted, when it has been silent for the
-//! *pause budget*. A *path* is the direct connection to its process.
+//! *failure timeout*. A *path* is the direct connection to its process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -108,7 +108,7 @@ pub(super) enum Loss {
     Evicted,
     /// The row has an older beat than the store has confirmed, as after a restore.
     StoreWentBack,
-    /// This server has been on the losing side of a partition for a pause budget.
+    /// This server has been on the losing side of a partition for a failure timeout.
     Partition,
     /// One of the row's groups has gone to the voters or to another cluster.
     GroupTaken,
@@ -380,7 +380,7 @@ impl Registration {
         cluster.filter(|process| process.groups.contains(&group)).map(|process| process.life).collect()
     }
 
-    /// A process that has waited for a pause budget, and has no path to this server.
+    /// A process that has waited for a failure timeout, and has no path to this server.
     pub(super) fn outsider<'a>(&'a self, now: Instant, paths: &'a Paths) -> Option<&'a Description> {
         let has_waited = |peer: &&Peer| !peer.description.is_server && now - peer.first_seen >= self.timing.budget;
         let mut waiting = self.view(paths).filter(|_| self.description.is_server)?.own_cluster().filter(has_waited);

@@ -23,7 +23,7 @@ use super::timing::Timing;
 use crate::store::calls::bounded;
 use crate::store::{Heartbeat, NodeRow, Ruling, Store};
 
-/// A program that serves no group through the store gives its reservation up after this many pause budgets.
+/// A program that serves no group through the store gives its reservation up after this many failure timeouts.
 const BUDGETS_TO_SERVE: u32 = 10;
 
 pub(crate) struct Reservation {

@@ -1,4 +1,4 @@
-//! The arbiter's times, as shares of the *pause budget*: the longest pause of a process that the cluster tolerates.
+//! The arbiter's times, as shares of the *failure timeout*: the longest pause of a process that the cluster tolerates.
 //!
 //! A *heartbeat* renews a process's *row* in the store's membership table, and its *terms* as the owner of shards.
 //!

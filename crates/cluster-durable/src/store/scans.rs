@@ -136,7 +136,7 @@ pub struct Polled {
     pub first: Vec<Option<(Position, String)>>,
     /// The store's clock in milliseconds since 1970. Without it, each node dates its plain messages by its own.
     pub clock: Option<u64>,
-    /// What makes the store slow and an operator can mend, in words for health.
+    /// What makes the store slow and an operator can fix, in words for health.
     pub hindrance: Option<String>,
 }
 

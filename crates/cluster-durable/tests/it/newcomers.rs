@@ -101,7 +101,7 @@ fn a_process_with_the_same_name_and_address_evicts_no_running_replica() {
     start_namesake(&mut replicas);
     replicas.world.run_for(P);
     assert!(replicas.serve_all(&[0]) && replicas.shards_of(1).is_empty());
-    // Once it was seen running, it has the whole pause budget.
+    // Once it was seen running, it has the whole failure timeout.
     replicas.world.pause(0);
     replicas.world.run_for(4 * S);
     replicas.world.resume(0);

@@ -15,7 +15,7 @@ use tokio::time::{Instant, interval};
 
 use crate::fleet::{MS, S};
 
-/// The pause budget.
+/// The failure timeout.
 pub(crate) const P: Duration = Duration::from_millis(6_300);
 
 pub(crate) const SHARDS: u32 = 24;

@@ -87,7 +87,7 @@ pub struct Grounds {
     /// How soon it is declared failed if the evidence stays the same, while it is suspected.
     pub fails_in: Option<Duration>,
     /// How little this node trusts its own judgement, from 0 (it trusts it fully) to 8. A verdict that lacks votes
-    /// waits six pause budgets more for each point.
+    /// waits six failure timeouts more for each point.
     pub local_health: u8,
     /// How soon it is forgotten, if it is away, failed or left.
     pub forgotten_in: Option<Duration>,

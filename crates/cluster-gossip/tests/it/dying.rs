@@ -89,7 +89,7 @@ fn a_process_that_has_ended_is_declared_failed_within_milliseconds() {
     assert!(hand.now.since(ended) < ms(50));
 }
 
-/// Signs that do not prove that a process has ended: each is investigated, and the pause budget decides.
+/// Signs that do not prove that a process has ended: each is investigated, and the failure timeout decides.
 #[test]
 fn anything_less_is_a_reason_to_probe_and_no_report_of_a_kernel() {
     use LifelineEnd::{Broken, Closed};

@@ -128,7 +128,7 @@ fn a_verdict_about_a_recently_heard_member_is_treated_as_a_suspicion() {
         assert_eq!(hand.swim.member(&node(name)).map(|m| m.state()), Some(State::Suspect), "{name}");
     }
     // If the same member repeats the verdict, at once or later, it is not believed. If another one says so too, and
-    // the pause budget has passed since this node learnt that the member is alive, it is.
+    // the failure timeout has passed since this node learnt that the member is alive, it is.
     let suspect = |hand: &Hand| hand.swim.member(&node("y")).map(|m| m.state()) == Some(State::Suspect);
     hand.hear("b", &[state(alive("x"), State::Failed), state(alive("y"), State::Failed)]);
     hand.pass(ms(1_000), &["a", "b", "x"]);

@@ -10,7 +10,7 @@ use super::Cluster;
 use crate::services::leading::{Candidacy, LeadError, Leader, Leading, Mode, Term};
 use crate::services::shards::ShardHost;
 
-/// How often within the pause budget a single attempt checks whether it has a majority to wait for.
+/// How often within the failure timeout a single attempt checks whether it has a majority to wait for.
 const QUORUM_CHECKS: u32 = 4;
 
 /// The changes of a name's leader. A slow reader skips to the latest. This does not keep the node alive.

@@ -2,8 +2,8 @@
 //! that are away.
 //!
 //! During an upgrade, a cluster contains nodes of two versions. A feature is turned on when the last member without it
-//! has left, failed or come back with it, and nothing has changed about that for the length of the pause budget: a node
-//! that restarts is gone for a moment, and a newcomer does not know all members yet.
+//! has left, failed or come back with it, and nothing has changed about that for the length of the failure timeout: a
+//! node that restarts is gone for a moment, and a newcomer does not know all members yet.
 //!
 //! It is turned off at once when a member without it appears. Each member decides from its own view, and the views
 //! differ at any moment: there is no vote, so no feature is on "for good" for all. An application must not start

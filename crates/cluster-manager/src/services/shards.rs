@@ -178,7 +178,7 @@ impl ShardHost {
 
     /// Sets whether the voters may end the terms of later calls of [`hold`](Self::hold) as soon as a kernel reports that
     /// this process has ended. It is off at first, and affects no other lease of this node. A forged report makes two
-    /// terms overlap for up to the pause budget, so the store must check [tokens](Term::token).
+    /// terms overlap for up to the failure timeout, so the store must check [tokens](Term::token).
     pub fn set_fast_failover(&self, is_on: bool) {
         self.fast_failover.store(is_on, Ordering::Relaxed);
     }

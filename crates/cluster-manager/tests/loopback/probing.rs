@@ -13,7 +13,7 @@ use cluster_testkit::Paths;
 use outside_tools::stage::{TIMEOUT, checked, until};
 use outside_tools::wait::{self, ensure};
 
-/// The pause budget of the profile of these nodes. No node is declared failed for a shorter silence.
+/// The failure timeout of the profile of these nodes. No node is declared failed for a shorter silence.
 const P: Duration = Duration::from_secs(2);
 
 /// Complete nodes, with paths between them that can be cut.
@@ -145,8 +145,8 @@ async fn test_direct_ping_ack_over_network() {
     mesh.end().await;
 }
 
-/// The path between two of four nodes is cut. Each reaches the other through the rest for many times the pause budget,
-/// and none is declared failed. The other nodes' probes go on as before.
+/// The path between two of four nodes is cut. Each reaches the other through the rest for many times the failure
+/// timeout, and none is declared failed. The other nodes' probes go on as before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(long_tests), ignore = "long")]
 async fn test_swim_indirect_ping_real_network() {
@@ -188,7 +188,7 @@ async fn test_swim_indirect_ping_real_network() {
 }
 
 /// All paths to one of four nodes are cut. The direct probe times out, and the helpers do not reach it either. The node
-/// is suspected with this evidence, and declared failed after the pause budget and not before.
+/// is suspected with this evidence, and declared failed after the failure timeout and not before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(long_tests), ignore = "long")]
 async fn test_indirect_ping_via_intermediaries() {

@@ -23,7 +23,7 @@ use crate::service::Service;
 use crate::table::Member;
 use crate::wire::{self, Offer, Purpose};
 
-/// The first pause after a refused offer. It doubles, up to the pause budget.
+/// The first pause after a refused offer. It doubles, up to the failure timeout.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 
 /// How many members are asked to take a shard that cannot wait.

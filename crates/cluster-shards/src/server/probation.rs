@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How often the allowance doubles within a pause budget.
+/// How often the allowance doubles within a failure timeout.
 const DOUBLINGS: u32 = 16;
 
 /// The pause after a failed trial is at least this many times as long as the trial kept its shard out of service.

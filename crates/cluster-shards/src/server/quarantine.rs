@@ -15,7 +15,7 @@ use crate::wire::Suspect;
 const FIRST_PAUSE: u32 = 8;
 const LATER_PAUSE: u32 = 32;
 
-/// The longest pause, and how long a request is remembered after it, in pause budgets.
+/// The longest pause, and how long a request is remembered after it, in failure timeouts.
 const BUDGETS_MAX: u32 = 64;
 
 /// With more, the cause is hardly in the requests.

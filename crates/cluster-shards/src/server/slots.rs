@@ -28,7 +28,7 @@ const MOVES_MAX: usize = 16;
 /// The longest that a request or a probe waits here for a shard that is expected, before its caller looks again.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// After this share of the pause budget without a new server, no further one is expected.
+/// After this share of the failure timeout without a new server, no further one is expected.
 const CALM_SHARE: u32 = 8;
 
 /// Locks are taken in this order: the slots, the group's table, one slot.
@@ -155,7 +155,8 @@ impl<S: Service> Slots<S> {
     }
 
     /// The permit for a shard without state that nobody has asked for. It waits while servers keep arriving, for at most
-    /// the pause budget. Otherwise the first server of a cold start would load nearly every shard, only to hand it over.
+    /// the failure timeout. Otherwise the first server of a cold start would load nearly every shard, only to hand it
+    /// over.
     pub(super) async fn unhurried_permit(&self, is_retry: bool) -> LoadPermit {
         let budget = self.group.pause_budget;
         let is_first = !self.has_begun_loading.swap(true, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Compares settings, to choose the defaults: observers, probe rate, pause budget and votes.
+//! Compares settings, to choose the defaults: observers, probe rate, failure timeout and votes.
 
 use std::time::Duration;
 

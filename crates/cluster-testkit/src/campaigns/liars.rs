@@ -1,6 +1,6 @@
 //! Tests a cluster with one lying member. Whatever it says, no honest member that can answer may be declared failed or
 //! taken to have left, none may give up its name or report a conflict, and a member that dies must be declared failed
-//! within about twice the pause budget.
+//! within about twice the failure timeout.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,7 +34,7 @@ struct Timeline {
     loss: f64,
     /// An honest member, and the time after the first lie at which it is killed.
     crash: Option<(usize, Duration)>,
-    /// An honest member that is paused for less than the pause budget, with start and duration.
+    /// An honest member that is paused for less than the failure timeout, with start and duration.
     pause: Option<(usize, Duration, Duration)>,
     leave: Option<(usize, Duration)>,
     /// A new member joins through this one, which may be the liar.

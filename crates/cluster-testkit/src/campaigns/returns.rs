@@ -109,7 +109,7 @@ pub fn run_world(seed: u64) -> Vec<String> {
     }
     world.run_for(budget * 3);
     world.stop_lying();
-    // A single vote convicts after six pause budgets.
+    // A single vote convicts after six failure timeouts.
     world.run_for(budget * 7);
     judge(&world, &course, back).into_iter().map(|what| format!("{what} ({course:?})")).collect()
 }

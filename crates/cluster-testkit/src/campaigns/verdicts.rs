@@ -5,20 +5,20 @@ use std::time::Duration;
 use crate::leaders::{Schedule, Step};
 use crate::scenario::{Act, Scenario};
 
-/// The time between two steps: less than a verdict takes, and ten pause budgets.
+/// The time between two steps: less than a verdict takes, and ten failure timeouts.
 pub const PACES: [Duration; 2] = [Duration::from_millis(3_300), Duration::from_secs(63)];
 
 /// When the first step is taken.
 const SETTLED: Duration = Duration::from_secs(10);
 
-/// A pause lasts until the next step, and longer than the pause budget.
+/// A pause lasts until the next step, and longer than the failure timeout.
 const PAUSE_MIN: Duration = Duration::from_secs(7);
 
 /// The time after the last heal.
 const QUIET: Duration = Duration::from_secs(60);
 
-/// The same for the last of several nodes: it takes six pause budgets for its verdicts, and as many for each of up to
-/// eight points of local health.
+/// The same for the last of several nodes: it takes six failure timeouts for its verdicts, and as many for each of up
+/// to eight points of local health.
 const QUIET_ALONE: Duration = Duration::from_secs(360);
 
 /// Reports are told apart by the millisecond, so a process does not start in the one in which the former ends.

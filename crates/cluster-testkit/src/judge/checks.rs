@@ -36,7 +36,7 @@ pub(crate) fn excuse_closing_links(findings: &mut Vec<Finding>, stage: &mut impl
 
 /// Runs every check on a world whose run is over.
 ///
-/// `pause_budget` is the pause budget P of the nodes.
+/// `pause_budget` is the failure timeout P of the nodes.
 pub(crate) fn check_all(scenario: &Scenario, stage: &impl World, pause_budget: Duration) -> Vec<Finding> {
     check(scenario, stage, pause_budget, Checkers::OracleAndJudge)
 }

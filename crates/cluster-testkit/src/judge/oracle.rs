@@ -29,7 +29,7 @@ const NEWS_MS: u64 = 500;
 /// How long a list of members may be under way: what a stream loses is sent again until its request times out.
 const LIST_MS: u64 = 3_000;
 
-/// Within this many pause budgets, a death is known.
+/// Within this many failure timeouts, a death is known.
 const KNOWN_WITHIN: u64 = 3;
 
 #[derive(Debug)]
@@ -133,7 +133,7 @@ impl Oracle<'_> {
         self.story.held(sender, about, at).is_none() && self.packets.senders(sender).any(tells)
     }
 
-    /// A node that runs, and reaches a majority in every pause budget, comes to know that a process has died.
+    /// A node that runs, and reaches a majority in every failure timeout, comes to know that a process has died.
     fn check_death(&self, gone: usize, process: &Process, findings: &mut Findings) {
         let (died, budget) = (process.ran.to, self.pause_budget);
         let by = died.saturating_add(KNOWN_WITHIN * budget);

@@ -40,7 +40,7 @@ pub(super) struct Verdicts<'a> {
     pub(super) story: &'a History,
     pub(super) links: &'a Links,
     packets: Option<&'a Packets>,
-    /// The pause budget P in milliseconds.
+    /// The failure timeout P in milliseconds.
     pub(super) pause_budget: u64,
     up: RefCell<HashMap<usize, std::rc::Rc<[Span]>>>,
 }

@@ -25,7 +25,7 @@ use crate::transport::LinkClass;
 /// The wall-clock time since 1970, for checking certificates.
 pub type UnixTime = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// A connection on which nothing was received for this long has ended. Well above the pause budget P, so that a
+/// A connection on which nothing was received for this long has ended. Well above the failure timeout P, so that a
 /// tolerated pause closes nothing.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 

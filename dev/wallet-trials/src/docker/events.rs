@@ -20,7 +20,7 @@ const MEMORY_MIB: usize = 96;
 /// For this long a replica that has lost its shards stays short of memory, so that the kernel may still kill it.
 const STALL: Duration = Duration::from_secs(20);
 
-/// How much time the quota has to withhold from a replica: more than the pause budget.
+/// How much time the quota has to withhold from a replica: more than the failure timeout.
 const WITHHELD: Duration = Duration::from_secs(7);
 
 pub(super) async fn example(project: &Project) -> Result<(), Failure> {

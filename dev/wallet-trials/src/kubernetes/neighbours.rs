@@ -41,7 +41,7 @@ pub(super) async fn copied_token(a: &Namespace) -> Result<(), Failure> {
     let token = format!("echo {}", a.shell("cluster token new").await?);
     let install = async |namespace: &Namespace| {
         let commands = namespace.commands(agents::INSTALL)?;
-        require(commands.contains("cluster token new"), "the manual should draw a token")?;
+        require(commands.contains("cluster token new"), "the manual should generate a token")?;
         namespace.shell(&commands.replace("cluster token new", &token)).await?;
         namespace.until_joined(6).await
     };

@@ -17,7 +17,7 @@ use super::remote;
 /// The bound of every wait for the cluster.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Longer than the pause budget, so that callers wait out a crash.
+/// Longer than the failure timeout, so that callers wait out a crash.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct Fleet {

@@ -28,7 +28,7 @@ const KILL_MARGIN: Duration = Duration::from_millis(100);
 /// How often the agent is asked within the time that is left.
 const QUESTIONS: u32 = 8;
 
-/// The agent ends an attempt within its pause budget. This is four times that of the slowest profile.
+/// The agent ends an attempt within its failure timeout. This is four times that of the slowest profile.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long finding the reason for a timeout may delay the exit.

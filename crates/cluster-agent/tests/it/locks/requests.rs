@@ -150,7 +150,7 @@ fn no_successor_begins_within_the_promised_time_however_the_agent_ends() {
 #[test]
 fn a_shutdown_that_cannot_wait_for_the_promised_time_releases_nothing() {
     let site = Site::new("demo");
-    // Its pause budget is longer than a shutdown waits.
+    // Its failure timeout is longer than a shutdown waits.
     let agents = site.cluster(2, &["--profile", "lan", "--admin", "127.0.0.1:0", "--roster", "n1"]);
     let holder = Client::at(&agents[1]);
     let token = holder.acquire();

@@ -143,7 +143,7 @@ impl Fleet {
         self.await_keys();
     }
 
-    /// Cuts two agents off from the others until each side suspects the other, which is within the pause budget.
+    /// Cuts two agents off from the others until each side suspects the other, which is within the failure timeout.
     fn partition(&mut self, traffic: &Traffic, apart: [usize; 2]) {
         let marks = self.marks();
         apart.iter().for_each(|i| self.lan.switch(i + 1, 1));

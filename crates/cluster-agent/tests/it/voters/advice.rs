@@ -35,7 +35,7 @@ impl Fleet {
 #[ignore = "needs networks of its own: cargo xtask integration voters"]
 fn rosters_that_are_incomplete_or_differ() {
     let mut fleet = Fleet::new();
-    // This advice lasts one pause budget, so a long one leaves time to read it.
+    // This advice lasts one failure timeout, so a long one leaves time to read it.
     fleet.profile = "wan";
     fleet.start_with('a', "a,b,typo");
     fleet.until_advised("a", "restart no other voter until then");

@@ -1,6 +1,6 @@
 //! Records without I/O whether the store answers a group's calls in time.
 //!
-//! A call is *prompt* if it succeeds within a quarter of the pause budget. Any prompt call ends the *trouble* that
+//! A call is *prompt* if it succeeds within a quarter of the failure timeout. Any prompt call ends the *trouble* that
 //! others have begun, so one damaged row or one long commit does not count against the way to the store.
 //!
 //! But polls stay prompt on a way that loses only *large* calls: long questions or answers, as with a wrong MTU, or commits.
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A request waits only this long for the call before its own, whatever the pause budget.
+/// A request waits only this long for the call before its own, whatever the failure timeout.
 const PROMPT_MAX: Duration = Duration::from_secs(2);
 
 pub(super) const LARGE_CALLS_FAIL: &str = "the store cannot be reached by large calls or by commits, although small \

@@ -178,7 +178,7 @@ fn report_lag(
     set_lag(group, PolledLag { total: lag.max(least.total), queued: late_by.max(least.queued) });
     if late_by > LATE {
         let advice = match group.monitor.activity().is_store_slow() {
-            true => "the store's commits are slow, so mend that first",
+            true => "the store's commits are slow, so fix that first",
             false => "if that does not fall, look for a slow handler, or raise messages_at_once or messages_per_second",
         };
         let problem = format!("a message for the key {key:?} is {} s late: {advice}", late_by.as_secs());

@@ -137,7 +137,7 @@ impl Pool {
         if let Some(Shortage { granted, error, .. }) = state.shortage.as_ref().filter(is_current) {
             let advice = match errors::is_one_too_many(error) {
                 true => "raise its limit".to_owned(),
-                false => format!("mend the login before those close, because a new one fails with: {error}"),
+                false => format!("fix the login before those close, because a new one fails with: {error}"),
             };
             return Some(format!(
                 "it grants only {granted} of {CONNECTIONS} connections, so calls wait for each other: {advice}"

@@ -16,7 +16,7 @@ pub(crate) enum IsolationLevel {
     InContact,
     /// It has not. It says so in its datagrams, and counts no vote but its own.
     Deaf,
-    /// Nor within half the pause budget and a period. It tells its application.
+    /// Nor within half the failure timeout and a period. It tells its application.
     Isolated,
 }
 
@@ -134,7 +134,7 @@ impl Isolation {
         self.unshared.iter()
     }
 
-    /// Whether the other members have had the pause budget to contradict the unshared conclusions.
+    /// Whether the other members have had the failure timeout to contradict the unshared conclusions.
     pub(crate) fn is_time_to_share(&self, now: Instant) -> bool {
         self.share_at.is_some_and(|at| now >= at)
     }

@@ -34,7 +34,7 @@ pub(crate) enum FailureReport {
     New,
     /// It is not believed yet.
     Unconfirmed,
-    /// It is from a second member, or the first has insisted for six pause budgets.
+    /// It is from a second member, or the first has insisted for six failure timeouts.
     Confirmed,
 }
 

@@ -5,7 +5,7 @@
 //! connection. If the kernel says that no process is there any more, and the process sends nothing, this node accuses
 //! the member and cites the kernel. Two such accusers on different machines make a verdict, if there is no sign of life
 //! during a grace period after the second. A single one only makes an ordinary suspicion, unless no other observer is
-//! left. Everything else waits for the pause budget, in `assessment`.
+//! left. Everything else waits for the failure timeout, in `assessment`.
 
 use std::time::Duration;
 

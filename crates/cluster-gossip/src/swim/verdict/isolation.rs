@@ -13,7 +13,7 @@ use crate::swim::known::records::Arrival;
 use crate::swim::probe::round::Cause;
 
 impl Swim {
-    /// Whether this node has lost contact with all others: it has heard none of them for half the pause budget and a
+    /// Whether this node has lost contact with all others: it has heard none of them for half the failure timeout and a
     /// period (4.15 s in `lan`), or has none left and has been in touch with no newcomer since it declared one failed by silence.
     #[must_use]
     pub fn is_isolated(&self, now: Instant) -> bool {

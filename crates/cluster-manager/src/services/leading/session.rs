@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::term::Renewal;
 use super::{Leading, StopReason, Term};
 
-/// Terms that are renewed together. They last for the pause budget from the beginning of the last renewal.
+/// Terms that are renewed together. They last for the failure timeout from the beginning of the last renewal.
 #[derive(Debug)]
 pub struct Session {
     leading: Arc<Leading>,

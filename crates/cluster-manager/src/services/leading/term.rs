@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::machine::clock::Clock;
 
-/// How often within the pause budget a job's task shows that it still runs.
+/// How often within the failure timeout a job's task shows that it still runs.
 const CONFIRMATIONS: u32 = 8;
 
 /// The time for which this node leads a name; see [`Cluster::lead`](crate::Cluster::lead). Cheap to clone.

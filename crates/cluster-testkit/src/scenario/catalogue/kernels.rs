@@ -12,7 +12,7 @@ fn with_lifelines() -> Scenario {
 }
 
 /// The paths may have a round trip of 120 ms, and `buggify!` may delay the loops: detection still takes a fraction of
-/// the pause budget.
+/// the failure timeout.
 pub(super) fn killed(draws: &mut Draws) -> Scenario {
     let nodes = few(draws);
     let at = settled(draws);

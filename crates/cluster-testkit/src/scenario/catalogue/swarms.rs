@@ -9,7 +9,7 @@ use super::{few, secs, settled};
 /// Enough time for the slowest promise: the reconnector's back-off, then the exchange of member lists.
 const QUIET: std::time::Duration = secs(60);
 
-/// Ten pause budgets: a single vote takes six.
+/// Ten failure timeouts: a single vote takes six.
 const LASTING_MAX_MS: u64 = 63_000;
 
 fn over(draws: &mut Draws, nodes: usize) -> Scenario {

@@ -22,7 +22,7 @@ use connection::Delays;
 
 pub(super) const KEPT: &str = "a replica keeps a shard that it cannot serve";
 
-/// Ten seconds between two commits, and three pause budgets for the shard to move.
+/// Ten seconds between two commits, and three failure timeouts for the shard to move.
 const UNSERVED_MAX: Duration = Duration::from_millis(10_000 + 3 * 6_300);
 
 /// Long enough for a late commit to arrive, and for the invariant to fail after that.
