@@ -134,6 +134,10 @@ struct OperationsBackups;
 struct OperationsTroubleshooting;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/operations/durable-troubleshooting.md")]
+struct OperationsDurableTroubleshooting;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/operations/upgrades.md")]
 struct OperationsUpgrades;
 

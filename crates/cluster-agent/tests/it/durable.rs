@@ -1,4 +1,4 @@
-//! An operator's work on real wallets. The runbooks of `docs/operations/troubleshooting.md` and
+//! An operator's work on real wallets. The runbooks of `docs/operations/durable-troubleshooting.md` and
 //! `docs/operations/backups.md` are run as they are written.
 
 mod alerts;

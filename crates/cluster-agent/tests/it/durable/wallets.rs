@@ -15,7 +15,7 @@ use crate::admin::get;
 use crate::agent::{TIMEOUT, has, new_token, text, within};
 
 const PAGES: &str = concat!(
-    include_str!("../../../../../docs/operations/troubleshooting.md"),
+    include_str!("../../../../../docs/operations/durable-troubleshooting.md"),
     include_str!("../../../../../docs/operations/backups.md")
 );
 
