@@ -1,6 +1,7 @@
 //! Builds the manual and the API reference into one folder, and checks the links from the first to the second.
 //!
 //! In the repository, those links lead to source files. mdbook reads a copy of the pages, in which they lead to rustdoc.
+//! The book lacks the repository's other files, so a link to one leaves only its path there.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -66,7 +67,7 @@ fn copy_pages(from: &Path, to: &Path, api: &str) -> io::Result<()> {
                 copy_pages(&from, &to, &format!("../{api}"))?;
             }
         } else if from.extension().is_some_and(|ending| ending == "md") {
-            fs::write(to, with_links_to_rustdoc(&fs::read_to_string(from)?, api))?;
+            fs::write(to, with_links_of_book(&fs::read_to_string(from)?, api))?;
         } else {
             fs::copy(from, to)?;
         }
@@ -74,12 +75,15 @@ fn copy_pages(from: &Path, to: &Path, api: &str) -> io::Result<()> {
     Ok(())
 }
 
-fn with_links_to_rustdoc(page: &str, api: &str) -> String {
+fn with_links_of_book(page: &str, api: &str) -> String {
     let mut lines = Vec::from_iter(page.split_inclusive('\n').map(str::to_owned));
+    let to_root = api.replace("api", "../");
     for link in markdown::links(page) {
+        let line = &mut lines[link.line - 1];
         if let Some(item) = link.rustdoc() {
-            let line = &mut lines[link.line - 1];
             *line = line.replace(&format!("]({})", link.target), &format!("]({api}/{item})"));
+        } else if let Some(path) = link.file.strip_prefix(&to_root) {
+            *line = line.replace(&link.with_text(path), &format!("`{path}`"));
         }
     }
     lines.concat()
@@ -115,6 +119,13 @@ mod tests {
             assert_eq!(fs::read_to_string(copy.path().join(file)).unwrap(), wanted);
         }
         assert_eq!(fs::read(copy.path().join("a.png")).unwrap(), [0xff]);
+    }
+
+    #[test]
+    fn in_the_book_a_link_to_another_file_of_the_repository_is_its_path() {
+        let page = "[`deploy/a.md`](../../deploy/a.md#b) and [`b.md`](../b.md)";
+        assert_eq!(with_links_of_book(page, "../api"), "`deploy/a.md` and [`b.md`](../b.md)");
+        assert_eq!(with_links_of_book("[`A.md`](../A.md)", "api"), "`A.md`");
     }
 
     #[test]

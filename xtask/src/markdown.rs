@@ -20,6 +20,11 @@ impl<'a> Link<'a> {
     pub(crate) fn rustdoc(&self) -> Option<&'a str> {
         self.title.filter(|_| Path::new(self.file).extension().is_some_and(|ending| ending == "rs"))
     }
+
+    /// How the link is written if its text is this path.
+    pub(crate) fn with_text(&self, path: &str) -> String {
+        format!("[`{path}`]({})", self.target)
+    }
 }
 
 /// A fenced block of code.

@@ -21,7 +21,7 @@ pub(crate) struct ApiLink {
 }
 
 /// A finding for each link to a missing file, heading or item, and for each other link from a page of the book to a
-/// file outside it.
+/// file outside it, unless that link shows the file's path.
 pub(super) fn check(root: &Path, texts: &Texts) -> Vec<String> {
     let book = book(texts);
     let mut findings = Vec::new();
@@ -31,6 +31,7 @@ pub(super) fn check(root: &Path, texts: &Texts) -> Vec<String> {
             let to = texts::resolve(page, file);
             let linked = texts.get(&to);
             let lacks = |anchor: &&str| linked.is_some_and(|text| !markdown::anchors(text).contains(*anchor));
+            let shows_path = !to.starts_with("docs") && text.contains(&link.with_text(&to.to_string_lossy()));
             let why = if linked.is_none() && !root.join(&to).exists() {
                 format!("{file}, which is not there")
             } else if let Some(item) = link.rustdoc() {
@@ -40,8 +41,8 @@ pub(super) fn check(root: &Path, texts: &Texts) -> Vec<String> {
                     }
                     _ => continue,
                 }
-            } else if book.contains(page) && !book.contains(&to) {
-                format!("{file}, which is not in the book: list it in {CONTENTS}, or name it without a link")
+            } else if book.contains(page) && !book.contains(&to) && !shows_path {
+                format!("{file}, which is not in the book: list it in {CONTENTS}, or make its path the link's text")
             } else if let Some(anchor) = anchor.filter(|_| texts::is_page(&to)).filter(lacks) {
                 format!("{file}#{anchor}, which is no heading")
             } else {
@@ -135,6 +136,7 @@ mod tests {
     fn a_link_needs_its_file_its_heading_and_a_place_in_the_book() {
         let root = tempfile::tempdir().unwrap();
         assert_eq!(check(root.path(), &texts("[a](#here) [b](../b.md) [c](../b.md#over-there)")), [""; 0]);
+        assert_eq!(check(root.path(), &texts("[`README.md`](../../README.md)")), [""; 0]);
         for (link, why) in [
             ("#over-there", "is no heading"),
             ("../b.md#here", "is no heading"),
