@@ -381,6 +381,8 @@ impl Worker {
             let (stream, observer) = match listener.accept() {
                 Ok(accepted) => accepted,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
+                // mio could not read the address of a peer that has already gone.
+                Err(error) if error.raw_os_error().is_none() => continue,
                 // The socket no longer listens.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                     self.listener = None;
