@@ -1,7 +1,9 @@
 //! Agents as child processes. They are always ended, and every wait for their output has a limit.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
+use std::iter::repeat_with;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
@@ -15,6 +17,8 @@ pub(crate) use outside_tools::stage::{checked, nodes_or};
 
 /// Longer than anything may take on a loaded machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+
+const ANY_PORT: &str = "127.0.0.1:0";
 
 pub(crate) fn cluster_command() -> Command {
     command_of(Path::new(env!("CARGO_BIN_EXE_cluster")))
@@ -152,16 +156,36 @@ impl Site {
 
     /// Starts an agent and waits until it is ready.
     pub(crate) fn agent(&self, name: &str, args: &[&str]) -> Agent {
-        let agent = self.spawn(name, "127.0.0.1:0", args);
+        let agent = self.spawn(name, ANY_PORT, args);
         agent.ready()
     }
 
     /// Starts `count` agents that join through the first, and waits until each knows all others.
     pub(crate) fn cluster(&self, count: usize, args: &[&str]) -> Vec<Agent> {
-        let mut agents = vec![self.agent("n1", args)];
+        Self::cluster_by(count, args, |name, args| self.spawn(name, ANY_PORT, args))
+    }
+
+    /// The same for agents that will restart at their addresses. The kernel may give a port that it has chosen to
+    /// another process while the agent is down, so each port 0, also in `args`, becomes one that it never chooses.
+    pub(crate) fn cluster_on_fixed_ports(&self, count: usize, args: &[&str]) -> Vec<Agent> {
+        // A port counts as free until its agent has bound it.
+        let mut taken = BTreeSet::new();
+        let mut ports = repeat_with(|| outside_tools::free_port().expect("a port")).filter(|port| taken.insert(*port));
+        let mut fixed = |arg: &str| match arg {
+            ANY_PORT => format!("127.0.0.1:{}", ports.next().expect("no end")),
+            other => other.to_owned(),
+        };
+        Self::cluster_by(count, args, |name, args| {
+            let args = Vec::from_iter(args.iter().copied().map(&mut fixed));
+            self.spawn(name, &fixed(ANY_PORT), &Vec::from_iter(args.iter().map(String::as_str)))
+        })
+    }
+
+    fn cluster_by(count: usize, args: &[&str], mut spawn: impl FnMut(&str, &[&str]) -> Agent) -> Vec<Agent> {
+        let mut agents = vec![spawn("n1", args).ready()];
         let seed = agents[0].bind.clone();
         let joining = [args, &["--join", &seed]].concat();
-        let rest: Vec<Agent> = (2..=count).map(|i| self.spawn(&format!("n{i}"), "127.0.0.1:0", &joining)).collect();
+        let rest: Vec<Agent> = (2..=count).map(|i| spawn(&format!("n{i}"), &joining)).collect();
         agents.extend(rest.into_iter().map(Agent::ready));
         let names: Vec<String> = agents.iter().map(|agent| agent.name.clone()).collect();
         for agent in &mut agents {

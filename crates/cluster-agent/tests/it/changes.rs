@@ -24,7 +24,7 @@ fn times(agent: &mut Agent, event: &str, node: &str) -> usize {
 #[test]
 fn a_rolling_restart_is_a_series_of_leaves_and_rejoins() {
     let site = Site::new("prod");
-    let mut agents = site.cluster(nodes_or(5), &[]);
+    let mut agents = site.cluster_on_fixed_ports(nodes_or(5), &[]);
     let count = agents.len();
     let onset = Instant::now();
     for i in 0..count {
@@ -175,7 +175,7 @@ fn copy(from: &std::path::Path, to: &std::path::Path) {
 #[test]
 fn half_of_a_cluster_dies_at_once_and_is_back() {
     let site = Site::new("prod");
-    let mut agents = site.cluster(nodes_or(8), &[]);
+    let mut agents = site.cluster_on_fixed_ports(nodes_or(8), &[]);
     let count = agents.len();
     let mut dying = agents.split_off(count / 2);
     for survivor in &mut agents {

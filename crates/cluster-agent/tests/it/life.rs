@@ -136,7 +136,7 @@ fn a_stop_of_five_seconds_fails_nobody_where_packets_go_over_tcp() {
 fn the_same_command_line_after_a_kill_is_the_same_node_with_a_new_life() {
     let site = Site::new("prod");
     for restarted in [2, 0] {
-        let mut agents = site.cluster(4, &["--admin", "127.0.0.1:0"]);
+        let mut agents = site.cluster_on_fixed_ports(4, &["--admin", "127.0.0.1:0"]);
         let (seed, name) = (agents[1].bind.clone(), agents[restarted].name.clone());
         let (bind, admin) = (agents[restarted].bind.clone(), agents[restarted].admin.clone().expect("an address"));
         let former = agents[1 + usize::from(restarted == 2) * 2].until_event("joined", &name);
@@ -160,7 +160,7 @@ fn the_same_command_line_after_a_kill_is_the_same_node_with_a_new_life() {
 #[test]
 fn a_restart_that_was_announced_is_no_end() {
     let site = Site::new("prod");
-    let mut agents = site.cluster(3, &["--admin", "127.0.0.1:0"]);
+    let mut agents = site.cluster_on_fixed_ports(3, &["--admin", "127.0.0.1:0"]);
     let leaver = agents.pop().expect("the third");
     let (bind, admin) = (leaver.bind.clone(), leaver.admin.clone().expect("an address"));
     let told = cluster(&["leave", "--restart-within", "60s", "--admin", &admin]);

@@ -18,7 +18,7 @@ fn post(from: &Agent, route: &str, text: &str) -> (u16, String) {
 #[test]
 fn a_member_that_was_killed_and_is_back_gets_the_next_message_and_request() {
     let site = Site::new("prod");
-    let mut agents = site.cluster(2, &["--admin", "127.0.0.1:0"]);
+    let mut agents = site.cluster_on_fixed_ports(2, &["--admin", "127.0.0.1:0"]);
     let (mut second, mut first) = (agents.pop().expect("two"), agents.pop().expect("two"));
     for (route, moves) in [("/send", false), ("/request", false), ("/send", true), ("/request", true)] {
         assert_eq!(post(&first, route, "before").0, 200);

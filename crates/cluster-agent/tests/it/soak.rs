@@ -141,7 +141,7 @@ fn soak() {
     let span = std::env::var("INTEGRATION_SOAK_SECONDS").ok().and_then(|s| s.parse().ok()).unwrap_or(20);
     let span = Duration::from_secs(span);
     let site = Site::new("prod");
-    let agents = site.cluster(nodes_or(6), &["--profile", "local", "--admin", "127.0.0.1:0"]);
+    let agents = site.cluster_on_fixed_ports(nodes_or(6), &["--profile", "local", "--admin", "127.0.0.1:0"]);
     let count = agents.len();
     let mut soak = Soak { site, agents, draws: Draws(0x9e37_79b9_7f4a_7c15), delivered: 0, unknown: 0 };
     let started = Instant::now();

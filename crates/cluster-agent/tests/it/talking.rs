@@ -38,7 +38,7 @@ fn a_text_is_written_by_its_receiver_and_an_echo_comes_back() {
 #[test]
 fn keys_are_read_again_and_who_is_revoked_is_let_in_no_more() {
     let site = Site::new("prod");
-    let mut agents = site.cluster(3, &["--admin", "127.0.0.1:0"]);
+    let mut agents = site.cluster_on_fixed_ports(3, &["--admin", "127.0.0.1:0"]);
     let pki = site.pki();
     let pki = pki.to_str().expect("a path");
     let (seed, admin) = (agents[0].bind.clone(), agents[0].admin.clone().expect("an admin address"));
@@ -80,9 +80,11 @@ fn keys_are_read_again_and_who_is_revoked_is_let_in_no_more() {
         agent.until("the end of its link", |line| line["event"] == "link_down" && line["node"] == "n3");
     }
     let third = agents.remove(2);
+    let bind = third.bind.clone();
     third.signal(Signal::KILL);
+    third.wait();
     // It returns with keys that used to be valid, and every member rejects it.
-    let mut third = site.spawn("n3", &third.bind, &["--join", &seed]).ready();
+    let mut third = site.spawn("n3", &bind, &["--join", &seed]).ready();
     let refused = third.until("a refusal", |line| line["event"] == "join_failed");
     assert!(refused["reason"].as_str().is_some_and(|reason| reason.contains("revoked")), "{refused}");
     let health = cluster(&["health", "--admin", &admin]);
