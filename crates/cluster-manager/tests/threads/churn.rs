@@ -4,12 +4,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use cluster_manager::pool::LinkClass;
-use cluster_manager::{Authority, Cluster};
+use cluster_manager::{Authority, Cluster, OrderKey, Request};
 use outside_tools::stage::{TIMEOUT, checked, until};
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 
-use crate::traffic::{CALLS_PER_FLOW, Journal, Order};
+use crate::traffic::{CALLS_PER_FLOW, ECHO, Journal, Order};
 use crate::{TURN, heap};
 
 const ROUNDS: u64 = 60;
@@ -93,13 +93,32 @@ impl Fleet {
         last
     }
 
-    /// The heap after one more visitor, whose end removes what was kept to recognise the duplicates of the others.
+    /// A visit that removes what depends on the last calls. A request with a key collects the replies that a broken link
+    /// has left at a resident. The visitor's end removes what was kept to recognise the duplicates of the others.
+    async fn run_quietly(&self, round: u64) {
+        let visitor = self.start(&format!("visitor-{round}")).await;
+        for from in &self.residents {
+            for to in self.residents.iter().chain([&visitor]) {
+                let mut request = Request::new(ECHO, "", TIMEOUT);
+                request.order_key = Some(OrderKey::of(round));
+                from.call(to.node(), request).await.unwrap();
+            }
+        }
+        self.end(visitor).await;
+    }
+
+    /// The smaller heap after the last two rounds, which are quiet. A node may keep its last closed peer until the next.
     async fn heap_after(&mut self, rounds: Range<u64>) -> isize {
-        self.run(rounds.start..rounds.end - 1).await;
+        let quiet = rounds.end - 2..rounds.end;
+        self.run(rounds.start..quiet.start).await;
         self.at_rest().await;
-        self.run(rounds.end - 1..rounds.end).await;
-        self.at_rest().await;
-        heap()
+        let mut least = isize::MAX;
+        for round in quiet {
+            self.run_quietly(round).await;
+            self.at_rest().await;
+            least = least.min(heap());
+        }
+        least
     }
 }
 

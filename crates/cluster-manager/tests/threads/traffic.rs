@@ -16,6 +16,9 @@ use outside_tools::stage::TIMEOUT;
 const COMPUTES: Channel = Channel(1);
 const PROMPT: Channel = Channel(2);
 
+/// Echoes, without an entry in the journal.
+pub(crate) const ECHO: Channel = Channel(3);
+
 pub(crate) const CALLS_PER_FLOW: u64 = 16;
 
 /// A flow and a position in it.
@@ -44,6 +47,7 @@ struct Entries {
 impl Journal {
     pub(crate) fn router(&self) -> Router {
         let router = Router::new();
+        router.on_request(ECHO, request_fn(|_, body| async { Ok(body) })).unwrap();
         for channel in [COMPUTES, PROMPT] {
             let journal = self.clone();
             let answer = move |_, body| journal.clone().handle(channel, body).map(Ok);
