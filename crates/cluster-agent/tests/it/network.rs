@@ -11,6 +11,7 @@ mod disks;
 mod joining;
 mod lan;
 mod names;
+#[cfg(target_os = "linux")]
 mod queues;
 mod replicas;
 mod token;
