@@ -70,7 +70,7 @@ fn follow(root: &Path, project: &Path, pages: &[Page]) -> Outcome {
     shell::run(project, "cargo", &["tree", "--depth=1"])?;
     let target = crate::target(root).join("drift");
     let test = ["test", "--no-fail-fast", "--config=profile.dev.debug=false", "--target-dir", text_of(&target)?];
-    shell::run(project, "cargo", &test)
+    shell::run(project, "cargo", &[&test[..], &["--", "--skip", "the_manual_shows_a_real_report"]].concat())
 }
 
 /// Runs the reproducer of quinn's bug on the newest quinn, and fails if the bug is gone.

@@ -75,7 +75,8 @@ fn runs() {
     main();
 }
 
-/// The manual shows the report of this failure, and some lines of its trace.
+/// The manual shows the report of this failure, and some lines of its trace. `cargo xtask drift` compiles this test
+/// in a user's project, which has only the manual's dependencies and no page, and skips it there.
 #[test]
 fn the_manual_shows_a_real_report() {
     let lying_disk = Simulation::new(3)
@@ -86,17 +87,19 @@ fn the_manual_shows_a_real_report() {
         .restart(5 * S..7 * S, 0)
         .split(12 * S..17 * S, [0], [1, 2])
         .then_quiet(20 * S);
-    let dir = tempfile::tempdir().unwrap();
+    let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("real-report");
+    let _absent_at_first = std::fs::remove_dir_all(&dir);
     let run = || {
-        let failure = lying_disk.try_run_into(dir.path(), 600 * S).unwrap_err();
-        failure.to_string().replace(dir.path().to_str().unwrap(), "target/simulation")
+        let failure = lying_disk.try_run_into(&dir, 600 * S).unwrap_err();
+        failure.to_string().replace(dir.to_str().unwrap(), "target/simulation")
     };
     // A report takes the name of the test from its thread.
     let test = std::thread::Builder::new().name("counting".to_owned());
     let report = std::thread::scope(|scope| test.spawn_scoped(scope, run).unwrap().join().unwrap());
-    let events = std::fs::read_to_string(dir.path().join("counting-0/events.txt")).unwrap();
+    let events = std::fs::read_to_string(dir.join("counting-0/events.txt")).unwrap();
 
-    let page = include_str!("../../../../docs/testing/simulation.md");
+    let page =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testing/simulation.md")).unwrap();
     let blocks = Vec::from_iter(page.split("```text\n").skip(1).filter_map(|rest| rest.split("```").next()));
     assert_eq!(blocks.len(), 2);
     // As for the manual's commands, numbers and spacing may differ, and `...` stands for what is left out.
