@@ -15,6 +15,9 @@ use crate::spans::in_words;
 /// Clocks may differ by this much without harm.
 const CLOCK_APART_MS: u64 = 1_000;
 
+/// Nodes go on working with these problems, so they must not fail a script that runs the doctor.
+const NOTES: [ProblemKind; 2] = [ProblemKind::AUTHORITY_EXPIRING, ProblemKind::BUFFER_SMALL];
+
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -161,8 +164,7 @@ fn own_problems(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
             finding.nodes.push((*node).to_owned());
             if let Some(kind) = answer.checkup.kinds.get(index) {
                 finding.kind.clone_from(kind);
-                // Nodes go on working with an expired authority, so it must not fail a script that runs the doctor.
-                if kind == ProblemKind::AUTHORITY_EXPIRING.as_str() {
+                if NOTES.iter().any(|note| note.as_str() == kind) {
                     finding.level = Level::Note;
                 }
             }
@@ -434,6 +436,21 @@ mod tests {
             format!("{name}\n{}", found.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
         });
         insta::assert_snapshot!(told.join("\n\n"));
+    }
+
+    #[test]
+    fn a_small_buffer_and_an_expiring_authority_do_not_fail_the_doctor() {
+        for (kind, level) in [
+            ("buffer_small", Level::Note),
+            ("authority_expiring", Level::Note),
+            ("certificate_expiring", Level::Problem),
+            ("a_later_versions_kind", Level::Problem),
+        ] {
+            let mut all = healthy();
+            let checkup = &mut all[1].answer.as_mut().unwrap().checkup;
+            (checkup.problems, checkup.kinds) = (vec!["its text".into()], vec![kind.into()]);
+            assert_eq!(Vec::from_iter(of(&all).iter().map(|finding| finding.level)), [level], "{kind}");
+        }
     }
 
     #[test]
