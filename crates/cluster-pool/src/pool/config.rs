@@ -58,8 +58,8 @@ pub struct PoolConfig {
     /// client.
     /// Default: `32`. Range: `0` to `1048576`.
     pub max_per_client: usize,
-    /// A data connection that has been unused for this long is closed. A new handshake costs half a millisecond of CPU
-    /// time, and an open connection tens of kilobytes.
+    /// A data connection that has been unused for this long is closed. An open connection costs memory, and a new one a
+    /// handshake.
     /// Default: `60s`. Range: above `0s`, up to `365d`.
     pub idle_timeout: Duration,
     /// How often the pool looks for idle connections.
