@@ -121,6 +121,9 @@ const PLACES: [Place; 9] = [
     },
 ];
 
+/// The programs that the agent's tests look for in its directory. Each has the name of its package.
+const BESIDE_THE_AGENT: [&str; 3] = ["counter", "wallet", "cluster-durable"];
+
 /// The module whose tests need an optimised agent and an idle machine, and so are in no suite.
 const MEASUREMENTS: &str = "measured";
 
@@ -212,8 +215,8 @@ pub(super) fn build(root: &Path, args: &IntegrationArgs) -> Result<Vec<Stage>, S
 /// features differ, and each alone would compile the whole stack again.
 fn build_release(root: &Path, places: &[Place]) -> Result<Vec<Built>, String> {
     let mut agent = vec!["build", "--release", "--features=process-tests"];
-    // The voters' tests run this example.
-    let mut others = vec!["build", "--release", "--package=counter", "--bin=counter"];
+    let mut others = vec!["build", "--release", "--features=cluster-durable/tool"];
+    others.extend(BESIDE_THE_AGENT.into_iter().flat_map(|program| ["--package", program, "--bin", program]));
     for place in places {
         let command = if place.package == "cluster-agent" { &mut agent } else { &mut others };
         command.extend(["--package", place.package, "--test", place.target]);
