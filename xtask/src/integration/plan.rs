@@ -127,6 +127,9 @@ const BESIDE_THE_AGENT: [&str; 3] = ["counter", "wallet", "cluster-durable"];
 /// The module whose tests need an optimised agent and an idle machine, and so are in no suite.
 const MEASUREMENTS: &str = "measured";
 
+/// Needs a free CPU: a sender keeps an interface busy from a queue of a few packets only if it is woken promptly.
+const RUNS_ALONE: &str = "network::queues::large_bodies_queue_little_at_a_slow_interface_whichever_side_sends";
+
 /// Takes minutes, so `--quick` leaves it out: whole modules, and single tests.
 const LONG: [&str; 6] = [
     "churn",
@@ -199,14 +202,16 @@ pub(super) fn build(root: &Path, args: &IntegrationArgs) -> Result<Vec<Stage>, S
         };
         let tests = all.into_iter().filter(|name| place.has(name) && wanted(place.stage, name, &ignored, args));
         let tests = tests.filter(|name| !is_for_suites || is_in_suites(name));
-        stages.push(Stage {
+        let (alone, together) = tests.map(|name| Test { name }).partition(|test| test.name == RUNS_ALONE);
+        let at_once = if !has_measurements && place.stage == "processes" { 2 } else { place.at_once };
+        stages.extend([(together, at_once), (alone, 1)].map(|(tests, at_once)| Stage {
             name: place.stage,
             dir: root.join(place.within).join(place.package),
-            at_once: if !has_measurements && place.stage == "processes" { 2 } else { place.at_once },
+            at_once,
             networks: place.networks,
-            tests: tests.map(|name| Test { name }).collect(),
+            tests,
             program: program.path.into(),
-        });
+        }));
     }
     Ok(stages)
 }
