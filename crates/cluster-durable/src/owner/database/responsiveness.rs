@@ -81,7 +81,9 @@ impl Responsiveness {
 
     /// Whether small calls pass, while a large one has been missing for longer than a prompt one takes.
     pub(super) fn loses_only_large_calls(&self, now: Instant) -> bool {
-        self.trouble.is_none() && self.misses_large_call(now)
+        // Hanging commits time out in step with the probe, so the last call that has ended may be one of them.
+        let do_small_calls_pass = self.trouble.is_none() || self.is_prompt(now, Duration::ZERO);
+        do_small_calls_pass && self.misses_large_call(now)
     }
 
     fn misses_large_call(&self, now: Instant) -> bool {
@@ -98,5 +100,33 @@ impl Responsiveness {
     /// Whether prompt answers keep coming, if a call begins at most `pause` after the end of the last.
     pub(crate) fn is_prompt(&self, now: Instant, pause: Duration) -> bool {
         self.last_prompt.is_some_and(|at| now - at <= pause + self.limit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const S: Duration = Duration::from_secs(1);
+
+    /// What a probe finds that fails after five seconds, just as another call times out.
+    fn blames_large_calls(last_prompt_after: Duration) -> bool {
+        let (mut calls, began) = (Responsiveness::new(4 * S), Instant::now());
+        calls.doubt_large_calls();
+        assert!(calls.poll_large_probe(began));
+        calls.handle_call(began + last_prompt_after, Duration::ZERO, None);
+        calls.handle_call(began + 5 * S, 5 * S, Some("no answer"));
+        calls.loses_only_large_calls(began + 5 * S)
+    }
+
+    #[test]
+    fn a_timeout_between_two_prompt_polls_does_not_hide_that_large_calls_are_lost() {
+        assert!(blames_large_calls(5 * S - S / 4));
+    }
+
+    #[test]
+    fn large_calls_are_not_blamed_once_the_polls_have_stopped_too() {
+        assert!(!blames_large_calls(Duration::ZERO));
+        assert!(!blames_large_calls(3 * S));
     }
 }
