@@ -33,6 +33,14 @@ async fn connect([a, b]: &[QuicTransport; 2]) -> Connections {
     (dialled.unwrap(), accepted)
 }
 
+/// Another test starts a child process, which has a copy of every socket until it executes its program. The wait for
+/// that blocks the runtime, so a socket that only a task would close stays open.
+#[track_caller]
+pub(super) fn assert_is_released(addr: SocketAddr) {
+    let bind = || std::net::UdpSocket::bind(addr);
+    outside_tools::wait::until_blocking(Duration::from_secs(10), Duration::from_millis(1), bind);
+}
+
 #[tokio::test]
 async fn both_ends_share_secrets_that_no_other_connection_has() {
     let both = transports(&QuicConfig::default());
@@ -144,7 +152,7 @@ async fn closing_a_transport_closes_and_frees_its_other_ports() {
         assert_eq!(there.closed().await, ConnectionError::ClosedByPeer { code: CloseCode::SHUTDOWN });
     }
     a.release();
-    std::net::UdpSocket::bind(links[0].1.remote_addr()).expect("the port is free");
+    assert_is_released(links[0].1.remote_addr());
 }
 
 #[tokio::test]

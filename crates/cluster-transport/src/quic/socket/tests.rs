@@ -130,6 +130,7 @@ mod siblings {
 
     use super::*;
     use crate::quic::socket::outbox::{Polled, Slot, note_in_flight};
+    use crate::quic::tests::assert_is_released;
 
     fn bound() -> Arc<NodeSocket> {
         let socket = Arc::new(NodeSocket::bind(([127, 0, 0, 1], 0).into()).unwrap());
@@ -187,7 +188,7 @@ mod siblings {
         }
         assert_eq!(NodeSocket::bind(here.local_addr).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         here.release();
-        NodeSocket::bind(here.local_addr).unwrap();
+        assert_is_released(here.local_addr);
     }
 
     #[tokio::test]
