@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::memory::{Command, File, Flattened, GROUP, Loose, Member, Meta, Tagged, members};
-use crate::{MESSAGE_LEN_MAX, Settings, TIMEOUT, until};
+use crate::{MESSAGE_LEN_MAX, Settings, TIMEOUT, founder_stays, until};
 
 const MIB: usize = 1024 * 1024;
 
@@ -56,7 +56,7 @@ async fn entries_that_postcard_cannot_read_reach_all() {
         Command::Older { key: key(), ttl: None },
         Command::Newer { key: key(), ttl: 0 },
     ] {
-        let all = voters(|builder| builder, None).await;
+        let all = voters(founder_stays, None).await;
         reaches_all(&all, command).await;
         reaches_all(&all, Command::Plain(1)).await;
     }
@@ -64,7 +64,7 @@ async fn entries_that_postcard_cannot_read_reach_all() {
 
 #[tokio::test]
 async fn data_about_members_that_postcard_cannot_read_reaches_all() {
-    reaches_all(&voters(|builder| builder, Some(json!({"zone": "eu"}))).await, Command::Plain(1)).await;
+    reaches_all(&voters(founder_stays, Some(json!({"zone": "eu"}))).await, Command::Plain(1)).await;
 }
 
 #[test]
@@ -216,7 +216,7 @@ async fn a_voter_that_must_not_stand_does_not_stand_early() {
 /// Postcard would read these bytes without an error, as other values.
 #[tokio::test]
 async fn message_pack_can_be_chosen_for_types_that_postcard_misreads() {
-    let all = voters(|builder| builder.encoding(Encoding::MessagePack), None).await;
+    let all = voters(|builder| founder_stays(builder).encoding(Encoding::MessagePack), None).await;
     reaches_all(&all, Command::Sparse { first: None, second: Some(0) }).await;
 }
 

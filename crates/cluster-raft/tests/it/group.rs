@@ -12,7 +12,7 @@ use raft_kv::change::{Nothing, Types};
 use raft_kv::protocol::GROUP;
 use raft_kv::store::Store;
 
-use crate::{TIMEOUT, group, put, stop, until};
+use crate::{TIMEOUT, founder_stays, group, put, stop, until};
 
 fn id(name: &str) -> RaftId {
     name.parse().expect("a name")
@@ -20,7 +20,7 @@ fn id(name: &str) -> RaftId {
 
 #[tokio::test]
 async fn entries_of_every_size_reach_all() {
-    let nodes = group(&["a", "b", "c"], |builder| builder).await;
+    let nodes = group(&["a", "b", "c"], founder_stays).await;
     let leader = nodes[0].1.raft();
     for name in ["b", "c"] {
         leader.add_learner(id(name), Nothing::new(), true).await.expect("it learns");

@@ -38,6 +38,13 @@ async fn until(what: &str, holds: impl AsyncFn() -> bool) {
 
 type Settings = fn(RaftBuilder) -> RaftBuilder;
 
+/// For a test that writes at the founder. Its nodes share a thread, which a busy machine can hold up for longer than the
+/// election timeout; the others would then be right to elect another leader.
+#[cfg(not(openraft_stable))]
+fn founder_stays(builder: RaftBuilder) -> RaftBuilder {
+    builder.config(openraft::Config { enable_elect: false, ..cluster_raft::config() })
+}
+
 async fn start(name: &str, authority: &Authority, seed: Option<&Cluster>, settings: Settings) -> (Cluster, Node) {
     let short = |config: &mut ClusterConfig| config.peers.message_len_max = MESSAGE_LEN_MAX;
     let cluster = Cluster::local(name, authority).configure(short).start().await.expect("it starts");
