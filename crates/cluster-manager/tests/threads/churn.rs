@@ -12,7 +12,11 @@ use tokio::task::JoinSet;
 use crate::traffic::{CALLS_PER_FLOW, ECHO, Journal, Order};
 use crate::{TURN, heap};
 
-const ROUNDS: u64 = 60;
+const ROUNDS: u64 = 150;
+
+/// The heap's growth is measured over the rounds from this one on. They must be many, because the heap also varies by about
+/// 20 kB that do not depend on the names, such as tables that grow with the peak number of threads or connections.
+const FIRST_MEASURED: u64 = 30;
 
 /// Visitors that fill a node's ring of 1,024 events, with five each.
 const PASSERS_BY: usize = 210;
@@ -135,14 +139,14 @@ fn calls_on_four_threads_keep_order_and_outcomes_and_leave_nothing() {
         for number in 0..PASSERS_BY {
             fleet.end(fleet.start(&format!("passer-{number}")).await).await;
         }
-        fleet.run(0..ROUNDS / 10).await;
+        fleet.run(0..FIRST_MEASURED / 5).await;
         let at_first = fleet.at_rest().await;
-        let half_way = fleet.heap_after(ROUNDS / 10..ROUNDS / 2).await;
-        let grown = fleet.heap_after(ROUNDS / 2..ROUNDS).await - half_way;
+        let before = fleet.heap_after(FIRST_MEASURED / 5..FIRST_MEASURED).await;
+        let grown = fleet.heap_after(FIRST_MEASURED..ROUNDS).await - before;
         assert_eq!(fleet.at_rest().await, at_first, "tasks and descriptors");
         let calls = (fleet.flows * CALLS_PER_FLOW) as usize;
         assert!(fleet.delivered > calls * 3 / 4, "only {} of {calls} calls were delivered", fleet.delivered);
-        let kept = grown / (ROUNDS / 2) as isize / fleet.residents.len() as isize;
+        let kept = grown / (ROUNDS - FIRST_MEASURED) as isize / fleet.residents.len() as isize;
         assert!(kept <= KEPT_MAX, "each node keeps {kept} bytes for each name");
         checked(3, &format!("{calls} calls with {ROUNDS} visitors; {kept} bytes stay for each"));
     });
