@@ -1,7 +1,7 @@
 # From the top of the source:
 #   docker build -f deploy/docker/Dockerfile -t cluster .
 #   docker build -f deploy/docker/Dockerfile -t wallet --target wallet .
-ARG RUST_IMAGE=rust:1.95-slim-bookworm
+ARG RUST_IMAGE=rust:1.100-slim-bookworm
 
 FROM ${RUST_IMAGE} AS build
 # Cargo's profile. `dev` builds sooner, and runs several times slower.

@@ -140,7 +140,7 @@ mod tests {
             (Operation::Read { unless: Some(7) }, b"\x01\x01\x07"),
         ] {
             let call = Call { key: "k".into(), patience_ms: 300, operation };
-            assert_eq!(postcard::to_stdvec(&call).unwrap(), [b"\x01k\xac\x02", bytes].concat());
+            assert_eq!(postcard::to_vec(&call).unwrap(), [b"\x01k\xac\x02", bytes].concat());
         }
         for (outcome, bytes) in [
             (Ok("r".into()), &b"\x00\x01r"[..]),
@@ -154,7 +154,7 @@ mod tests {
             (Err(Refusal::Unknown("w".into())), b"\x01\x07\x01w"),
         ] {
             let answer = Answer { token: 5, clock: 6, outcome };
-            assert_eq!(postcard::to_stdvec(&answer).unwrap(), [b"\x05\x06", bytes].concat());
+            assert_eq!(postcard::to_vec(&answer).unwrap(), [b"\x05\x06", bytes].concat());
         }
     }
 }

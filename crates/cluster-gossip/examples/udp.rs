@@ -288,7 +288,7 @@ impl Node {
         }
         let Claim { node, life, incarnation, .. } = self.swim.own();
         let packet = Packet { node: node.to_string(), life: life.get(), incarnation: incarnation.get(), message };
-        self.socket.send_to(&postcard::to_stdvec(&packet)?, to).await?;
+        self.socket.send_to(&postcard::to_vec(&packet)?, to).await?;
         Ok(())
     }
 }

@@ -18,6 +18,7 @@ pub use exchange::{Answer, Entry, Request};
 pub use update::{Update, Vote};
 
 use cluster_types::{Blame, Blamed, EnvelopeError, FactsError, IdError};
+use postcard::{DecodeError, DeserializerError};
 
 /// Why bytes from a peer are not a valid message. They are dropped, counted and attributed to the peer; nothing else
 /// happens.
@@ -107,7 +108,10 @@ pub(crate) fn body<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, 
 
 /// As [`body`], with the bytes that follow.
 pub(crate) fn body_and_rest<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), WireError> {
-    postcard::take_from_bytes(bytes).map_err(|e| WireError::Body { reason: e.to_string() })
+    postcard::take_from_bytes(bytes).map_err(|error| match error {
+        DeserializerError::Decode(DecodeError::Pop(_)) => WireError::Body { reason: "it ends too early".to_owned() },
+        other => WireError::Body { reason: format!("a field is invalid ({other})") },
+    })
 }
 
 pub(crate) fn bytes_of<T: serde::Serialize>(value: &T) -> Vec<u8> {
@@ -119,7 +123,7 @@ pub(crate) fn bytes_of<T: serde::Serialize>(value: &T) -> Vec<u8> {
 
 /// Appends a value.
 pub(crate) fn put<T: serde::Serialize>(bytes: &mut Vec<u8>, value: &T) {
-    postcard::to_io(value, bytes).expect("plain data in memory always encodes");
+    postcard::serialize_with_flavor(value, bytes).expect("plain data in memory always encodes");
 }
 
 /// Appends what `write` appends, with its length in front.

@@ -73,7 +73,7 @@ impl Encoding {
         match (self == Self::Auto).then(is_read_whole) {
             Some(Ok(true)) => return Ok(()),
             Some(Err(error @ PostcardError::TooDeep(_))) => return Err(UnreadableEntry(error.to_string())),
-            Some(Ok(false) | Err(PostcardError::Other(_))) | None => {}
+            Some(Ok(false) | Err(_)) | None => {}
         }
         // openraft's entry, and the variant of its payload, are two more levels.
         let entry = Format::MessagePack.write(&((data,),), Vec::new());
@@ -95,9 +95,7 @@ pub(crate) enum Format {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FormatError {
     #[error(transparent)]
-    Postcard(#[from] postcard::Error),
-    #[error(transparent)]
-    Guarded(#[from] PostcardError),
+    Postcard(#[from] PostcardError),
     #[error("{0}")]
     MessagePack(String),
     #[error("its parts do not fit together")]

@@ -125,7 +125,7 @@ mod tests {
         for name in ["a", &"n".repeat(LEN_MAX)] {
             let id: RaftId = name.parse().unwrap();
             assert_eq!((id.as_str(), id.node().unwrap().as_str()), (name, name));
-            let bytes = postcard::to_allocvec(&id).unwrap();
+            let bytes = postcard::to_vec(&id).unwrap();
             assert_eq!(bytes.len(), name.len() + 1, "no longer than the name");
             assert_eq!(postcard::from_bytes::<RaftId>(&bytes).unwrap(), id);
         }
@@ -138,9 +138,9 @@ mod tests {
     fn nobody_is_no_member_and_no_name_is_refused() {
         let nobody = RaftId::default();
         assert_eq!((nobody.as_str(), nobody.node()), ("", None));
-        let bytes = postcard::to_allocvec(&nobody).unwrap();
+        let bytes = postcard::to_vec(&nobody).unwrap();
         assert_eq!(postcard::from_bytes::<RaftId>(&bytes).unwrap(), nobody);
-        let bytes = postcard::to_allocvec(&"n".repeat(LEN_MAX + 1)).unwrap();
+        let bytes = postcard::to_vec(&"n".repeat(LEN_MAX + 1)).unwrap();
         assert!(postcard::from_bytes::<RaftId>(&bytes).is_err());
     }
 }

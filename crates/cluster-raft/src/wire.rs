@@ -133,7 +133,7 @@ pub(crate) fn write_append(
     format: Format,
 ) -> Result<(Bytes, usize), FormatError> {
     bytes.push(if format == Format::Postcard { APPEND } else { APPEND_MESSAGE_PACK });
-    bytes = postcard::to_extend(head, bytes)?;
+    bytes = Format::Postcard.write(head, bytes)?;
     let mut taken = 0;
     for entry in entries {
         let before = bytes.len();
@@ -148,13 +148,13 @@ pub(crate) fn write_append(
 }
 
 pub(crate) fn request(kind: u8, request: &impl Serialize) -> Result<Bytes, FormatError> {
-    Ok(postcard::to_extend(request, vec![kind])?.into())
+    Ok(Format::Postcard.write(request, vec![kind])?.into())
 }
 
 pub(crate) fn write(value: &impl Serialize) -> Result<Bytes, FormatError> {
-    Ok(postcard::to_allocvec(value)?.into())
+    Ok(Format::Postcard.write(value, Vec::new())?.into())
 }
 
-pub(crate) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Unreadable> {
-    Ok(postcard::from_bytes(bytes).map_err(FormatError::from)?)
+pub(crate) fn read<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, Unreadable> {
+    Ok(Format::Postcard.take(&mut bytes)?)
 }

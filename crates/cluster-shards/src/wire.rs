@@ -52,7 +52,7 @@ const PROBE_REPLY_LEN_MAX: u64 = 1024 * 1024;
 
 pub(crate) fn header(value: &impl Serialize) -> Headers {
     let mut headers = Headers::new();
-    let bytes = postcard::to_stdvec(value).expect("it is made of numbers");
+    let bytes = postcard::to_vec(value).expect("it is made of numbers");
     headers.insert(HEADER, bytes).expect("it is short");
     headers
 }
@@ -132,7 +132,7 @@ pub(crate) async fn probe<T: DeserializeOwned>(
 }
 
 pub(crate) async fn answer_probe(mut stream: LinkStream, reply: impl Serialize) -> io::Result<()> {
-    stream.write_all(&postcard::to_stdvec(&reply).map_err(io::Error::other)?).await?;
+    stream.write_all(&postcard::to_vec(&reply).map_err(io::Error::other)?).await?;
     stream.shutdown().await
 }
 
@@ -192,7 +192,7 @@ pub(crate) async fn read_state(stream: &mut (impl AsyncRead + Unpin)) -> io::Res
 #[must_use]
 pub fn check_wire(bytes: &[u8]) -> bool {
     fn is_stable<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> bool {
-        let again = |bytes: &[u8]| postcard::to_stdvec(&postcard::from_bytes::<T>(bytes).ok()?).ok();
+        let again = |bytes: &[u8]| postcard::to_vec(&postcard::from_bytes::<T>(bytes).ok()?).ok();
         again(bytes).inspect(|written| assert_eq!(again(written).as_ref(), Some(written))).is_some()
     }
     match bytes {
@@ -232,7 +232,7 @@ mod tests {
             assert_eq!(header(&purpose).get("cluster-shards").unwrap(), bytes);
         }
         let edges = vec![Edge { id, node: "n".into(), channel: 9, shard: 7 }];
-        assert_eq!(postcard::to_stdvec(&edges).unwrap(), b"\x01\xac\x02\x05\x01n\x09\x07");
+        assert_eq!(postcard::to_vec(&edges).unwrap(), b"\x01\xac\x02\x05\x01n\x09\x07");
     }
 
     #[test]

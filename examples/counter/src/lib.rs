@@ -54,6 +54,6 @@ impl<S: Store> Service for Counters<S> {
     }
 
     async fn save(&self, _: &Shard, counts: Counts) -> Result<Option<Vec<u8>>, HandlerError> {
-        Ok(postcard::to_stdvec(&counts).ok())
+        Ok(postcard::to_vec(&counts).ok())
     }
 }

@@ -20,8 +20,8 @@ use redb::{
     Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
     WriteTransaction,
 };
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tokio_util::task::TaskTracker;
 
 pub use log::Log;
@@ -147,18 +147,22 @@ impl Store {
     }
 }
 
+fn read_record<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Failure> {
+    postcard::from_bytes(bytes).map_err(|error| format!("a record is damaged: {error:?}").into())
+}
+
 fn note<T: DeserializeOwned + Default>(transaction: &ReadTransaction, name: &str) -> Result<T, Failure> {
     let notes = match transaction.open_table(NOTES) {
         Err(redb::TableError::TableDoesNotExist(_)) => return Ok(T::default()),
         notes => notes?,
     };
     match notes.get(name)? {
-        Some(bytes) => Ok(postcard::from_bytes(bytes.value())?),
+        Some(bytes) => read_record(bytes.value()),
         None => Ok(T::default()),
     }
 }
 
 fn set_note(transaction: &WriteTransaction, name: &str, value: &impl Serialize) -> Result<(), Failure> {
-    transaction.open_table(NOTES)?.insert(name, postcard::to_allocvec(value)?.as_slice())?;
+    transaction.open_table(NOTES)?.insert(name, postcard::to_vec(value)?.as_slice())?;
     Ok(())
 }

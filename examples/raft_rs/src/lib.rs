@@ -73,7 +73,7 @@ pub async fn run(
             Some(sent) = replica.sent.next() => replica.report(&sent),
             Some(message) = inbox.recv() => replica.raft.step(message).unwrap_or_else(dropped),
             proposal = proposals.recv() => match proposal {
-                Some(item) => replica.raft.propose(Vec::new(), postcard::to_allocvec(&item)?).unwrap_or_else(dropped),
+                Some(item) => replica.raft.propose(Vec::new(), postcard::to_vec(&item)?).unwrap_or_else(dropped),
                 None => return Ok(_ = cluster.router().remove(CHANNEL)),
             },
         }
@@ -128,7 +128,7 @@ impl Replica<'_> {
             let (to, is_snapshot) = (message.to, message.msg_type == MessageType::MsgSnapshot);
             if is_snapshot {
                 // `MemStorage` only describes the snapshot: it ends at the last applied entry.
-                message.mut_snapshot().data = postcard::to_allocvec(&self.state.borrow().items)?.into();
+                message.mut_snapshot().data = postcard::to_vec(&self.state.borrow().items)?.into();
             }
             let message = Message::new(CHANNEL, message.write_to_bytes()?).with_time_to_live(TIME_TO_LIVE);
             let peer = self.cluster.peer(&self.voters[usize::try_from(to)? - 1]);

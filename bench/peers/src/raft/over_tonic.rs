@@ -72,7 +72,7 @@ pub(super) async fn write(channel: &Channel, write: &Write) -> Result<Written, S
 }
 
 async fn ask<T: DeserializeOwned>(channel: &Channel, path: &'static str, what: &impl Serialize) -> Result<T, Status> {
-    let body = Bytes::from(postcard::to_allocvec(what).expect("written"));
+    let body = Bytes::from(postcard::to_vec(what).expect("written"));
     let mut client = tonic::client::Grpc::new(channel.clone()).max_decoding_message_size(usize::MAX);
     client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
     let reply = client.unary(Request::new(body), PathAndQuery::from_static(path), AsItIs).await?;
@@ -143,7 +143,7 @@ fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
 }
 
 fn written(reply: &impl Serialize) -> Result<Response<Bytes>, Status> {
-    Ok(Response::new(postcard::to_allocvec(reply).expect("written").into()))
+    Ok(Response::new(postcard::to_vec(reply).expect("written").into()))
 }
 
 fn stopped(error: impl ToString) -> Status {

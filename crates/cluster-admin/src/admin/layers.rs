@@ -348,10 +348,10 @@ mod tests {
         let parameters = Parameters::from([("k".into(), "v".into())]);
         let request = LayerRequest { may_change: true, route: "r".into(), parameters };
         let call = AskLayer { layer: "l".into(), group: "g".into(), request };
-        assert_eq!(postcard::to_stdvec(&call).unwrap(), b"\x01l\x01g\x01\x01r\x01\x01k\x01v");
+        assert_eq!(postcard::to_vec(&call).unwrap(), b"\x01l\x01g\x01\x01r\x01\x01k\x01v");
         let named = AskLayerAs { operator: "o".into(), call };
-        assert_eq!(postcard::to_stdvec(&named).unwrap(), b"\x01o\x01l\x01g\x01\x01r\x01\x01k\x01v");
+        assert_eq!(postcard::to_vec(&named).unwrap(), b"\x01o\x01l\x01g\x01\x01r\x01\x01k\x01v");
         let reply: <AskLayer as TypedRequest>::Reply = Some(Err(LayerError::Unavailable("w".into())));
-        assert_eq!(postcard::to_stdvec(&reply).unwrap(), b"\x01\x01\x03\x01w");
+        assert_eq!(postcard::to_vec(&reply).unwrap(), b"\x01\x01\x03\x01w");
     }
 }

@@ -82,7 +82,7 @@ pub(crate) fn is_permutation(bytes: &[u8], others: &[u8]) -> bool {
 /// encoding, which tells every `Some` from `None`.
 pub(crate) fn check_message<T: Serialize>(sent: &T, decoded: &T) -> Result<(), String> {
     // Postcard cannot encode a struct with `flatten`. Both sides are then empty, so such a message passes unchecked.
-    let [sent, decoded] = [sent, decoded].map(|value| postcard::to_stdvec(value).unwrap_or_default());
+    let [sent, decoded] = [sent, decoded].map(|value| postcard::to_vec(value).unwrap_or_default());
     if is_permutation(&sent, &decoded) {
         Ok(())
     } else {

@@ -95,7 +95,7 @@ impl<W: Write> Writer<W> {
     }
 
     fn frame(&mut self, value: &(impl Serialize + ?Sized)) -> io::Result<()> {
-        let frame = postcard::to_stdvec(value).map_err(io::Error::other)?;
+        let frame = postcard::to_vec(value).map_err(io::Error::other)?;
         let len = u32::try_from(frame.len()).ok().filter(|_| frame.len() <= FRAME_LEN_MAX);
         let len = len.ok_or_else(|| failed("a row is longer than any that a node writes: repair or delete it"))?;
         let parts = [&len.to_be_bytes()[..], &frame, &checksum_after(&mut self.chain, &frame)];

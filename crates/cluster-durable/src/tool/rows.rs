@@ -126,7 +126,7 @@ pub(super) struct Digest(u128);
 
 impl Digest {
     pub(super) fn add(&mut self, item: &Item) {
-        let hash = blake3::hash(&postcard::to_stdvec(item).expect("it has only bytes and numbers"));
+        let hash = blake3::hash(&postcard::to_vec(item).expect("it has only bytes and numbers"));
         self.0 = self.0.wrapping_add(u128::from_be_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes")));
     }
 }

@@ -183,7 +183,7 @@ operator: Some("o".into()),
                   \xa7version\x02\xa7request\xc4\x01r\xa6unread\x91\x03",
             ),
         ] {
-            let sent = postcard::to_stdvec(&extension.into_call(5)).unwrap();
+            let sent = postcard::to_vec(&extension.into_call(5)).unwrap();
             assert_eq!(sent, [&[0, 5, 0, 0, 0, 0, bytes.len().try_into().unwrap()], bytes].concat());
             assert!(Extension::of(&postcard::from_bytes::<Call>(&sent).unwrap()).is_some());
         }

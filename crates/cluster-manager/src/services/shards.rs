@@ -111,7 +111,7 @@ impl ShardHost {
     /// Replaces or withdraws this node's announcement.
     pub fn announce(&self, announcement: Option<&Announcement>) {
         let keys = self.leading.directory.keys();
-        match announcement.and_then(|announcement| postcard::to_stdvec(announcement).ok()) {
+        match announcement.and_then(|announcement| postcard::to_vec(announcement).ok()) {
             // The most shards that a node may hold take half of a value, so it fails only once the node has stopped.
             Some(value) => drop(keys.set(&self.key, value)),
             None => keys.remove(&self.key),

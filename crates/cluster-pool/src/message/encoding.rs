@@ -11,12 +11,15 @@
 mod protobuf;
 mod stack;
 
+use std::convert::Infallible;
+
+use postcard::{DecodeError, DeserializerError, SerializerError};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 #[cfg(feature = "protobuf")]
 pub use protobuf::Protobuf;
-use stack::Floor;
+use stack::{Floor, Stop};
 
 /// How deeply MessagePack may nest, as for JSON in `serde_json`: deeper input could exhaust the stack.
 const DEPTH_MAX: usize = 128;
@@ -92,14 +95,7 @@ impl Encoding {
     /// Appends a value to `bytes`.
     pub(crate) fn encode<T: Serialize>(self, value: &T, bytes: Vec<u8>) -> Result<Vec<u8>, String> {
         match self {
-            Self::Postcard => write_postcard(value, bytes, stack::budget()).map_err(|error| match error {
-                PostcardError::Other(postcard::Error::SerializeSeqLengthUnknown) => {
-                    "postcard must know the length of each map and sequence in \
-                    advance, which `#[serde(flatten)]` prevents: use `Encoding::MessagePack`"
-                        .to_owned()
-                }
-                other => other.to_string(),
-            }),
+            Self::Postcard => write_postcard(value, bytes, stack::budget()).map_err(|error| error.to_string()),
             Self::MessagePack => write_message_pack(value, bytes),
         }
     }
@@ -128,17 +124,29 @@ pub enum PostcardError {
     /// It needs more than this budget.
     #[error("{}, or see `Encoding::set_stack_budget`", stack::too_deep(*.0))]
     TooDeep(usize),
-    #[error(transparent)]
-    Other(postcard::Error),
+    #[error(
+        "postcard must know the length of each map and sequence in advance, which `#[serde(flatten)]` prevents: use \
+         `Encoding::MessagePack`"
+    )]
+    LengthUnknown,
+    #[error("the type needs field names or kinds of values, which postcard does not write")]
+    NotSelfDescribing,
+    #[error("the type does not accept the value")]
+    Refused,
+    #[error("the data ends too early")]
+    Truncated,
+    #[error("a field is invalid ({0})")]
+    Invalid(String),
 }
 
 /// Appends a value in postcard, with at most `budget` bytes of stack.
 #[doc(hidden)]
 pub fn write_postcard(value: &impl Serialize, bytes: Vec<u8>, budget: usize) -> Result<Vec<u8>, PostcardError> {
-    postcard::serialize_with_flavor(value, stack::Output(bytes, Floor::below_here(budget))).map_err(|error| match error
-    {
-        stack::TOO_DEEP_TO_WRITE => PostcardError::TooDeep(budget),
-        other => PostcardError::Other(other),
+    let output = stack::Output(bytes, Floor::below_here(budget));
+    postcard::serialize_with_flavor(value, output).map_err(|error| match error {
+        SerializerError::PushError(Stop::TooDeep) => PostcardError::TooDeep(budget),
+        SerializerError::SeqLengthUnknown => PostcardError::LengthUnknown,
+        _ => PostcardError::Refused,
     })
 }
 
@@ -147,12 +155,22 @@ pub fn write_postcard(value: &impl Serialize, bytes: Vec<u8>, budget: usize) -> 
 pub fn take_postcard<T: DeserializeOwned>(bytes: &mut &[u8], budget: usize) -> Result<T, PostcardError> {
     let input = stack::Input(postcard::de_flavors::Slice::new(bytes), Floor::below_here(budget));
     let mut reader = postcard::Deserializer::from_flavor(input);
-    let value = T::deserialize(&mut reader).map_err(|error| match error {
-        stack::TOO_DEEP_TO_READ => PostcardError::TooDeep(budget),
-        other => PostcardError::Other(other),
-    })?;
-    *bytes = reader.finalize().map_err(PostcardError::Other)?;
+    let value = T::deserialize(&mut reader).map_err(|error| unread(error, budget))?;
+    *bytes = reader.finalize().map_err(|error| unread(error, budget))?;
     Ok(value)
+}
+
+/// postcard's own errors print only the names of their variants.
+fn unread(error: DeserializerError<Stop, Infallible>, budget: usize) -> PostcardError {
+    match error {
+        DeserializerError::Decode(DecodeError::Pop(Stop::TooDeep)) => PostcardError::TooDeep(budget),
+        DeserializerError::Decode(DecodeError::Pop(Stop::End)) => PostcardError::Truncated,
+        DeserializerError::UnsupportedDeserAny
+        | DeserializerError::UnsupportedDeserIdent
+        | DeserializerError::UnsupportedDeserIgnoredAny => PostcardError::NotSelfDescribing,
+        DeserializerError::Custom(_) => PostcardError::Refused,
+        other => PostcardError::Invalid(other.to_string()),
+    }
 }
 
 /// Appends a value in MessagePack. `cluster-raft` and `cluster-durable` store data with this.
@@ -196,11 +214,10 @@ fn read_message_pack<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, String
 
 /// Turns an error of postcard into one that names the likely cause.
 fn explain(error: PostcardError) -> Undecodable {
-    let PostcardError::Other(error) = error else { return Undecodable::TooDeep(error.to_string()) };
     match error {
-        postcard::Error::WontImplement => Undecodable::Type,
-        // The type's own code refused the value.
-        postcard::Error::SerdeDeCustom => Undecodable::Bytes(error.to_string()),
+        PostcardError::TooDeep(_) => Undecodable::TooDeep(error.to_string()),
+        PostcardError::NotSelfDescribing => Undecodable::Type,
+        PostcardError::Refused => Undecodable::Bytes(error.to_string()),
         // A reader cannot tell a field that was skipped from one that the sender does not have.
         other => Undecodable::Bytes(format!(
             "{other} (postcard fails like this if `skip_serializing_if` left a field out, or if a field was added or \

@@ -18,6 +18,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use cluster_types::envelope::{self, EnvelopeError, HEADER_LEN};
 use cluster_types::{Blame, Blamed};
+use postcard::{DecodeError, DeserializerError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -363,7 +364,7 @@ pub(crate) fn frame_of(kind: u16, parts: &[&[u8]]) -> Bytes {
 
 /// Encodes the body of a hello or of its refusal, in postcard.
 pub(crate) fn encode_body<T: Serialize>(body: &T) -> Vec<u8> {
-    postcard::to_allocvec(body).expect("plain data in memory always encodes")
+    postcard::to_vec(body).expect("plain data in memory always encodes")
 }
 
 /// Decodes the known fields, and ignores those that a later version adds after them.
@@ -376,7 +377,12 @@ pub(crate) fn decode_front<'a, T: DeserializeOwned>(
     what: &'static str,
     body: &'a [u8],
 ) -> Result<(T, &'a [u8]), FrameError> {
-    postcard::take_from_bytes(body).map_err(|e| FrameError::Body { what, reason: e.to_string() })
+    postcard::take_from_bytes(body).map_err(|error| match error {
+        DeserializerError::Decode(DecodeError::Pop(_)) => {
+            FrameError::Body { what, reason: "it ends too early".to_owned() }
+        }
+        other => FrameError::Body { what, reason: format!("a field is invalid ({other})") },
+    })
 }
 
 #[cfg(test)]

@@ -80,7 +80,7 @@ async fn nobody_speaks_for_another() {
     let before = a.1.raft().metrics().borrow().vote;
     let forged = VoteRequest::<RaftId> { vote: Vote::new(1_000, id("c")), last_log_id: None };
     let mut body = vec![1];
-    body.extend(postcard::to_allocvec(&forged).expect("written"));
+    body.extend(postcard::to_vec(&forged).expect("written"));
     let error = b.0.request(a.0.node(), GROUP, body, TIMEOUT).await.expect_err("refused").to_string();
     assert!(error.contains("b claims to be another member"), "{error}");
     for (body, why) in

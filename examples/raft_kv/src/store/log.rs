@@ -11,7 +11,7 @@ use cluster_raft::v0_10::openraft::{LogIdOptionExt, LogState, OptionalSend, Raft
 use redb::{Durability, ReadTransaction, ReadableTable, WriteTransaction};
 
 use super::unsynced::ENTRIES;
-use super::{Failure, Store, note, set_note};
+use super::{Failure, Store, note, read_record, set_note};
 use crate::change::LogTypes;
 
 pub(super) type Entry = EntryOf<LogTypes>;
@@ -69,7 +69,7 @@ fn decode(stored: impl Iterator<Item = Result<Bytes, Failure>>, enough: usize) -
     let (mut entries, mut len) = (Vec::new(), 0);
     for bytes in stored {
         let bytes = bytes?;
-        entries.push(postcard::from_bytes(&bytes)?);
+        entries.push(read_record(&bytes)?);
         len += bytes.len();
         if len >= enough {
             break;
@@ -108,7 +108,7 @@ impl RaftLogStorage<LogTypes> for Log {
             let last = match transaction.open_table(ENTRIES) {
                 Err(redb::TableError::TableDoesNotExist(_)) => None,
                 table => match table?.last()? {
-                    Some((_index, entry)) => Some(postcard::from_bytes::<Entry>(entry.value())?.log_id),
+                    Some((_index, entry)) => Some(read_record::<Entry>(entry.value())?.log_id),
                     None => None,
                 },
             };
@@ -132,7 +132,7 @@ impl RaftLogStorage<LogTypes> for Log {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let encode = |entry: Entry| Ok((entry.log_id.index, Bytes::from(postcard::to_allocvec(&entry)?)));
+        let encode = |entry: Entry| Ok((entry.log_id.index, Bytes::from(postcard::to_vec(&entry)?)));
         let entries = entries.into_iter().map(encode).collect::<Result<Vec<_>, Failure>>().map_err(io::Error::other)?;
         self.0.tail().extend(entries.clone());
         let waiting = self.0.unsynced.push((entries, flushed));

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata, Table, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
-use super::Failure;
 use super::scratch::Blocking;
+use super::{Failure, read_record};
 use crate::change::{Change, Outcome, Ticket, Write};
 
 const VALUES: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("values");
@@ -52,7 +52,7 @@ impl<'t> Tables<'t> {
         if client == 0 {
             return self.make(change);
         }
-        let last = self.clients.get(client)?.map(|last| postcard::from_bytes::<Last>(last.value())).transpose()?;
+        let last = self.clients.get(client)?.map(|last| read_record::<Last>(last.value())).transpose()?;
         if let Some(last) = &last
             && number <= last.number
         {
@@ -74,7 +74,7 @@ impl<'t> Tables<'t> {
     }
 
     fn remember(&mut self, client: u64, last: &Last) -> Result<(), Failure> {
-        self.clients.insert(client, postcard::to_allocvec(last)?.as_slice())?;
+        self.clients.insert(client, postcard::to_vec(last)?.as_slice())?;
         self.ages.insert((last.index, client), ())?;
         Ok(())
     }
@@ -117,7 +117,7 @@ enum Record {
 pub(super) fn save(transaction: &ReadTransaction, to: &mut Blocking) -> Result<(), Failure> {
     let mut to = BufWriter::new(to);
     let mut write = |record: &Record| -> Result<(), Failure> {
-        let bytes = postcard::to_allocvec(record)?;
+        let bytes = postcard::to_vec(record)?;
         to.write_all(&u32::try_from(bytes.len())?.to_le_bytes())?;
         Ok(to.write_all(&bytes)?)
     };
@@ -130,7 +130,7 @@ pub(super) fn save(transaction: &ReadTransaction, to: &mut Blocking) -> Result<(
     if let Ok(clients) = transaction.open_table(CLIENTS) {
         for entry in clients.iter()? {
             let (client, last) = entry?;
-            write(&Record::Client(client.value(), postcard::from_bytes(last.value())?))?;
+            write(&Record::Client(client.value(), read_record(last.value())?))?;
         }
     }
     to.flush()?;
@@ -156,7 +156,7 @@ pub(super) fn load(transaction: &WriteTransaction, from: &mut Blocking) -> Resul
         if (&mut from).take(len).read_to_end(&mut bytes)? as u64 != len {
             return Err("the snapshot ends in the middle of a record".into());
         }
-        match postcard::from_bytes(&bytes)? {
+        match read_record(&bytes)? {
             Record::Value(key, value) => drop(tables.values.insert(key.as_str(), &*value)?),
             Record::Client(client, last) => tables.remember(client, &last)?,
         }

@@ -137,7 +137,7 @@ impl StoreIdentity {
         let has_served = self.has_served.load(Ordering::Relaxed);
         let mut announcement = [&[has_served.into()][..], &self.origin.to_be_bytes()].concat();
         if *appendix != Appendix::default() {
-            announcement.extend(postcard::to_stdvec(&*appendix).expect("it has only numbers"));
+            announcement.extend(postcard::to_vec(&*appendix).expect("it has only numbers"));
         }
         self.host.announce_store(announcement);
     }

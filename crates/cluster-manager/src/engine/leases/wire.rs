@@ -122,7 +122,7 @@ pub fn check_lease_datagram(bytes: &[u8]) -> bool {
 }
 
 fn envelope<T: Serialize>(kind: u16, body: &T) -> Vec<u8> {
-    Envelope { kind, body: &postcard::to_stdvec(body).expect("numbers and texts can be encoded") }.encode()
+    Envelope { kind, body: &postcard::to_vec(body).expect("numbers and texts can be encoded") }.encode()
 }
 
 /// With the fields of a later version at the end.

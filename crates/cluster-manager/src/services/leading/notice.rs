@@ -29,7 +29,7 @@ impl VoterNotice {
 
     pub(super) fn encode(&self) -> Vec<u8> {
         let voters = Vec::from_iter(self.roster.voters().iter().map(NodeId::as_str));
-        postcard::to_extend(&(voters, self.is_in_force, self.is_voting), Vec::new()).expect("a vector has room")
+        postcard::to_vec(&(voters, self.is_in_force, self.is_voting)).expect("a vector has room")
     }
 
     /// `None` for the empty value of version 0.4.

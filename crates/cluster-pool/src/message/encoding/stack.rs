@@ -4,17 +4,23 @@
 //! compares the address of a local variable with that at the start. postcard reads or writes a byte at each level, and
 //! is checked there. MessagePack's encoder may buffer whole levels, so it is checked at each nested value instead.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use postcard::{de_flavors, ser_flavors};
+use postcard::{UnexpectedEnd, de_flavors, ser_flavors};
 use serde::ser::{self, Serialize, Serializer};
 
 /// Seven eighths of the stack of one of tokio's threads. The rest is for the callers.
 static BUDGET: AtomicUsize = AtomicUsize::new(1_792 << 10);
 
-/// The errors by which the flavors stop postcard. With a slice and a vector, it has no other use for them.
-pub(super) const TOO_DEEP_TO_READ: postcard::Error = postcard::Error::DeserializeBadEncoding;
-pub(super) const TOO_DEEP_TO_WRITE: postcard::Error = postcard::Error::SerializeBufferFull;
+/// Why a flavor stops postcard.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Stop {
+    #[error("the stack budget is used up")]
+    TooDeep,
+    #[error("the input has ended")]
+    End,
+}
 
 pub(super) fn budget() -> usize {
     BUDGET.load(Ordering::Relaxed)
@@ -59,11 +65,12 @@ pub(super) struct Input<'de>(pub(super) de_flavors::Slice<'de>, pub(super) Floor
 
 impl<'de> de_flavors::Flavor<'de> for Input<'de> {
     type Remainder = &'de [u8];
-    type Source = &'de [u8];
+    type PopError = Stop;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn pop(&mut self) -> postcard::Result<u8> {
-        if self.1.is_reached() { Err(TOO_DEEP_TO_READ) } else { self.0.pop() }
+    fn pop(&mut self) -> Result<u8, Stop> {
+        if self.1.is_reached() { Err(Stop::TooDeep) } else { self.0.pop().map_err(|UnexpectedEnd| Stop::End) }
     }
 
     #[inline]
@@ -72,11 +79,11 @@ impl<'de> de_flavors::Flavor<'de> for Input<'de> {
     }
 
     #[inline]
-    fn try_take_n(&mut self, len: usize) -> postcard::Result<&'de [u8]> {
-        self.0.try_take_n(len)
+    fn try_take_n(&mut self, len: usize) -> Result<&'de [u8], Stop> {
+        self.0.try_take_n(len).map_err(|UnexpectedEnd| Stop::End)
     }
 
-    fn finalize(self) -> postcard::Result<&'de [u8]> {
+    fn finalize(self) -> Result<&'de [u8], Infallible> {
         self.0.finalize()
     }
 }
@@ -86,26 +93,28 @@ pub(super) struct Output(pub(super) Vec<u8>, pub(super) Floor);
 
 impl ser_flavors::Flavor for Output {
     type Output = Vec<u8>;
+    type PushError = Stop;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Stop> {
         if self.1.is_reached() {
-            return Err(TOO_DEEP_TO_WRITE);
+            return Err(Stop::TooDeep);
         }
         self.0.push(byte);
         Ok(())
     }
 
     #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Stop> {
         if self.1.is_reached() {
-            return Err(TOO_DEEP_TO_WRITE);
+            return Err(Stop::TooDeep);
         }
         self.0.extend_from_slice(bytes);
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<Vec<u8>> {
+    fn finalize(self) -> Result<Vec<u8>, Infallible> {
         Ok(self.0)
     }
 }

@@ -113,9 +113,9 @@ async fn nobody_speaks_for_another_and_nonsense_is_refused() {
     let node = replica(&a, only_by_handover).await;
     let forged: Vote<vote::leader_id_adv::LeaderId<u64, _>> = Vote::new(1_000, id("c"));
     let with = |kind, rest: Vec<u8>| [vec![kind], rest].concat();
-    let vote = postcard::to_allocvec(&VoteRequest::<LogTypes>::new(forged, None)).expect("written");
-    let lead = postcard::to_allocvec(&(forged, id("a"), None::<u8>)).expect("written");
-    let append = postcard::to_allocvec(&(forged, None::<u8>, None::<u8>)).expect("written");
+    let vote = postcard::to_vec(&VoteRequest::<LogTypes>::new(forged, None)).expect("written");
+    let lead = postcard::to_vec(&(forged, id("a"), None::<u8>)).expect("written");
+    let append = postcard::to_vec(&(forged, None::<u8>, None::<u8>)).expect("written");
     for (body, why) in [
         (with(0, append.clone()), "b claims to be another member"),
         (with(1, vote.clone()), "b claims to be another member"),
@@ -144,19 +144,19 @@ async fn a_late_handover_does_not_override_the_lease_of_a_later_leader() {
     {
         let [a, b, c, d] = clusters().await;
         let voter = replica(&d, only_by_handover).await;
-        let send = async |from: &cluster_manager::Cluster, body: postcard::Result<Vec<u8>>| {
+        let send = async |from: &cluster_manager::Cluster, body: Result<Vec<u8>, postcard::SerializerError<_, _>>| {
             from.request(d.node(), GROUP, body.expect("written"), TIMEOUT).await.expect("answered")
         };
-        let heartbeat = |vote: Ballot| postcard::to_allocvec(&(0_u8, vote, None::<u8>, None::<u8>));
+        let heartbeat = |vote: Ballot| postcard::to_vec(&(0_u8, vote, None::<u8>, None::<u8>));
         let first = Ballot::new_committed(1, id("a"));
         send(&a, heartbeat(first)).await;
         if !is_named {
-            send(&a, postcard::to_allocvec(&(6_u8, first, id("c"), None::<u8>))).await;
+            send(&a, postcard::to_vec(&(6_u8, first, id("c"), None::<u8>))).await;
         }
         send(if is_late { &b } else { &a }, heartbeat(if is_late { Ballot::new_committed(2, id("b")) } else { first }))
             .await;
         let vote = (1_u8, Ballot::new(2, id("c")), None::<u8>, true);
-        send(&c, if is_named { postcard::to_allocvec(&(vote, first)) } else { postcard::to_allocvec(&vote) }).await;
+        send(&c, if is_named { postcard::to_vec(&(vote, first)) } else { postcard::to_vec(&vote) }).await;
         let held = voter.raft().with_raft_state(|state| *state.vote_ref()).await.expect("it runs");
         assert_eq!(held.leader_id.node_id, id(leader));
     }

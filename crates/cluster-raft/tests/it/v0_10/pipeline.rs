@@ -265,7 +265,7 @@ async fn an_append_that_arrives_early_waits_for_the_one_before_it() {
     let [a, b] = clusters().await;
     let _follower = replica(&b, |builder| builder.config(patient())).await;
     let send = async |kind: &[u8], Append { vote, prev_log_id, entries, leader_commit }| {
-        let body = postcard::to_extend(&(vote, prev_log_id, leader_commit, &entries[0]), kind.to_vec());
+        let body = postcard::serialize_with_flavor(&(vote, prev_log_id, leader_commit, &entries[0]), kind.to_vec());
         a.request(b.node(), GROUP, body.expect("written"), TIMEOUT).await.expect("answered").body
     };
     assert_eq!(send(&[0], append(0..1, 0)).await, SUCCESS);

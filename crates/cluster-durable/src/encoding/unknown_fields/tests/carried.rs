@@ -90,5 +90,5 @@ fn a_carrier_works_neither_with_deny_unknown_fields_nor_in_postcard() {
         unknown: UnknownFields,
     }
     assert!(format::decode::<Strict>("it", &bytes(&json!({ "x": 1 }))).is_err());
-    assert!(postcard::to_stdvec(&Carrying::default()).is_err());
+    assert!(postcard::to_vec(&Carrying::default()).is_err());
 }
