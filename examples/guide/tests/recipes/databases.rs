@@ -121,7 +121,9 @@ fn tenants_on_two_servers_outlast_the_others_outage_a_restore_and_a_move() {
         return program::run();
     }
     skip_without!(POSTGRES, CURL);
-    let programs = env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
+    // Cargo puts test programs below `build`, and binaries beside it.
+    let this = env::current_exe().unwrap();
+    let programs = this.ancestors().find(|dir| dir.ends_with("build")).and_then(|dir| dir.parent()).unwrap();
     if let Some(program) = ["cluster", "cluster-durable"].iter().find(|name| !programs.join(name).exists()) {
         return report_missing(&format!("{program}, which `cargo xtask test` builds"));
     }
