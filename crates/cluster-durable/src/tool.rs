@@ -188,7 +188,6 @@ fn warn(line: &str) -> io::Result<()> {
 }
 
 /// Runs the program, which exits with 1 if it has failed, and with 2 if it was not understood.
-#[must_use]
 pub fn main() -> ExitCode {
     let Cli { store, command } = match Cli::try_parse() {
         Ok(cli) => cli,

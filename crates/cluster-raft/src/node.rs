@@ -109,6 +109,7 @@ impl RaftBuilder {
     ///
     /// # Cancel safety
     /// If the future is dropped, everything that it has started ends.
+    #[expect(clippy::result_large_err, reason = "the signature is released")]
     pub async fn start<C, L, M>(self, mut log: L, machine: M) -> Result<RaftNode<C>, StartError>
     where
         C: RaftTypeConfig<NodeId = RaftId, AsyncRuntime = Runtime>,
@@ -210,6 +211,7 @@ impl<C: RaftTypeConfig<NodeId = RaftId>> RaftNode<C> {
     ///
     /// # Cancel safety
     /// Safe.
+    #[expect(clippy::result_large_err, reason = "openraft's own error")]
     pub async fn ensure_linearizable(&self) -> Checked<Option<LogId<RaftId>>, C> {
         loop {
             let read = self.raft.ensure_linearizable().await?;
@@ -231,6 +233,7 @@ impl<C: RaftTypeConfig<NodeId = RaftId>> RaftNode<C> {
     ///
     /// # Cancel safety
     /// Safe.
+    #[expect(clippy::result_large_err, reason = "openraft's own error")]
     pub async fn get_read_log_id(&self) -> Checked<(Option<LogId<RaftId>>, Option<LogId<RaftId>>), C> {
         let (read, applied) = self.raft.get_read_log_id().await?;
         Ok((read.max(self.last_at_start), applied))

@@ -87,7 +87,9 @@ async fn writer(client: SimClient) -> Result<(), Box<dyn Error + Send + Sync>> {
     client.sleep(30 * S).await;
     let mut found: Vec<u64> = Vec::new();
     for log in ask_all(&each, READ, Bytes::new()).await.into_iter().flatten() {
-        found.extend(log.chunks_exact(ENTRY).filter_map(|entry| Some(u64::from_le_bytes(*entry.first_chunk()?))));
+        found.extend(
+            log.as_chunks::<ENTRY>().0.iter().filter_map(|entry| Some(u64::from_le_bytes(*entry.first_chunk()?))),
+        );
     }
     match acknowledged.iter().find(|number| !found.contains(number)) {
         Some(lost) => Err(format!("{lost} was acknowledged, and no machine has it").into()),

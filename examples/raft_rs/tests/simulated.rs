@@ -20,7 +20,7 @@ async fn replica(node: SimNode) -> Result<(), Failure> {
     node.expose(observed);
     let (proposer, voters) = (node.clone(), node.names());
     node.spawn(async move {
-        for number in 0.. {
+        for number in 0..=u32::MAX {
             proposer.sleep(S / 5).await;
             if !proposer.shared::<Done>().0.load(Ordering::Relaxed) {
                 let _ended = propose.send(format!("{number} of {}", proposer.name())).await;

@@ -237,8 +237,8 @@ impl DemoRun {
         let rest = self.agents.len() - 2;
         self.say(&format!("stopping the other {rest}"));
         self.agents[..rest].iter().for_each(|agent| agent.signal(Signal::TERM));
-        for place in 0..rest {
-            self.agents[place].wait(LEAVE_TIMEOUT).await.map_err(Failure::new)?;
+        for agent in &mut self.agents[..rest] {
+            agent.wait(LEAVE_TIMEOUT).await.map_err(Failure::new)?;
         }
         while let Ok(heard) = self.heard.try_recv() {
             self.note(&heard);

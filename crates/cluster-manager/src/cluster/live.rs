@@ -152,7 +152,6 @@ impl Watch {
     }
 
     /// This watch as a stream.
-    #[must_use]
     pub fn into_stream(self) -> Pin<Box<dyn Stream<Item = Change> + Send>> {
         Box::pin(stream::unfold(self, async |mut watch| Some((watch.next().await?, watch))))
     }
@@ -215,7 +214,6 @@ impl Cluster {
     }
 
     /// [`subscribe`](Self::subscribe) as a stream.
-    #[must_use]
     pub fn events(&self) -> Pin<Box<dyn Stream<Item = Delivery<MemberTable, Event>> + Send>> {
         Box::pin(stream::unfold(self.subscribe(), async |mut events| Some((events.recv().await?, events))))
     }

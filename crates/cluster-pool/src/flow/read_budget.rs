@@ -205,7 +205,7 @@ impl SharedMemory {
     fn try_take(&self, units: u32, sender: &Account) -> bool {
         let to_leave = sender.arrived.load(Ordering::Acquire).min(self.units_max / 16);
         let rest = |free: u32| free.checked_sub(units).filter(|rest| *rest >= to_leave);
-        let is_taken = self.free.fetch_update(Ordering::AcqRel, Ordering::Acquire, rest).is_ok();
+        let is_taken = self.free.try_update(Ordering::AcqRel, Ordering::Acquire, rest).is_ok();
         if is_taken {
             sender.arrived.fetch_add(units, Ordering::AcqRel);
         }

@@ -101,6 +101,7 @@ impl Inbox {
     /// Adds a message when there is room. Returns the message if nobody is going to read it. If the future is dropped,
     /// the message is dropped without being settled. The lane's guard then takes its number back, so that a repeat
     /// counts as new, or on the keyed lane settles it as failed.
+    #[expect(clippy::result_large_err, reason = "it is the caller's own message")]
     pub(crate) async fn put(&self, entry: InboxEntry) -> Result<(), InboxEntry> {
         loop {
             let mut room = std::pin::pin!(self.room.notified());

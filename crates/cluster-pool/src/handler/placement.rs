@@ -71,8 +71,7 @@ impl Placement {
 
     /// Decides whether the next handler gets a task. Each call uses up one of the count.
     pub(crate) fn takes_task(&self) -> bool {
-        let has_task =
-            self.tasks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
+        let has_task = self.tasks.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
         // A burst can use up the tasks before its first handler has shown how long it takes.
         (has_task || self.threads.expects_long_poll()) && has_threads()
     }

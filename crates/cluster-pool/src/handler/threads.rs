@@ -103,7 +103,7 @@ impl Threads {
     /// Lets one more handler begin at once, up to the limit. Permits are never taken away again.
     fn add_permit(&self, workers: usize) {
         let one_more = |added| (workers + added < workers * STARTS_PER_WORKER_MAX).then_some(added + 1);
-        if self.permits_added.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok() {
+        if self.permits_added.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok() {
             self.permits().add_permits(1);
         }
     }

@@ -82,6 +82,7 @@ async fn target(from: &Member, to: &Member) -> Target {
 }
 
 /// Sends a snapshot of this length, as a leader would.
+#[expect(clippy::result_large_err, reason = "openraft's own error")]
 async fn send(
     (from, to): (&Member, &mut Target),
     len: usize,

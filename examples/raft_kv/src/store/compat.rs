@@ -137,6 +137,7 @@ impl Machine {
     ///
     /// # Errors
     /// The disk cannot be read.
+    #[expect(clippy::result_large_err, reason = "openraft's own error")]
     pub async fn get(&self, key: String) -> Stored<Option<Bytes>> {
         self.value(key).await.map_err(unread)
     }

@@ -20,7 +20,7 @@ const SHARDS_MAX: usize = 256;
 pub(crate) async fn run(group: Arc<GroupContext>, is_own_round: impl Fn(usize) -> bool) {
     let mut next = Instant::now() + INTERVAL;
     let mut has_deleted = false;
-    for round in 0_usize.. {
+    for round in 0..=usize::MAX {
         sleep_until(next).await;
         next = Instant::now() + INTERVAL;
         // A group is busy if it has had requests since the last round, or if that round deleted rows. The operator `|`

@@ -240,7 +240,7 @@ impl Monitor {
 
     /// Ticks once a second to end windows, publish the cache's size, and expire problems.
     pub(crate) async fn run(&self, cache_bytes: impl Fn() -> usize) {
-        for second in 0.. {
+        for second in 0..=u64::MAX {
             if second > 0 && second % WINDOW_SECONDS == 0 {
                 self.end_window();
             }

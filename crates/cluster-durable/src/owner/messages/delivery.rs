@@ -233,7 +233,7 @@ async fn take_turn(access: &mut KeyAccess<'_>, run: &Run) -> Result<(Staged, Out
         Err(error) => (Effects::default(), Some(error)),
     };
     // The cache may have evicted the state, and the requests that have waited have little time left to read it.
-    effects.pinned = Some(state).filter(|_| effects.state == StateChange::Keep && access.lock.has_other_users());
+    effects.pinned = (effects.state == StateChange::Keep && access.lock.has_other_users()).then_some(state);
     memory.iter_mut().for_each(|memory| memory.resize(effects.weight()));
     effects.consumed = Some(run.message.position.clone());
     effects.postponed = error.as_ref().map(|error| match error {

@@ -48,11 +48,11 @@ fn a_vote_signed_with_an_unknown_certificate_waits_for_that_certificate() {
 /// Makes the core request a member's certificate; returns the request.
 pub(super) fn certificate_of(hand: &mut Hand, name: &str) -> cluster_gossip::RequestToken {
     tell(hand, "b", vote_of(name, alive("x"), ms(2_000)));
-    let tokens = hand.read().into_iter().filter_map(|output| match output {
+    let last = hand.read().into_iter().rev().find_map(|output| match output {
         cluster_gossip::Output::Request { token, kind: 38, .. } => Some(token),
         _ => None,
     });
-    tokens.last().expect("a request")
+    last.expect("a request")
 }
 
 /// A member has a new certificate, but its link is older. What it says counts here at once, and is passed on as proven

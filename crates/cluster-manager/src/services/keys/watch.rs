@@ -87,7 +87,6 @@ impl KeyWatch {
     }
 
     /// This watch as a stream.
-    #[must_use]
     pub fn into_stream(self) -> Pin<Box<dyn Stream<Item = KeyEvent> + Send>> {
         Box::pin(stream::unfold(self, async |mut watch| Some((watch.next().await?, watch))))
     }
