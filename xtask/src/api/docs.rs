@@ -126,7 +126,10 @@ fn without_paths(item: &PublicItem) -> String {
             _ => kept.push(token),
         }
     }
-    let text: String = kept.into_iter().map(Token::text).collect();
+    // `Infallible` is an alias of `!`, and rustdoc resolves it in some places.
+    let is_never = |token: &Token| matches!(token, Token::Primitive(name) if name == "never");
+    let text: String =
+        kept.into_iter().map(|token| if is_never(token) { "Infallible" } else { token.text() }).collect();
     // The number of private fields of a tuple struct is no promise.
     let mut text = text.trim_start().trim_start_matches("pub ").to_owned();
     while text.contains("(_, _") {

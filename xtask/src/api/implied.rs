@@ -1,9 +1,9 @@
 //! Released lines that still hold although rustdoc no longer lists them, each with its own proof.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
 
+use super::rustdoc::Metadata;
 use crate::Outcome;
 use crate::shell::{output, text_of};
 
@@ -18,24 +18,26 @@ pub(super) fn is_listed_under_its_type(line: &str, now: &BTreeSet<String>) -> bo
 }
 
 /// rustdoc leaves out the auto traits of a hidden type, so the compiler is asked. Returns the lines about auto traits
-/// if all of them hold, and otherwise the compiler's errors. `crates` has the compiled metadata of each crate.
+/// if all of them hold, and otherwise the compiler's errors.
 pub(super) fn auto_traits<'a>(
     lines: impl Iterator<Item = &'a str>,
-    crates: &BTreeMap<String, PathBuf>,
+    metadata: &Metadata,
 ) -> Result<Vec<&'a str>, String> {
     let (lines, claims): (Vec<&str>, String) = lines.filter_map(|line| Some((line, claim(line)?))).unzip();
-    compile(&claims, crates).map(|()| lines)
+    compile(&claims, metadata).map(|()| lines)
 }
 
 /// Checks code that uses these crates. The error has the compiler's.
-pub(super) fn compile(code: &str, crates: &BTreeMap<String, PathBuf>) -> Outcome {
+pub(super) fn compile(code: &str, metadata: &Metadata) -> Outcome {
     let dir = tempfile::tempdir().map_err(|e| format!("a temporary directory: {e}"))?;
     let source = dir.path().join("claims.rs");
     fs::write(&source, code).map_err(|e| format!("{}: {e}", source.display()))?;
     let mut args = vec![format!("--out-dir={}", text_of(dir.path())?)];
-    for (name, file) in crates {
+    for (name, file) in &metadata.crates {
         args.push(format!("--extern={name}={}", text_of(file)?));
-        args.push(format!("-Ldependency={}", text_of(file.parent().unwrap_or(Path::new(".")))?));
+    }
+    for directory in &metadata.directories {
+        args.push(format!("-Ldependency={}", text_of(directory)?));
     }
     let fixed = [text_of(&source)?, "--edition=2024", "--crate-type=lib", "--emit=metadata", "--cap-lints=allow"];
     // In the workspace, for its toolchain.
@@ -61,7 +63,7 @@ mod tests {
         let [source, built] = ["a.rs", "liba.rmeta"].map(|name| dir.path().join(name));
         let args = [text_of(&source).unwrap(), "--crate-type=lib", "--emit=metadata", "-o", text_of(&built).unwrap()];
         output(&crate::root(), "rustc", &args).unwrap();
-        let crates = BTreeMap::from([("a".to_owned(), built)]);
+        let crates = Metadata { crates: [("a".to_owned(), built)].into(), ..Metadata::default() };
         let ask = |lines: &[&'static str]| auto_traits(lines.iter().copied(), &crates);
         let send = "a::Once: impl Send for Once";
         assert_eq!(ask(&[send, "a::Once: impl Clone for Once"]), Ok(vec![send]));

@@ -1,6 +1,6 @@
 //! Gets rustdoc's JSON of the libraries from `cargo doc`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -12,8 +12,16 @@ use crate::{build, shell};
 pub(super) struct Documented {
     /// The directory with a JSON file for each crate.
     pub(super) json: PathBuf,
-    /// The checked metadata of the workspace's libraries, by crate name.
-    pub(super) metadata: BTreeMap<String, PathBuf>,
+    pub(super) metadata: Metadata,
+}
+
+/// What the compiler needs to check code that uses the workspace's libraries.
+#[derive(Default)]
+pub(super) struct Metadata {
+    /// The checked metadata of each library, by crate name.
+    pub(super) crates: BTreeMap<String, PathBuf>,
+    /// Cargo gives each dependency a directory of its own.
+    pub(super) directories: BTreeSet<PathBuf>,
 }
 
 pub(super) fn run(root: &Path) -> Result<Documented, String> {
@@ -34,13 +42,20 @@ pub(super) fn run(root: &Path) -> Result<Documented, String> {
     if !done.status.success() {
         return Err(format!("`cargo doc` failed ({})", done.status));
     }
-    let messages = String::from_utf8_lossy(&done.stdout);
-    Ok(Documented { json: apart.join("doc"), metadata: messages.lines().filter_map(metadata).collect() })
+    let mut metadata = Metadata::default();
+    for message in String::from_utf8_lossy(&done.stdout).lines().flat_map(serde_json::from_str::<Value>) {
+        metadata.crates.extend(own_library(&message));
+        metadata.directories.extend(files(&message).filter_map(Path::parent).map(Path::to_owned));
+    }
+    Ok(Documented { json: apart.join("doc"), metadata })
 }
 
-fn metadata(message: &str) -> Option<(String, PathBuf)> {
-    let message: Value = serde_json::from_str(message).ok()?;
+fn files(message: &Value) -> impl Iterator<Item = &Path> {
+    message["filenames"].as_array().into_iter().flatten().filter_map(Value::as_str).map(Path::new)
+}
+
+fn own_library(message: &Value) -> Option<(String, PathBuf)> {
     let name = message["target"]["name"].as_str()?;
-    let file = message["filenames"].as_array()?.iter().filter_map(Value::as_str).find(|f| f.ends_with(".rmeta"))?;
+    let file = files(message).find(|file| file.extension().is_some_and(|extension| extension == "rmeta"))?;
     message["package_id"].as_str()?.starts_with("path+").then(|| (name.to_owned(), file.into()))
 }

@@ -4,12 +4,12 @@
 //! A call tries the type, and then each target of `Deref`. At each of these it takes the method whose `self` fits best,
 //! and among those an inherent one before that of a trait.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::collections::BTreeSet;
 
 use super::docs::{Docs, Item};
 use super::implied;
 use super::methods::{Method, Origin, Receiver, Released};
+use super::rustdoc::Metadata;
 
 /// Beside a release's listings: the pairs that it had, but that would look new because one half is `#[doc(hidden)]`.
 /// Unlike a listing, it promises nothing.
@@ -20,7 +20,7 @@ pub(super) const FILE: &str = "shadowing.txt";
 pub(super) fn pairs<'a>(
     docs: &'a Docs,
     listed: impl Iterator<Item = &'a str>,
-    crates: &BTreeMap<String, PathBuf>,
+    crates: &Metadata,
 ) -> Result<BTreeSet<String>, String> {
     let released = Released::new(docs, listed);
     let mut pairs = BTreeSet::new();
@@ -76,7 +76,7 @@ fn can_fit_better(new: Receiver, old: Receiver) -> bool {
 
 /// rustdoc does not describe a foreign target of `Deref`, so the compiler is asked. The right arguments are not known,
 /// so the call has too many for any method, and the error tells whether it has found one.
-fn target_has(item: Item<'_>, path: &str, name: &str, crates: &BTreeMap<String, PathBuf>) -> Result<bool, String> {
+fn target_has(item: Item<'_>, path: &str, name: &str, crates: &Metadata) -> Result<bool, String> {
     const IS_METHOD: &str = "[E0061]";
     /// No such method, a private one, and a target that is a type parameter.
     const IS_NO_METHOD: [&str; 3] = ["[E0599]", "[E0624]", "[E0282]"];

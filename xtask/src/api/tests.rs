@@ -92,6 +92,16 @@ fn additions_hiding_and_moves_lose_nothing() {
 }
 
 #[test]
+fn the_never_type_has_the_name_under_which_releases_have_listed_it() {
+    for name in ["std::convert::Infallible", "!"] {
+        let lines = promised(&format!(
+            "pub struct Empty; impl Iterator for Empty {{ type Item = {name}; fn next(&mut self) -> Option<{name}> {{ None }} }}"
+        ));
+        assert!(lines.contains("fabric::Empty: type Item = Infallible"), "{name}: {lines:?}");
+    }
+}
+
+#[test]
 fn a_lost_line_fails_and_so_does_having_no_listing() {
     let listing = [(PathBuf::from("a.txt"), "a: one\na: two\n".to_owned())];
     let now = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect();

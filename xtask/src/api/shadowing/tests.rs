@@ -28,13 +28,13 @@ fn promised(docs: &Docs) -> Vec<String> {
     docs.roots().flat_map(|root| listing::of(docs, root.name(), Scope::Promised(&none)).unwrap()).collect()
 }
 
-fn found(released: &Docs, now: &Docs, crates: &BTreeMap<String, PathBuf>) -> Vec<String> {
+fn found(released: &Docs, now: &Docs, crates: &Metadata) -> Vec<String> {
     Vec::from_iter(pairs(now, promised(released).iter().map(String::as_str), crates).unwrap())
 }
 
 #[track_caller]
 fn check(now: &str, expected: &[&str]) {
-    assert_eq!(found(&documented(RELEASED, None), &documented(now, None), &BTreeMap::new()), expected);
+    assert_eq!(found(&documented(RELEASED, None), &documented(now, None), &Metadata::default()), expected);
 }
 
 #[test]
@@ -63,8 +63,8 @@ fn the_trait_may_be_in_a_crate_above_the_type() {
     let above = "pub trait Store { fn read(&self) {} } impl Store for below::Sim<u8> {}";
     let [released, now] = ["", "impl<T> Sim<T> { pub fn read(&self) {} }"]
         .map(|new| documented(above, Some(&format!("pub struct Sim<T>(T); {new}"))));
-    assert_eq!(found(&released, &now, &BTreeMap::new()), ["Sim: `Sim::read` hides `Store::read`"]);
-    assert_eq!(found(&now, &now, &BTreeMap::new()), [""; 0], "a release had both");
+    assert_eq!(found(&released, &now, &Metadata::default()), ["Sim: `Sim::read` hides `Store::read`"]);
+    assert_eq!(found(&now, &now, &Metadata::default()), [""; 0], "a release had both");
 }
 
 #[test]
@@ -93,8 +93,9 @@ fn the_compiler_says_what_a_foreign_target_has() {
     let (released, now) = (documented(released, None), documented(&now, None));
     let expected =
         ["first", "len"].map(|name| format!("List: `List::{name}` hides a foreign type's `{name}` behind `Deref`"));
-    assert_eq!(found(&released, &now, &BTreeMap::from([("fabric".to_owned(), built)])), expected);
-    let without_crates = pairs(&now, promised(&released).iter().map(String::as_str), &BTreeMap::new());
+    let crates = Metadata { crates: [("fabric".to_owned(), built)].into(), ..Metadata::default() };
+    assert_eq!(found(&released, &now, &crates), expected);
+    let without_crates = pairs(&now, promised(&released).iter().map(String::as_str), &Metadata::default());
     assert!(without_crates.is_err(), "another error is no answer");
 }
 
@@ -128,7 +129,7 @@ fn a_shared_name_is_allowed_if_released_calls_keep_their_meaning() {
 #[test]
 fn a_frozen_pair_with_a_hidden_half_is_allowed_and_no_promise() {
     let docs = documented(&format!("{RELEASED} impl Disk {{ #[doc(hidden)] pub fn read(&self) {{}} }}"), None);
-    let pairs = BTreeSet::from_iter(found(&docs, &docs, &BTreeMap::new()));
+    let pairs = BTreeSet::from_iter(found(&docs, &docs, &Metadata::default()));
     let root = tempfile::tempdir().unwrap();
     let outcome = || report_pairs(&added(pairs.clone(), &frozen_pairs(root.path()).unwrap()));
     assert!(outcome().is_err_and(|why| why.contains("another name")));
