@@ -20,6 +20,9 @@ use cluster_admin::failure::Failure;
 use cluster_admin::{agent, logging};
 
 use cli::{AdminArgs, Cli, Command, ConfigCommand};
+// Only the tests behind `process-tests` use these, so plain `cargo test` would warn that they are unused.
+#[cfg(test)]
+use {cluster_shards as _, cluster_testkit as _, outside_tools as _};
 
 #[expect(clippy::print_stderr, reason = "the one place that tells people why a command failed")]
 fn main() -> ExitCode {

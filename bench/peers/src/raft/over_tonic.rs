@@ -94,6 +94,7 @@ impl RaftNetworkFactory<LogTypes> for Network {
 type Rpc<T> = Result<T, RPCError<LogTypes>>;
 
 impl Peer {
+    #[expect(clippy::result_large_err, reason = "openraft's own error")]
     async fn ask<T: DeserializeOwned>(&self, path: &'static str, what: &impl Serialize) -> Rpc<T> {
         ask(&self.0, path, what).await.map_err(|status| match status.code() {
             tonic::Code::Unavailable => RPCError::Unreachable(Unreachable::new(&status)),

@@ -81,7 +81,7 @@ fn a_stranger_at_the_address_of_a_failed_member_is_not_dialled_again_and_again()
     let (site, other) = (Site::new("prod"), Site::new("test"));
     for (of, warns) in [(&site, false), (&other, true)] {
         let mut agents = site.cluster(2, &LOCAL);
-        let gone = agents.pop().expect("two").bind.clone();
+        let gone = agents.pop().expect("two").bind;
         agents[0].until_event("failed", "n2");
         let stranger = of.spawn("stranger", &gone, &[]).ready();
         within(TIMEOUT, || {

@@ -6,7 +6,7 @@
 //! Unlike `futures::future::Shared`, this does not wake the waiter that completes it. `FuturesUnordered` takes such a
 //! wake-up for a request to yield, so its callers would go on two at a time, and share fewer commits.
 
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 
@@ -85,7 +85,7 @@ mod tests {
     /// Polls a waiter with a new waker, and returns a count of that one's wake-ups.
     fn poll<F: Future + Unpin>(waiter: &mut F) -> (Poll<F::Output>, Arc<Task>) {
         let task = Arc::<Task>::default();
-        (Pin::new(waiter).poll(&mut Context::from_waker(&Arc::clone(&task).into())), task)
+        (std::pin::Pin::new(waiter).poll(&mut Context::from_waker(&Arc::clone(&task).into())), task)
     }
 
     #[test]

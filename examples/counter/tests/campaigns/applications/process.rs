@@ -156,7 +156,7 @@ pub(super) async fn run(node: SimNode, bug: Option<Bug>) -> Result<(), Failure> 
     // Shard 0 is left to the hot key.
     let others = app.shards - 1;
     let mut draws = node.rng("calls");
-    for tick in 0.. {
+    for tick in 0..=u32::MAX {
         let at = FAULTS.start + tick * S / 10;
         sleep_until(began + at).await;
         let from = draws.below(others.into()) as u32;
