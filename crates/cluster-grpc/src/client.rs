@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn a_timeout_is_read_as_grpc_has_it() {
         let read = |text: &str| {
-            let value = http::HeaderValue::from_str(text).unwrap();
+            let value = http::HeaderValue::from_bytes(text.as_bytes()).unwrap();
             timeout(&http::HeaderMap::from_iter([(http::HeaderName::from_static("grpc-timeout"), value)]))
         };
         let spans = [("2H", 7_200_000_000_000), ("3M", 180_000_000_000), ("4S", 4_000_000_000), ("5m", 5_000_000)];
