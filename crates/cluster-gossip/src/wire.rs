@@ -108,9 +108,13 @@ pub(crate) fn body<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, 
 
 /// As [`body`], with the bytes that follow.
 pub(crate) fn body_and_rest<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), WireError> {
-    postcard::take_from_bytes(bytes).map_err(|error| match error {
-        DeserializerError::Decode(DecodeError::Pop(_)) => WireError::Body { reason: "it ends too early".to_owned() },
-        other => WireError::Body { reason: format!("a field is invalid ({other})") },
+    postcard::take_from_bytes(bytes).map_err(|error| {
+        // postcard's own errors print only the names of their variants.
+        let reason = match error {
+            DeserializerError::Decode(DecodeError::Pop(_)) => "the data ends too early",
+            _ => "a field has an invalid value",
+        };
+        WireError::Body { reason: reason.to_owned() }
     })
 }
 
@@ -138,4 +142,20 @@ pub(crate) fn put_sized(bytes: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
 /// Serialises bytes in one piece. Serde's default gives the same encoding, one byte at a time.
 fn in_one_piece<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_that_cannot_be_decoded_is_explained_in_words() {
+        for (error, reason) in [
+            (body::<u32>(b"\x80").unwrap_err(), "the data ends too early"),
+            (body::<bool>(b"\x02").unwrap_err(), "a field has an invalid value"),
+            (body::<std::net::SocketAddr>(b"\x07").unwrap_err(), "a field has an invalid value"),
+        ] {
+            assert_eq!(error.to_string(), format!("the body cannot be decoded: {reason}"));
+        }
+    }
 }

@@ -156,7 +156,8 @@ impl Replica<'_> {
         let (mut ready, storage) = (self.raft.ready(), self.raft.store().clone());
         self.send(ready.take_messages())?;
         if !ready.snapshot().is_empty() {
-            let items = postcard::from_bytes(&ready.snapshot().data)?;
+            let items =
+                postcard::from_bytes(&ready.snapshot().data).map_err(|e| format!("a damaged snapshot: {e:?}"))?;
             self.state.send_modify(|state| state.items = items);
             storage.wl().apply_snapshot(ready.snapshot().clone())?;
         }
@@ -178,7 +179,7 @@ impl Replica<'_> {
         for entry in entries {
             // A new leader's first entry is empty.
             if !entry.data.is_empty() {
-                let item = postcard::from_bytes(&entry.data)?;
+                let item = postcard::from_bytes(&entry.data).map_err(|e| format!("a damaged entry: {e:?}"))?;
                 self.state.send_modify(|state| state.items.push(item));
             }
             let mut storage = self.raft.store().wl();

@@ -135,8 +135,8 @@ pub enum PostcardError {
     Refused,
     #[error("the data ends too early")]
     Truncated,
-    #[error("a field is invalid ({0})")]
-    Invalid(String),
+    #[error("a field has an invalid value")]
+    Invalid,
 }
 
 /// Appends a value in postcard, with at most `budget` bytes of stack.
@@ -169,7 +169,7 @@ fn unread(error: DeserializerError<Stop, Infallible>, budget: usize) -> Postcard
         | DeserializerError::UnsupportedDeserIdent
         | DeserializerError::UnsupportedDeserIgnoredAny => PostcardError::NotSelfDescribing,
         DeserializerError::Custom(_) => PostcardError::Refused,
-        other => PostcardError::Invalid(other.to_string()),
+        _ => PostcardError::Invalid,
     }
 }
 
@@ -234,6 +234,26 @@ mod tests {
     enum Tree {
         Leaf,
         In(Box<Self>),
+    }
+
+    #[test]
+    fn what_postcard_cannot_read_is_explained_in_words() {
+        fn reason<T: DeserializeOwned>(bytes: &[u8]) -> String {
+            match Encoding::Postcard.decode::<T>(bytes) {
+                Err(Undecodable::Bytes(reason)) => reason,
+                _ => panic!("{bytes:?} is not refused for its bytes"),
+            }
+        }
+        for (reason, start) in [
+            (reason::<u32>(b"\x80"), "the data ends too early ("),
+            (reason::<String>(b"\x02a"), "the data ends too early ("),
+            (reason::<bool>(b"\x02"), "a field has an invalid value ("),
+            (reason::<String>(b"\x01\xff"), "a field has an invalid value ("),
+            (reason::<u16>(b"\xff\xff\xff"), "a field has an invalid value ("),
+            (reason::<Tree>(b"\x07"), "the type does not accept the value"),
+        ] {
+            assert!(reason.starts_with(start), "{reason}");
+        }
     }
 
     #[test]

@@ -18,13 +18,13 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use cluster_types::envelope::{self, EnvelopeError, HEADER_LEN};
 use cluster_types::{Blame, Blamed};
-use postcard::{DecodeError, DeserializerError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::flow::buffer_pool::BufferPool;
 use crate::flow::read_budget::{Reservation, SHORT_LEN_MAX, SenderBudget};
+use crate::message::encoding::take_postcard;
 
 /// A frame read from a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -377,12 +377,10 @@ pub(crate) fn decode_front<'a, T: DeserializeOwned>(
     what: &'static str,
     body: &'a [u8],
 ) -> Result<(T, &'a [u8]), FrameError> {
-    postcard::take_from_bytes(body).map_err(|error| match error {
-        DeserializerError::Decode(DecodeError::Pop(_)) => {
-            FrameError::Body { what, reason: "it ends too early".to_owned() }
-        }
-        other => FrameError::Body { what, reason: format!("a field is invalid ({other})") },
-    })
+    let mut rest = body;
+    // No type of a frame is recursive, so it needs no budget of stack.
+    let known = take_postcard(&mut rest, usize::MAX);
+    Ok((known.map_err(|error| FrameError::Body { what, reason: error.to_string() })?, rest))
 }
 
 #[cfg(test)]

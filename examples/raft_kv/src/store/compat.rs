@@ -37,7 +37,7 @@ fn unwritten(error: impl Display) -> StorageError<RaftId> {
 /// The same value in the other version's type.
 #[expect(clippy::result_large_err, reason = "openraft's own error, as its traits want it")]
 fn recast<T: DeserializeOwned>(value: &impl Serialize) -> Stored<T> {
-    postcard::from_bytes(&postcard::to_vec(value).map_err(unread)?).map_err(unread)
+    super::read_record(&postcard::to_vec(value).map_err(unread)?).map_err(unread)
 }
 
 #[expect(clippy::result_large_err, reason = "openraft's own error, as its traits want it")]
