@@ -12,7 +12,7 @@ use crate::tidy;
 const READ_BY: &[(&str, &[&str])] = &[
     ("README.md", &["cluster-agent", "guide"]),
     (
-        "compat/",
+        "dev/stored/",
         &["cluster-agent", "cluster-durable", "cluster-manager", "cluster-pool", "guide", "raft_kv", "wallet", "xtask"],
     ),
     ("crates/cluster-grpc/tests/it/waits.rs", &["services"]),

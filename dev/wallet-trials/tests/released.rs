@@ -38,7 +38,7 @@ async fn has_its_state_its_id_and_its_timer(url: &str) -> Checked {
 async fn a_sqlite_file_of_0_5_0_opens() -> Checked {
     let dir = tempfile::tempdir()?;
     let path = dir.path().join("wallet.db");
-    std::fs::write(&path, include_bytes!("../../../compat/0.5.0/stored/wallet.db"))?;
+    std::fs::write(&path, include_bytes!("../../stored/0.5.0/wallet.db"))?;
     has_its_state_its_id_and_its_timer(&format!("sqlite:{}", path.display())).await
 }
 
@@ -46,7 +46,7 @@ async fn a_sqlite_file_of_0_5_0_opens() -> Checked {
 async fn a_postgres_database_of_0_5_0_opens() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
-    server.sql(include_str!("../../../compat/0.5.0/stored/wallet.sql")).await.unwrap();
+    server.sql(include_str!("../../stored/0.5.0/wallet.sql")).await.unwrap();
     has_its_state_its_id_and_its_timer(&server.url()).await.unwrap();
 }
 

@@ -19,7 +19,7 @@ use rustix::process::Signal;
 
 use crate::agent::{Agent, Site, checked, cluster, cluster_command, new_token, text};
 use crate::released::settings::{assert_in_effect, started_with_token};
-use crate::released::{current, frozen, lines_of, missing};
+use crate::released::{current, frozen, lines_of, missing, stored};
 
 /// The agent of a release.
 fn agent_of(release: &str) -> PathBuf {
@@ -135,7 +135,7 @@ fn a_token_of_0_3_0_admits_both_versions() {
     let mut old = started_with_token(&site);
     let mut command = cluster_command();
     command.args(["agent", "--name", "new", "--bind", "127.0.0.1:0", "--join", &old.bind]);
-    command.env("CLUSTER_TOKEN_FILE", frozen("0.3.0", "stored/token"));
+    command.env("CLUSTER_TOKEN_FILE", stored("0.3.0", "token"));
     let mut new = Agent::run("new", command);
     old.until_event("joined", "new");
     new.until_event("joined", "db-1");
@@ -197,7 +197,7 @@ fn a_voter_that_0_4_0_has_recovered_goes_on_above_its_tokens() {
     let _loopback = Lan::new(0);
     let site = Site::new("prod");
     let state = site.dir.path().join("state.json");
-    std::fs::copy(frozen("0.4.0", "stored/state-recovered.json"), &state).expect("copied");
+    std::fs::copy(stored("0.4.0", "state-recovered.json"), &state).expect("copied");
     let voter =
         site.agent("db-3", &["--roster=db-3", "--admin=127.0.0.1:0", "--state", state.to_str().expect("a path")]);
     let admin = voter.admin.as_deref().expect("an admin address");

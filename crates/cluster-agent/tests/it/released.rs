@@ -27,6 +27,10 @@ pub(crate) fn frozen(release: &str, file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat").join(release).join(file)
 }
 
+pub(crate) fn stored(release: &str, file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../dev/stored").join(release).join(file)
+}
+
 pub(crate) fn lines_of(path: &Path) -> Facts {
     let text = std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     assert!(!text.is_empty(), "{} is empty", path.display());
@@ -97,7 +101,7 @@ fn every_metric_and_kind_of_problem_is_kept() {
 async fn keys_keep_their_shards() {
     let authority = Cluster::local_authority("prod").expect("an authority");
     let cluster = Cluster::local("a", &authority).start().await.expect("it starts");
-    for line in lines_of(&frozen("0.4.0", "shard_of.jsonl")) {
+    for line in lines_of(&stored("0.4.0", "shard_of.jsonl")) {
         let KeysOfGroup { count, shards } = serde_json::from_str(&line).expect(&line);
         let group = Shards::<Ping>::new(&cluster, &format!("of-{count}"), count).expect("a group");
         for (key, shard) in shards {

@@ -101,7 +101,7 @@ async fn behind_a_long_transaction_polls_pass_the_deleted_messages_and_health_na
 async fn without_its_index_postgres_serves_all_the_same_and_health_has_the_statement_that_makes_it() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
-    server.sql(include_str!("../../../../compat/0.5.0/stored/wallet.sql")).await.unwrap();
+    server.sql(include_str!("../../../../dev/stored/0.5.0/wallet.sql")).await.unwrap();
     let timers = "INSERT INTO durable_messages SELECT 99, 0, n, '', '', 0, repeat('x', 1500)::bytea FROM generate_series(1, 24000) n";
     server.sql(timers).await.unwrap();
     let node = serve(&server.url()).await;

@@ -13,15 +13,15 @@ use crate::fleet::S;
 use crate::node::Log;
 use crate::stores::refusal;
 
-const OF_0_5_0: &str = include_str!("../../../../compat/0.5.0/stored/wallet.sql");
-const OF_0_6_0: &str = include_str!("../../../../compat/0.6.0/stored/replicas.sql");
+const OF_0_5_0: &str = include_str!("../../../../dev/stored/0.5.0/wallet.sql");
+const OF_0_6_0: &str = include_str!("../../../../dev/stored/0.6.0/replicas.sql");
 const OF_0_7_0: &str = concat!(
-    include_str!("../../../../compat/0.7.0/stored/schema.sql"),
-    include_str!("../../../../compat/0.7.0/stored/replicas.sql")
+    include_str!("../../../../dev/stored/0.7.0/schema.sql"),
+    include_str!("../../../../dev/stored/0.7.0/replicas.sql")
 );
 const OF_0_8_0: &str = concat!(
-    include_str!("../../../../compat/0.8.0/stored/schema.sql"),
-    include_str!("../../../../compat/0.8.0/stored/replicas.sql")
+    include_str!("../../../../dev/stored/0.8.0/schema.sql"),
+    include_str!("../../../../dev/stored/0.8.0/replicas.sql")
 );
 
 /// The dump of each release, and the number of migrations that it has had.

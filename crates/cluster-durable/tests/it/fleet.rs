@@ -19,7 +19,7 @@ pub(crate) const S: Duration = Duration::from_secs(1);
 pub(crate) const LATENCY: Duration = Duration::from_millis(10);
 pub(crate) const SHARDS: u32 = 4;
 
-/// The files in `compat/0.6.0/stored` hold steps, so a variant keeps its name and its fields.
+/// The files in `dev/stored/0.6.0` hold steps, so a variant keeps its name and its fields.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Step {
     Append(String),

@@ -13,7 +13,7 @@ use tokio::process::Child;
 use crate::fleet::{S, SHARDS, append, tell};
 use crate::node::{Log, Node};
 
-const OF_0_7_0: &str = include_str!("../../../../compat/0.7.0/stored/schema.sql");
+const OF_0_7_0: &str = include_str!("../../../../dev/stored/0.7.0/schema.sql");
 
 /// A time in 1970, which lies before every floor of an empty shard.
 const LONG_AGO: u64 = 200_000;

@@ -13,7 +13,7 @@ use crate::node::{Log, Node};
 use crate::postgres::until;
 use crate::stores::refusal;
 
-const OF_0_5_0: &str = include_str!("../../../../compat/0.5.0/stored/wallet.sql");
+const OF_0_5_0: &str = include_str!("../../../../dev/stored/0.5.0/wallet.sql");
 
 /// Replaces the database with a dump of itself.
 async fn restore(server: &Postgres, options: &str) {
@@ -118,7 +118,7 @@ async fn lost_tables_and_rows_of_sqlite_are_named_and_never_served_as_empty() {
     for (damage, words) in DAMAGES {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("wallet.db");
-        std::fs::write(&path, include_bytes!("../../../../compat/0.5.0/stored/wallet.db")).unwrap();
+        std::fs::write(&path, include_bytes!("../../../../dev/stored/0.5.0/wallet.db")).unwrap();
         rusqlite::Connection::open(&path).unwrap().execute_batch(damage).unwrap();
         let error = refusal(&format!("sqlite:{}", path.display())).await;
         assert!(error.contains(words) && error.contains("restore"), "{damage}: {error}");
@@ -184,7 +184,7 @@ async fn a_user_with_the_rights_of_0_5_0_needs_no_grant_to_record_a_version() {
 async fn a_user_of_0_6_0_who_may_not_migrate_is_told_the_file_and_then_needs_no_grant() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
-    server.sql(include_str!("../../../../compat/0.6.0/stored/replicas.sql")).await.unwrap();
+    server.sql(include_str!("../../../../dev/stored/0.6.0/replicas.sql")).await.unwrap();
     let rights = "CREATE USER app; REVOKE CREATE ON SCHEMA public FROM PUBLIC;
         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO app;
         REVOKE UPDATE ON durable_messages, durable_receipts FROM app";
@@ -258,7 +258,7 @@ async fn a_first_start_or_an_upgrade_warns_once_and_a_later_start_not_at_all() {
     let server = Postgres::new().await.unwrap();
     server.sql(OF_0_5_0).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
-    std::fs::write(dir.path().join("old.db"), include_bytes!("../../../../compat/0.5.0/stored/wallet.db")).unwrap();
+    std::fs::write(dir.path().join("old.db"), include_bytes!("../../../../dev/stored/0.5.0/wallet.db")).unwrap();
     let file = |name| format!("sqlite:{}/{name}", dir.path().display());
     for (url, name, is_new) in [
         (file("new.db"), "new.db", true),

@@ -173,7 +173,7 @@ async fn a_setting_that_a_restore_has_brought_back_is_replaced() {
 async fn an_upgrade_leaves_the_index_of_a_large_table_to_the_operator_whom_health_tells() {
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
-    server.sql(include_str!("../../../../compat/0.8.0/stored/schema.sql")).await.unwrap();
+    server.sql(include_str!("../../../../dev/stored/0.8.0/schema.sql")).await.unwrap();
     let timers = "INSERT INTO durable_messages SELECT 99, 0, n, '', '', 0, repeat('x', 1500)::bytea FROM generate_series(1, 24000) n";
     server
         .sql("INSERT INTO durable_format VALUES (1); INSERT INTO durable_migrations SELECT generate_series(1, 7)")

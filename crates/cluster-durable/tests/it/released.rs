@@ -18,7 +18,7 @@ use crate::node::Node;
 use crate::postgres::until;
 use crate::tool::{run, sqlite};
 
-const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/0.6.0/stored");
+const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dev/stored/0.6.0");
 
 const OVERDUE: Duration = Duration::from_secs(3_600);
 const FAR_AHEAD: Duration = Duration::from_secs(1_000 * 365 * 24 * 3_600);

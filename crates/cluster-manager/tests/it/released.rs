@@ -1,4 +1,4 @@
-//! The files that the released versions wrote and read, kept in `compat/`, open whole.
+//! The files that the released versions wrote and read, kept in `dev/stored`, open whole.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,7 +16,7 @@ const RELEASES: [&str; 3] = ["0.1", "0.2.0", "0.3.0"];
 const THEN: u64 = 1_798_422_857;
 
 fn stored(release: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat").join(release).join("stored")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../dev/stored").join(release)
 }
 
 /// Opening may change a file, so the tests work on a copy.

@@ -1,4 +1,4 @@
-//! Copies of the stores in `compat/RELEASE/stored`, and this version's `cluster-durable`.
+//! Copies of the stores in `dev/stored/RELEASE`, and this version's `cluster-durable`.
 //!
 //! A file `NAME.db` is a SQLite store. A file `NAME.sql` has the rows of a PostgreSQL store, whose schema is `schema.sql`.
 
@@ -13,10 +13,10 @@ use tokio::time::timeout;
 
 use crate::TIMEOUT;
 
-const COMPAT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat");
+const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../stored");
 
 pub(super) fn path_of(release: &str, file: &str) -> String {
-    format!("{COMPAT}/{release}/stored/{file}")
+    format!("{STORED}/{release}/{file}")
 }
 
 pub(super) struct Stores {

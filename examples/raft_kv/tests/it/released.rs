@@ -22,7 +22,7 @@ async fn the_data_of_0_3_0_opens() {
 }
 
 async fn assert_opens(release: &str) {
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../compat/{release}/stored/raft_kv"));
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../dev/stored/{release}/raft_kv"));
     let dir = tempfile::tempdir().expect("a directory");
     for file in ["store.redb", "members.json"] {
         std::fs::copy(stored.join(file), dir.path().join(file)).expect("copied");

@@ -13,7 +13,7 @@ use super::agent_of;
 use super::journal::Journal;
 use crate::admin::get;
 use crate::agent::{Agent, Site, TIMEOUT, checked, within};
-use crate::released::{current, frozen};
+use crate::released::{current, stored};
 
 const VOTERS: usize = 3;
 
@@ -100,7 +100,7 @@ struct Fleet {
 impl Fleet {
     fn start(version: &Version) -> Self {
         let site = Site::of(&version.agent, "prod");
-        let owners = std::fs::read_to_string(frozen("0.4.0", "shard_owners.txt")).expect("it can be read");
+        let owners = std::fs::read_to_string(stored("0.4.0", "shard_owners.txt")).expect("it can be read");
         let owners = Vec::from_iter(owners.lines().map(str::to_owned));
         let journals = (0..owners.len()).map(|shard| Journal::create(site.dir.path(), shard)).collect();
         let mut fleet = Self { servers: BTreeMap::new(), voters: BTreeMap::new(), journals, owners, site };

@@ -9,7 +9,7 @@ use std::time::Instant;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::frozen;
+use super::stored;
 use super::surface::{Facts, answer, shape};
 use crate::admin::http;
 use crate::agent::{Agent, TIMEOUT, command_of, text};
@@ -59,7 +59,7 @@ const REQUESTS: [(&str, &str, &str); 10] = [
 
 pub(super) fn visit(program: &Path, facts: &mut Facts) {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let token = std::fs::read_to_string(frozen("0.3.0", "stored/token")).expect("a token");
+    let token = std::fs::read_to_string(stored("0.3.0", "token")).expect("a token");
     let command = |line: &str| {
         let mut command = command_of(program);
         command.args(line.split(' ')).current_dir(dir.path()).env("CLUSTER_TOKEN", &token);

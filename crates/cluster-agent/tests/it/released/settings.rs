@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use super::{RELEASES, frozen, lines_of};
+use super::{RELEASES, lines_of, stored};
 use crate::admin::{get, http};
 use crate::agent::{Agent, Site, cluster_command, command_of, text};
 
@@ -21,8 +21,7 @@ fn started_with(site: &Site, settings: &Path) -> Agent {
 /// The settings that show from outside; the manager's tests check the values of the others.
 pub(crate) fn assert_in_effect(site: &Site, release: &str) {
     // A release that added no key has no file of its own.
-    let mut files =
-        RELEASES.iter().rev().skip_while(|later| **later != release).map(|it| frozen(it, "stored/agent.toml"));
+    let mut files = RELEASES.iter().rev().skip_while(|later| **later != release).map(|it| stored(it, "agent.toml"));
     let agent = started_with(site, &files.find(|file| file.exists()).expect("a settings file"));
     let (_, members) = get(agent.admin.as_deref().expect("an admin address"), "/members");
     let own = &serde_json::from_str::<Value>(&members).expect("JSON")[0];
@@ -51,18 +50,18 @@ fn released_settings_with_files_of_any_authority_pass_the_check() {
     run(&["pki", "revoke", "pki", "--name", "db-9"]);
     copy_token(&site);
     for release in ["0.2.0", "0.3.0"] {
-        run(&["config", "check", frozen(release, "stored/agent-with-files.toml").to_str().expect("a path")]);
+        run(&["config", "check", stored(release, "agent-with-files.toml").to_str().expect("a path")]);
     }
 }
 
 fn copy_token(site: &Site) {
-    std::fs::copy(frozen("0.3.0", "stored/token"), site.dir.path().join("token")).expect("copied");
+    std::fs::copy(stored("0.3.0", "token"), site.dir.path().join("token")).expect("copied");
 }
 
 /// An agent `db-1` whose settings name the token file of 0.3.0.
 pub(crate) fn started_with_token(site: &Site) -> Agent {
     copy_token(site);
-    started_with(site, &frozen("0.3.0", "stored/agent-with-token.toml"))
+    started_with(site, &stored("0.3.0", "agent-with-token.toml"))
 }
 
 #[test]
@@ -70,7 +69,7 @@ fn released_settings_with_a_token_file_start_an_agent_that_has_its_tokens() {
     let site = Site::new("prod");
     let agent = started_with_token(&site);
     let (_, health) = get(agent.admin.as_deref().expect("an admin address"), "/healthz");
-    for fingerprint in lines_of(&frozen("0.3.0", "stored/token.fingerprints")) {
+    for fingerprint in lines_of(&stored("0.3.0", "token.fingerprints")) {
         assert!(health.contains(&fingerprint), "no {fingerprint} in {health}");
     }
 }
@@ -78,7 +77,7 @@ fn released_settings_with_a_token_file_start_an_agent_that_has_its_tokens() {
 #[test]
 fn the_roster_of_released_settings_is_in_effect() {
     let site = Site::new("prod");
-    let agent = started_with(&site, &frozen("0.3.0", "stored/agent.toml"));
+    let agent = started_with(&site, &stored("0.3.0", "agent.toml"));
     let (_, leaders) = get(agent.admin.as_deref().expect("an admin address"), "/leaders");
     assert_eq!(serde_json::from_str::<Value>(&leaders).expect("JSON")["roster"], json!(["db-1", "db-2", "db-3"]));
 }
@@ -86,7 +85,7 @@ fn the_roster_of_released_settings_is_in_effect() {
 #[test]
 fn the_role_and_the_socket_for_services_of_released_settings_are_in_effect() {
     let site = Site::new("prod");
-    let agent = started_with(&site, &frozen("0.4.0", "stored/agent.toml"));
+    let agent = started_with(&site, &stored("0.4.0", "agent.toml"));
     let admin = agent.admin.as_deref().expect("an admin address");
     assert_eq!(http(admin, "POST", "/kv", r#"{"set": {"a": "1"}}"#).0, 204);
     assert_eq!(http(admin, "POST", "/leave", "").0, 403);
@@ -98,7 +97,7 @@ fn the_role_and_the_socket_for_services_of_released_settings_are_in_effect() {
 #[test]
 fn released_settings_with_a_network_to_advertise_start_an_agent() {
     let site = Site::new("prod");
-    let agent = started_with(&site, &frozen("0.7.0", "stored/agent-with-network.toml"));
+    let agent = started_with(&site, &stored("0.7.0", "agent-with-network.toml"));
     let (_, members) = get(agent.admin.as_deref().expect("an admin address"), "/members");
     assert_eq!(serde_json::from_str::<Value>(&members).expect("JSON")[0]["addr"], json!(agent.bind));
 }

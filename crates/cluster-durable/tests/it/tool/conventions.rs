@@ -12,7 +12,7 @@ use outside_tools::skip_without;
 use super::rig::{Kind, Paused, Stores, fail, succeed};
 use super::{command, fill, run, sqlite};
 
-const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/0.5.0/stored");
+const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dev/stored/0.5.0");
 
 fn files_in(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());

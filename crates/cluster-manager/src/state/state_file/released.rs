@@ -9,7 +9,7 @@ use super::{State, StateFile};
 use crate::machine::storage::SystemStorage;
 
 fn stored(release: &str, name: &str) -> State {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../compat/{release}/stored/{name}"));
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../dev/stored/{release}/{name}"));
     let file = StateFile::new(path, "prod".parse().unwrap(), "db-3".parse().unwrap());
     file.read_from(&SystemStorage).expect("readable").expect("usable").expect("it exists")
 }
