@@ -8,10 +8,6 @@ use cluster_types::Instant;
 
 use crate::config::ConfigError;
 
-#[expect(deprecated, reason = "the path of version 0.1")]
-#[doc(hidden)]
-pub use crate::compat::DeathWatch;
-
 /// Monitors one node.
 ///
 /// ```

@@ -17,7 +17,6 @@ pub mod awareness;
 #[doc(hidden)]
 pub mod backoff;
 pub mod breaker;
-mod compat;
 #[doc(hidden)]
 pub mod config;
 #[doc(hidden)]
@@ -49,9 +48,6 @@ pub use awareness::LocalHealth;
 pub use backoff::{Backoff, BackoffConfig, Jitter};
 #[doc(inline)]
 pub use breaker::{BreakerConfig, BreakerState, CircuitBreaker};
-#[expect(deprecated, reason = "the path of version 0.1")]
-#[doc(hidden)]
-pub use compat::DeathWatch;
 pub use config::ConfigError;
 #[cfg(feature = "mock")]
 pub use detector::MockFailureDetector;

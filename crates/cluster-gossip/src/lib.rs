@@ -16,7 +16,6 @@
 
 #[doc(hidden)]
 pub mod broadcast;
-mod compat;
 #[doc(hidden)]
 pub mod config;
 mod digest;
@@ -66,6 +65,3 @@ pub use wire::Vote;
 
 /// The crates below, re-exported as a whole, so that a driver needs no other dependency.
 pub use {cluster_failure as failure, cluster_types as types};
-
-#[doc(hidden)]
-pub use user_broadcasts as user_news;

@@ -75,9 +75,6 @@ pub use standing::newcomers::Welcome;
 pub use standing::quorum::Standing;
 pub use trust::clocks::ClockOffset;
 
-#[doc(hidden)]
-pub use {LeaveProgress as FarewellProgress, Prejoined as Acquainted};
-
 use dissemination::corrections::Corrections;
 use dissemination::pace::Pace;
 use known::exits::Exits;

@@ -15,7 +15,6 @@
 //! - [`prelude`] has the imports that most programs need.
 
 pub mod cluster;
-mod compat;
 pub mod config;
 pub mod discovery;
 mod driver;
@@ -105,10 +104,6 @@ pub use cluster_types::{
     HealthFault, IdError, Incarnation, Instant, JoinFailure, Life, Member, Metadata, MetadataError, NodeId, State,
     Subscription,
 };
-
-#[expect(deprecated, reason = "the path of version 0.1")]
-#[doc(hidden)]
-pub use cluster_pool::{Ask, Turned, Typed};
 
 /// The imports most programs need: `use cluster_manager::prelude::*`.
 pub mod prelude {

@@ -13,7 +13,6 @@
 pub mod assertions;
 mod bounds;
 mod campaigns;
-mod compat;
 mod fixtures;
 mod host;
 #[doc(hidden)]
@@ -67,7 +66,6 @@ pub use cluster_sites as __sites;
 #[doc(hidden)]
 pub use inventory as __inventory;
 
-use compat::formerly_in_scenario;
 pub use fixtures::test_net::TestNet;
 pub use host::disk::{BlockingFile, Disk, DiskFile};
 pub use judge::Finding;
@@ -96,6 +94,3 @@ pub use world::loopback::LoopbackWorld;
 pub use world::stack::{StackConfig, StackWorld};
 #[doc(inline)]
 pub use world::{Reported, World};
-
-#[doc(hidden)]
-pub use {compat::engine_world, world::loopback as loopback_world, world::stack as stack_world};

@@ -30,9 +30,6 @@ use crate::net::LinkModel;
 pub use crate::net::PathFault;
 pub use act::{Act, DiskFault, Load, NameFault};
 
-#[doc(hidden)]
-pub use crate::formerly_in_scenario::*;
-
 /// How much of the real system runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Level {

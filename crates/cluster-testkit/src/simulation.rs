@@ -26,7 +26,7 @@ use crate::host::Values;
 use crate::net::LinkModel;
 use crate::program::node;
 use crate::scenario::{Act, Scenario};
-use crate::world::stack::{Configure, Serve};
+use crate::world::stack::Configure;
 
 pub use crate::host::signal::StopSignal;
 use crate::program::client::ClientProgram;
@@ -139,7 +139,6 @@ pub struct Simulation {
     scenario: Scenario,
     seeds: Vec<u64>,
     configure: Option<Configure>,
-    pub(crate) serve: Option<Serve>,
     system: Option<System>,
     clients: Vec<ClientProgram>,
     nemesis: Option<(Range<Duration>, NemesisProgram)>,
@@ -180,7 +179,6 @@ impl Simulation {
             scenario,
             seeds: vec![0],
             configure: None,
-            serve: None,
             system: None,
             clients: Vec::new(),
             nemesis: None,

@@ -14,7 +14,6 @@
 pub mod blame;
 #[doc(hidden)]
 pub mod bus;
-mod compat;
 #[doc(hidden)]
 pub mod envelope;
 #[doc(hidden)]

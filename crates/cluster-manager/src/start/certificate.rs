@@ -167,8 +167,8 @@ impl CredentialsUser for Certificate {
         let lifted = before.news_in_words(&self.revocations());
         if let Some(first) = lifted.first() {
             let entries = lifted.len();
-            tracing::warn!(target: "cluster_manager::certificate", entries, first, "revocations were lifted");
+            tracing::warn!(entries, first, "revocations were lifted");
         }
-        tracing::warn!(target: "cluster_manager::certificate", ended, "the revocation list has changed");
+        tracing::warn!(ended, "the revocation list has changed");
     }
 }

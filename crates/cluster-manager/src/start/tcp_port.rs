@@ -69,16 +69,14 @@ impl TcpPort {
             }
             tokio::time::sleep(LISTEN_EVERY).await;
             let Some(port) = port.upgrade() else { return };
-            visitors = port.listen().ok().inspect(
-                |_| tracing::info!(target: "cluster_manager::tcp_port", addr = %port.addr, "listening on TCP now"),
-            );
+            visitors = port.listen().ok().inspect(|_| tracing::info!(addr = %port.addr, "listening on TCP now"));
         };
         loop {
             match (visitors.next().await, transport.upgrade()) {
                 (_, None) => return,
                 (Ok(stream), Some(transport)) => transport.take_tcp(stream),
                 (Err(error), _) => {
-                    tracing::debug!(target: "cluster_manager::tcp_port", %error, "failed to accept a TCP connection");
+                    tracing::debug!(%error, "failed to accept a TCP connection");
                     tokio::time::sleep(ACCEPT_AGAIN).await;
                 }
             }

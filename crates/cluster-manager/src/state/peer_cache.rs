@@ -268,7 +268,7 @@ impl Writer {
         let error = self.write().await.err().map(|error| error.to_string());
         cluster_sites::sometimes!(crate::sites::STATE_NOT_WRITTEN, error.is_some());
         if let Some(reason) = error.as_ref().filter(|_| error != self.last_error) {
-            tracing::warn!(target: "cluster_manager::peer_cache", file = %self.file.path().display(), %reason, "cannot write the state file; retrying");
+            tracing::warn!(file = %self.file.path().display(), %reason, "cannot write the state file; retrying");
         }
         if error.is_none() && std::mem::take(&mut self.is_record_awaited) {
             // The loop may have ended.
@@ -293,10 +293,10 @@ fn set_aside(storage: &dyn Storage, path: &Path, reason: &str) -> PathBuf {
     let (file, moved) = (path.display(), storage.set_aside(path));
     match &moved {
         Ok(to) => {
-            tracing::warn!(target: "cluster_manager::peer_cache", %file, kept_as = %to.display(), %reason, "state file set aside")
+            tracing::warn!(%file, kept_as = %to.display(), %reason, "state file set aside")
         }
         Err(error) => {
-            tracing::warn!(target: "cluster_manager::peer_cache", %file, %reason, %error, "the state file cannot be used or moved: starting without it")
+            tracing::warn!(%file, %reason, %error, "the state file cannot be used or moved: starting without it")
         }
     }
     moved.unwrap_or_else(|_stays| path.to_owned())
@@ -309,10 +309,10 @@ fn clear_unfinished(storage: &dyn Storage, path: &Path) {
     match storage.remove_unfinished(path) {
         Ok(0) => {}
         Ok(count) => {
-            tracing::info!(target: "cluster_manager::peer_cache", %file, count, "removed leftovers of interrupted state file writes")
+            tracing::info!(%file, count, "removed leftovers of interrupted state file writes")
         }
         Err(reason) => {
-            tracing::warn!(target: "cluster_manager::peer_cache", %file, %reason, "cannot remove leftovers of interrupted state file writes")
+            tracing::warn!(%file, %reason, "cannot remove leftovers of interrupted state file writes")
         }
     }
 }

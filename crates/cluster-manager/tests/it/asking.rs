@@ -1,9 +1,9 @@
-//! One request to many members, and names, seeds and metadata as borrowed texts.
+//! One request to many members, and seeds and metadata as borrowed texts.
 
 use std::collections::BTreeMap;
 use std::future::pending;
 
-use cluster_manager::{Channel, Cluster, Context, Encoding, HandlerError, MessageError, TypedRequest, request_fn};
+use cluster_manager::{Channel, Cluster, Context, Encoding, HandlerError, TypedRequest};
 use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -82,18 +82,12 @@ async fn only_so_many_are_asked_at_once_and_dropping_the_stream_cancels_them() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "a released method must keep working")]
-async fn seeds_names_and_metadata_may_be_borrowed_texts() {
+async fn seeds_and_metadata_may_be_borrowed_texts() {
     let authority = Cluster::local_authority("test").expect("an authority");
     let a = member("a", &authority, None).await;
     let b = member("b", &authority, Some(&a)).await;
     let error = b.join(["127.0.0.1"]).await.expect_err("it has no port").to_string();
     assert!(error.contains("\"127.0.0.1\" is not a valid seed: give an address with its port"), "{error}");
-
-    a.router().on_request(Channel(2), request_fn(|_, body| async { Ok(body) })).expect("a free channel");
-    let text = String::from("hello");
-    assert_eq!(b.request_by_name("a", Channel(2), text.as_str(), TIMEOUT).await.expect("a reply").body, text);
-    assert!(matches!(b.request_by_name("a b", Channel(2), "", TIMEOUT).await, Err(MessageError::InvalidName(_))));
 
     b.edit_metadata(&[("role", Some("db")), ("rack", Some("7"))]).await.expect("short");
     b.edit_metadata(&[("rack", None)]).await.expect("short");

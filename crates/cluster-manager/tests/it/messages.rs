@@ -14,6 +14,7 @@ use cluster_manager::{
     Authority, Channel, Cluster, Fate, HandlerError, Message, MessageError, NodeId, Outcome, Received, Request, Router,
     message_fn, request_fn, stream_fn,
 };
+use futures_util::StreamExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -250,15 +251,15 @@ async fn a_handler_has_its_node_and_does_not_keep_it() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "a released method must keep working")]
-async fn send_to_all_returns_an_outcome_for_each_member() {
+async fn send_to_gives_an_outcome_for_each_member() {
     let authority = Cluster::local_authority("test").expect("an authority");
     let a = start("a", &authority, Router::new()).await;
     let ((serving_b, mut heard_b), (serving_c, mut heard_c)) = (router(), router());
     let (b, c) = (start("b", &authority, serving_b).await, start("c", &authority, serving_c).await);
     join(&b, &a).await;
     join(&c, &a).await;
-    let outcomes = a.send_to_all(Message::new(WORDS, "all of you")).await;
+    let mut outcomes: Vec<_> = a.send_to(|_| true, Message::new(WORDS, "all of you")).collect().await;
+    outcomes.sort_by(|(one, _), (other, _)| one.cmp(other));
     let ended: Vec<_> =
         outcomes.iter().map(|(node, outcome)| (node.as_str(), outcome.as_ref().expect("taken"))).collect();
     assert_eq!(ended, [("b", &Outcome::Delivered { life: b.life() }), ("c", &Outcome::Delivered { life: c.life() })]);

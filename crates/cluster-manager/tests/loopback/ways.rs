@@ -125,7 +125,7 @@ async fn a_link_whose_path_dies_is_replaced_by_one_that_goes_another_way() {
     to_a.kill_path_of(at_b);
     to_b.kill_path_of(at_a);
     let one_pair = found(Way::OtherPort).await;
-    let over_tcp = (to_a.listen_over_tcp().await, to_b.listen_over_tcp().await);
+    let over_tcp = (to_a.listen_over_tcp(), to_b.listen_over_tcp());
     to_a.narrow_to(0);
     to_b.narrow_to(0);
     let all_of_udp = found(Way::Tcp).await;
@@ -146,7 +146,7 @@ async fn where_udp_is_blocked_packets_go_over_tcp() {
     let authority = authority();
     let place = free_port();
     let relay = Relay::to(place).await;
-    let tcp = relay.listen_over_tcp().await;
+    let tcp = relay.listen_over_tcp();
     relay.narrow_to(0);
     let b = node("b", &authority).bind(place).configure(|config| config.advertise = Some(relay.addr()));
     let (a, b) = (start("a", &authority, None).await, b.start().await.expect("it starts"));

@@ -241,7 +241,7 @@ impl Future for Gated {
                 Poll::Pending
             }
             RUNNING => poll_catching(self.task.as_mut(), cx).unwrap_or_else(|words| {
-                tracing::error!(target: "cluster_testkit", "a task has ended: {words}");
+                tracing::error!("a task has ended: {words}");
                 self.gate.0.troubles.add(format!("a task of {}: {words}", self.gate.0.whose));
                 Poll::Ready(())
             }),

@@ -31,7 +31,6 @@ pub struct SimNode {
     pub(crate) seed: Seed,
     pub(crate) tasks: Gate,
     pub(crate) exposed: Values,
-    pub(crate) streams: Option<Arc<dyn cluster_pool::StreamServer>>,
 }
 
 /// How long a task stays at a pause point.
@@ -90,7 +89,7 @@ impl SimNode {
     /// settings, then pass it to [`start`](Self::start).
     #[must_use]
     pub fn builder(&self) -> ClusterBuilder {
-        self.streams.iter().cloned().fold(self.machine.builder(), ClusterBuilder::streams)
+        self.machine.builder()
     }
 
     /// Starts this process's node on the simulated machine, and joins through the schedule's seed nodes and the

@@ -107,8 +107,7 @@ impl Relay {
     /// # Panics
     /// The relay listens already, or has stopped listening and another program has taken the port since.
     #[expect(clippy::disallowed_methods, reason = "ended when what it returns is dropped")]
-    #[expect(clippy::unused_async, reason = "its signature is released")]
-    pub async fn listen_over_tcp(&self) -> TcpRelay {
+    pub fn listen_over_tcp(&self) -> TcpRelay {
         let reserved = self.reserved.lock().take();
         let listener = reserved.map_or_else(|| bind_tcp(self.addr), Ok).and_then(|socket| socket.listen(128));
         let listener = listener.unwrap_or_else(|e| panic!("a test needs the port: {e}"));
@@ -226,7 +225,7 @@ mod tests {
         // This is how the kernel would give the port to any outgoing connection of another test.
         assert!(TcpSocket::new_v4().unwrap().bind(relay.addr()).is_err());
         assert!(TcpStream::connect(relay.addr()).await.is_err());
-        let _listening = relay.listen_over_tcp().await;
+        let _listening = relay.listen_over_tcp();
         TcpStream::connect(relay.addr()).await.unwrap();
     }
 }

@@ -211,8 +211,6 @@ pub const CATALOGUE: &[Entry] = &[
 #[must_use]
 #[doc(hidden)]
 pub fn entry(name: &str) -> Option<&'static Entry> {
-    // Its name in version 0.1.
-    let name = if name == "quiet" { "idle" } else { name };
     CATALOGUE.iter().find(|entry| entry.name == name)
 }
 

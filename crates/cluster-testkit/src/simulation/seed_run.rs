@@ -19,7 +19,7 @@ use crate::program::successes::Successes;
 use crate::scenario::{Act, Effect, Scenario, Step};
 use crate::trace::Trace;
 use crate::world::World;
-use crate::world::stack::{StackConfig, StackWorld};
+use crate::world::stack::StackWorld;
 
 /// How often invariants are checked, in virtual time.
 const LOOK_EVERY_MS: u64 = 100;
@@ -91,7 +91,7 @@ impl Simulation {
     pub(super) fn run_schedule(&self, seed: u64, schedule: &Scenario, with_nemesis: bool, trace: Trace) -> Ran {
         // Failures recorded on this thread before the run do not belong to this seed.
         drop(take_broken_here());
-        let config = StackConfig { serve: self.serve.clone(), ..stack_config(schedule, self.configure.clone()) };
+        let config = stack_config(schedule, self.configure.clone());
         let mut settings = ClusterConfig::new(config.profile);
         self.configure.iter().for_each(|change| change(&mut settings));
         let mut world = StackWorld::with_trace(config, seed, trace);

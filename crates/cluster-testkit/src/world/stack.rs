@@ -30,7 +30,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cluster_manager::{Authority, ClusterConfig, Profile};
-use cluster_pool::{Spawner, StreamServer};
+use cluster_pool::Spawner;
 use cluster_sites::Storm;
 use cluster_types::Seed;
 use cluster_types::sync::Mutex;
@@ -59,9 +59,6 @@ pub type Configure = Arc<dyn Fn(&mut ClusterConfig) + Send + Sync>;
 /// Changes the settings of one node, given its number.
 pub type ConfigureOne = Arc<dyn Fn(usize, &mut ClusterConfig) + Send + Sync>;
 
-/// Creates the handler of all streams that members open to a node, given the node's number.
-pub type Serve = Arc<dyn Fn(usize) -> Arc<dyn StreamServer> + Send + Sync>;
-
 /// The settings of a stack world.
 #[derive(Clone)]
 pub struct StackConfig {
@@ -84,9 +81,6 @@ pub struct StackConfig {
     pub lifelines: bool,
     /// How long a node takes to handle each message and each request of the background traffic.
     pub handling: Duration,
-    /// Handles all streams that members open to a node. If `None`, built-in handlers serve transfers and background
-    /// traffic, and balls arrive in the peers' inboxes.
-    pub serve: Option<Serve>,
     /// Changes the settings of one node when it starts, given its number. Applied after `configure`.
     pub configure_one: Option<ConfigureOne>,
     /// The nodes that run a [later version](crate::later).
@@ -111,7 +105,6 @@ impl Default for StackConfig {
             names: false,
             lifelines: false,
             handling: Duration::ZERO,
-            serve: None,
             configure_one: None,
             later: BTreeSet::new(),
         }

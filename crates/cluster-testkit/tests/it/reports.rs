@@ -69,7 +69,9 @@ fn errors_have_their_time_in_the_report_and_in_the_trace() {
         " 2.25s client 0 fails: a read is stale",
         " 3s the test fails: invariant: the clocks agree: not at 3s",
     ]);
-    saved.assert_lines(&[" 4s node 1 ERROR cluster_testkit: a task has ended: it panicked: a task gives up"]);
+    saved.assert_lines(&[
+        " 4s node 1 ERROR cluster_testkit::host::gate: a task has ended: it panicked: a task gives up",
+    ]);
 }
 
 #[test]

@@ -158,7 +158,7 @@ impl KeyObserver {
                 }
             }
             ended => {
-                tracing::debug!(target: "cluster_manager::keys::observer", ?ended, "the observed node stopped, its link closed, or its version has no keys");
+                tracing::debug!(?ended, "the observed node stopped, its link closed, or its version has no keys");
                 self.heard = None;
                 if !self.mirror.is_told {
                     tokio::time::sleep(AGAIN).await;
@@ -181,7 +181,7 @@ impl KeyObserver {
                 self.mirror.begin_anew();
             }
             Err(error) => {
-                tracing::debug!(target: "cluster_manager::keys::observer", %error, "no node can be observed; retrying");
+                tracing::debug!(%error, "no node can be observed; retrying");
                 tokio::time::sleep(AGAIN).await;
             }
         }

@@ -100,7 +100,7 @@ impl Task {
             (state.watches, state.waiting, state.size_max)
         };
         if is_isolated && waiting > 0 && !std::mem::replace(&mut self.has_warned, true) {
-            tracing::warn!(target: "cluster_manager::keys::task", "{KEYS_AWAITED}");
+            tracing::warn!("{KEYS_AWAITED}");
         }
         self.has_warned &= is_isolated;
         replica.set_size_max(now, size_max);
@@ -185,7 +185,7 @@ impl Task {
             Ok(writer.poll_publish(now))
         });
         if due.ok()?.is_some_and(|keys| !replica.publish(now, &keys)) {
-            tracing::debug!(target: "cluster_manager::keys::task", "this node's keys cannot be signed; trying again");
+            tracing::debug!("this node's keys cannot be signed; trying again");
             self.shared.state.lock().writer.renew();
         }
         Some(self.shared.state.lock().writer.next_deadline().unwrap_or(Instant::END))
@@ -238,7 +238,7 @@ fn handle_request(
     match replica.handle_message(now, peer, &request.frame.body) {
         Ok(()) => request.answer(space.kind, Vec::new()),
         Err(error) => {
-            tracing::debug!(target: "cluster_manager::keys::task", %peer, %error, "a message about keys cannot be read")
+            tracing::debug!(%peer, %error, "a message about keys cannot be read")
         }
     }
 }

@@ -128,10 +128,6 @@ impl EngineWorld {
 
     /// Applies `model` to all paths except those with a fault of their own.
     pub fn set_links(&mut self, model: LinkModel) {
-        *self.links_mut() = model;
-    }
-
-    pub(crate) const fn links_mut(&mut self) -> &mut LinkModel {
-        self.paths.model_mut()
+        *self.paths.model_mut() = model;
     }
 }

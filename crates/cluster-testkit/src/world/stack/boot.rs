@@ -74,9 +74,8 @@ impl StackWorld {
         self.live.insert(self.node_of(&process, Vec::new()));
         match self.system.clone() {
             Some(system) => {
-                let streams = self.config.serve.as_ref().map(|serve| serve(i));
-                let (node, errors) =
-                    (SimNode { streams, ..self.node_of(&process, seeds) }, self.program_errors.clone());
+                let node = self.node_of(&process, seeds);
+                let errors = self.program_errors.clone();
                 let (asked_to_stop, has_returned) =
                     (Arc::clone(&process.asked_to_stop), Arc::clone(&process.has_returned));
                 process.workload.spawn_here(async move {
@@ -95,14 +94,9 @@ impl StackWorld {
     fn start_plain(&self, i: usize, process: &Process, mut seeds: Vec<JoinSeed>) {
         let _entered = self.runtime.enter();
         let (machine, run) = (&process.machine, (i, self.hosts[i].boots));
-        let builder = match &self.config.serve {
-            Some(serve) => machine.builder().streams(serve(i)),
-            None => {
-                let builder = load::serve(CountingSink::serve(), &self.ledger, run, machine.config.quic.stream_window);
-                let router = traffic::serve(builder, &self.ledger, run, self.config.handling).build();
-                machine.builder().router(router.unwrap_or_else(|e| panic!("one handler per channel: {e}")))
-            }
-        };
+        let routes = load::serve(CountingSink::serve(), &self.ledger, run, machine.config.quic.stream_window);
+        let router = traffic::serve(routes, &self.ledger, run, self.config.handling).build();
+        let builder = machine.builder().router(router.unwrap_or_else(|e| panic!("one handler per channel: {e}")));
         let cluster = machine.start(builder).unwrap_or_else(|e| panic!("node {i} did not start: {}", in_words(&e)));
         seeds.extend(cluster.remembered());
         let workload = process.workload.clone();
@@ -151,7 +145,7 @@ impl StackWorld {
         let Process { machine, exposed, workload, .. } = process;
         let seed = self.seed.derive("workload", machine.index as u64).derive("boot", machine.boots);
         let (machine, tasks, exposed) = (machine.clone(), workload.clone(), exposed.clone());
-        SimNode { machine, seeds, seed, tasks, exposed, streams: None }
+        SimNode { machine, seeds, seed, tasks, exposed }
     }
 
     /// Creates a gate for the tasks of a process, which run in the order that the world is configured for.

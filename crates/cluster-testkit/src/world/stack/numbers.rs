@@ -24,7 +24,7 @@ impl StackWorld {
         let Some(cluster) = process.cluster() else { return };
         let scrape = Scrape::of(&cluster.metrics_now(), last_number(cluster));
         // The world does not count what user code sends.
-        let all = self.system.is_none() && self.config.serve.is_none();
+        let all = self.system.is_none();
         self.ledger.counts.compare((i, *boots), &scrape, all);
     }
 
