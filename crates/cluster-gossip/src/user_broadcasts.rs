@@ -55,7 +55,7 @@ pub struct BroadcastId {
 /// a.broadcast(now, b"config 7")?;
 /// while let Some(output) = a.poll_output() {
 ///     let Output::Datagram { bytes, .. } = output else { continue };
-///     for Broadcast { id, payload } in Datagram::decode(&bytes)?.broadcasts {
+///     for (Broadcast { id, payload }, _signature) in Datagram::decode(&bytes)?.broadcasts {
 ///         assert_eq!((id.origin.as_str(), id.seq, &*payload), ("a", 1, b"config 7".as_slice()));
 ///     }
 ///     b.handle_datagram(now, &claims[0].node, &bytes);

@@ -12,8 +12,8 @@ use crate::wire::{Answer, Datagram, DatagramKind, Read, Request, WireError};
 impl Swim {
     /// Handles a datagram that arrived over the control link from `from`.
     pub fn handle_datagram(&mut self, now: Instant, from: &NodeId, bytes: &[u8]) {
-        let (datagram, proofs) = match Datagram::decode_with_proofs(bytes) {
-            Ok(decoded) => decoded,
+        let datagram = match Datagram::decode(bytes) {
+            Ok(datagram) => datagram,
             Err(error) => {
                 self.handle_unreadable(now, from, &error);
                 return self.flush(now);
@@ -36,7 +36,7 @@ impl Swim {
         for update in updates {
             self.learn(now, update, from);
         }
-        for (broadcast, proof) in broadcasts.into_iter().zip(proofs) {
+        for (broadcast, proof) in broadcasts {
             self.handle_broadcast(now, broadcast, proof, from);
         }
         self.handle_message(now, from, kind, (seq, turn), target);

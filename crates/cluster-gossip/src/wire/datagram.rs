@@ -95,8 +95,8 @@ pub struct Datagram {
     pub unix_s: Option<u64>,
     /// The updates it carries.
     pub updates: Vec<Update>,
-    /// The user broadcasts it carries.
-    pub broadcasts: Vec<Broadcast>,
+    /// The user broadcasts it carries, each with its origin's signature if it has one.
+    pub broadcasts: Vec<(Broadcast, Option<Proof>)>,
     /// How many updates were skipped because this version does not know something in them.
     pub skipped: u64,
 }
@@ -147,14 +147,6 @@ impl Datagram {
     /// # Errors
     /// Fails for anything but exactly one well-formed datagram of a known kind.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        Self::decode_with_proofs(bytes).map(|(datagram, _)| datagram)
-    }
-
-    /// As [`decode`](Self::decode), with the signature of each of its broadcasts, in their order.
-    ///
-    /// # Errors
-    /// As for [`decode`](Self::decode).
-    pub fn decode_with_proofs(bytes: &[u8]) -> Result<(Self, Vec<Option<Proof>>), WireError> {
         let (envelope, rest) = Envelope::parse(bytes, DATAGRAM_LEN_MAX)?;
         if !rest.is_empty() {
             return Err(WireError::Body { reason: format!("{} bytes after the message", rest.len()) });
@@ -164,7 +156,7 @@ impl Datagram {
         Self::decode_body(kind, envelope.body)
     }
 
-    fn decode_body(kind: DatagramKind, bytes: &[u8]) -> Result<(Self, Vec<Option<Proof>>), WireError> {
+    fn decode_body(kind: DatagramKind, bytes: &[u8]) -> Result<Self, WireError> {
         let (wire, rest): (WireDatagram<'_>, _) = body_and_rest(bytes)?;
         at_most(UPDATES_MAX, "count of updates", wire.updates.len())?;
         at_most(UPDATES_MAX, "count of broadcasts", wire.broadcasts.len())?;
@@ -178,13 +170,12 @@ impl Datagram {
         }
         let skipped = (wire.updates.len() - updates.len()) as u64;
         let turn = (wire.turn_ms > 0).then(|| Duration::from_millis(u64::from(wire.turn_ms)));
-        let (broadcasts, proofs) =
-            wire.broadcasts.iter().map(|bytes| read_broadcast(bytes)).collect::<Result<_, _>>()?;
+        let broadcasts = wire.broadcasts.iter().map(|bytes| read_broadcast(bytes)).collect::<Result<_, _>>()?;
         let unhealthy = wire.flags & UNHEALTHY != 0;
         let deaf = wire.flags & DEAF != 0;
         let unix_s = (wire.flags & CLOCK != 0).then(|| body(rest)).transpose()?;
         let seq = wire.seq;
-        Ok((Self { kind, seq, target, turn, unhealthy, deaf, unix_s, updates, broadcasts, skipped }, proofs))
+        Ok(Self { kind, seq, target, turn, unhealthy, deaf, unix_s, updates, broadcasts, skipped })
     }
 }
 
@@ -298,13 +289,8 @@ impl DatagramWriter {
         false
     }
 
-    /// Adds a user broadcast if it fits; returns whether it did.
-    pub fn push_broadcast(&mut self, broadcast: &Broadcast) -> bool {
-        self.push_signed_broadcast(broadcast, None)
-    }
-
-    /// As [`push_broadcast`](Self::push_broadcast), with its origin's signature if there is one.
-    pub fn push_signed_broadcast(&mut self, broadcast: &Broadcast, proof: Option<&Proof>) -> bool {
+    /// Adds a user broadcast and its origin's signature if they fit; returns whether they did.
+    pub fn push_broadcast(&mut self, broadcast: &Broadcast, proof: Option<&Proof>) -> bool {
         let Broadcast { id: BroadcastId { origin, life, seq }, payload } = broadcast;
         let wire = WireBroadcast { origin: origin.as_str(), life: life.get(), seq: *seq, payload };
         let item = proof.map_or_else(|| bytes_of(&wire), |proof| bytes_of(&(&wire, proof.as_bytes())));

@@ -86,7 +86,7 @@ fn datagrams_of_the_first_release_are_understood() {
         assert_eq!(Datagram::decode(&frozen[what.as_str()]).as_ref(), Ok(&meant), "{what}");
     }
     let shouted = Datagram::decode(&frozen["Gossip with a broadcast"]).expect("a datagram");
-    let broadcast = shouted.broadcasts.first().expect("one");
+    let (broadcast, _) = shouted.broadcasts.first().expect("one");
     let id = (broadcast.id.origin.as_str(), broadcast.id.life, broadcast.id.seq);
     assert_eq!((id, &broadcast.payload[..]), (("a", Life::from_raw(5), 300), &b"hello"[..]));
 }

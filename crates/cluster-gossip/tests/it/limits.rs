@@ -41,7 +41,7 @@ fn broadcasts_beyond_their_limit_are_counted() {
     // A received broadcast replaces one that was sent already.
     let mut writer = DatagramWriter::new(DatagramKind::Gossip, 0, None);
     let id = cluster_gossip::user_broadcasts::BroadcastId { origin: node("a"), life: alive("a").life, seq: 1 };
-    assert!(writer.push_broadcast(&Broadcast { id, payload: b"y".as_slice().into() }));
+    assert!(writer.push_broadcast(&Broadcast { id, payload: b"y".as_slice().into() }, None));
     hand.swim.handle_datagram(hand.now, &node("a"), &writer.finish());
     assert!(hand.read().iter().any(|output| matches!(output, Output::Broadcast { .. })), "its owner hears it");
     assert_eq!(stats(&hand).broadcasts_over_limit, 2);

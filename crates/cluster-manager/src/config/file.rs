@@ -9,7 +9,6 @@ use cluster_failure::lease::Roster;
 use cluster_failure::{BackoffConfig, BreakerConfig, ConfigError, Jitter, PauseBudget};
 use cluster_pool::in_words;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 pub use super::choices::{CongestionSetting, OverTcpSetting, OverflowSetting};
 use super::readiness::Readiness;
@@ -36,7 +35,7 @@ pub struct FileSettings {
     /// See [`ClusterConfig::roster`].
     pub roster: Option<Vec<String>>,
     /// See [`ClusterConfig::trust_kernel`].
-    pub trust_kernel: bool,
+    pub trust_kernel: Option<bool>,
     /// The node's metadata.
     pub meta: BTreeMap<String, String>,
     /// `[membership]`
@@ -364,11 +363,7 @@ impl ClusterConfig {
     pub(crate) fn apply_toml(&mut self, text: &str) -> Result<(), FileError> {
         let syntax = |e: toml::de::Error| FileError::Syntax(e.to_string().trim_end().into());
         let file: FileSettings = toml::from_str(text).map_err(syntax)?;
-        // The released field `trust_kernel` is a `bool`, which cannot tell a missing key from `false`.
-        let keys: BTreeMap<String, IgnoredAny> = toml::from_str(text).map_err(syntax)?;
-        if keys.contains_key("trust_kernel") {
-            self.trust_kernel = file.trust_kernel;
-        }
+        self.trust_kernel = file.trust_kernel.unwrap_or(self.trust_kernel);
         if let Some(profile) = file.profile {
             profile.apply(self);
         }

@@ -10,12 +10,12 @@ use cluster_types::sync::Mutex;
 use cluster_types::{Member, NodeId};
 use tokio::sync::Notify;
 
-use super::state_file::{Remembered, Saved};
+use super::state_file::Remembered;
 
 #[derive(Debug, Default)]
 pub(crate) struct Absentees {
     /// Locked for one read or write.
-    all: Mutex<BTreeMap<NodeId, Saved>>,
+    all: Mutex<BTreeMap<NodeId, Remembered>>,
     forgotten: Notify,
     /// Whether the application has asked for something that needs all members, and did not get it for lack of these.
     are_missed: AtomicBool,
@@ -27,20 +27,20 @@ pub(crate) fn boot_ms(member: &Member) -> u64 {
 }
 
 impl Absentees {
-    pub(crate) fn new(saved: Vec<Saved>) -> Self {
-        let all = saved.into_iter().map(|saved| (saved.member.node.clone(), saved)).collect();
+    pub(crate) fn new(saved: Vec<Remembered>) -> Self {
+        let all = saved.into_iter().map(|saved| (saved.node.clone(), saved)).collect();
         Self { all: Mutex::new(all), ..Self::default() }
     }
 
     /// The addresses of those that had not left.
     pub(crate) fn places(&self) -> Vec<SocketAddr> {
-        self.all.lock().values().filter(|saved| !saved.member.left).flat_map(|saved| saved.member.places()).collect()
+        self.all.lock().values().filter(|saved| !saved.left).flat_map(Remembered::places).collect()
     }
 
     /// The members of a registry, and those of these that it lacks and that had not left.
     pub(crate) fn unheard(&self, registry: &SharedNodeRegistry) -> (MemberTable, Vec<NodeId>) {
         // In this order, because a member is listed before it stops being absent.
-        let absent = |(node, saved): (&NodeId, &Saved)| (!saved.member.left).then(|| node.clone());
+        let absent = |(node, saved): (&NodeId, &Remembered)| (!saved.left).then(|| node.clone());
         let mut unheard: Vec<NodeId> = self.all.lock().iter().filter_map(absent).collect();
         let members = registry.snapshot();
         unheard.retain(|node| members.member(node.as_str()).is_none());
@@ -61,7 +61,7 @@ impl Absentees {
     pub(crate) fn forget(&self, node: &NodeId) -> Option<Remembered> {
         let removed = self.all.lock().remove(node);
         self.forgotten.notify_one();
-        removed.map(|saved| saved.member)
+        removed
     }
 
     /// Waits until a member is forgotten.
@@ -71,10 +71,11 @@ impl Absentees {
 
     /// Returns those that are still absent. One that the sorted `members` lack was forgotten if a live process has known
     /// it, or if this node has had company while `is_overdue`.
-    pub(crate) fn beside(&self, members: &[Member], own: &NodeId, is_overdue: bool) -> Vec<Saved> {
+    pub(crate) fn beside(&self, members: &[Member], own: &NodeId, is_overdue: bool) -> Vec<Remembered> {
         let others = members.iter().filter(|member| member.node() != own && member.state().is_live());
         let oldest = others.map(boot_ms).min();
-        let is_forgotten = |saved: &Saved| oldest.is_some_and(|boot| is_overdue || Some(boot) <= saved.known_by_ms);
+        let is_forgotten =
+            |saved: &Remembered| oldest.is_some_and(|boot| is_overdue || Some(boot) <= saved.known_by_ms);
         let mut all = self.all.lock();
         all.retain(|node, saved| members.binary_search_by_key(&node, Member::node).is_err() && !is_forgotten(saved));
         all.values().cloned().collect()
@@ -93,13 +94,14 @@ mod tests {
     fn an_absentee_is_kept_unless_a_process_that_knew_it_no_longer_does() {
         let (addr, own): (SocketAddr, NodeId) = ("10.0.0.3:7".parse().unwrap(), "a".parse().unwrap());
         let is_kept = |others: &[(&str, u64)], is_overdue| {
-            let member = Remembered { node: "c".parse().unwrap(), addr, also_at: None, left: false };
+            let member =
+                Remembered { node: "c".parse().unwrap(), addr, also_at: None, left: false, known_by_ms: Some(100) };
             let registry = SharedNodeRegistry::new(own.clone());
             for (name, boot) in [("a", 1)].iter().chain(others) {
                 let claim = Claim::alive(name.parse().unwrap(), Life::new(*boot, 1), Incarnation::from_raw(1), addr);
                 registry.apply(Instant::START, Statement::about(claim, Instant::START, None));
             }
-            let absentees = Absentees::new(vec![Saved { member, known_by_ms: Some(100) }]);
+            let absentees = Absentees::new(vec![member]);
             !absentees.beside(&registry.list_members(), &own, is_overdue).is_empty()
         };
         assert!(is_kept(&[], true), "alone");

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::absentees::{Absentees, boot_ms};
-use super::state_file::{self, Remembered, Saved, StateFile};
+use super::state_file::{self, Remembered, StateFile};
 use crate::error::StartError;
 use crate::machine::storage::Storage;
 use crate::planted::Bug;
@@ -113,12 +113,12 @@ impl PeerCache {
         let read = file.read_from(&*storage).map_err(|source| StartError::State { path: path.clone(), source })?;
         let set_aside = read.as_ref().err().map(|reason| set_aside(&*storage, &path, reason));
         let state_file::State { addr: former, mut members, lease } = read.ok().flatten().unwrap_or_default();
-        members.retain(|saved| saved.member.node != own);
+        members.retain(|member| member.node != own);
         // A member whose address this node has now may well have this node's former one.
-        for saved in members.iter_mut().filter(|saved| saved.member.addr == addr) {
-            saved.member.addr = former.unwrap_or(addr);
+        for member in members.iter_mut().filter(|member| member.addr == addr) {
+            member.addr = former.unwrap_or(addr);
         }
-        let remembered = members.iter().map(|saved| saved.member.clone()).collect();
+        let remembered = members.clone();
         let absentees = Arc::new(Absentees::new(members));
         let ((to_save, wanted), (confirm, saved)) = (mpsc::channel(1), mpsc::channel(1));
         let writer = Writer {
@@ -244,9 +244,9 @@ impl Writer {
         members.extend(others().map(|member| {
             let (node, left) = (member.node().clone(), member.state() == State::Left);
             let (addr, also_at) = (member.claim.addr, member.claim.facts.also_at());
-            Saved { member: Remembered { node, addr, also_at, left }, known_by_ms }
+            Remembered { node, addr, also_at, left, known_by_ms }
         }));
-        members.sort_by(|a, b| a.member.node.cmp(&b.member.node));
+        members.sort_by(|a, b| a.node.cmp(&b.node));
         state_file::State { addr: Some(self.addr), members, lease: self.lease.clone() }
     }
 

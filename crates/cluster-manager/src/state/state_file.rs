@@ -45,29 +45,14 @@ struct Peer {
     known_by_ms: Option<u64>,
 }
 
-/// A member with what only the node itself reads of it.
-#[derive(Debug, Clone)]
-pub(crate) struct Saved {
-    pub(crate) member: Remembered,
-    /// The members whose processes started no later than this have known it; in milliseconds since 1970.
-    pub(crate) known_by_ms: Option<u64>,
-}
-
 /// All that a file says.
 #[derive(Debug, Default)]
 pub(crate) struct State {
     /// The address that the node advertised.
     pub(crate) addr: Option<SocketAddr>,
-    pub(crate) members: Vec<Saved>,
+    pub(crate) members: Vec<Remembered>,
     /// What this node has promised as a voter.
     pub(crate) lease: Record,
-}
-
-impl State {
-    fn of(members: impl IntoIterator<Item = Remembered>) -> Self {
-        let members = members.into_iter().map(|member| Saved { member, known_by_ms: None }).collect();
-        Self { members, ..Self::default() }
-    }
 }
 
 /// A member as saved in the file.
@@ -81,6 +66,9 @@ pub struct Remembered {
     pub also_at: Option<SocketAddr>,
     /// Whether it had left the cluster: a node that starts does not wait for it.
     pub left: bool,
+    /// The members whose processes started no later than this have known it; in milliseconds since 1970. If one of them
+    /// no longer does, the cluster has forgotten it.
+    pub known_by_ms: Option<u64>,
 }
 
 impl Remembered {
@@ -103,7 +91,8 @@ impl Remembered {
 /// let file = StateFile::new(directory.path().join("members.json"), "production".parse()?, "db-1".parse()?);
 /// assert_eq!(file.load()?, Loaded::Fresh);
 ///
-/// let db_2 = Remembered { node: "db-2".parse()?, addr: "10.0.0.2:7946".parse()?, also_at: None, left: false };
+/// let addr = "10.0.0.2:7946".parse()?;
+/// let db_2 = Remembered { node: "db-2".parse()?, addr, also_at: None, left: false, known_by_ms: None };
 /// file.save([db_2.clone()])?;
 /// assert_eq!(file.load()?, Loaded::Peers(vec![db_2]));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -160,7 +149,7 @@ impl StateFile {
     pub fn load_from(&self, storage: &dyn Storage) -> io::Result<Loaded> {
         match self.read_from(storage)? {
             Ok(None) => Ok(Loaded::Fresh),
-            Ok(Some(state)) => Ok(Loaded::Peers(state.members.into_iter().map(|saved| saved.member).collect())),
+            Ok(Some(state)) => Ok(Loaded::Peers(state.members)),
             Err(reason) => storage.set_aside(&self.path).map(|to| Loaded::SetAside { to, reason }),
         }
     }
@@ -211,7 +200,7 @@ impl StateFile {
         }
         let named = |Peer { node, addr, also_at, left, known_by_ms }| {
             let node = NodeId::new(&node).map_err(|e| e.to_string())?;
-            Ok(Saved { member: Remembered { node, addr, also_at, left }, known_by_ms })
+            Ok(Remembered { node, addr, also_at, left, known_by_ms })
         };
         Ok(State {
             addr: contents.addr,
@@ -241,7 +230,7 @@ impl StateFile {
 
     fn with_members(&self, storage: &dyn Storage, peers: impl IntoIterator<Item = Remembered>) -> io::Result<State> {
         let lease = self.read_from(storage)?.ok().flatten().unwrap_or_default().lease;
-        Ok(State { lease, ..State::of(peers) })
+        Ok(State { addr: None, members: peers.into_iter().collect(), lease })
     }
 
     pub(crate) async fn write_to(&self, storage: &dyn Storage, state: State) -> io::Result<()> {
@@ -249,7 +238,7 @@ impl StateFile {
     }
 
     fn contents(&self, State { addr, members, lease }: State) -> io::Result<Vec<u8>> {
-        let written = |Saved { member: Remembered { node, addr, also_at, left }, known_by_ms }| Peer {
+        let written = |Remembered { node, addr, also_at, left, known_by_ms }| Peer {
             node: node.to_string(),
             addr,
             also_at,
@@ -282,6 +271,7 @@ mod tests {
             addr: "10.0.0.2:7000".parse().unwrap(),
             also_at: None,
             left,
+            known_by_ms: left.then_some(7),
         };
         let peers = vec![peer("b", false), peer("c", true)];
         state.save(peers.clone()).unwrap();

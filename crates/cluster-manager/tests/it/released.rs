@@ -42,14 +42,21 @@ fn node(name: &str) -> NodeId {
 
 #[test]
 fn state_files_open() {
-    let at =
-        |name, addr: &str| Remembered { node: node(name), addr: addr.parse().unwrap(), also_at: None, left: false };
+    let at = |name, addr: &str| Remembered {
+        node: node(name),
+        addr: addr.parse().unwrap(),
+        also_at: None,
+        left: false,
+        known_by_ms: None,
+    };
     let (first, second) = (at("db-1", "127.0.0.1:27101"), at("db-2", "127.0.0.1:27102"));
     let with_more = vec![
         Remembered { left: true, ..first.clone() },
         Remembered { also_at: "[::1]:27102".parse().ok(), ..second.clone() },
     ];
-    for (release, peers) in [("0.1", vec![first, second]), ("0.2.0", with_more.clone()), ("0.3.0", with_more)] {
+    let known = |member: &Remembered| Remembered { known_by_ms: Some(1_798_419_257_744), ..member.clone() };
+    let with_times = with_more.iter().map(known).collect();
+    for (release, peers) in [("0.1", vec![first, second]), ("0.2.0", with_more), ("0.3.0", with_times)] {
         let dir = copy_of(release);
         let file = StateFile::new(dir.path().join("state.json"), "prod".parse().unwrap(), node("db-3"));
         assert_eq!(file.load().unwrap(), Loaded::Peers(peers), "{release}");

@@ -67,7 +67,7 @@ impl Packer<'_> {
         for broadcast in self.user_broadcasts.next() {
             let proof = self.user_broadcasts.proof_of(&broadcast.id);
             // The origin knows its own broadcast, so this counts as sent.
-            if broadcast.id.origin != *to && !writer.push_signed_broadcast(broadcast, proof) {
+            if broadcast.id.origin != *to && !writer.push_broadcast(broadcast, proof) {
                 break;
             }
             sent.push(broadcast.id.clone());

@@ -54,10 +54,10 @@ fn golden_bytes() {
     let id = BroadcastId { origin: "a".parse().unwrap(), life: Life::from_raw(5), seq: 300 };
     let broadcast = Broadcast { id, payload: b"hello".as_slice().into() };
     let mut writer = DatagramWriter::new(DatagramKind::Gossip, 0, None);
-    assert!(writer.push_broadcast(&broadcast) && writer.has_news());
+    assert!(writer.push_broadcast(&broadcast, None) && writer.has_news());
     let shouted = writer.finish();
     golden += &format!("Gossip with a broadcast\n{}", hex(&shouted));
-    assert_eq!(Datagram::decode(&shouted).unwrap().broadcasts, [broadcast]);
+    assert_eq!(Datagram::decode(&shouted).unwrap().broadcasts, [(broadcast, None)]);
     golden += &format!("Ack with a turn, unwell\n{}", hex(&dealt));
     insta::assert_snapshot!(golden);
     let read = Datagram::decode(&dealt).unwrap();
@@ -90,7 +90,7 @@ fn neither_members_nor_users_crowd_out_the_others() {
     };
     let mut writer = DatagramWriter::new(DatagramKind::Gossip, 0, None).reserving_for_broadcasts();
     let members = (0..50).take_while(|i| writer.push(&update(&format!("{i:064}"), true))).count();
-    let users = (0..50).take_while(|i| writer.push_broadcast(&long(*i))).count();
+    let users = (0..50).take_while(|i| writer.push_broadcast(&long(*i), None)).count();
     assert!(members >= 3 && users >= 1, "{members} and {users}");
     let bytes = writer.finish();
     assert!(bytes.len() <= DATAGRAM_LEN_MAX, "{}", bytes.len());
@@ -149,6 +149,6 @@ fn flags_and_the_clock_are_where_the_format_says() {
     assert_eq!(body(DatagramWriter::new(DatagramKind::Ping, 7, None).deaf()), [7, 0, 0, 0b010, 0, 0]);
     let ack = body(DatagramWriter::ack(7, None, true).with_clock(300));
     assert_eq!(ack, [7, 0, 0, 0b101, 0, 0, 0xac, 0x02]);
-    assert_eq!(Datagram::decode_body(DatagramKind::Ack, &ack).unwrap().0.unix_s, Some(300));
+    assert_eq!(Datagram::decode_body(DatagramKind::Ack, &ack).unwrap().unix_s, Some(300));
     assert!(Datagram::decode_body(DatagramKind::Ack, &ack[..7]).is_err());
 }

@@ -42,7 +42,7 @@ fn signature(signer: &str, broadcast: &Broadcast) -> Proof {
 
 fn datagram(broadcast: &Broadcast, proof: Option<&Proof>) -> Vec<u8> {
     let mut writer = DatagramWriter::new(DatagramKind::Gossip, 0, None);
-    assert!(writer.push_signed_broadcast(broadcast, proof));
+    assert!(writer.push_broadcast(broadcast, proof));
     writer.finish()
 }
 
@@ -58,11 +58,11 @@ fn deliveries(outputs: &[Output]) -> usize {
 
 /// The signatures with which broadcasts were sent, without repetitions.
 fn passed_on(outputs: &[Output]) -> Vec<Option<Proof>> {
-    let proofs = |output: &Output| match output {
-        Output::Datagram { bytes, .. } => Datagram::decode_with_proofs(bytes).unwrap().1,
+    let broadcasts = |output: &Output| match output {
+        Output::Datagram { bytes, .. } => Datagram::decode(bytes).unwrap().broadcasts,
         _ => Vec::new(),
     };
-    let mut all: Vec<Option<Proof>> = outputs.iter().flat_map(proofs).collect();
+    let mut all: Vec<Option<Proof>> = outputs.iter().flat_map(broadcasts).map(|(_, proof)| proof).collect();
     all.dedup();
     all
 }
@@ -74,8 +74,7 @@ fn the_signature_of_a_broadcast_follows_its_payload() {
     let bytes = datagram(&broadcast, Some(&proof));
     assert!(bytes.ends_with(b"\x01\x11\x01a\x05\x02\x02hi\x09\x01\0\0\0\0\0\0\0\x09"), "{bytes:?}");
     assert_eq!(statement_of_broadcast(&broadcast), b"\x14cluster/1 broadcasts\x01a\x05\x02\x02hi");
-    let (read, proofs) = Datagram::decode_with_proofs(&bytes).unwrap();
-    assert_eq!((read.broadcasts, proofs), (vec![broadcast], vec![Some(proof)]));
+    assert_eq!(Datagram::decode(&bytes).unwrap().broadcasts, [(broadcast, Some(proof))]);
 }
 
 #[test]
@@ -83,7 +82,7 @@ fn the_longest_broadcast_fits_into_a_datagram_with_the_longest_signature() {
     let id = BroadcastId { origin: node(&"n".repeat(64)), life: Life::from_raw(u64::MAX), seq: u64::MAX };
     let longest = Broadcast { id, payload: [7; BROADCAST_LEN_MAX].into() };
     let mut writer = DatagramWriter::ack(u64::MAX, Some(Duration::MAX), true).with_clock(u64::MAX);
-    assert!(writer.push_signed_broadcast(&longest, Proof::from_bytes(&[7; PROOF_LEN_MAX]).as_ref()));
+    assert!(writer.push_broadcast(&longest, Proof::from_bytes(&[7; PROOF_LEN_MAX]).as_ref()));
 }
 
 #[test]

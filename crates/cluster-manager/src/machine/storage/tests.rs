@@ -182,6 +182,7 @@ fn saved(members: u16) -> (Loaded, Vec<u8>) {
         addr: SocketAddr::from(([10, 0, 0, 1], 1_000 + n)),
         also_at: None,
         left: n == 1,
+        known_by_ms: None,
     };
     let directory = tempfile::tempdir().unwrap();
     let state = state_file(directory.path());

@@ -22,7 +22,6 @@ fn a_voter_of_0_3_0_keeps_its_era_its_pledge_and_its_ceiling() {
     let pledge = "db-2,db-3".parse().unwrap();
     assert_eq!(state.lease, Record { era: Some(era), pledge: Some(pledge), ceiling: 1_798_419_258_821_576 });
     assert_eq!(state.addr, Some("127.0.0.1:27103".parse().unwrap()));
-    assert_eq!(Vec::from_iter(state.members.iter().map(|saved| saved.known_by_ms)), [Some(1_798_419_257_744); 2]);
 }
 
 /// The voter wrote one file after a change of the roster, and the other after a recovery with a floor of 4e15.

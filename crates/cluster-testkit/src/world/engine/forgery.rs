@@ -15,7 +15,7 @@ impl EngineWorld {
     pub fn forge_broadcast(&mut self, liar: usize, origin: &Claim, seq: u64, payload: &[u8]) {
         let id = BroadcastId { origin: origin.node.clone(), life: origin.life, seq };
         let mut writer = DatagramWriter::new(DatagramKind::Gossip, 0, None);
-        writer.push_broadcast(&Broadcast { id, payload: payload.into() });
+        writer.push_broadcast(&Broadcast { id, payload: payload.into() }, None);
         let bytes = writer.finish();
         self.nodes[liar].links.names().iter().for_each(|to| self.send(liar, to, bytes.clone()));
     }
