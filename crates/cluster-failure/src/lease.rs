@@ -66,7 +66,7 @@ pub const NAME_LEN_MAX: usize = 128;
 /// let (term, mut now) = (Duration::from_secs(5), Instant::START);
 /// let mut lease = Lease::new("a".parse()?, Life::new(1, 1), LeaseConfig::new(term), Record::default(), now);
 /// lease.set_roster("a".parse()?);
-/// lease.campaign("backup".into());
+/// lease.campaign("backup".into(), false);
 /// while lease.term("backup").is_none() {
 ///     now = now.max(lease.next_deadline());
 ///     lease.handle_timeout(now);
@@ -129,14 +129,9 @@ impl Lease {
         self.deadline = Instant::ORIGIN;
     }
 
-    /// Tries to lead a name from now on, again and again.
-    pub fn campaign(&mut self, name: Name) {
-        self.campaign_with(name, false);
-    }
-
-    /// As [`campaign`](Self::campaign). With `fast_failover`, a [report](Self::handle_exit_report) may end the grants of
-    /// this name. A campaign that is under way keeps its choice until it is [given up](Self::resign).
-    pub fn campaign_with(&mut self, name: Name, fast_failover: bool) {
+    /// Tries to lead a name from now on, again and again. With `fast_failover`, a [report](Self::handle_exit_report) may
+    /// end its grants. A campaign that is under way keeps its choice until it is [given up](Self::resign).
+    pub fn campaign(&mut self, name: Name, fast_failover: bool) {
         self.candidate.campaign(name, fast_failover);
         self.deadline = Instant::ORIGIN;
     }
@@ -216,7 +211,7 @@ impl Lease {
         self.handle_timeout(now);
     }
 
-    /// A process is said to have ended: ends those of its grants for which it has [chosen](Self::campaign_with) that. If
+    /// A process is said to have ended: ends those of its grants for which it has [chosen](Self::campaign) that. If
     /// the report is false, their terms overlap the next ones for at most the duration of a grant.
     pub fn handle_exit_report(&mut self, now: Instant, node: &NodeId, life: Life) {
         self.voter.end_fast_grants(now, &(node.clone(), life));

@@ -139,7 +139,7 @@ fn detect(detector: Result<impl FailureDetector, ConfigError>) {
 fn drive_alone(saved: Record, last: Instant) {
     let mut lease = Lease::new("a".parse().unwrap(), Life::new(1, 1), LeaseConfig::new(SECOND), saved, NOW);
     lease.set_roster("a".parse().unwrap());
-    lease.campaign("name".into());
+    lease.campaign("name".into(), false);
     for now in (0..30).map(|tick| NOW + SECOND / 10 * tick).chain([last]) {
         lease.handle_timeout(now);
         while let Some(record) = lease.poll_save() {
@@ -159,7 +159,7 @@ fn compete(change: impl FnOnce(&mut LeaseConfig)) {
         let mut leases: Vec<Lease> = nodes.iter().map(start).collect();
         for lease in &mut leases {
             lease.set_roster(roster.parse().unwrap());
-            lease.campaign("name".into());
+            lease.campaign("name".into(), false);
         }
         let mut now = NOW;
         let ends = (0..50_000).any(|_| {

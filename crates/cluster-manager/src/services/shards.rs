@@ -29,6 +29,9 @@ const PREFIX: &str = "shards/";
 /// A member has this key while it is drained.
 const DRAINED: &str = "drained";
 
+/// The value of the key `strict/`. A node of 0.9.0 takes a server without it for one that predates its calls and rules.
+const STRICT: &[u8] = &[1];
+
 /// The most shards in a group.
 pub const SHARDS_MAX: u32 = 65_536;
 
@@ -140,7 +143,7 @@ impl ShardHost {
     #[doc(hidden)]
     pub fn announce_strict(&self) {
         // It fails only once the node has stopped.
-        let _ = self.leading.directory.keys().set(&self.strict_key(), Vec::new());
+        let _ = self.leading.directory.keys().set(&self.strict_key(), STRICT);
     }
 
     /// Whether a member has said that.
@@ -148,13 +151,6 @@ impl ShardHost {
     #[must_use]
     pub fn is_strict(&self, member: &NodeId) -> bool {
         self.leading.directory.keys().scan(&self.strict_key()).iter().any(|entry| entry.node == *member)
-    }
-
-    /// As [`announce_strict`](Self::announce_strict), with the version of the rules that this node's requests follow.
-    #[doc(hidden)]
-    pub fn announce_strict_version(&self, version: u8) {
-        // It fails only once the node has stopped.
-        let _ = self.leading.directory.keys().set(&self.strict_key(), vec![version]);
     }
 
     /// The version that a member has announced, or 0.

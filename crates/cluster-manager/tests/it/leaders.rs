@@ -301,7 +301,7 @@ fn a_voter_of_an_earlier_version_is_named_and_there_is_no_leader() {
     world.set_lease_setup(LeaseSetup::default());
     world.set_features(2, Features::from_bits(0b01, 0));
     world.start(2, &[0]);
-    world.change_lease(0, |lease| lease.campaign("job".into()));
+    world.change_lease(0, |lease| lease.campaign("job".into(), false));
     world.run_for(20 * S);
     assert_eq!(world.engine(0).lease().0.term("job"), None);
     assert!(world.engine(0).health().roster_problems.join("\n").contains("runs a version without leases"));
@@ -313,7 +313,7 @@ fn a_voter_of_an_earlier_version_is_named_and_there_is_no_leader() {
 fn voters_that_are_not_neighbours_link_to_each_other() {
     let mut world = engines(0, roster([0, 20, 40, 60, 79]));
     world.start_cluster(80);
-    world.change_lease(79, |lease| lease.campaign("job".into()));
+    world.change_lease(79, |lease| lease.campaign("job".into(), false));
     world.run_for(12 * S);
     assert!(world.engine(79).lease().0.term("job").is_some());
 }
@@ -325,7 +325,9 @@ fn a_thousand_names_cost_the_traffic_of_one() {
         let mut world = engines(3, roster(0..3));
         world.start_cluster(3);
         let name = |n| format!("shard/{n}");
-        (0..3).for_each(|i| world.change_lease(i, |lease| (0..names).for_each(|n| lease.campaign(name(n).into()))));
+        (0..3).for_each(|i| {
+            world.change_lease(i, |lease| (0..names).for_each(|n| lease.campaign(name(n).into(), false)))
+        });
         world.run_for(10 * S);
         let before = world.sent().wire;
         world.run_for(10 * S);

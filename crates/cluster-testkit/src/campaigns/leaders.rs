@@ -115,7 +115,7 @@ impl Run {
 
     fn campaign(&mut self, node: usize) {
         if node < self.voters {
-            self.world.change_lease(node, |lease| lease.campaign(NAME.into()));
+            self.world.change_lease(node, |lease| lease.campaign(NAME.into(), false));
         }
     }
 

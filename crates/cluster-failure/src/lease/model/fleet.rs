@@ -86,7 +86,7 @@ impl Fleet {
         let life = Life::new(boot_ms, machine.starts);
         let mut lease = Lease::new(name_of(i), life, config, machine.disk.clone(), self.now);
         machine.flags.iter().for_each(|roster| lease.set_roster(roster.clone()));
-        machine.names.iter().for_each(|name| lease.campaign(name.clone()));
+        machine.names.iter().for_each(|name| lease.campaign(name.clone(), false));
         if !machine.is_old {
             lease.become_client();
         }
@@ -113,14 +113,14 @@ impl Fleet {
 
     pub(super) fn campaign(&mut self, i: usize, name: &str) {
         self.machines[i].names.push(name.into());
-        self.machines[i].lease.iter_mut().for_each(|lease| lease.campaign(name.into()));
+        self.machines[i].lease.iter_mut().for_each(|lease| lease.campaign(name.into(), false));
     }
 
     /// The holder releases the name, and wants it again at once.
     pub(super) fn pass_on(&mut self, name: &str) {
         if let Some(i) = self.holder(name) {
             self.lease(i).resign(name);
-            self.lease(i).campaign(name.into());
+            self.lease(i).campaign(name.into(), false);
         }
     }
 

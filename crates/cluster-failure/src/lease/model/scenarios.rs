@@ -197,7 +197,7 @@ fn ten_times_the_names_take_ten_times_the_messages() {
     let messages = |names: usize| {
         let mut fleet = Fleet::formed("abc", |_| {});
         let before = fleet.sent;
-        (0..names).for_each(|n| fleet.lease(0).campaign(format!("{n:05}").into()));
+        (0..names).for_each(|n| fleet.lease(0).campaign(format!("{n:05}").into(), false));
         fleet.run(P / 4);
         assert_eq!(fleet.terms.len(), names);
         fleet.sent - before
@@ -211,8 +211,8 @@ fn reported(prepare: impl FnOnce(&mut Fleet)) -> Fleet {
     for i in nodes("de") {
         fleet.start(i);
         // The choice of a waiter has no effect on the holder.
-        fleet.lease(i).campaign_with("fast".into(), i == 3);
-        fleet.lease(i).campaign_with("lock".into(), i == 4);
+        fleet.lease(i).campaign("fast".into(), i == 3);
+        fleet.lease(i).campaign("lock".into(), i == 4);
         fleet.run(P / 4);
     }
     // Restarted voters learn the choice again.

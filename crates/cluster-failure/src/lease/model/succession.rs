@@ -27,7 +27,7 @@ fn shard(layout: u64) -> Name {
 }
 
 fn take(fleet: &mut Fleet, i: usize, name: &str) -> Held {
-    fleet.lease(i).campaign(name.into());
+    fleet.lease(i).campaign(name.into(), false);
     fleet.run(P / 32);
     fleet.valid_term(i, name).expect("the name is free")
 }
@@ -141,7 +141,7 @@ fn claims_that_come_to_nothing_do_not_count_as_terms() {
         let holder = fleet.holder(&name).unwrap();
         fleet.lease(holder).resign(&name);
         for i in nodes("abcdef") {
-            fleet.lease(i).campaign(name.clone());
+            fleet.lease(i).campaign(name.clone(), false);
             fleet.run(MS * (round % 7) / 8);
         }
         fleet.run(P / 2);

@@ -95,7 +95,7 @@ fn boot(setup: &Setup, i: usize, lives: u32, now: Instant, disk: Record, roster:
     let config = LeaseConfig { term, renewals: 3, retry: TICK, drift_one_in: 3, bug: setup.bug };
     let mut lease = Lease::new(name_of(i), Life::new(1, lives), config, disk.clone(), now);
     lease.set_roster(roster.clone());
-    lease.campaign(NAME.into());
+    lease.campaign(NAME.into(), false);
     Node { lease, now, lives, disk, roster, is_paused: false }
 }
 
@@ -121,7 +121,7 @@ impl World {
     pub(super) fn elect_first(&mut self) {
         self.nodes[1..].iter_mut().for_each(|node| node.lease.resign(NAME));
         self.run_ticks(9);
-        self.nodes[1..].iter_mut().for_each(|node| node.lease.campaign(NAME.into()));
+        self.nodes[1..].iter_mut().for_each(|node| node.lease.campaign(NAME.into(), false));
         assert!(matches!(self.leaders()[..], [(0, ..)]), "the only candidate is elected");
     }
 
@@ -253,7 +253,7 @@ impl World {
             Fault::Resign => {
                 for (i, ..) in self.leaders() {
                     self.nodes[i].lease.resign(NAME);
-                    self.nodes[i].lease.campaign(NAME.into());
+                    self.nodes[i].lease.campaign(NAME.into(), false);
                     self.wake(i);
                 }
             }

@@ -141,7 +141,7 @@ impl Seats {
                     lease.withdraw(&name);
                     seat.fast_failover = !seat.fast_failover;
                 }
-                lease.campaign_with(name.clone(), seat.fast_failover);
+                lease.campaign(name.clone(), seat.fast_failover);
                 lease.set_precedence(&name, self.precedence.contains_key(&name));
                 if std::mem::take(&mut seat.wants_holder) {
                     lease.inquire(&name);
