@@ -74,6 +74,16 @@ mod tests {
         digest
     }
 
+    /// With other hashes, two nodes would compare their views for ever. Another program has computed these.
+    #[test]
+    fn the_hashes_are_those_of_0_9_0() {
+        let members = [("a", State::Alive), ("b", State::Failed), ("c", State::Left), ("d", State::Away)];
+        let claims =
+            members.map(|(name, state)| Claim { state, life: Life::from_raw(5), meta_version: 3, ..claim(name) });
+        assert_eq!(bucket_of(&claims[0].node), 104);
+        assert_eq!(u128::from_be_bytes(digest(&claims).root()), 0x5e83_639f_00a8_3806_67f3_6a2c_525c_b102);
+    }
+
     #[test]
     fn order_does_not_matter_and_taking_out_undoes() {
         let mut there = digest(&[claim("a"), claim("b"), claim("c")]);

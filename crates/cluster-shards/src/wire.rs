@@ -217,7 +217,7 @@ mod tests {
 
     /// The values follow from `docs/dev/wire.md`: 300 is the varint `ac 02`.
     #[test]
-    fn headers_and_probes_keep_their_bytes() {
+    fn headers_and_probes_have_the_bytes_of_0_9_0() {
         let id = RequestId { unix_ms: 300, unique: 5 };
         assert_eq!(header(&id).get("cluster-shards").unwrap(), b"\xac\x02\x05");
         let mut marked = Headers::new();
@@ -233,6 +233,40 @@ mod tests {
         }
         let edges = vec![Edge { id, node: "n".into(), channel: 9, shard: 7 }];
         assert_eq!(postcard::to_vec(&edges).unwrap(), b"\x01\xac\x02\x05\x01n\x09\x07");
+    }
+
+    fn assert_recorded<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8]) {
+        assert_eq!(postcard::to_vec(value).unwrap(), bytes);
+        assert_eq!(postcard::to_vec(&postcard::from_bytes::<T>(bytes).unwrap()).unwrap(), bytes);
+    }
+
+    #[test]
+    fn requests_and_answers_have_the_bytes_of_0_9_0() {
+        let routed = Routed { fingerprint: *b"12345678", shard: 300, is_rescue: false, request: 9_u8 };
+        assert_recorded(&routed, b"12345678\xac\x02\x00\x09");
+        assert_recorded(&Answer::Done(9_u8), b"\x00\x09");
+        assert_recorded(&Answer::<u8>::Elsewhere(None), b"\x01\x00");
+        assert_recorded(&Answer::<u8>::Elsewhere(Some("n".into())), b"\x01\x01\x01n");
+    }
+
+    /// A self-describing encoding also sends the names.
+    #[test]
+    fn requests_and_answers_have_the_names_of_0_9_0() {
+        let routed = Routed { fingerprint: [0; 8], shard: 7, is_rescue: false, request: 9 };
+        let answers = [Answer::Done(9), Answer::Elsewhere(None)];
+        assert_eq!(
+            serde_json::to_string(&(routed, answers)).unwrap(),
+            r#"[{"fingerprint":[0,0,0,0,0,0,0,0],"shard":7,"is_rescue":false,"request":9},[{"Done":9},{"Elsewhere":null}]]"#
+        );
+    }
+
+    #[tokio::test]
+    async fn a_hand_over_has_the_bytes_of_0_9_0() {
+        let offered = b"12345678\x07\0\0\0\x2c\x01\0\0\0\0\0\0";
+        assert_eq!(Offer { fingerprint: *b"12345678", shard: 7, token: 300 }.encode(), offered);
+        assert_eq!(Offer::read(&mut offered.as_slice()).await.unwrap().encode(), offered);
+        assert_eq!(read_state(&mut b"\x01state".as_slice()).await.unwrap(), Some(b"state".to_vec()));
+        assert_eq!(read_state(&mut b"\x00".as_slice()).await.unwrap(), None);
     }
 
     #[test]

@@ -80,3 +80,27 @@ impl Notary {
         is_proven
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use cluster_types::Life;
+
+    use super::*;
+    use crate::seal::NoSeal;
+
+    /// Stands in for SHA-256.
+    fn hash(bytes: &[u8]) -> [u8; 32] {
+        let sum = bytes.iter().fold(0_u64, |sum, byte| sum.wrapping_mul(31).wrapping_add(u64::from(*byte)));
+        std::array::from_fn(|i| sum.to_le_bytes()[i % 8])
+    }
+
+    /// The last two keys share a bucket. Another program has computed the root from `docs/dev/wire.md`.
+    #[test]
+    fn a_signature_covers_the_bytes_of_0_9_0() {
+        let edits = [("k", "v"), ("l", "w"), ("m", "\x18")].map(|(key, value)| (key.into(), Some(value.into())));
+        let draft = Draft::empty(Life::from_raw(7)).edited(3, &edits, hash);
+        let statement = Notary { seal: Arc::new(NoSeal), hash }.statement(&"a".parse().unwrap(), &draft);
+        let root = 0xe8ca_d14c_4784_3a56_u64.to_le_bytes().repeat(4);
+        assert_eq!(statement, [b"\x0ecluster/1 keys\x01a\x07\x03".as_slice(), &root].concat());
+    }
+}

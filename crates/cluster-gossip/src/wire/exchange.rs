@@ -305,61 +305,7 @@ impl Answer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_types::{Claim, Incarnation, Life};
     use proptest::prelude::*;
-
-    fn entry(name: &str) -> Entry {
-        let claim = Claim::alive(
-            name.parse().unwrap(),
-            Life::from_raw(7),
-            Incarnation::from_raw(9),
-            "[::1]:7000".parse().unwrap(),
-        );
-        let metadata = Metadata::new([("zone".to_owned(), "eu".to_owned())]).unwrap();
-        Entry { update: Update::unproven(claim), metadata: Some(metadata), gone_for: Duration::from_secs(90) }
-    }
-
-    #[test]
-    fn golden_bytes_and_round_trips() {
-        let requests = [
-            Request::Join(entry("a")),
-            Request::Sync { root: [7; 16] },
-            Request::Compare { buckets: BTreeSet::from([3, 200]), entries: vec![entry("a")] },
-            Request::Push(vec![entry("a"), Entry { metadata: None, ..entry("b") }]),
-            Request::Probe,
-            Request::Metadata(vec!["a".parse().unwrap()]),
-            Request::Metadata(["a", "b", "c"].map(|name| name.parse().unwrap()).to_vec()),
-            Request::Certificates(vec![CertificateTag(7), CertificateTag(300)]),
-        ];
-        let answers = [
-            Answer::Entries(vec![entry("c")]),
-            Answer::Same,
-            Answer::Here,
-            Answer::Certificates(vec![b"one".to_vec(), Vec::new()]),
-            Answer::Unsupported,
-            Answer::Buckets((0..256).map(|i| i << 56 | i).collect()),
-        ];
-        let mut golden = String::new();
-        for request in requests {
-            let (kind, bytes) = request.encode();
-            golden += &format!("{kind} {bytes:02x?}\n");
-            assert_eq!(Request::decode(kind, &bytes), Ok(Read::whole(request)));
-        }
-        for answer in answers {
-            let (kind, bytes) = answer.encode();
-            golden += &format!("{kind} {bytes:02x?}\n");
-            assert_eq!(Answer::decode(kind, &bytes), Ok(Read::whole(answer)));
-        }
-        insta::assert_snapshot!(golden);
-    }
-
-    #[test]
-    fn a_page_is_a_list_with_the_next_bucket_in_front() {
-        let page = Answer::Page { next: 200, entries: vec![entry("c")] };
-        let bytes = [vec![200], Answer::Entries(vec![entry("c")]).encode().1].concat();
-        assert_eq!(page.encode(), (46, bytes.clone()));
-        assert_eq!(Answer::decode(46, &bytes), Ok(Read::whole(page)));
-    }
 
     #[test]
     fn a_liars_count_does_not_allocate() {

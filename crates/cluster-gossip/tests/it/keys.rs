@@ -188,7 +188,7 @@ fn a_slow_watcher_gets_the_last_keys_of_each_life_as_far_as_they_are_kept() {
 
 /// Written out from docs/dev/wire.md.
 #[test]
-fn the_bytes_of_a_message_are_fixed_and_later_additions_are_skipped() {
+fn messages_have_the_bytes_of_0_9_0_and_later_additions_are_skipped() {
     let (node, life) = (|| "a".parse().unwrap(), Life::from_raw(7));
     let offer = Offer { life, version: 3, size: 300, hops: 4 };
     let edits = vec![("k".into(), Some("v".into())), ("l".into(), None)];

@@ -55,7 +55,7 @@ impl StreamingCall for Observe {
 }
 
 /// What an observer is told, after a sequence number. New variants go at the end.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 enum Update {
     /// A live member, as it is now.
     There(Seen),
@@ -68,7 +68,7 @@ enum Update {
 }
 
 /// A member as sent to an observer.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Seen {
     node: String,
     life: u64,
@@ -448,6 +448,33 @@ fn is_before(incoming: &MemberInfo, known: &MemberInfo) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_call_has_the_bytes_of_0_9_0() {
+        assert_eq!((Observe::name(), Observe::CHANNEL), ("Observe", Channel(65_534)));
+        assert_eq!([IN_TOUCH_HEADER, WITH_FAILED_HEADER], ["members-in-touch", "members-with-failed"]);
+        let member = || Seen {
+            node: "a".into(),
+            life: 7,
+            incarnation: 300,
+            addr: "10.0.0.1:5".parse().unwrap(),
+            metadata: vec![("k".into(), "v".into())],
+            metadata_arrived: true,
+            metadata_version: 3,
+            facts: vec![0, 2],
+        };
+        let fields = b"\x01a\x07\xac\x02\x00\x0a\x00\x00\x01\x05\x01\x01k\x01v\x01\x03\x02\x00\x02".as_slice();
+        for (update, bytes) in [
+            (Update::There(member()), [&[9, 0], fields].concat()),
+            (Update::Gone("a".into(), 7), b"\x09\x01\x01a\x07".to_vec()),
+            (Update::Complete, vec![9, 2]),
+            (Update::Failed(member()), [&[9, 3], fields].concat()),
+        ] {
+            let item: <Observe as StreamingCall>::Reply = (9, update);
+            assert_eq!(postcard::to_vec(&item).unwrap(), bytes);
+            assert_eq!(postcard::from_bytes(&bytes).ok(), Some(item));
+        }
+    }
 
     fn seen(node: &str, life: u64, metadata_version: u32) -> Update {
         let said = vec![("said".to_owned(), metadata_version.to_string())];

@@ -134,9 +134,8 @@ async fn look_for(pool: ConnectionPool, link: Link, news: mpsc::Sender<Report>) 
         let found = join_all(places.map(|addr| pool.who_is_at(addr, TIMEOUT))).await;
         let reached = found.into_iter().flatten().any(|hello| hello.node == node);
         if reached == was_reported {
-            let body = [&[u8::from(reached)], addr.to_string().as_bytes()].concat();
-            // An older node does not understand this; a member that is gone does not need it.
-            let _ = link.request(KIND, &body, FRAME_LEN_MAX, TIMEOUT).await;
+            // A member that is gone does not need this.
+            let _ = link.request(KIND, &report(reached, addr), FRAME_LEN_MAX, TIMEOUT).await;
             was_reported = true;
         }
         // If the loop is gone, no one needs the result.
@@ -150,6 +149,10 @@ async fn look_for(pool: ConnectionPool, link: Link, news: mpsc::Sender<Report>) 
         }
     }
     let _ = news.send((node, None)).await;
+}
+
+fn report(is_reached: bool, addr: SocketAddr) -> Vec<u8> {
+    [&[u8::from(is_reached)], addr.to_string().as_bytes()].concat()
 }
 
 /// The addresses that others use for this node, as far as they belong to this machine: one behind NAT does not.
@@ -210,6 +213,14 @@ mod tests {
         assert_eq!(own.gone, None);
         (60..90).for_each(|s| own.look(at(s), |_| false));
         assert_eq!(own.gone, Some(old));
+    }
+
+    #[test]
+    fn a_report_has_the_bytes_of_0_9_0() {
+        let addr = "10.0.0.9:7000".parse().unwrap();
+        assert_eq!(KIND, 64);
+        assert_eq!(report(false, addr), b"\x0010.0.0.9:7000");
+        assert_eq!(report(true, addr), b"\x0110.0.0.9:7000");
     }
 
     #[test]

@@ -304,3 +304,6 @@ pub(crate) fn set_drained(leading: &Leading, is_drained: bool) {
 fn drained(leading: &Leading) -> Vec<NodeId> {
     leading.directory.keys().scan(DRAINED).into_iter().map(|entry| entry.node).collect()
 }
+
+#[cfg(test)]
+mod tests;

@@ -167,18 +167,13 @@ fn a_member_that_cannot_be_reached_is_proven_by_its_signature() {
     }
 }
 
+/// A node of 0.9.0 uses proofs, leases, member keys and announcements only with members that have these features.
 #[test]
-fn complete_nodes_announce_that_they_demand_proofs() {
+fn complete_nodes_announce_the_features_0_to_3() {
     let mut world = StackWorld::new(StackConfig::default(), 1);
     world.start_cluster(3);
     assert!(world.run_until(secs(30), StackWorld::is_converged).is_some());
     let reports = world.reports();
     let announced = reports.iter().filter_map(|r| r.kind.member()).map(|member| member.claim.facts.features());
-    assert_eq!(
-        announced.take(6).collect::<Vec<_>>(),
-        [PROOFS
-            .with(cluster_manager::engine::LEASES)
-            .with(cluster_gossip::keys::KEYS)
-            .with(cluster_manager::keys::ANNOUNCEMENTS); 6]
-    );
+    assert_eq!(announced.take(6).collect::<Vec<_>>(), [Features::from_bits(0b1111, 0); 6]);
 }

@@ -1,4 +1,4 @@
-//! The bytes of datagrams, and their limits.
+//! The limits of datagrams. `tests/it/recorded.rs` has their bytes.
 
 use super::*;
 use crate::seal::{CertificateTag, Proof};
@@ -29,10 +29,6 @@ fn update(name: &str, vote: bool) -> Update {
     Update { claim, vote, proof }
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.chunks(16).map(|row| row.iter().map(|b| format!("{b:02x}")).collect::<Vec<_>>().join(" ") + "\n").collect()
-}
-
 fn write(kind: DatagramKind, seq: u64, target: Option<&str>, updates: &[Update]) -> Vec<u8> {
     let target: Option<NodeId> = target.map(|t| t.parse().unwrap());
     let mut writer = DatagramWriter::new(kind, seq, target.as_ref());
@@ -40,28 +36,8 @@ fn write(kind: DatagramKind, seq: u64, target: Option<&str>, updates: &[Update])
     writer.finish()
 }
 
-/// The bytes on the wire, for each kind. A change here is a change of the protocol.
 #[test]
-fn golden_bytes() {
-    let mut golden = String::new();
-    for (number, kind) in DatagramKind::ALL {
-        let target = (kind == DatagramKind::PingReq).then_some("x");
-        let bytes =
-            write(kind, 300, target, &[update("a", false), update("b", true)][..usize::from(number % 3 != 0) * 2]);
-        golden += &format!("{kind:?}\n{}", hex(&bytes));
-    }
-    let dealt = DatagramWriter::ack(300, Some(Duration::from_millis(9_700)), true).finish();
-    let id = BroadcastId { origin: "a".parse().unwrap(), life: Life::from_raw(5), seq: 300 };
-    let broadcast = Broadcast { id, payload: b"hello".as_slice().into() };
-    let mut writer = DatagramWriter::new(DatagramKind::Gossip, 0, None);
-    assert!(writer.push_broadcast(&broadcast, None) && writer.has_news());
-    let shouted = writer.finish();
-    golden += &format!("Gossip with a broadcast\n{}", hex(&shouted));
-    assert_eq!(Datagram::decode(&shouted).unwrap().broadcasts, [(broadcast, None)]);
-    golden += &format!("Ack with a turn, unwell\n{}", hex(&dealt));
-    insta::assert_snapshot!(golden);
-    let read = Datagram::decode(&dealt).unwrap();
-    assert_eq!((read.turn, read.unhealthy), (Some(Duration::from_millis(9_700)), true));
+fn a_turn_that_is_due_is_not_taken_for_none() {
     let near = Datagram::decode(&DatagramWriter::ack(1, Some(Duration::ZERO), false).finish()).unwrap();
     assert_eq!((near.turn, near.unhealthy), (Some(Duration::from_millis(1)), false));
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_gossip::seal::{CertificateTag, PROOF_LEN_MAX, PROOFS, Proof, statement_of_broadcast};
+use cluster_gossip::seal::{PROOF_LEN_MAX, PROOFS, Proof, statement_of_broadcast};
 use cluster_gossip::user_broadcasts::{BROADCAST_LEN_MAX, BroadcastId};
 use cluster_gossip::wire::{Answer, Datagram, DatagramKind, DatagramWriter, Entry, Request, Update};
 use cluster_gossip::{Broadcast, Output, PeerInfo, SharedNodeRegistry, Swim, SwimConfig};
@@ -65,16 +65,6 @@ fn passed_on(outputs: &[Output]) -> Vec<Option<Proof>> {
     let mut all: Vec<Option<Proof>> = outputs.iter().flat_map(broadcasts).map(|(_, proof)| proof).collect();
     all.dedup();
     all
-}
-
-#[test]
-fn the_signature_of_a_broadcast_follows_its_payload() {
-    let id = BroadcastId { origin: node("a"), life: Life::from_raw(5), seq: 2 };
-    let (broadcast, proof) = (Broadcast { id, payload: b"hi".as_slice().into() }, Proof::new(CertificateTag(1), &[9]));
-    let bytes = datagram(&broadcast, Some(&proof));
-    assert!(bytes.ends_with(b"\x01\x11\x01a\x05\x02\x02hi\x09\x01\0\0\0\0\0\0\0\x09"), "{bytes:?}");
-    assert_eq!(statement_of_broadcast(&broadcast), b"\x14cluster/1 broadcasts\x01a\x05\x02\x02hi");
-    assert_eq!(Datagram::decode(&bytes).unwrap().broadcasts, [(broadcast, Some(proof))]);
 }
 
 #[test]

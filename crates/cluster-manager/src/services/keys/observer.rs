@@ -38,7 +38,7 @@ impl StreamingCall for ObserveKeys {
 }
 
 /// What an observer is told. New variants go at the end.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Update {
     /// Edits that take effect with the next `Version`.
     Edits(Vec<(String, Option<Bytes>)>),
@@ -254,6 +254,28 @@ impl Mirror {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_call_has_the_bytes_of_0_9_0() {
+        assert_eq!(
+            (ObserveKeys::name(), ObserveKeys::CHANNEL, PREFIX_HEADER),
+            ("ObserveKeys", Channel(65_534), "keys-prefix")
+        );
+        let node: NodeId = "a".parse().unwrap();
+        let recorded: [(Update, &[u8]); 4] = [
+            (
+                Update::Edits(vec![("k".into(), Some("v".into())), ("l".into(), None)]),
+                b"\x00\x02\x01k\x01\x01v\x01l\x00",
+            ),
+            (Update::Version(node.clone(), Life::from_raw(7), 300), b"\x01\x01a\x07\xac\x02"),
+            (Update::Departed(node, Life::from_raw(7)), b"\x02\x01a\x07"),
+            (Update::CaughtUp, b"\x03"),
+        ];
+        for (update, bytes) in recorded {
+            assert_eq!(postcard::to_vec(&update).unwrap(), bytes);
+            assert_eq!(postcard::from_bytes::<Update>(bytes).unwrap(), update);
+        }
+    }
 
     fn tell(mirror: &mut Mirror, node: &str, version: u64, edits: &[(&str, Option<&'static str>)]) {
         mirror.take(Update::Edits(edits.iter().map(|(key, value)| ((*key).into(), value.map(Bytes::from))).collect()));

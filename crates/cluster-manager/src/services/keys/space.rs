@@ -26,3 +26,14 @@ impl KeySpace {
         self.kind == KIND
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sets_are_told_apart_as_by_0_9_0() {
+        assert_eq!((KeySpace::APPLICATION.kind, (KeySpace::APPLICATION.hash)(b"x")), (52, sha256(b"x")));
+        assert_eq!((KeySpace::FABRIC.kind, (KeySpace::FABRIC.hash)(b"x")), (54, sha256(b"\xffx")));
+    }
+}

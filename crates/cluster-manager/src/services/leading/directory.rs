@@ -67,7 +67,7 @@ impl Directory {
 
     pub(super) fn announce_term(&self, term: &Term, is_held: bool) {
         if Part::of(term.name()).is_none() {
-            self.announce(&format!("{LEADER}{}\0{}", term.name(), term.token()), is_held.then(Vec::new));
+            self.announce(&term_key(term.name(), term.token()), is_held.then(Vec::new));
         }
     }
 
@@ -90,6 +90,21 @@ impl Directory {
     }
 }
 
+fn term_key(name: &str, token: u64) -> String {
+    format!("{LEADER}{name}\0{token}")
+}
+
 fn prefix(name: Option<&str>) -> String {
     name.map_or_else(|| LEADER.to_owned(), |name| format!("{LEADER}{name}\0"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_keys_are_those_of_0_9_0() {
+        assert_eq!(VOTER, "voter");
+        assert_eq!(term_key("job", 300), "leader/job\u{0}300");
+    }
 }

@@ -38,3 +38,16 @@ impl VoterNotice {
         Some(Self { roster: Roster::new(voters).ok()?, is_in_force, is_voting })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_notice_has_the_bytes_of_0_9_0() {
+        let notice = VoterNotice { roster: "a,b".parse().unwrap(), is_in_force: true, is_voting: false };
+        let bytes = b"\x02\x01a\x01b\x01\x00";
+        assert_eq!(notice.encode(), bytes);
+        assert_eq!(VoterNotice::decode(bytes), Some(notice));
+    }
+}
