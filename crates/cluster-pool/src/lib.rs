@@ -96,7 +96,7 @@ pub use peer::{
 #[doc(inline)]
 pub use pool::{
     ConnectionPool, DialError, DialTarget, InboundRequest, Lease, NoStreams, PeerStats, PoolConfig, PoolError,
-    PoolEvent, PoolStats, Serving, StreamServer, WeakPool,
+    PoolEvent, PoolStats, Serving, StreamServer, TooOldPeers, WeakPool,
 };
 pub use quic::{BindError, Congestion, OverTcp, QuicConfig, QuicTransport};
 #[doc(inline)]

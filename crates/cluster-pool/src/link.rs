@@ -55,7 +55,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::flow::read_budget::Sender;
 use crate::planted::Bug;
-use crate::wire::COUNTS_BYTES;
 use crate::wire::hello::Hello;
 pub(crate) use client_streams::StreamPermit;
 use clock::LinkClock;
@@ -248,11 +247,9 @@ impl Link {
         self.0.winding_down.is_cancelled()
     }
 
-    /// Whether both ends are members that limit requests by bytes, as they do from version 0.4 on.
-    pub(crate) fn counts_bytes(&self) -> bool {
-        self.0.remote.unpacks & COUNTS_BYTES != 0
-            && !self.0.remote.client
-            && self.0.credit.requester == Requester::Member
+    /// Whether both ends are members. Only they limit requests by bytes instead of by number, and send stamps.
+    pub(crate) fn is_between_members(&self) -> bool {
+        !self.0.remote.client && self.0.credit.requester == Requester::Member
     }
 
     pub(crate) fn writes_stop_handlers(&self) -> bool {

@@ -33,6 +33,7 @@ mod shutdown;
 mod stats;
 mod table;
 mod tasks;
+mod too_old;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -57,6 +58,7 @@ pub use event::{DialTarget, InboundRequest, NoStreams, PoolEvent, Serving, Strea
 pub use lease::Lease;
 pub use limit_counters::LimitsReached;
 pub use stats::{PeerStats, PoolStats};
+pub use too_old::TooOldPeers;
 
 use crate::link::Link;
 use crate::sync::latest::Latest;
@@ -75,6 +77,7 @@ use table::permits::{Limits, Max};
 use table::registry::Registry;
 use table::slots::Slots;
 use tasks::{accept, certificates, dial, maintenance};
+use too_old::TooOldLog;
 
 #[doc(hidden)]
 pub use event::StreamServer as StreamHandler;
@@ -171,6 +174,7 @@ impl ConnectionPool {
             next_link: AtomicU64::new(1),
             dropped_datagrams: AtomicU64::new(0),
             refused_handshakes: AtomicU64::new(0),
+            too_old: TooOldLog::default(),
             was_certificate_refused: AtomicBool::new(false),
             cut_streams: AtomicU64::new(0),
             limit_counters: LimitCounters::default(),
@@ -210,7 +214,7 @@ impl ConnectionPool {
     }
 
     /// Changes this side's hello from now on. Links that are up are not told. The pool itself sets `draining`,
-    /// `unpacks` (the capabilities of this build) and, when it dials, `dial` (the number of the new link).
+    /// `unpacks`, `offers_lifelines` and, when it dials, `dial` (the number of the new link).
     pub fn set_hello(&self, change: impl FnOnce(&mut Hello)) {
         change(&mut self.0.hello.write());
     }
@@ -365,6 +369,12 @@ impl ConnectionPool {
     #[must_use]
     pub fn refused_handshakes(&self) -> u64 {
         self.0.refused_handshakes.load(Ordering::Relaxed)
+    }
+
+    /// The peers that were refused because they run a version older than 0.9.0.
+    #[must_use]
+    pub fn too_old_peers(&self) -> TooOldPeers {
+        self.0.too_old.peers()
     }
 
     /// Whether a peer has refused this node's certificate since the last call.

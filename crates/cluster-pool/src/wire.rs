@@ -30,6 +30,8 @@ pub mod frame;
 pub mod hello;
 pub(crate) mod keyed;
 mod kinds;
+#[cfg(test)]
+pub(crate) mod recorded;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster_transport::transport::CloseCode;
@@ -46,16 +48,6 @@ pub(crate) const HEAD_LEN_MAX: usize = 256 + HEADERS_LEN_MAX;
 /// Longer bodies are written to the stream as they are; shorter ones are copied behind their head, so that both are one
 /// write.
 const COPIED_MAX: usize = 16 * 1024;
-
-/// A bit of `Hello::unpacks`, beside those of the compression formats: the node limits requests by bytes instead of by
-/// number, and reads stamps.
-pub(crate) const COUNTS_BYTES: u8 = 1 << 7;
-
-/// Another such bit: the node lets a client hold a lifeline for each of its links.
-pub(crate) const OFFERS_LIFELINES: u8 = 1;
-
-/// Another such bit: the node answers [`admission`], and grants a client a further stream for each of its requests.
-pub(crate) const ADMITS_REQUESTS: u8 = 1 << 6;
 
 /// Where the channel ends in the body of a request's frame, after the length of the head.
 pub(crate) const CHANNEL_END: usize = 3;
@@ -185,8 +177,7 @@ pub(crate) fn requests() -> Bytes {
     framed(KIND_REQUESTS, &[], &[])
 }
 
-/// Begins a lane that may have any number of requests in flight. It is sent only between members that both have
-/// [`COUNTS_BYTES`].
+/// Begins a lane that may have any number of requests in flight. It is sent only between members.
 pub(crate) fn wide_requests() -> Bytes {
     framed(KIND_REQUESTS, &[&[1]], &[])
 }

@@ -6,8 +6,8 @@
 //!   client's tighter bound. One-way streams, which carry long answers, have a separate limit in QUIC.
 //! - *Inbound streams.* The pool serves `streams_served_max` at once. Lanes do not count against that. Nor do the
 //!   streams of handlers and of counted requests, for which [`Link::grant`] raises QUIC's limit. A request is *counted*
-//!   if it is a client's, or if its stream begins with a stamp of its sending time, on a link that `counts_bytes`.
-//! - *Long bodies.* A [`SendWindow`] lets only some be sent at once, so that the first ones arrive early.
+//!   if it is a client's, or if its stream begins with a stamp of its sending time, as between members.
+//! - *Long bodies.* A *send window* lets only some be sent at once, so that the first ones arrive early.
 //!
 //! [`Credit`] also holds the other counts that the router keeps for each link. A stream of the peer is *served* from
 //! when the pool accepts it ([`Link::begin_serving`]) until its task ends. Once its first frame is read, the router may
@@ -30,16 +30,12 @@ use super::Link;
 use super::client_streams::{CLIENT_STREAMS_MAX, ClientStreams};
 use super::turns::Turns;
 use crate::flow::buffer_pool::{BufferPool, WeakBufferPool};
-use crate::flow::read_budget::SHORT_LEN_MAX;
 use crate::flow::reply_backlog::ReplyBacklog;
 use crate::flow::start_limit::StartLimit;
 use crate::sync::gauge::{Gauge, GaugeGuard};
-use crate::wire::ADMITS_REQUESTS;
-use crate::wire::hello::Hello;
 pub(crate) use cluster_transport::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
 
-/// How many requests may be opening a stream of their own at once. If the peer grants no further streams for requests,
-/// those that have their stream count as well.
+/// How many requests may be opening a stream of their own at once. The peer then grants a further stream for each.
 ///
 /// These and the lanes must fit into the peer's reserve: the request lane, and up to four lanes of messages for each
 /// `Peer` that uses the link. Only 87 of its 100 streams are certain to be available, because quinn announces freed
@@ -60,42 +56,18 @@ const UNADMITTED_MAX: usize = 768 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Requester {
     Member,
-    /// Its server has `ADMITS_REQUESTS`.
     Client,
-    ClientOfOlderServer,
 }
 
-impl Requester {
-    pub(crate) const fn of(own: &Hello, remote: &Hello) -> Self {
-        match (own.client, remote.unpacks & ADMITS_REQUESTS != 0) {
-            (false, _) => Self::Member,
-            (true, true) => Self::Client,
-            (true, false) => Self::ClientOfOlderServer,
-        }
-    }
-}
+/// The bytes of long bodies that may be in flight until the other side has received them: enough to fill a path. With
+/// more, all requests would arrive at the end together, and no reply would be sent meanwhile.
+const WINDOW_LEN: usize = 16 << 20;
 
-/// Limits the long bodies in flight. One above `exempt_len` counts with at most `weight_max` against `total`, until the
-/// other side has received it.
-#[derive(Debug, Clone, Copy)]
-struct SendWindow {
-    exempt_len: usize,
-    weight_max: usize,
-    total: usize,
-    /// Whether a request waits also while the link carries nothing. Otherwise it is then sent without a permit.
-    is_strict: bool,
-}
+/// A body up to this length does not count against the window.
+const WINDOW_EXEMPT_LEN: usize = 64 << 10;
 
-/// Enough to fill a path. With more, all requests would arrive at the end together, and no reply would be sent
-/// meanwhile.
-const MEMBER_WINDOW: SendWindow =
-    SendWindow { exempt_len: 64 << 10, weight_max: 1 << 20, total: 16 << 20, is_strict: false };
-
-/// An older server does not say when it has memory for a request. Those that wait for it must not use up the window of
-/// the client's connection before the others are complete, so they are sent one after the other. Those of up to
-/// `SHORT_LEN_MAX` (4 KiB) never wait for memory.
-const WINDOW_TO_OLDER_SERVER: SendWindow =
-    SendWindow { exempt_len: SHORT_LEN_MAX, weight_max: 512 << 10, total: 512 << 10, is_strict: true };
+/// The most that one body counts.
+const WINDOW_WEIGHT_MAX: usize = 1 << 20;
 
 /// A link that sends fewer than these bytes in this time, or in four round trips if that is longer, is not busy.
 const BUSY: (u64, Duration) = (16 << 10, Duration::from_millis(100));
@@ -115,8 +87,6 @@ pub(crate) struct Credit {
     unadmitted: Semaphore,
     /// What a client has instead of a send window.
     pub(crate) turns: Turns,
-    /// The send window for this side's requests. Replies always use `MEMBER_WINDOW`.
-    window: SendWindow,
     /// The free part of the send window for requests.
     unreceived: Semaphore,
     /// The free part of the send window for replies.
@@ -151,22 +121,20 @@ pub(crate) struct Credit {
 
 impl Credit {
     pub(crate) fn new(streams_max: usize, requester: Requester) -> Self {
-        let (window, request_streams) = match requester {
-            Requester::Member => (MEMBER_WINDOW, REQUEST_STREAMS),
-            Requester::Client => (MEMBER_WINDOW, CLIENT_REQUEST_STREAMS),
-            Requester::ClientOfOlderServer => (WINDOW_TO_OLDER_SERVER, REQUEST_STREAMS),
+        let request_streams = match requester {
+            Requester::Member => REQUEST_STREAMS,
+            Requester::Client => CLIENT_REQUEST_STREAMS,
         };
         Self {
             requester,
             streams_max,
             streams: Arc::new(Semaphore::new(streams_max)),
-            client_streams: (requester != Requester::Member).then(ClientStreams::new),
+            client_streams: (requester == Requester::Client).then(ClientStreams::new),
             requests: Semaphore::new(request_streams),
             unadmitted: Semaphore::new(UNADMITTED_MAX),
             turns: Turns::default(),
-            window,
-            unreceived: Semaphore::new(window.total),
-            unreceived_replies: Semaphore::new(MEMBER_WINDOW.total),
+            unreceived: Semaphore::new(WINDOW_LEN),
+            unreceived_replies: Semaphore::new(WINDOW_LEN),
             served: AtomicUsize::new(0),
             handled: AtomicUsize::new(0),
             lanes: Gauge::default(),
@@ -183,8 +151,8 @@ impl Credit {
         }
     }
 
-    /// Waits until a request may open a stream. It keeps this permit until the answer, or only until the stream is open
-    /// if the link `counts_bytes`.
+    /// Waits until a request may open a stream. It keeps this permit until the answer, or between members only until the
+    /// stream is open.
     pub(crate) async fn request_stream(&self) -> SemaphorePermit<'_> {
         self.requests.acquire().await.expect("nobody closes it")
     }
@@ -257,8 +225,8 @@ impl Link {
         }
     }
 
-    /// Whether a request that waits for memory here may be refused. Clients before 0.9 let those beyond
-    /// `REQUEST_STREAMS` wait on their own side, where none was refused.
+    /// Whether a request that waits for memory here may be refused. A client's are not while it has more than
+    /// `REQUEST_STREAMS`, so that a large burst waits for its turn, as it does on the client's own side.
     pub(crate) fn may_shed_request(&self) -> bool {
         !self.remote().client || self.counted_requests() <= REQUEST_STREAMS
     }
@@ -296,13 +264,13 @@ impl Link {
     /// Waits until a request of `len` bytes fits into the send window. Returns `None` if it may be sent without a
     /// permit. The caller keeps the permit until the peer has received the request.
     pub(crate) async fn request_permit(&self, len: usize) -> Option<SemaphorePermit<'_>> {
-        self.acquire_window(&self.credit().unreceived, self.credit().window, len).await
+        self.acquire_window(&self.credit().unreceived, len).await
     }
 
     /// Waits until a reply fits into its send window. Otherwise all would arrive at the end together, and the requester
     /// would hold them all.
     pub(crate) async fn reply_permit(&self, len: usize) -> Option<SemaphorePermit<'_>> {
-        self.acquire_window(&self.credit().unreceived_replies, MEMBER_WINDOW, len).await
+        self.acquire_window(&self.credit().unreceived_replies, len).await
     }
 
     /// How long it takes to see that something makes no progress on this link.
@@ -311,14 +279,9 @@ impl Link {
     }
 
     /// Waits for room in a send window, whose free part is `unreceived`. Returns `None` if the body is exempt, or if
-    /// the window is not strict and the link has stopped sending.
-    async fn acquire_window<'a>(
-        &self,
-        unreceived: &'a Semaphore,
-        window: SendWindow,
-        len: usize,
-    ) -> Option<SemaphorePermit<'a>> {
-        let weight = (len > window.exempt_len).then(|| len.min(window.weight_max))?;
+    /// the link has stopped sending.
+    async fn acquire_window<'a>(&self, unreceived: &'a Semaphore, len: usize) -> Option<SemaphorePermit<'a>> {
+        let weight = (len > WINDOW_EXEMPT_LEN).then(|| len.min(WINDOW_WEIGHT_MAX))?;
         let idle = async {
             loop {
                 let before = self.bytes().0;
@@ -332,7 +295,7 @@ impl Link {
             biased;
             permit = unreceived.acquire_many(weight as u32) => permit.ok(),
             // The link is idle, so those that hold the permits wait for something else, such as being polled.
-            () = idle, if !window.is_strict => None,
+            () = idle => None,
         }
     }
 

@@ -5,7 +5,6 @@ use cluster_lifeline::Keys;
 use cluster_transport::transport::{CloseCode, Connection};
 
 use super::Link;
-use crate::wire::OFFERS_LIFELINES;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LifelineState {
@@ -26,7 +25,7 @@ pub(crate) fn keys_of(connection: &dyn Connection) -> Option<Keys> {
 impl Link {
     /// The keys of the link's lifeline, if the server offers one. Only the first caller gets them.
     pub(crate) fn claim_lifeline(&self) -> Option<Keys> {
-        if self.remote().unpacks & OFFERS_LIFELINES == 0 {
+        if !self.remote().offers_lifelines {
             return None;
         }
         let keys = keys_of(self.connection())?;

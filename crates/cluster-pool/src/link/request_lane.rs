@@ -7,9 +7,8 @@
 //! long request, the answering side opens one for a long answer.
 //!
 //! A caller appends its frame to a buffer and waits in a slab. One task, in `driver`, writes the buffer and stores the
-//! answers. The lane is opened when a link makes its second request, and never reopened. It is *wide* between members
-//! that limit requests by bytes. Only `SLOTS` then limits their number, and they carry stamps, which older members do
-//! not read.
+//! answers. The lane is opened when a link makes its second request, and never reopened. It is *wide* between members,
+//! which limit requests by bytes. Only `SLOTS` then limits their number, and they carry stamps.
 //!
 //! The driver writes `State::out` outside the lock, so a request that has left `out` may still be unwritten. The lane
 //! itself does not count as an open stream; each request on it does.
@@ -237,7 +236,7 @@ impl Link {
         let in_use = self.in_use();
         let requests = &self.0.requests;
         let mut state = requests.state.lock();
-        let is_wide = self.counts_bytes();
+        let is_wide = self.is_between_members();
         match state.stage {
             Stage::Open => {}
             Stage::Unused => state.stage = Stage::Used,

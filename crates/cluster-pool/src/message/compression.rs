@@ -6,8 +6,7 @@
 //!
 //! `unpacks` is the byte of the receiver's hello in which bit `n` says that it reads method `n`.
 //! A new method needs a new code, a bit in [`BUILT_IN`], and arms in `code`, `of`, `compress`, `len_of` and `expand`.
-//! Its Cargo feature must also be in the `cfg` of the last arm of `compress`. The codes 3 to 5 are free. Bits 6
-//! and 7 of `unpacks` have nothing to do with compression.
+//! Its Cargo feature must also be in the `cfg` of the last arm of `compress`. The codes 3 to 5 are free.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -29,14 +29,15 @@ use super::table::handshake_limits::HandshakeLimits;
 use super::table::permits::{Full, Limits};
 use super::table::registry::Registry;
 use super::table::slots::Slots;
+use super::too_old::TooOldLog;
 use crate::link::credit::{Credit, Requester};
 use crate::link::{Link, LinkId, LinkOptions};
 use crate::message::compression;
 use crate::planted::Loss;
+use crate::sites;
 use crate::sync::latest::Latest;
 use crate::sync::rate_limited_log::RateLimitedLog;
 use crate::wire::hello::Hello;
-use crate::{sites, wire};
 
 /// State shared by the pool's tasks.
 #[derive(Debug)]
@@ -72,6 +73,7 @@ pub(super) struct Shared {
     pub(super) next_link: AtomicU64,
     pub(super) dropped_datagrams: AtomicU64,
     pub(super) refused_handshakes: AtomicU64,
+    pub(super) too_old: TooOldLog,
     /// Set when a peer refuses this node's certificate, until the owner asks.
     pub(super) was_certificate_refused: AtomicBool,
     /// The finished streams that were not acknowledged when their links ended, and one for each link that broke
@@ -102,9 +104,12 @@ impl Shared {
     /// This side's hello, with the fields that the pool sets itself.
     pub(super) fn hello(&self) -> Hello {
         let hello = self.hello.read().clone();
-        let lifelines = if self.offers_lifelines() { wire::OFFERS_LIFELINES } else { 0 };
-        let unpacks = compression::BUILT_IN | wire::COUNTS_BYTES | wire::ADMITS_REQUESTS | lifelines;
-        Hello { draining: self.shutdown.is_draining(), unpacks, ..hello }
+        Hello {
+            draining: self.shutdown.is_draining(),
+            unpacks: compression::BUILT_IN,
+            offers_lifelines: self.offers_lifelines(),
+            ..hello
+        }
     }
 
     /// The hello for a peer that dials. A process that is stopping says so, because its successor may be asking.
@@ -191,8 +196,8 @@ impl Shared {
         }
     }
 
-    pub(super) fn link_options(&self, outbound: bool, remote: &Hello) -> LinkOptions {
-        let requester = Requester::of(&self.hello.read(), remote);
+    pub(super) fn link_options(&self, outbound: bool) -> LinkOptions {
+        let requester = if self.hello.read().client { Requester::Client } else { Requester::Member };
         let credit = Credit::new(self.config.open_streams_max, requester);
         LinkOptions {
             // A draining pool cancels this. A link dialled while it drains only inbound lasts until the full drain.

@@ -65,8 +65,8 @@ impl Preamble<'_> {
             return self.request_of_client(stream, reader, request).await;
         }
         match self.next_frame(stream, reader, None).await? {
-            // Only members that limit their requests by bytes, as they do from version 0.4 on, send stamps.
-            Some((wire::KIND_STAMP, body)) if self.link.counts_bytes() => {
+            // Only members send stamps.
+            Some((wire::KIND_STAMP, body)) if self.link.is_between_members() => {
                 drop(reader.take_reservation());
                 self.due = Some(self.link.clock().due(wire::read_number(body)?, Instant::now()));
                 self.counted = Some(self.link.begin_request());

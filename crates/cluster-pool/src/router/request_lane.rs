@@ -57,8 +57,8 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         link,
         stream,
         reader,
-        // `counts_bytes` is true only between members whose hello has announced it, so a client cannot lift the limit.
-        in_flight_max: if is_wide && link.counts_bytes() { usize::MAX } else { IN_FLIGHT_MAX },
+        // A client cannot lift the limit.
+        in_flight_max: if is_wide && link.is_between_members() { usize::MAX } else { IN_FLIGHT_MAX },
         due: None,
         ended: false,
         in_flight: FuturesUnordered::new(),

@@ -9,7 +9,7 @@
 //!
 //! This is where nodes of different versions meet. The range of protocol versions always comes first, so that two nodes
 //! without a common version can say so. Unknown fields after the known ones are skipped, and so are up to eight frames
-//! of unknown kinds.
+//! of unknown kinds. A peer older than 0.9.0 is refused, and told so, whichever side has dialled.
 //!
 //! Here *server* and *client* mean the side that accepts and the side that dials. The field `Hello::client` means
 //! something else: a process that calls members without being one.
@@ -17,9 +17,9 @@
 // On the client, a TLS connect returns before the server has checked the client's certificate. So a link is up, and
 // the back-off reset, only after the welcome.
 //
-// The bytes are released, and `docs/dev/wire.md` specifies them. Nothing in a hello is believed before its names have
-// been checked against the peer's certificate, and every wait for the peer has a timeout. A new `Refusal` needs a
-// code in `codec`; older versions read an unknown code as `Refusal::Other` with its text.
+// `docs/dev/wire.md` specifies the bytes. Nothing in a hello is believed before its names have been checked against
+// the peer's certificate, and every wait for the peer has a timeout. A new `Refusal` needs a code in `codec`; a peer
+// that does not know the code reads `Refusal::Other` with its text.
 //
 // The accepting pool only logs a `HelloError`. On the dialling side it fails the dial, except that `WrongNode` first
 // makes the pool try the peer's second address. A `Peer` counts each as a failure for its circuit breaker, except
@@ -41,17 +41,19 @@ use super::frame::{Frame, FrameError, note_end, read_frame, write_frame};
 pub use fields::Hello;
 pub(crate) use limit::{ConnectionLimit, LimitReached};
 
-// An alias that released versions export.
-#[doc(hidden)]
-pub use read_hello as hear_hello;
-
-/// The lowest protocol version supported.
+/// The lowest protocol version supported, which is that of 0.9.0.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The highest protocol version supported.
-pub const PROTOCOL_MAX: u16 = 1;
+pub const PROTOCOL_MAX: u16 = 2;
 
 /// How long each side waits for the other: several round trips on the slowest path, with a loss or two.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a refused peer has to read the reason, which closing at once could overtake.
+const REFUSAL_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What a peer older than 0.9.0 is told, and prints.
+const TOO_OLD_NOTICE: &str = "this process is too old for the peer, and must be upgraded to 0.9.0 first";
 
 /// The longest hello, in bytes: many times the length of 64-byte names and a refusal's text.
 const HELLO_LEN_MAX: usize = 2_048;
@@ -117,8 +119,11 @@ pub enum HelloError {
     /// The facts in the peer's hello are invalid.
     #[error("the capabilities in the peer's handshake cannot be decoded")]
     Facts(#[from] FactsError),
+    /// The peer runs a version older than 0.9.0. It is refused until it has been upgraded.
+    #[error("the peer runs a version older than 0.9.0, and must be upgraded to 0.9.0 first")]
+    TooOld,
     /// The two sides have no common protocol version.
-    #[error("{}", codec::incompatibility(*.theirs_min, *.theirs_max))]
+    #[error("the peer speaks protocol {theirs_min} to {theirs_max}, this node {PROTOCOL_MIN} to {PROTOCOL_MAX}")]
     Incompatible {
         /// The peer's lowest version.
         theirs_min: u16,
@@ -196,6 +201,7 @@ impl From<&HelloError> for Refusal {
             HelloError::Full => Self::Full,
             HelloError::Clock { reason } => Self::Clock(reason.clone()),
             HelloError::Refused { reason } => Self::Other(reason.clone()),
+            HelloError::TooOld => Self::Other(TOO_OLD_NOTICE.to_owned()),
             other => Self::Other(other.to_string()),
         }
     }
@@ -208,17 +214,27 @@ impl Blamed for HelloError {
                 Blame::EnvironmentFailed
             }
             Self::Frame(e) => e.blame(),
-            Self::Incompatible { .. } => Blame::PeerIncompatible,
+            Self::TooOld | Self::Incompatible { .. } => Blame::PeerIncompatible,
             Self::NotItself { .. } | Self::NoMember { .. } | Self::Facts(_) => Blame::PeerMisbehaved,
             Self::Myself | Self::NameTaken { .. } | Self::Clock { .. } | Self::Refused { .. } => Blame::CallerMisused,
         }
     }
 }
 
-impl Hello {
-    /// Decodes a hello and checks it against the certificate.
-    fn decode(body: &[u8], connection: &dyn Connection) -> Result<(Self, LinkClass), HelloError> {
-        let (claimed, unpacks) = codec::read(body)?;
+/// A peer's hello that agrees with its certificate.
+struct Heard {
+    hello: Hello,
+    class: LinkClass,
+    /// This is no error yet, because such a peer may still be asked who it is.
+    is_too_old: bool,
+}
+
+impl Heard {
+    fn decode(frame: &Frame, connection: &dyn Connection) -> Result<Self, HelloError> {
+        if frame.kind != KIND_HELLO {
+            return Err(FrameError::Unexpected { found: frame.kind, wanted: "a hello" }.into());
+        }
+        let claimed = codec::read(&frame.body)?;
         let certified = connection.remote_identity();
         let (node, client) = match &certified.role {
             Role::Node(node) => (node, false),
@@ -232,7 +248,8 @@ impl Hello {
         if client && class == LinkClass::Control {
             return Err(HelloError::NoMember { client: certified.uri() });
         }
-        let hello = Self {
+        let is_too_old = claimed.is_too_old();
+        let hello = Hello {
             node: node.clone(),
             client,
             cluster: certified.cluster.clone(),
@@ -243,10 +260,11 @@ impl Hello {
             dial: claimed.dial,
             facts: Facts::decode(&claimed.facts)?,
             meta_version: claimed.meta_version,
+            unpacks: claimed.unpacks(),
+            offers_lifelines: claimed.offers_lifelines(),
             proof: claimed.proof,
-            unpacks,
         };
-        Ok((hello, class))
+        Ok(Self { hello, class, is_too_old })
     }
 }
 
@@ -298,7 +316,7 @@ pub(crate) async fn greet_noting_limit(
 pub async fn read_hello(connection: &dyn Connection) -> Result<Hello, HelloError> {
     let (_send, mut recv) = in_time(connection.accept_bi()).await?;
     let frame = in_time(read_known(&mut *recv)).await?;
-    decode_hello(frame.kind, &frame.body, connection).map(|(hello, _)| hello)
+    Heard::decode(&frame, connection).map(|heard| heard.hello)
 }
 
 /// The dialling side's steps. The caller closes the connection if they fail.
@@ -311,13 +329,11 @@ async fn client_part(
 ) -> Result<Hello, HelloError> {
     let (mut send, mut recv) = in_time(connection.accept_bi()).await?;
     let frame = in_time(read_known(&mut *recv)).await?;
-    let (remote, _) = decode_hello(frame.kind, &frame.body, connection)?;
-    if remote.node == own.node && remote.life == own.life && !own.client {
-        return Err(HelloError::Myself);
+    let checked = check_server(&frame, connection, own, wanted);
+    if matches!(checked, Err(HelloError::TooOld)) {
+        tell_old_server(&mut *send, &mut *recv, &own.encode_notice(&frame.body)).await;
     }
-    if let Some(wanted) = wanted.filter(|w| **w != remote.node) {
-        return Err(HelloError::WrongNode { wanted: wanted.clone(), found: remote.node });
-    }
+    let remote = checked?;
     in_time(async { write_frame(&mut send, KIND_HELLO, &own.encode(class)).await.map_err(FrameError::from) }).await?;
     send.finish();
     let answer = in_time(read_known(&mut *recv)).await?;
@@ -331,6 +347,36 @@ async fn client_part(
         }
         found => Err(FrameError::Unexpected { found, wanted: "a welcome or a refusal" }.into()),
     }
+}
+
+/// The server's hello, if it is the node that was wanted and this side can talk to it.
+fn check_server(
+    frame: &Frame,
+    connection: &dyn Connection,
+    own: &Hello,
+    wanted: Option<&NodeId>,
+) -> Result<Hello, HelloError> {
+    let Heard { hello: remote, is_too_old, .. } = Heard::decode(frame, connection)?;
+    if remote.node == own.node && remote.life == own.life && !own.client {
+        return Err(HelloError::Myself);
+    }
+    // This comes before the version: the wanted node may still answer at its second address.
+    if let Some(wanted) = wanted.filter(|w| **w != remote.node) {
+        return Err(HelloError::WrongNode { wanted: wanted.clone(), found: remote.node });
+    }
+    if is_too_old { Err(HelloError::TooOld) } else { Ok(remote) }
+}
+
+/// Sends `notice` in place of this side's hello, and waits for the refusal that shows that the server has read it.
+async fn tell_old_server(send: &mut dyn SendHalf, recv: &mut dyn RecvHalf, notice: &[u8]) {
+    let told = async {
+        write_frame(send, KIND_HELLO, notice).await?;
+        send.finish();
+        recv_end(recv).await;
+        Ok::<(), std::io::Error>(())
+    };
+    // The dial fails whether or not the server was told.
+    let _ = tokio::time::timeout(REFUSAL_TIMEOUT, told).await;
 }
 
 /// The accepting side's part: sends its hello, reads the answer, and lets `admit` decide before the welcome.
@@ -382,7 +428,8 @@ async fn server_part(
     in_time(async { write_frame(send, KIND_HELLO, &hello).await.map_err(FrameError::from) }).await?;
     // If the client has hung up instead of answering, its close code may give a better error.
     let frame = in_time(read_known(recv)).await.map_err(|error| codec::why_unanswered(error, connection))?;
-    decode_hello(frame.kind, &frame.body, connection)
+    let Heard { hello, class, is_too_old } = Heard::decode(&frame, connection)?;
+    if is_too_old { Err(HelloError::TooOld) } else { Ok((hello, class)) }
 }
 
 /// The next frame of a known kind. After `SKIPPED_MAX` others it returns whatever comes, for the caller to reject.
@@ -397,14 +444,7 @@ async fn read_known(recv: &mut dyn RecvHalf) -> Result<Frame, FrameError> {
     }
 }
 
-fn decode_hello(kind: u16, body: &[u8], connection: &dyn Connection) -> Result<(Hello, LinkClass), HelloError> {
-    if kind != KIND_HELLO {
-        return Err(FrameError::Unexpected { found: kind, wanted: "a hello" }.into());
-    }
-    Hello::decode(body, connection)
-}
-
-/// Tells the peer the reason, gives it a moment to read it (closing at once could overtake it), and closes.
+/// Tells the peer the reason, gives it a moment to read it, and closes.
 async fn refuse(
     connection: &dyn Connection,
     send: &mut dyn SendHalf,
@@ -422,7 +462,7 @@ async fn refuse(
         Ok::<(), std::io::Error>(())
     };
     // The connection ends now whether or not the peer was told.
-    let _ = tokio::time::timeout(Duration::from_millis(500), refusal_sent).await;
+    let _ = tokio::time::timeout(REFUSAL_TIMEOUT, refusal_sent).await;
     connection.close(code_for(error));
 }
 
@@ -440,6 +480,7 @@ const fn code_for(error: &HelloError) -> CloseCode {
         | HelloError::NameTaken { .. }
         | HelloError::Draining
         | HelloError::Full
+        | HelloError::TooOld
         | HelloError::WrongNode { .. }
         | HelloError::Myself => CloseCode::REFUSED,
         HelloError::Silent | HelloError::Connection(_) => CloseCode::DONE,

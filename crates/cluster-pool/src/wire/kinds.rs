@@ -60,7 +60,7 @@ pub(crate) const KIND_KEYED: u16 = 84;
 /// On that lane: the number of a request whose caller has gone. Older versions skip it, and go on until the deadline.
 pub(crate) const KIND_WITHDRAWAL: u16 = 85;
 /// Before a client's request: the client sends only a part of it until this frame comes back, which says that the
-/// server has the memory for it. It has no fields, and goes only to servers with `ADMITS_REQUESTS`.
+/// server has the memory for it. It has no fields.
 pub(crate) const KIND_ADMISSION: u16 = 86;
 
 /// Whether this version knows a kind. An unknown kind belongs to a later version; a known one is a protocol error where

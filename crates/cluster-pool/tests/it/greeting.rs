@@ -13,16 +13,15 @@ use cluster_pool::{
 use tokio::sync::Semaphore;
 
 use crate::node::{Node, authority, credentials};
+use crate::recorded::of_0_9_0;
 use crate::speakers::in_time;
 
 const HELLO: u16 = 1;
 const WELCOME: u16 = 2;
 
-/// The golden hello of the member `db-1` of `prod`, for a control link.
-const OF_DB_1: &str = "01010470726f640464622d3100888e98a8c0e08081014d000a0000018a3e0103000200120203070707";
-
+/// The hello of the member `db-1` of `prod`, for a control link.
 fn golden() -> Vec<u8> {
-    (0..OF_DB_1.len()).step_by(2).map(|at| u8::from_str_radix(&OF_DB_1[at..at + 2], 16).unwrap()).collect()
+    of_0_9_0("hello of a member, control")
 }
 
 /// Admits no peer before it is told to.

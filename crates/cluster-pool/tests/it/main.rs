@@ -34,6 +34,8 @@ mod paths;
 mod peers;
 mod peers_at_limits;
 mod ping_pong;
+#[path = "../../src/wire/recorded.rs"]
+mod recorded;
 mod refusal_codes;
 mod refusals;
 mod reuses;
@@ -48,6 +50,7 @@ mod transfers;
 mod transport_errors;
 mod unread;
 mod upkeep;
+mod versions;
 mod warnings;
 mod wording;
 

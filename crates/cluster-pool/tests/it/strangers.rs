@@ -125,6 +125,6 @@ async fn another_protocol_is_named_with_both_ranges() {
         cluster_pool::hello::greet_as_client(&*connection, &own, LinkClass::Data, None).await.unwrap_err()
     };
     let (told, error) = tokio::time::timeout(TIMEOUT, async { tokio::join!(serve, greet) }).await.unwrap();
-    assert_eq!(error.to_string(), "the peer speaks protocol 7 to 9, this node 1 to 1");
+    assert_eq!(error.to_string(), "the peer speaks protocol 7 to 9, this node 1 to 2");
     assert_eq!(told.to_string(), "closed by the peer: protocol violated");
 }

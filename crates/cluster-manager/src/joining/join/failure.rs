@@ -58,7 +58,7 @@ fn kind(error: &DialError) -> JoinFailure {
         },
         DialError::Hello(HelloError::NotItself { .. }) => JoinFailure::OtherCluster,
         DialError::Hello(HelloError::Clock { .. }) => JoinFailure::Clock,
-        DialError::Hello(HelloError::Incompatible { .. }) => JoinFailure::Version,
+        DialError::Hello(HelloError::TooOld | HelloError::Incompatible { .. }) => JoinFailure::Version,
         DialError::Hello(HelloError::Silent) => JoinFailure::Busy,
         DialError::Hello(HelloError::Draining | HelloError::Full | HelloError::Refused { .. }) => JoinFailure::Refused,
         DialError::Full { .. } => JoinFailure::Busy,
@@ -95,6 +95,7 @@ mod tests {
             (hello(HelloError::Refused { reason: "not today".into() }), JoinFailure::Refused),
             (hello(HelloError::Silent), JoinFailure::Busy),
             (hello(HelloError::Incompatible { theirs_min: 7, theirs_max: 9 }), JoinFailure::Version),
+            (hello(HelloError::TooOld), JoinFailure::Version),
             (DialError::Closing, JoinFailure::Other),
         ];
         for (error, kind) in cases {

@@ -69,7 +69,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
     }
     let from = incoming.remote_addr;
     let timeout = shared.config.dial_timeout;
-    // Fails with the reason to log, or with `None` if the peer has hung up on purpose.
+    // Fails with the reason to log, or with `None` if the peer has hung up on purpose or has been logged as too old.
     let greeted = async {
         let connected = incoming.handshake.await.map_err(crate::pool::error::DialError::from);
         let connection = connected.inspect_err(|error| shared.note_failure(error)).map_err(|error| error.chain())?;
@@ -82,6 +82,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
         };
         let lifeline = shared.admit_lifeline(&*connection);
         let greeted = greet_naming_limit(&*connection, &shared.hello_to_dialler(), &admission, &admission.limit).await;
+        shared.too_old.note(&*connection, &greeted);
         if let Some(limit) = admission.limit.get() {
             let peer = connection.remote_identity().uri();
             return Err(Some(format!("{peer} is refused at this node's connection limit `{}`", limit.setting())));
@@ -89,9 +90,10 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
         let (remote, class) = match greeted {
             Ok(greeted) => greeted,
             // `DONE` comes from a peer that only wanted to read this hello, and `REFUSED` from one that rejects it.
-            Err(HelloError::Connection(ConnectionError::ClosedByPeer {
-                code: CloseCode::DONE | CloseCode::REFUSED,
-            })) => return Err(None),
+            Err(
+                HelloError::Connection(ConnectionError::ClosedByPeer { code: CloseCode::DONE | CloseCode::REFUSED })
+                | HelloError::TooOld,
+            ) => return Err(None),
             Err(error) => return Err(Some(crate::pool::error::DialError::from(error).chain())),
         };
         // Only the hello has told the connection's class, so its limits and settings are applied now.
@@ -102,7 +104,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
         let is_outbound = false;
         connection.set_class(shared.settings_for(class, is_outbound));
         let permit = admission.permit.into_inner();
-        let options = shared.link_options(is_outbound, &remote);
+        let options = shared.link_options(is_outbound);
         let link = Link::new(shared.new_link_id(), connection, remote, class, is_outbound, options);
         Ok::<_, Option<String>>((link, permit, lifeline))
     };
@@ -125,7 +127,7 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
             };
             install(&shared, link, reservation).await;
         }
-        Ok(Err(None)) => tracing::debug!(target: "cluster_pool::pool::serve", %from, "a peer only checked this node's identity, or dialled another node"),
+        Ok(Err(None)) => tracing::debug!(target: "cluster_pool::pool::serve", %from, "a peer only checked this node's identity, dialled another node, or is too old"),
         Ok(Err(Some(reason))) => shared
             .rate_limited_log
             .log(|held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, %reason, held_back, "an incoming connection failed")),

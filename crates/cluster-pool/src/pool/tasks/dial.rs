@@ -156,11 +156,12 @@ async fn greet(
     let own = Hello { dial: id.0, ..shared.hello() };
     let mut limit = None;
     let greeted = greet_noting_limit(&*connection, &own, class, target.node.as_ref(), &mut limit).await;
+    shared.too_old.note(&*connection, &greeted);
     if let Some(limit) = limit {
         shared.addresses.note_limit(target.addr, limit);
     }
     let (remote, is_outbound) = (greeted?, true);
-    let options = shared.link_options(is_outbound, &remote);
+    let options = shared.link_options(is_outbound);
     Ok(Link::new(id, connection, remote, class, is_outbound, options))
 }
 

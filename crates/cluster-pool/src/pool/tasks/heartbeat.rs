@@ -8,13 +8,12 @@
 //! A path may also carry short packets and lose long ones, such as after a change of route. So while most packets are
 //! lost, the pings are long too. The link then ends, and the next dial finds another way or names the cause.
 //!
-//! A datagram has its kind, the ping's number, and between newer members a stamp, from which [`Link::clock`] estimates
+//! A datagram has its kind, the ping's number, and between members a stamp, from which [`Link::clock`] estimates
 //! delays. Reports of a drain arrive here too.
 //!
 //! The link's task makes one [`Heartbeat`], passes it each datagram, and runs [`Heartbeat::watch`] and
 //! [`Heartbeat::check_clock`] beside each other. The kind takes one byte, and the number and the stamp eight each,
-//! little-endian. These bytes are released. `Link::counts_bytes` is true between members from version 0.4 on, and only
-//! those get stamps and long pings.
+//! little-endian. Only links between members have long pings.
 //!
 //! A receiver ignores unknown kinds and any bytes after the stamp. No timeout here depends on the link's clock.
 
@@ -75,12 +74,12 @@ impl Losses {
     }
 }
 
-/// A ping or an answer, with a stamp if the peer reads it.
+/// A ping or an answer, with a stamp between members.
 fn datagram(link: &Link, kind: u8, number: u64) -> Bytes {
     let mut bytes = [kind; 17];
     bytes[1..9].copy_from_slice(&number.to_le_bytes());
     bytes[9..].copy_from_slice(&link.clock().stamp(Instant::now()).to_le_bytes());
-    Bytes::copy_from_slice(if link.counts_bytes() { &bytes } else { &bytes[..9] })
+    Bytes::copy_from_slice(if link.is_between_members() { &bytes } else { &bytes[..9] })
 }
 
 impl Heartbeat {
@@ -89,7 +88,7 @@ impl Heartbeat {
         let number = self.last_ping.lock().map_or(1, |(last, _)| last + 1);
         *self.last_ping.lock() = Some((number, Instant::now()));
         let mut ping = datagram(link, PING, number);
-        if self.is_padding.load(Ordering::Relaxed) && link.counts_bytes() {
+        if self.is_padding.load(Ordering::Relaxed) && link.is_between_members() {
             ping = ping.into_iter().chain(std::iter::repeat(0)).take(PADDED_LEN).collect();
         }
         link.send_datagram(ping).map(|()| number)

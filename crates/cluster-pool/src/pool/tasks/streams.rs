@@ -5,9 +5,8 @@
 //!
 //! The link's task runs [`accept_streams`]. Each stream's task holds a [`Served`] to its end, which counts against
 //! `streams_served_max`. The router offsets that with a guard of its own for a lane, for a stream that it passes to a
-//! stream handler, and for a long request of a client or of a member from version 0.4 on. At the limit nothing is
-//! accepted, not even a long answer. A one-way stream begins with its purpose, a [`OneWay`], which is read without a
-//! timeout.
+//! stream handler, and for a long request. At the limit nothing is accepted, not even a long answer. A one-way stream
+//! begins with its purpose, a [`OneWay`], which is read without a timeout.
 //!
 //! A stream that is refused is ended with a code. `DRAINING` tells a requester that nothing was done, so it may be sent
 //! only for a stream that nobody has acted on. On a control link, `Link::request` returns `RequestError::Frame` for

@@ -1,9 +1,8 @@
 //! Encodes hellos and refusals, in postcard. That format has no field names, so the order of the fields here is the
 //! wire format. Later versions add their fields at the end, and must accept a hello without them.
 //!
-//! Postcard cannot skip a missing field. So a new one does not go into [`WireHello`], but is appended by hand after it,
-//! as `unpacks` is in `Hello::encode` and [`read`]. It goes after `unpacks`, which is left out while it is 0 and must
-//! be written whenever anything follows it. `read` must give the new field a default, and ignore any bytes after it.
+//! Postcard cannot skip a missing field. So a new one is appended by hand, as `flags` is in [`WireHello::encode`] and
+//! [`read`]. `read` must give it a default, and ignore any bytes after it.
 
 use std::net::SocketAddr;
 
@@ -11,8 +10,25 @@ use cluster_transport::transport::{CloseCode, Connection, ConnectionError, LinkC
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 
-use super::{ConnectionLimit, Hello, HelloError, PROTOCOL_MAX, PROTOCOL_MIN, Refusal};
+use super::{ConnectionLimit, Hello, HelloError, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, TOO_OLD_NOTICE};
 use crate::wire::frame::{FrameError, decode_body, decode_front, encode_body};
+
+/// A bit of a hello's flags: the node lets a client hold a lifeline for each of its links.
+const OFFERS_LIFELINES: u8 = 1;
+
+/// The bits of the compression formats, of which those from 8 up are free.
+const UNPACKS: u8 = 0b0011_1110;
+
+/// The node answers a client's `admission`. Every hello of 0.9.0 has this bit, and no older one. It is always sent,
+/// because 0.9.0 holds back its requests to a server without it.
+const ADMITS_REQUESTS: u8 = 1 << 6;
+
+/// The node limits requests by bytes, and reads stamps. It is always sent, because 0.9.0 keeps to narrow lanes with a
+/// member without it.
+const COUNTS_BYTES: u8 = 1 << 7;
+
+/// How a hello of version 0.1 begins. It has another format, with a further zero after the range.
+const FRONT_OF_0_1: [u8; 3] = [1, 1, 0];
 
 /// The first fields of every hello, in all versions, so that incompatible versions can read them, too.
 #[derive(Debug, Serialize, Deserialize)]
@@ -38,9 +54,31 @@ pub(super) struct WireHello {
     pub(super) facts: Vec<u8>,
     pub(super) meta_version: u32,
     pub(super) proof: Vec<u8>,
+    /// 0 if the hello ends before it.
+    #[serde(skip)]
+    flags: u8,
 }
 
 impl WireHello {
+    fn encode(&self) -> Vec<u8> {
+        let mut bytes = encode_body(self);
+        bytes.push(self.flags);
+        bytes
+    }
+
+    /// 0.9.0 has the same range as the versions before it, so only a flag tells them apart.
+    pub(super) const fn is_too_old(&self) -> bool {
+        self.range.protocol_max == 1 && self.flags & ADMITS_REQUESTS == 0
+    }
+
+    pub(super) const fn unpacks(&self) -> u8 {
+        self.flags & UNPACKS
+    }
+
+    pub(super) const fn offers_lifelines(&self) -> bool {
+        self.flags & OFFERS_LIFELINES != 0
+    }
+
     pub(super) const fn link_class(&self) -> LinkClass {
         match self.class {
             0 => LinkClass::Control,
@@ -52,27 +90,17 @@ impl WireHello {
 }
 
 /// Reads a hello, starting with the range of versions: if it has none in common with this side, the rest may have any
-/// format. The second result is `Hello::unpacks`, or 0 if the hello ends before it.
-pub(super) fn read(body: &[u8]) -> Result<(WireHello, u8), HelloError> {
+/// format.
+pub(super) fn read(body: &[u8]) -> Result<WireHello, HelloError> {
     let Range { protocol_min, protocol_max } = decode_body("hello", body)?;
     if protocol_min > PROTOCOL_MAX || protocol_max < PROTOCOL_MIN {
         return Err(HelloError::Incompatible { theirs_min: protocol_min, theirs_max: protocol_max });
     }
-    // Version 0.1 has the same range but another format, with a zero where the length of the cluster's name is now. It
-    // is reported as protocol 0, which `incompatibility` recognises.
-    if body.starts_with(&[1, 1, 0]) {
-        return Err(HelloError::Incompatible { theirs_min: 0, theirs_max: 0 });
+    if body.starts_with(&FRONT_OF_0_1) {
+        return Err(HelloError::TooOld);
     }
     let (decoded, later) = decode_front("hello", body)?;
-    Ok((decoded, later.first().copied().unwrap_or_default()))
-}
-
-/// Why two sides without a common protocol version cannot talk.
-pub(super) fn incompatibility(theirs_min: u16, theirs_max: u16) -> String {
-    if theirs_max == 0 {
-        return "the peer runs version 0.1, which cannot talk to later ones: upgrade all of its cluster at once".into();
-    }
-    format!("the peer speaks protocol {theirs_min} to {theirs_max}, this node {PROTOCOL_MIN} to {PROTOCOL_MAX}")
+    Ok(WireHello { flags: later.first().copied().unwrap_or_default(), ..decoded })
 }
 
 /// Replaces the error of a hello that did not come, if the caller's close code gives a better reason. The server speaks
@@ -80,7 +108,9 @@ pub(super) fn incompatibility(theirs_min: u16, theirs_max: u16) -> String {
 pub(super) fn why_unanswered(error: HelloError, connection: &dyn Connection) -> HelloError {
     match connection.closed().now_or_never() {
         Some(ConnectionError::ClosedByPeer { code: CloseCode::PROTOCOL }) => HelloError::Refused {
-            reason: "the caller cannot read this node's hello: it runs version 0.1, or shares no protocol".into(),
+            reason: "the caller cannot read this node's hello: it shares no protocol with this node, or runs version \
+                     0.1 and must be upgraded to 0.9.0 first"
+                .into(),
         },
         // The caller has only asked who is here, or wanted another node.
         Some(ended @ ConnectionError::ClosedByPeer { code: CloseCode::DONE | CloseCode::REFUSED }) => ended.into(),
@@ -90,7 +120,23 @@ pub(super) fn why_unanswered(error: HelloError, connection: &dyn Connection) -> 
 
 impl Hello {
     pub(super) fn encode(&self, class: LinkClass) -> Vec<u8> {
-        let mut bytes = encode_body(&WireHello {
+        self.to_wire(class).encode()
+    }
+
+    /// What a server older than 0.9.0 gets in answer to its hello, `theirs`. It reads no refusal and no reason of a
+    /// close, but it logs a name that differs from the certificate's. So the notice goes into the name.
+    pub(super) fn encode_notice(&self, theirs: &[u8]) -> Vec<u8> {
+        let node = format!("{} ({TOO_OLD_NOTICE})", self.node);
+        let mut bytes = WireHello { node, ..self.to_wire(LinkClass::Data) }.encode();
+        if theirs.starts_with(&FRONT_OF_0_1) {
+            bytes.insert(2, 0);
+        }
+        bytes
+    }
+
+    fn to_wire(&self, class: LinkClass) -> WireHello {
+        let lifelines = if self.offers_lifelines { OFFERS_LIFELINES } else { 0 };
+        WireHello {
             range: Range { protocol_min: PROTOCOL_MIN, protocol_max: PROTOCOL_MAX },
             cluster: self.cluster.to_string(),
             node: self.node.to_string(),
@@ -109,9 +155,8 @@ impl Hello {
             facts: self.facts.encode(),
             meta_version: self.meta_version,
             proof: self.proof.clone(),
-        });
-        bytes.extend((self.unpacks > 0).then_some(self.unpacks));
-        bytes
+            flags: COUNTS_BYTES | ADMITS_REQUESTS | (self.unpacks & UNPACKS) | lifelines,
+        }
     }
 }
 

@@ -1,22 +1,12 @@
 //! The contents of a hello: what each side says about itself.
 //!
-//! The pool's owner provides the hello, and the pool sets `dial`, `draining` and `unpacks` for each connection.
-//! Membership interprets `incarnation`, `meta_version` and `proof`.
+//! The pool's owner provides the hello, and the pool sets `dial`, `draining`, `unpacks` and `offers_lifelines` for each
+//! connection. Membership interprets `incarnation`, `meta_version` and `proof`.
 //!
-//! # Announcing something new
-//!
-//! [`Hello`] is released, and programs may build it with a struct literal, so a new field would break them. Use one of
-//! these instead:
-//!
-//! - A capability that other members must learn, even without a link to the node, goes into `facts`. Members forward
-//!   those unchanged, and `proof` signs them.
-//! - A capability that matters only to the other end of the link can be a bit of `unpacks`. The values 1
-//!   (`wire::OFFERS_LIFELINES`), 2 (LZ4), 4 (Zstandard), 64 (`wire::ADMITS_REQUESTS`) and 128 (`wire::COUNTS_BYTES`)
-//!   are taken, and new compression methods draw on 8 to 32 too. Released versions ignore the bits that they do not
-//!   know. The pool's `Shared::hello` overwrites the whole byte, so a new bit is set there. `proof` does not sign it.
-//! - Any other value is appended to the encoding in `codec`, and passed beside the struct. It goes after `unpacks`,
-//!   which `encode` now leaves out if it is 0. Older versions skip the value and do not send it, so its absence must
-//!   have a meaning. `proof` does not sign it, but TLS protects the whole hello on its link.
+//! A capability that other members must learn, even without a link to the node, goes into `facts`. Members forward
+//! those unchanged, and `proof` signs them. What matters only to the other end of the link is a field here, which
+//! `codec` appends to the encoding. A peer of the previous release skips it and does not send it, so its absence must
+//! have a meaning.
 
 use std::net::SocketAddr;
 
@@ -49,10 +39,10 @@ pub struct Hello {
     /// Its signature over its name, life, incarnation, address, facts and metadata version, as made by membership;
     /// empty for none.
     pub proof: Vec<u8>,
-    /// The [compressed](crate::Compression) bodies that it can read, one bit each. The highest bit says instead that it
-    /// limits requests by bytes, the next that it tells clients when it has room for their requests, and the lowest that
-    /// clients may hold lifelines to it. The pool sets this itself.
+    /// The [compressed](crate::Compression) bodies that it can read, one bit each. The pool sets this itself.
     pub unpacks: u8,
+    /// Whether a client may hold a lifeline for each of its links. The pool sets this itself.
+    pub offers_lifelines: bool,
 }
 
 impl Hello {
@@ -73,6 +63,7 @@ impl Hello {
             meta_version: 0,
             proof: Vec::new(),
             unpacks: 0,
+            offers_lifelines: false,
         }
     }
 }

@@ -131,10 +131,10 @@ impl<'a> Exchange<'a> {
         self.waits_for = Some(NO_STREAM);
         let stream = opened.insert(link.open_internal().await.map_err(|e| open_error(link, &e))?);
         self.waits_for = None;
-        // A member that counts bytes grants a further stream for this request, so the permit is returned at once.
-        let permit = (!link.counts_bytes()).then_some(permit);
+        // Between members, the peer grants a further stream for this request, so the permit is returned at once.
+        let permit = (!link.is_between_members()).then_some(permit);
         let sent_at = Instant::now();
-        if link.counts_bytes() {
+        if link.is_between_members() {
             let mut stamp = BytesMut::new();
             wire::stamp(&mut stamp, link.clock().stamp(sent_at));
             self.write(stream, [stamp.freeze()]).await?;
