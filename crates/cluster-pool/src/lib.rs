@@ -78,7 +78,7 @@ pub use context::Context;
 pub use encoding::Encoding;
 pub use flow::read_budget::{MESSAGE_LEN_MAX, ReadLimits};
 #[doc(inline)]
-pub use hello::{Admission, AdmitAll, Hello, HelloError, Refusal};
+pub use hello::{Admission, AdmitAll, ConnectionLimit, Hello, HelloError, Refusal};
 pub use identity::{
     Authority, Credentials, Fingerprint, Identity, IdentityError, NodeSecret, Pki, PkiError, ReloadError, Revocations,
     Role, Token, TokenError, TokenSource, Tokens,

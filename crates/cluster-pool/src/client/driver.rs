@@ -230,13 +230,8 @@ impl Driver {
         // The pool limits the time of the dial. The lease is dropped at once, so that the link can become idle.
         let leased = pool.get_or_create_at(addr).await.inspect(|lease| self.watch_process(lease, addr));
         let result = leased.map(|lease| (lease.node().clone(), lease.life()));
-        // If a full server has refused the dial, this is the limit that it named, for the error message.
-        let limit = pool.limit_reached_at(addr);
         drop(pool);
-        self.update(|table, now| {
-            table.note_limit(id, limit);
-            table.handle_dialled(now, id, result.clone());
-        });
+        self.update(|table, now| table.handle_dialled(now, id, result.clone()));
         self.changed.notify_waiters();
         let Ok((node, life)) = result else { return };
         // A dial of the node's other address may replace the link, so only the lack of any usable link to this process

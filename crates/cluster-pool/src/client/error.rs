@@ -13,8 +13,7 @@ use cluster_types::{Blame, Blamed};
 
 use super::retry::MaybeUnsent;
 use crate::peer::Fate;
-use crate::pool::{DialError, PoolError};
-use crate::wire::hello::{ConnectionLimit, HelloError};
+use crate::pool::PoolError;
 
 /// Why a host could not be reached.
 #[derive(Debug)]
@@ -26,32 +25,19 @@ pub struct HostFailure {
     pub addr: SocketAddr,
     /// The cause.
     pub source: PoolError,
-    /// The limit that a full server has named.
-    pub(super) limit: Option<ConnectionLimit>,
 }
 
 impl HostFailure {
     /// A host's failure, for a mock to return in a [`ClientError`].
     pub fn new(host: impl Into<String>, addr: SocketAddr, source: PoolError) -> Self {
-        Self { host: host.into(), addr, source, limit: None }
+        Self { host: host.into(), addr, source }
     }
 
-    /// The cause as text. If the server was full, it names the setting to raise there. `chain` is an error with all its
-    /// causes in one line, and `setting` a name such as `[pool] max_total`.
+    /// The cause as text, without the address that a failed dial would repeat.
     pub(super) fn words(&self) -> String {
-        let (PoolError::Dial { source, .. } | PoolError::DialAt { source, .. }) = &self.source else {
-            return self.source.to_string();
-        };
-        if !matches!(**source, DialError::Hello(HelloError::Full)) {
-            return source.chain();
-        }
-        match self.limit {
-            Some(limit @ ConnectionLimit::PerClient) => {
-                format!("{source} `{}`, which counts all processes with this certificate", limit.setting())
-            }
-            Some(limit) => format!("{source} `{}`", limit.setting()),
-            // The server runs 0.6 or earlier, or its application has refused.
-            None => format!("{source}: check its `[pool] max_per_client` and `max_total`"),
+        match &self.source {
+            PoolError::Dial { source, .. } | PoolError::DialAt { source, .. } => source.chain(),
+            other => other.to_string(),
         }
     }
 

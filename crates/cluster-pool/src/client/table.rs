@@ -25,7 +25,6 @@ use super::config::Rules;
 use super::error::HostFailure;
 use super::report::{AvoidReason, HostHealth};
 use crate::pool::PoolError;
-use crate::wire::hello::ConnectionLimit;
 pub(super) use choice::{Choice, Chosen};
 pub(super) use host::HostId;
 use host::{Host, Listing};
@@ -101,14 +100,6 @@ impl HostTable {
     /// answering.
     pub(super) fn failures(&self) -> Vec<HostFailure> {
         self.hosts.iter().filter(|host| host.dial_error.is_some() || host.is_in_subset).map(Host::failure).collect()
-    }
-
-    /// Keeps the connection limit that a full server has named in refusing a dial. It serves only the error message, so
-    /// it comes before [`handle_dialled`](Self::handle_dialled), whose log line has that message.
-    pub(super) fn note_limit(&mut self, id: HostId, limit: Option<ConnectionLimit>) {
-        if let Some(host) = self.hosts.iter_mut().find(|host| host.id == id) {
-            host.limit = limit;
-        }
     }
 
     /// A dial has ended, with the process that answered or with an error. Either may change the subset.

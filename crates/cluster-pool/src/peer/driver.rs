@@ -189,7 +189,7 @@ fn is_deferred(error: &PoolError) -> bool {
         PoolError::Dial { source, .. } => matches!(
             **source,
             DialError::Connect(ConnectError::Handshake { source: ConnectionError::GivenUp, .. })
-                | DialError::Hello(HelloError::Full | HelloError::Connection(ConnectionError::GivenUp))
+                | DialError::Hello(HelloError::Full { .. } | HelloError::Connection(ConnectionError::GivenUp))
         ),
         _ => false,
     }

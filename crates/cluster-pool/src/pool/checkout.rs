@@ -31,15 +31,8 @@ use super::table::slots::SlotLookup;
 use super::tasks::dial;
 use super::tasks::install::install;
 use crate::link::AnyGuard;
-use crate::wire::hello::ConnectionLimit;
 
 impl ConnectionPool {
-    /// The limit at which the latest dial of [`get_or_create_at`](Self::get_or_create_at) was refused, if the server
-    /// named it.
-    pub(crate) fn limit_reached_at(&self, addr: SocketAddr) -> Option<ConnectionLimit> {
-        self.0.addresses.limit(addr)
-    }
-
     /// From now on, while many inbound handshakes are in flight, all other tasks run before the next one begins. This
     /// is for a pool with a runtime of its own: on an application's busy runtime, handshakes would wait too long.
     #[doc(hidden)]

@@ -105,7 +105,7 @@ impl DialError {
 ///     };
 ///     match &**source {
 ///         DialError::Hello(HelloError::NameTaken { .. }) => "two processes have one name: stop one of them",
-///         DialError::Hello(HelloError::Draining | HelloError::Full) => "ask another node",
+///         DialError::Hello(HelloError::Draining | HelloError::Full { .. }) => "ask another node",
 ///         DialError::Connect(_) | DialError::Timeout { .. } => "look at the network",
 ///         _ => "read what it says",
 ///     }

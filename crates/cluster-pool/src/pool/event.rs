@@ -202,7 +202,7 @@ pub trait ClientLifelines: Send + Sync + fmt::Debug {
 /// impl Admission for MembersFirst {
 ///     async fn admit(&self, hello: &Hello, _class: LinkClass) -> Result<(), Refusal> {
 ///         let places = self.0.get().and_then(WeakPool::upgrade).map_or(0, |pool| pool.stats().places);
-///         if hello.client && places >= 40 { Err(Refusal::Full) } else { Ok(()) }
+///         if hello.client && places >= 40 { Err(Refusal::Full { limit: None }) } else { Ok(()) }
 ///     }
 /// }
 ///

@@ -39,7 +39,7 @@ use cluster_types::{Blame, Blamed, Facts, FactsError, Incarnation, Life, NodeId}
 
 use super::frame::{Frame, FrameError, note_end, read_frame, write_frame};
 pub use fields::Hello;
-pub(crate) use limit::{ConnectionLimit, LimitReached};
+pub use limit::ConnectionLimit;
 
 /// The lowest protocol version supported, which is that of 0.9.0.
 pub const PROTOCOL_MIN: u16 = 1;
@@ -77,7 +77,10 @@ pub enum Refusal {
         holder: SocketAddr,
     },
     /// The server has its maximum number of connections, and all are in use.
-    Full,
+    Full {
+        /// The limit of the pool that was reached, or `None` for one of the application's own.
+        limit: Option<ConnectionLimit>,
+    },
     /// The clocks of the two sides disagree. Holds the explanation.
     Clock(String),
     /// Any other reason, as text.
@@ -165,8 +168,11 @@ pub enum HelloError {
     #[error("the peer is shutting down")]
     Draining,
     /// The peer has its maximum number of connections, and all are in use. Safe to retry later.
-    #[error("the peer has reached its connection limit")]
-    Full,
+    #[error("the peer has reached its connection limit{}", limit::in_words(*.limit))]
+    Full {
+        /// The limit of its pool that was reached, or `None` for one of its application's own.
+        limit: Option<ConnectionLimit>,
+    },
     /// The clocks of the two sides disagree.
     #[error("refused: {reason}")]
     Clock {
@@ -186,7 +192,7 @@ impl From<Refusal> for HelloError {
         match refusal {
             Refusal::Draining => Self::Draining,
             Refusal::NameTaken { holder } => Self::NameTaken { holder },
-            Refusal::Full => Self::Full,
+            Refusal::Full { limit } => Self::Full { limit },
             Refusal::Clock(reason) => Self::Clock { reason },
             Refusal::Other(reason) => Self::Refused { reason },
         }
@@ -198,7 +204,7 @@ impl From<&HelloError> for Refusal {
         match error {
             HelloError::Draining => Self::Draining,
             HelloError::NameTaken { holder } => Self::NameTaken { holder: *holder },
-            HelloError::Full => Self::Full,
+            HelloError::Full { limit } => Self::Full { limit: *limit },
             HelloError::Clock { reason } => Self::Clock(reason.clone()),
             HelloError::Refused { reason } => Self::Other(reason.clone()),
             HelloError::TooOld => Self::Other(TOO_OLD_NOTICE.to_owned()),
@@ -210,7 +216,7 @@ impl From<&HelloError> for Refusal {
 impl Blamed for HelloError {
     fn blame(&self) -> Blame {
         match self {
-            Self::Silent | Self::Connection(_) | Self::WrongNode { .. } | Self::Draining | Self::Full => {
+            Self::Silent | Self::Connection(_) | Self::WrongNode { .. } | Self::Draining | Self::Full { .. } => {
                 Blame::EnvironmentFailed
             }
             Self::Frame(e) => e.blame(),
@@ -291,18 +297,7 @@ pub async fn greet_as_client(
     class: LinkClass,
     wanted: Option<&NodeId>,
 ) -> Result<Hello, HelloError> {
-    greet_noting_limit(connection, own, class, wanted, &mut None).await
-}
-
-/// As [`greet_as_client`]. Sets `limit` if a refusal names one.
-pub(crate) async fn greet_noting_limit(
-    connection: &dyn Connection,
-    own: &Hello,
-    class: LinkClass,
-    wanted: Option<&NodeId>,
-    limit: &mut Option<ConnectionLimit>,
-) -> Result<Hello, HelloError> {
-    let greeted = client_part(connection, own, class, wanted, limit).await;
+    let greeted = client_part(connection, own, class, wanted).await;
     if let Err(error) = &greeted {
         connection.close(code_for(error));
     }
@@ -325,7 +320,6 @@ async fn client_part(
     own: &Hello,
     class: LinkClass,
     wanted: Option<&NodeId>,
-    limit: &mut Option<ConnectionLimit>,
 ) -> Result<Hello, HelloError> {
     let (mut send, mut recv) = in_time(connection.accept_bi()).await?;
     let frame = in_time(read_known(&mut *recv)).await?;
@@ -341,10 +335,7 @@ async fn client_part(
     note_end(&mut *recv).await;
     match answer.kind {
         KIND_WELCOME => Ok(remote),
-        KIND_REFUSAL => {
-            *limit = ConnectionLimit::decode(&answer.body);
-            Err(HelloError::from(Refusal::decode(&answer.body)?))
-        }
+        KIND_REFUSAL => Err(HelloError::from(Refusal::decode(&answer.body)?)),
         found => Err(FrameError::Unexpected { found, wanted: "a welcome or a refusal" }.into()),
     }
 }
@@ -389,17 +380,6 @@ pub async fn greet_as_server(
     own: &Hello,
     admission: &dyn Admission,
 ) -> Result<(Hello, LinkClass), HelloError> {
-    greet_naming_limit(connection, own, admission, &LimitReached::new()).await
-}
-
-/// As [`greet_as_server`]. The caller shares `limit` with `admission`, which sets it when it refuses as full. The
-/// refusal then names that limit.
-pub(crate) async fn greet_naming_limit(
-    connection: &dyn Connection,
-    own: &Hello,
-    admission: &dyn Admission,
-    limit: &LimitReached,
-) -> Result<(Hello, LinkClass), HelloError> {
     let (mut send, mut recv) = in_time(connection.open_bi()).await?;
     let judged = match server_part(connection, own, &mut *send, &mut *recv).await {
         Ok((hello, class)) => match in_time(admission.admit(&hello, class)).await {
@@ -410,7 +390,7 @@ pub(crate) async fn greet_naming_limit(
     };
     match &judged {
         Ok(_) => in_time(async { write_frame(&mut send, KIND_WELCOME, &[]).await.map_err(FrameError::from) }).await?,
-        Err(error) => refuse(connection, &mut *send, &mut *recv, error, limit).await,
+        Err(error) => refuse(connection, &mut *send, &mut *recv, error).await,
     }
     send.finish();
     judged
@@ -445,14 +425,8 @@ async fn read_known(recv: &mut dyn RecvHalf) -> Result<Frame, FrameError> {
 }
 
 /// Tells the peer the reason, gives it a moment to read it, and closes.
-async fn refuse(
-    connection: &dyn Connection,
-    send: &mut dyn SendHalf,
-    recv: &mut dyn RecvHalf,
-    error: &HelloError,
-    limit: &LimitReached,
-) {
-    let words = limit.get().map_or_else(|| Refusal::from(error).encode(), |limit| limit.encode());
+async fn refuse(connection: &dyn Connection, send: &mut dyn SendHalf, recv: &mut dyn RecvHalf, error: &HelloError) {
+    let words = Refusal::from(error).encode();
     let refusal_sent = async {
         write_frame(send, KIND_REFUSAL, &words).await?;
         send.finish();
@@ -479,7 +453,7 @@ const fn code_for(error: &HelloError) -> CloseCode {
         | HelloError::Clock { .. }
         | HelloError::NameTaken { .. }
         | HelloError::Draining
-        | HelloError::Full
+        | HelloError::Full { .. }
         | HelloError::TooOld
         | HelloError::WrongNode { .. }
         | HelloError::Myself => CloseCode::REFUSED,

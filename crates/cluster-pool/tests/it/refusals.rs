@@ -269,7 +269,7 @@ async fn both_sides_name_the_limit_that_refuses_a_client() {
         assert!(second.hosts()[0].dial_error.as_ref().unwrap().contains(limit));
         let ClientError::AllFailed { failures } = &error else { panic!("{error}") };
         let PoolError::DialAt { source, .. } = &failures[0].source else { panic!("{error}") };
-        assert!(matches!(**source, DialError::Hello(HelloError::Full)));
+        assert!(matches!(**source, DialError::Hello(HelloError::Full { limit: Some(_) })));
         let line = format!("client/app is refused at this node's connection {limit}");
         until("the server logs the limit", || said.count(&line) > 0).await;
     }

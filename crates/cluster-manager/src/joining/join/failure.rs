@@ -60,7 +60,9 @@ fn kind(error: &DialError) -> JoinFailure {
         DialError::Hello(HelloError::Clock { .. }) => JoinFailure::Clock,
         DialError::Hello(HelloError::TooOld | HelloError::Incompatible { .. }) => JoinFailure::Version,
         DialError::Hello(HelloError::Silent) => JoinFailure::Busy,
-        DialError::Hello(HelloError::Draining | HelloError::Full | HelloError::Refused { .. }) => JoinFailure::Refused,
+        DialError::Hello(HelloError::Draining | HelloError::Full { .. } | HelloError::Refused { .. }) => {
+            JoinFailure::Refused
+        }
         DialError::Full { .. } => JoinFailure::Busy,
         _ => JoinFailure::Other,
     }
@@ -91,7 +93,7 @@ mod tests {
             (ConnectError::NoAnswer { addr }.into(), JoinFailure::Silent),
             (DialError::Full { current: 9, max: 9 }, JoinFailure::Busy),
             (hello(HelloError::Draining), JoinFailure::Refused),
-            (hello(HelloError::Full), JoinFailure::Refused),
+            (hello(HelloError::Full { limit: None }), JoinFailure::Refused),
             (hello(HelloError::Refused { reason: "not today".into() }), JoinFailure::Refused),
             (hello(HelloError::Silent), JoinFailure::Busy),
             (hello(HelloError::Incompatible { theirs_min: 7, theirs_max: 9 }), JoinFailure::Version),

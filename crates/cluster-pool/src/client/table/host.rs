@@ -21,7 +21,6 @@ use crate::client::report::{AvoidReason, HostHealth};
 use crate::message::Channel;
 use crate::planted::Loss;
 use crate::pool::{DialError, PoolError};
-use crate::wire::hello::ConnectionLimit;
 
 /// The longest pause between two dials of a host for calls that have no other.
 const URGENT_DIAL_PAUSE: Duration = Duration::from_millis(250);
@@ -78,8 +77,6 @@ pub(super) struct Host {
     pub(super) link: LinkState,
     /// Why its last dial failed. `choice` and `sources` may clear it, to give the host another chance.
     pub(super) dial_error: Option<PoolError>,
-    /// The limit at which the last dial was refused.
-    pub(super) limit: Option<ConnectionLimit>,
     /// Spaces its dials, by a delay that doubles from 100 ms to 3 s, with jitter. `note_failure` moves `ready_at()`,
     /// the time of the next dial, and the table calls `reset` after a served call or when a new member is listed here.
     pub(super) backoff: Backoff,
@@ -115,7 +112,6 @@ impl Host {
             is_process_gone: false,
             link: LinkState::Idle,
             dial_error: None,
-            limit: None,
             backoff: Backoff::new(BackoffConfig::heal(), seed),
             dial_ended_at: Instant::ORIGIN,
             ended_dials: [0; 2],
@@ -274,12 +270,7 @@ impl Host {
         let addr = self.addr;
         let silent =
             || PoolError::DialAt { addr, source: Arc::new(DialError::Connect(ConnectError::NoAnswer { addr })) };
-        HostFailure {
-            limit: self.limit,
-            host: self.name.clone(),
-            addr,
-            source: self.dial_error.clone().unwrap_or_else(silent),
-        }
+        HostFailure { host: self.name.clone(), addr, source: self.dial_error.clone().unwrap_or_else(silent) }
     }
 
     pub(super) fn report(&self, now: Instant) -> HostHealth {

@@ -17,7 +17,6 @@ use super::permits::{Full, Limits, Permit, PermitOwner};
 use super::slots::{Dial, Slots};
 use crate::pool::lease::Lease;
 use crate::pool::limit_counters::{Limit, LimitCounters};
-use crate::wire::hello::ConnectionLimit;
 
 /// Addresses remembered. Any other address is dialled again, and its node is then found to be linked already.
 const ADDRESSES_MAX: usize = 4_096;
@@ -28,9 +27,6 @@ struct Entry {
     process: Option<(NodeId, Life)>,
     /// The dial in flight, which further callers join.
     dial: Option<Arc<Dial>>,
-    /// The limit of the other side at which the latest dial was refused, if it has named one. It only improves an error
-    /// message, and is cleared when the next dial begins.
-    limit: Option<ConnectionLimit>,
 }
 
 /// What a caller that wants a link to an address gets.
@@ -72,7 +68,6 @@ impl Addresses {
         }
         let permit = limits.reserve(PermitOwner::At(addr))?;
         let dial = Arc::new(Dial::default());
-        entry.limit = None;
         entry.dial = Some(Arc::clone(&dial));
         Ok(AddressLookup::Dial(dial, Some(permit)))
     }
@@ -95,24 +90,10 @@ impl Addresses {
 
     /// Ends a dial; `found` is the process that answered, if any.
     pub(crate) fn end_dial(&self, addr: SocketAddr, found: Option<(NodeId, Life)>) {
-        let limit = self.limit(addr);
         match found {
             Some(process) => drop(self.0.insert(addr, Entry { process: Some(process), ..Entry::default() })),
-            None if limit.is_some() => drop(self.0.insert(addr, Entry { limit, ..Entry::default() })),
             None => drop(self.0.remove(&addr)),
         }
-    }
-
-    /// Keeps the limit that a full server has named, for the client's error message. Dials by name call this too, and
-    /// get no entry by it.
-    pub(crate) fn note_limit(&self, addr: SocketAddr, limit: ConnectionLimit) {
-        if let Some(mut entry) = self.0.get_mut(&addr) {
-            entry.limit = Some(limit);
-        }
-    }
-
-    pub(crate) fn limit(&self, addr: SocketAddr) -> Option<ConnectionLimit> {
-        self.0.get(&addr)?.limit
     }
 }
 

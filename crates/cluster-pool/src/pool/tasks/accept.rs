@@ -4,8 +4,8 @@
 //! full pool can tell the peer why it refuses.
 //!
 //! The exchange of hellos calls [`PoolAdmission`] before it welcomes the peer. An admission can only say yes or no, so
-//! this one leaves the permit, or the limit that was reached, in its own fields, where [`greet`] picks them up. If the
-//! hello fails afterwards, dropping the admission returns the permit.
+//! this one leaves the permit in a field, where [`greet`] picks it up. If the hello fails afterwards, dropping the
+//! admission returns the permit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,7 +25,7 @@ use crate::pool::table::handshake_limits::HandshakeGuard;
 use crate::pool::table::permits::{Permit, PermitOwner};
 use crate::pool::table::slots::SlotReservation;
 use crate::sites;
-use crate::wire::hello::{Admission, ConnectionLimit, Hello, HelloError, LimitReached, Refusal, greet_naming_limit};
+use crate::wire::hello::{Admission, ConnectionLimit, Hello, HelloError, Refusal, greet_as_server};
 
 /// Runs until the pool stops, or the transport is closed.
 pub(crate) async fn accept_loop(shared: Arc<Shared>) {
@@ -74,21 +74,16 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
         let connected = incoming.handshake.await.map_err(crate::pool::error::DialError::from);
         let connection = connected.inspect_err(|error| shared.note_failure(error)).map_err(|error| error.chain())?;
         let certificate = connection.remote_fingerprint();
-        let admission = PoolAdmission {
-            shared: Arc::clone(&shared),
-            certificate,
-            permit: Mutex::default(),
-            limit: LimitReached::new(),
-        };
+        let admission = PoolAdmission { shared: Arc::clone(&shared), certificate, permit: Mutex::default() };
         let lifeline = shared.admit_lifeline(&*connection);
-        let greeted = greet_naming_limit(&*connection, &shared.hello_to_dialler(), &admission, &admission.limit).await;
+        let greeted = greet_as_server(&*connection, &shared.hello_to_dialler(), &admission).await;
         shared.too_old.note(&*connection, &greeted);
-        if let Some(limit) = admission.limit.get() {
-            let peer = connection.remote_identity().uri();
-            return Err(Some(format!("{peer} is refused at this node's connection limit `{}`", limit.setting())));
-        }
         let (remote, class) = match greeted {
             Ok(greeted) => greeted,
+            Err(HelloError::Full { limit: Some(limit) }) => {
+                let peer = connection.remote_identity().uri();
+                return Err(Some(format!("{peer} is refused at this node's connection limit `{}`", limit.setting())));
+            }
             // `DONE` comes from a peer that only wanted to read this hello, and `REFUSED` from one that rejects it.
             Err(
                 HelloError::Connection(ConnectionError::ClosedByPeer { code: CloseCode::DONE | CloseCode::REFUSED })
@@ -146,8 +141,6 @@ struct PoolAdmission {
     certificate: Fingerprint,
     /// The permit taken by the admitted connection.
     permit: Mutex<Option<Admitted>>,
-    /// Set if the connection is refused at a limit.
-    limit: LimitReached,
 }
 
 /// Where an inbound data connection belongs.
@@ -186,14 +179,14 @@ impl Admission for PoolAdmission {
         };
         sometimes!(sites::REFUSED_FULL, permit.is_err());
         let permit = permit.map_err(|full| {
-            self.limit.get_or_init(|| match class {
+            let limit = match class {
                 _ if !full.of_peer => ConnectionLimit::Total,
                 _ if hello.client => ConnectionLimit::PerClient,
                 LinkClass::Bulk => ConnectionLimit::BulkPerPeer,
                 _ => ConnectionLimit::PerPeer,
-            });
+            };
             shared.limit_counters.note(Limit::Peers);
-            Refusal::Full
+            Refusal::Full { limit: Some(limit) }
         })?;
         *self.permit.lock() = Some(permit);
         Ok(())

@@ -28,7 +28,7 @@ use crate::pool::shared::Shared;
 use crate::pool::stats::PeerCounter;
 use crate::pool::table::permits::Permit;
 use crate::pool::table::slots::{Dial, SlotReservation};
-use crate::wire::hello::{Hello, HelloError, greet_noting_limit};
+use crate::wire::hello::{Hello, HelloError, greet_as_client};
 
 /// Runs in the pool's task tracker, so a caller that goes away does not cancel the dial. A dial that callers wait for
 /// has a reservation, which is kept until its link takes it.
@@ -133,8 +133,7 @@ async fn establish(shared: &Shared, class: LinkClass, target: &DialTarget) -> Re
     }
 }
 
-/// Awaits the connection, and exchanges hellos on it. If the peer is full and names its limit, that is recorded for the
-/// caller's error.
+/// Awaits the connection, and exchanges hellos on it.
 async fn greet(
     shared: &Shared,
     class: LinkClass,
@@ -154,12 +153,8 @@ async fn greet(
     // sides keep the one with the higher number.
     let id = shared.new_link_id();
     let own = Hello { dial: id.0, ..shared.hello() };
-    let mut limit = None;
-    let greeted = greet_noting_limit(&*connection, &own, class, target.node.as_ref(), &mut limit).await;
+    let greeted = greet_as_client(&*connection, &own, class, target.node.as_ref()).await;
     shared.too_old.note(&*connection, &greeted);
-    if let Some(limit) = limit {
-        shared.addresses.note_limit(target.addr, limit);
-    }
     let (remote, is_outbound) = (greeted?, true);
     let options = shared.link_options(is_outbound);
     Ok(Link::new(id, connection, remote, class, is_outbound, options))

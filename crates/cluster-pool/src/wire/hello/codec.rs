@@ -169,26 +169,13 @@ struct WireRefusal {
     holder: Option<SocketAddr>,
 }
 
-impl ConnectionLimit {
-    /// A refusal as full, whose text is the name of this limit's setting. `Refusal::decode` ignores the text with this
-    /// code, so it reads a plain `Full`.
-    pub(super) fn encode(self) -> Vec<u8> {
-        encode_body(&WireRefusal { code: 3, reason: self.setting().to_owned(), holder: None })
-    }
-
-    /// The limit that a refusal names, if it is one as full and its text is exactly the name of a known setting.
-    pub(super) fn decode(body: &[u8]) -> Option<Self> {
-        let wire: WireRefusal = decode_body("refusal", body).ok()?;
-        Self::of_setting(&wire.reason).filter(|_| wire.code == 3)
-    }
-}
-
 impl Refusal {
     pub(super) fn encode(&self) -> Vec<u8> {
         let (code, reason, holder) = match self {
             Self::Draining => (1, "it is shutting down".to_owned(), None),
             Self::NameTaken { holder } => (2, format!("the name is held by {holder}"), Some(*holder)),
-            Self::Full => (3, "it has all the connections it may have".to_owned(), None),
+            Self::Full { limit: Some(limit) } => (3, limit.setting().to_owned(), None),
+            Self::Full { limit: None } => (3, "it has all the connections it may have".to_owned(), None),
             Self::Clock(reason) => (4, reason.clone(), None),
             Self::Other(reason) => (0, reason.clone(), None),
         };
@@ -200,7 +187,7 @@ impl Refusal {
         Ok(match (wire.code, wire.holder) {
             (1, _) => Self::Draining,
             (2, Some(holder)) => Self::NameTaken { holder },
-            (3, _) => Self::Full,
+            (3, _) => Self::Full { limit: ConnectionLimit::of_setting(&wire.reason) },
             (4, _) => Self::Clock(wire.reason),
             _ => Self::Other(wire.reason),
         })

@@ -1,22 +1,13 @@
-//! Which limit made a server refuse as full. [`Refusal::Full`](super::Refusal::Full) has no field for it, so it is
-//! passed beside the error, and sent in the refusal's text, which versions up to 0.6 ignore.
+//! Which limit made a server refuse as full. The server logs its name, and the dialler's error shows it as the setting
+//! to raise.
 //!
-//! The pool's admission, in `pool/tasks/accept.rs`, sets a [`LimitReached`] when it gets no permit, and chooses the
-//! limit by the link's class and by whether the peer is a client. Once that is set, the refusal is sent as full,
-//! whatever the error. `encode` and `decode`, in `codec`, carry the setting's name as its text. The server logs that
-//! name, and a client's error shows it as the setting to raise.
-//!
-//! The texts are compared exactly, and must not change. A new limit must also be listed in `of_setting`. A dialler that
-//! does not know a text still sees the refusal as full, without a limit. `docs/dev/wire.md` lists the texts.
-
-use std::sync::OnceLock;
-
-/// Set during one hello, if it is refused at a known limit.
-pub(crate) type LimitReached = OnceLock<ConnectionLimit>;
+//! The name travels as the refusal's text and is compared exactly, so it must not change. A new limit must also be
+//! listed in `of_setting`. A dialler that does not know a text still sees the refusal as full, without a limit.
 
 /// A limit on a pool's data connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ConnectionLimit {
+#[non_exhaustive]
+pub enum ConnectionLimit {
     /// All data connections of the pool.
     Total,
     /// Those with one member.
@@ -29,7 +20,8 @@ pub(crate) enum ConnectionLimit {
 
 impl ConnectionLimit {
     /// The name of the field of `PoolConfig`, after `[pool]`. This is also its form on the wire.
-    pub(crate) const fn setting(self) -> &'static str {
+    #[must_use]
+    pub const fn setting(self) -> &'static str {
         match self {
             Self::Total => "[pool] max_total",
             Self::PerPeer => "[pool] max_per_peer",
@@ -42,5 +34,16 @@ impl ConnectionLimit {
         [Self::Total, Self::PerPeer, Self::PerClient, Self::BulkPerPeer]
             .into_iter()
             .find(|limit| limit.setting() == text)
+    }
+}
+
+/// The end of the dialler's error message.
+pub(super) fn in_words(limit: Option<ConnectionLimit>) -> String {
+    match limit {
+        Some(limit @ ConnectionLimit::PerClient) => {
+            format!(" `{}`, which counts all processes with this certificate", limit.setting())
+        }
+        Some(limit) => format!(" `{}`", limit.setting()),
+        None => String::new(),
     }
 }

@@ -74,7 +74,11 @@ fn refusals_have_the_bytes_of_0_9_0() {
     for (name, refusal) in [
         ("refusal, draining", Refusal::Draining),
         ("refusal, name taken", Refusal::NameTaken { holder }),
-        ("refusal, full", Refusal::Full),
+        ("refusal, full", Refusal::Full { limit: None }),
+        ("refusal, [pool] max_total", Refusal::Full { limit: Some(ConnectionLimit::Total) }),
+        ("refusal, [pool] max_per_peer", Refusal::Full { limit: Some(ConnectionLimit::PerPeer) }),
+        ("refusal, [pool] max_per_client", Refusal::Full { limit: Some(ConnectionLimit::PerClient) }),
+        ("refusal, [pool] max_bulk_per_peer", Refusal::Full { limit: Some(ConnectionLimit::BulkPerPeer) }),
         ("refusal, clock", Refusal::Clock("ahead".into())),
         ("refusal, in words", Refusal::Other("no".into())),
     ] {
