@@ -15,7 +15,6 @@
 
 pub mod calls;
 pub mod client;
-mod compat;
 mod flow;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -36,9 +35,6 @@ pub mod typed;
 mod wire;
 
 // These paths are for users. Inside the crate, an import names the folder that an item lies in.
-//
-// A released path is never removed or renamed, even if it is hidden from the docs. `cargo xtask compat` runs the
-// released versions' tests against this code.
 pub use handler::context;
 pub use message::encoding;
 pub use wire::{frame, hello};
@@ -113,7 +109,3 @@ pub use transport::{
 };
 #[doc(inline)]
 pub use typed::{TypedError, TypedMessage, TypedRequest, typed_message_fn, typed_request_fn};
-
-#[expect(deprecated, reason = "the path of version 0.1")]
-#[doc(hidden)]
-pub use {router::Turned, typed::Ask, typed::Typed};

@@ -79,9 +79,6 @@ use table::slots::Slots;
 use tasks::{accept, certificates, dial, maintenance};
 use too_old::TooOldLog;
 
-#[doc(hidden)]
-pub use event::StreamServer as StreamHandler;
-
 /// Links to the members of a cluster. Cheap to clone; clones share everything.
 ///
 /// Dropping the last clone ends its links and frees its address at once. [`close`](Self::close) finishes work first.

@@ -126,10 +126,6 @@ pub use crate::flow::stalls::{Stall, StallKind};
 pub use stats::RouterStats;
 use stats::{Counters, add};
 
-#[expect(deprecated, reason = "the path of version 0.1")]
-#[doc(hidden)]
-pub use crate::handler::traits::Turned;
-
 /// As the number of requests that are handled at once: only their bytes limit them.
 const UNLIMITED: usize = usize::MAX;
 

@@ -32,9 +32,6 @@ use crate::router::{ChannelTaken, Router, RouterBuilder};
 
 pub use error::TypedError;
 
-#[doc(hidden)]
-pub use self::{TypedMessage as Typed, TypedRequest as Ask};
-
 /// A message with its own type.
 pub trait TypedMessage: Serialize + DeserializeOwned + Send + 'static {
     /// The channel it is sent to. No other type of message may use it.

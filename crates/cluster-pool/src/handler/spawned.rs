@@ -61,9 +61,8 @@ impl<H: ?Sized> Spawned<H> {
 }
 
 impl<H: fmt::Debug + ?Sized> fmt::Debug for Spawned<H> {
-    /// Prints `Elsewhere`, the former name of this type. It shows in the `Debug` output of a router.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Elsewhere").field(&&*self.handler).finish()
+        f.debug_tuple("Spawned").field(&&*self.handler).finish()
     }
 }
 

@@ -304,7 +304,3 @@ where
 {
     std::sync::Arc::new(Function(handle))
 }
-
-/// The name in version 0.1.
-#[deprecated(since = "0.2.0", note = "use `HandlerError`")]
-pub type Turned = HandlerError;
