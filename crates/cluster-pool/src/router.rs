@@ -449,7 +449,7 @@ impl Router {
 
     fn note_panic(&self, context: &Context, panicked: &str) {
         add(&self.0.counters.panics);
-        tracing::error!(target: "cluster_pool::router", peer = %context.node(), channel = %context.channel(), %panicked, "a handler panicked");
+        tracing::error!(peer = %context.node(), channel = %context.channel(), %panicked, "a handler panicked");
     }
 
     fn is_too_long(&self, body: &Bytes) -> bool {
@@ -483,7 +483,7 @@ impl Router {
             add(&self.0.counters.blocked);
             let (peer, channel) = (context.node(), context.channel());
             self.0.blocked_log.log(|held_back| {
-                tracing::warn!(target: "cluster_pool::router", %peer, %channel, ?held, held_back, "a handler blocked its thread, delaying other tasks");
+                tracing::warn!(%peer, %channel, ?held, held_back, "a handler blocked its thread, delaying other tasks");
             });
         };
         // Dropping this guard cancels the context's token, also if the handler is dropped before it has returned.
@@ -494,7 +494,7 @@ impl Router {
         let span = context.trace().map_or_else(tracing::Span::none, |trace| {
             let (peer, channel) = (context.node(), context.channel());
             let trace_id = format_args!("{:032x}", trace.trace_id);
-            tracing::info_span!(target: "cluster_pool::router", "handle", %peer, %channel, %trace_id)
+            tracing::info_span!("handle", %peer, %channel, %trace_id)
         });
         let handled =
             panics::catch_panics(spans::follow(context.clone().run(handler), span, context.headers()), note_held).await;
@@ -508,7 +508,7 @@ impl Router {
     fn note_violation(&self, link: &Link, what: &dyn fmt::Display) {
         add(&self.0.counters.violations);
         let emit = |held_back| {
-            tracing::warn!(target: "cluster_pool::router", peer = %link.node(), %what, held_back, "a peer sent something that is not understood");
+            tracing::warn!(peer = %link.node(), %what, held_back, "a peer sent something that is not understood");
         };
         self.0.violation_log.log(emit);
     }

@@ -191,7 +191,7 @@ impl Stalls {
 
 fn log(stall: Option<Stall>) {
     if let Some(stall) = stall {
-        tracing::warn!(target: "cluster_pool::stalls", peer = %stall.node, channel = stall.channel.0, "{stall}");
+        tracing::warn!(peer = %stall.node, channel = stall.channel.0, "{stall}");
     }
 }
 

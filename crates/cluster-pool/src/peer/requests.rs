@@ -207,7 +207,7 @@ impl Peer {
             }
             Ok(Err(error)) => {
                 cluster_sites::reachable!(crate::sites::BULK_SHARES);
-                tracing::debug!(target: "cluster_pool::peer::asking", peer = %node, %error, "a large transfer shares the link");
+                tracing::debug!(peer = %node, %error, "a large transfer shares the link");
                 drop(shared_link);
                 self.open_shared(request, timeout).await
             }

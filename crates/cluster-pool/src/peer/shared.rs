@@ -141,7 +141,7 @@ impl Shared {
         // Published under the lock, so that changes are seen in order. Neither call blocks.
         self.status.change(|published| std::mem::replace(published, status) != status);
         for event in events {
-            tracing::debug!(target: "cluster_pool::peer::shared", peer = %self.node, ?event, "peer");
+            tracing::debug!(peer = %self.node, ?event, "peer");
             // There may be no subscribers.
             let _ = self.events.send(event);
         }

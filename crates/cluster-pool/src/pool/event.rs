@@ -154,7 +154,7 @@ pub trait StreamServer: Send + Sync + fmt::Debug {
 
     /// Serves one stream on which only the peer sends. The default refuses it.
     async fn serve_uni(&self, link: &Link, mut stream: LinkRecv) {
-        tracing::debug!(target: "cluster_pool::pool::event", peer = %link.node(), "no handler for an incoming unidirectional stream");
+        tracing::debug!(peer = %link.node(), "no handler for an incoming unidirectional stream");
         stream.half.stop(CloseCode::UNSUPPORTED);
     }
 }

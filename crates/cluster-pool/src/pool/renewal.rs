@@ -170,7 +170,7 @@ impl Watch {
         loop {
             let warning = self.credentials.authority_warning(unix_s());
             if let Some(warning) = warning.as_ref().filter(|_| warning != last_warning) {
-                tracing::warn!(target: "cluster_pool::identity::source::renewal", "{warning}");
+                tracing::warn!("{warning}");
             }
             last_warning = warning;
             let wait = match failures {
@@ -252,7 +252,7 @@ impl Watch {
             return Ok(false);
         }
         self.user.reload(&read).map_err(|e| e.to_string())?;
-        tracing::info!(target: "cluster_pool::identity::source::renewal", until = %date(read.validity().until_unix_s), "a new certificate is in use");
+        tracing::info!(until = %date(read.validity().until_unix_s), "a new certificate is in use");
         self.status.lock().renewed += 1;
         self.credentials = read;
         Ok(true)
@@ -263,7 +263,7 @@ impl Watch {
         let mut status = self.status.lock();
         status.failures += 1;
         if status.last_error.as_ref() != Some(&reason) {
-            tracing::error!(target: "cluster_pool::identity::source::renewal", %reason, "the credentials cannot be renewed: the previous ones stay in use");
+            tracing::error!(%reason, "the credentials cannot be renewed: the previous ones stay in use");
             status.last_error = Some(reason);
         }
     }

@@ -11,8 +11,7 @@
 //! periodically.
 //!
 //! A new task is started with `Shared::spawn`, or with `Shared::spawn_for`, which puts a data link's task on
-//! `Shared::links`. It must end when `shutdown.stopped()` completes, because closing the pool waits for it. Log lines
-//! name their targets, which are released and do not follow the files.
+//! `Shared::links`. It must end when `shutdown.stopped()` completes, because closing the pool waits for it.
 
 pub(super) mod accept;
 pub(super) mod certificates;

@@ -133,7 +133,7 @@ impl Lane<'_> {
                     }
                     // Given up by the sender, or the link has ended.
                     Err(FrameError::Io(error)) => {
-                        tracing::debug!(target: "cluster_pool::router::lanes", peer = %self.link.node(), code = ?stream_code(&error), %error, "a lane ended");
+                        tracing::debug!(peer = %self.link.node(), code = ?stream_code(&error), %error, "a lane ended");
                         return;
                     }
                     Err(error) => {
@@ -174,7 +174,7 @@ impl Lane<'_> {
         self.unreported += 1;
         if self.deliveries.is_new(self.last_number) {
             add(&self.router.0.counters.refused);
-            tracing::debug!(target: "cluster_pool::router::lanes", peer = %self.link.node(), "a message exceeds this node's size limit");
+            tracing::debug!(peer = %self.link.node(), "a message exceeds this node's size limit");
             self.deliveries.settle(self.last_number, CloseCode::TOO_LARGE);
         }
     }

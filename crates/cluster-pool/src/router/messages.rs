@@ -81,7 +81,7 @@ impl Router {
     pub(crate) fn unserved(&self, peer: &NodeId, channel: Channel) -> Detail {
         add(&self.0.counters.refused);
         self.0.unserved_log.log(|held_back| {
-            tracing::warn!(target: "cluster_pool::router", %peer, held_back, "refused a message: this node has no handler for {channel}");
+            tracing::warn!(%peer, held_back, "refused a message: this node has no handler for {channel}");
         });
         refusal(CloseCode::UNSUPPORTED, &format!("it has no handler for {channel}"))
     }

@@ -92,7 +92,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
             std::future::poll_fn(|cx| lane.stream.send.poll_stopped(cx)).await;
         }
         Err(FrameError::Io(error)) => {
-            tracing::debug!(target: "cluster_pool::router::requests", peer = %link.node(), code = ?stream_code(&error), %error, "a lane of requests ended");
+            tracing::debug!(peer = %link.node(), code = ?stream_code(&error), %error, "a lane of requests ended");
         }
         Err(error) => {
             router.note_violation(link, &error);

@@ -232,7 +232,7 @@ impl Router {
             Ok(Ok(reply)) if reply.len() > max => {
                 add(&counters.replies_too_long);
                 let words = format!("{} bytes, but at most {max} can be sent", reply.len());
-                tracing::warn!(target: "cluster_pool::router::answering", peer = %context.node(), %channel, "a reply is too long: {words}");
+                tracing::warn!(peer = %context.node(), %channel, "a reply is too long: {words}");
                 Answer::Refusal(CloseCode::REPLY_TOO_LARGE, words)
             }
             Ok(Ok(reply)) => Answer::Reply(reply),

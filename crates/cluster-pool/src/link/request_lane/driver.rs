@@ -9,8 +9,6 @@
 //!
 //! Reading must go on while a write waits for credit, because the other side may not read more until its answers are
 //! taken.
-//!
-//! The log target is the one that released versions use, and so differs from this module's path.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -55,7 +53,7 @@ impl Link {
             Ok(()) => {}
             Err(FrameError::Io(error)) => lane.code = stream_code(&error),
             Err(error) => {
-                tracing::warn!(target: "cluster_pool::link::requests::drive", peer = %self.node(), %error, "cannot decode a reply on the request lane")
+                tracing::warn!(peer = %self.node(), %error, "cannot decode a reply on the request lane")
             }
         }
     }

@@ -247,7 +247,7 @@ impl<'a> Session<'a> {
     /// over, which `run_loop` notices next.
     fn lose_lane(&mut self, index: usize, error: &FrameError, link: &Link) {
         let code = if let FrameError::Io(e) = error { stream_code(e) } else { None };
-        tracing::debug!(target: "cluster_pool::peer::session", peer = %self.shared.node, lane = LANE_LABELS[index], %error, "a lane ended");
+        tracing::debug!(peer = %self.shared.node, lane = LANE_LABELS[index], %error, "a lane ended");
         let Some(lane) = self.lanes[index].take() else { return };
         let (writing, in_flight) = lane.into_unsettled();
         if code == Some(CloseCode::DRAINING) {

@@ -55,9 +55,7 @@ pub(crate) async fn accept_loop(shared: Arc<Shared>) {
 fn refuse(shared: &Shared, incoming: Incoming) {
     let from = incoming.remote_addr;
     shared.refused_handshakes.fetch_add(1, Ordering::Relaxed);
-    shared
-        .rate_limited_log
-        .log(|held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, held_back, "too many handshakes at once: refused"));
+    shared.rate_limited_log.log(|held_back| tracing::warn!(%from, held_back, "too many handshakes at once: refused"));
     (incoming.refuse)();
 }
 
@@ -122,12 +120,14 @@ async fn greet(shared: Arc<Shared>, incoming: Incoming, handshake: HandshakeGuar
             };
             install(&shared, link, reservation).await;
         }
-        Ok(Err(None)) => tracing::debug!(target: "cluster_pool::pool::serve", %from, "a peer only checked this node's identity, dialled another node, or is too old"),
+        Ok(Err(None)) => {
+            tracing::debug!(%from, "a peer only checked this node's identity, dialled another node, or is too old")
+        }
         Ok(Err(Some(reason))) => shared
             .rate_limited_log
-            .log(|held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, %reason, held_back, "an incoming connection failed")),
+            .log(|held_back| tracing::warn!(%from, %reason, held_back, "an incoming connection failed")),
         Err(_elapsed) => shared.rate_limited_log.log(
-            |held_back| tracing::warn!(target: "cluster_pool::pool::serve", %from, ?timeout, held_back, "a peer began a handshake and did not finish it"),
+            |held_back| tracing::warn!(%from, ?timeout, held_back, "a peer began a handshake and did not finish it"),
         ),
     }
 }

@@ -66,7 +66,7 @@ fn check(shared: &Arc<Shared>, link: Link, ending: &mut BTreeSet<LinkId>) {
     };
     if ending.insert(link.id()) {
         reachable!(sites::CERTIFICATE_OVER);
-        tracing::info!(target: "cluster_pool::pool::standing", peer = %link.node(), class = link.class().as_str(), reason, "renewing a link: its certificates are no longer valid");
+        tracing::info!(peer = %link.node(), class = link.class().as_str(), reason, "renewing a link: its certificates are no longer valid");
         shared.spawn(end(Arc::clone(shared), link));
     }
 }
@@ -100,7 +100,7 @@ async fn replace_control_link(shared: &Arc<Shared>, link: &Link) {
         // The successor wins the slot as the later dial, so `install` retires the old link.
         Ok(successor) => drop(install(shared, successor, None).await),
         Err(error) => {
-            tracing::debug!(target: "cluster_pool::pool::standing", peer = %link.node(), error = %error.chain(), "a link could not be replaced")
+            tracing::debug!(peer = %link.node(), error = %error.chain(), "a link could not be replaced")
         }
     }
 }

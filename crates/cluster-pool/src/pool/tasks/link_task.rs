@@ -106,9 +106,9 @@ async fn run_link(running: Running) {
     // Counted before the link is removed: otherwise its numbers would be missing in between.
     shared.note_end(&link);
     let was_current = shared.slots(link.class()).remove(&link, shared.config.has(Bug::EndHitsSuccessor));
-    tracing::debug!(target: "cluster_pool::pool::serve", ?link, reason = %ended, "link ended");
+    tracing::debug!(?link, reason = %ended, "link ended");
     if let ConnectionError::Transport { detail } = &ended {
-        tracing::warn!(target: "cluster_pool::pool::serve", peer = %link.node(), error = %detail, "a link has ended with an error of QUIC, and the calls on it have failed");
+        tracing::warn!(peer = %link.node(), error = %detail, "a link has ended with an error of QUIC, and the calls on it have failed");
     }
     if was_current && link.class() == LinkClass::Control {
         if buggify!(sites::END_TOLD_LATE) {
@@ -152,7 +152,7 @@ async fn watch_unread(shared: &Shared, link: &Link) -> std::convert::Infallible 
         let stopped = link.sweep_unread().await;
         shared.limit_counters.note_many(Limit::UnreadStreams, stopped);
         if stopped > 0 && !std::mem::replace(&mut has_warned, true) {
-            tracing::warn!(target: "cluster_pool::pool::serve", peer = %link.node(), stopped, "the unread streams of a link hold too much memory, so the oldest are stopped: read or drop each stream");
+            tracing::warn!(peer = %link.node(), stopped, "the unread streams of a link hold too much memory, so the oldest are stopped: read or drop each stream");
         }
     }
 }

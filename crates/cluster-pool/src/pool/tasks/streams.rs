@@ -111,7 +111,7 @@ async fn serve_request(shared: &Shared, link: &Link, mut stream: LinkStream) {
         Ok(frame) => frame,
         Err(error) => {
             let error = cluster_identity::in_words(&error);
-            tracing::warn!(target: "cluster_pool::pool::serve::streams", peer = %link.node(), %error, "a control stream could not be read");
+            tracing::warn!(peer = %link.node(), %error, "a control stream could not be read");
             return stream.end(CloseCode::PROTOCOL);
         }
     };
