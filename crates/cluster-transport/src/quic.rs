@@ -107,8 +107,6 @@ pub struct QuicTransport {
     receiver: Option<Receiver>,
     /// That other socket.
     given: Option<Arc<GivenSocket>>,
-    /// Whether path questions are sent over it.
-    asks_over_given: bool,
     /// The threads for links with user data, if they have their own.
     threads: Option<Threads>,
     accepting: Arc<quinn::ServerConfig>,
@@ -146,8 +144,8 @@ impl QuicTransport {
 
     /// Uses the given socket and runtime, which is how the simulated network replaces the real one.
     ///
-    /// The transport opens no other port and no TCP connection. It answers the short packets with which nodes look for
-    /// a failed member, but does its own looking with full dials.
+    /// The transport opens no other port and no TCP connection. It sends and answers the short packets with which nodes
+    /// look for a failed member over that socket.
     ///
     /// # Errors
     /// The credentials cannot be used, or the socket has no address.
@@ -161,14 +159,6 @@ impl QuicTransport {
         let socket = Arc::new(GivenSocket::new(socket));
         let (transport, _task) = Self::assemble(Arc::clone(&socket) as _, None, runtime, config, credentials)?;
         Ok(Self { given: Some(socket), ..transport })
-    }
-
-    /// Makes a transport [over](Self::over) another socket ask whether anybody is at an address, as a bound one does.
-    /// Every peer must answer, which one of 0.7 or earlier does not over such a socket.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn asking_before_dials(self) -> Self {
-        Self { asks_over_given: true, ..self }
     }
 
     /// Also returns the task that receives packets.
@@ -211,7 +201,6 @@ impl QuicTransport {
             local_addr,
             receiver: None,
             given: None,
-            asks_over_given: false,
             threads: None,
             accepting,
             detours: Detours::default(),

@@ -49,11 +49,11 @@ impl QuicTransport {
                 let reply = receiver.socket.expect(addr);
                 way_in_time(&reply, self.ask_every_way(&receiver.socket, addr)).await
             }
-            (None, Some(socket)) if self.asks_over_given => {
+            (None, Some(socket)) => {
                 let reply = socket.expect(addr);
                 way_in_time(&reply, ask_twice(socket, addr, &reply)).await
             }
-            (None, _) => Some(Way::Usual),
+            (None, None) => Some(Way::Usual),
         }
     }
 

@@ -33,18 +33,10 @@ fn over(net: &SimNet, host: u8) -> QuicTransport {
     QuicTransport::over(socket, Arc::new(quinn::TokioRuntime), config, &credentials).unwrap()
 }
 
-/// Its peers may run a version that answers no question over such a socket.
-#[tokio::test(start_paused = true)]
-async fn a_transport_over_a_users_socket_relies_on_no_answer() {
-    let (net, _carrier) = network();
-    assert!(over(&net, 1).is_anybody_at(addr(2)).await);
-    assert_eq!(net.stats().sent, 0);
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_question_is_answered_in_a_round_trip_and_given_up_after_two_seconds() {
     let (net, _carrier) = network();
-    let (asker, _other) = (over(&net, 1).asking_before_dials(), over(&net, 2));
+    let (asker, _other) = (over(&net, 1), over(&net, 2));
     let began = Instant::now();
     assert!(!asker.is_anybody_at(addr(3)).await);
     assert_eq!(began.elapsed(), Duration::from_secs(2));
