@@ -129,6 +129,19 @@ mod tests {
         assert_eq!(keys().read_answer(&answer), None);
     }
 
+    #[test]
+    fn a_set_up_has_the_bytes_of_0_9_0() {
+        let question = [&b"lifeline"[..], &[1; 32]].concat();
+        let observer = b"\0\0\0\0\0\0\0\0\0\0\xff\xff\x0a\0\0\x01\x0f\xa0";
+        let kept = b"\xfd\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x02\x69\x78";
+        let answer = [&[2; 32][..], observer, kept].concat();
+        let ends = Ends { observer: "10.0.0.1:4000".parse().unwrap(), kept: "[fd00::2]:27000".parse().unwrap() };
+        assert_eq!(keys().question()[..], question);
+        assert_eq!(Keys::write_answer(&[2; KEY_LEN], ends)[..], answer);
+        assert_eq!(Keys::read_question(&question.try_into().unwrap()), Some([1; KEY_LEN]));
+        assert_eq!(keys().read_answer(&answer.try_into().unwrap()), Some(ends));
+    }
+
     /// A dual-stack socket reports IPv4 addresses as mapped ones.
     #[test]
     fn an_address_is_the_same_however_it_is_written() {

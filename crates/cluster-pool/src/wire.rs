@@ -14,13 +14,12 @@
 //!
 //! Later versions append fields to a head: a reader takes the fields it knows from the front and skips the rest. A
 //! frame of an unknown kind is skipped if another may follow it; if it begins a stream, the stream is refused. So a new
-//! field goes at the end of its head, and released bytes never change. A reader must accept a head without the new
-//! field: it takes that from the rest that `split_head` returns, with a default, as `read_stream` does. A head has at
-//! most 255 bytes.
+//! field goes at the end of its head, and a reader must accept a head without it: it takes that field from the rest
+//! that `split_head` returns, with a default, as `read_stream` does. A head has at most 255 bytes.
 //!
 //! Numbers in a head are little-endian. A function that is named after a frame encodes it with its envelope. Its
 //! `read_` counterpart takes what follows the envelope, and must return an error and never panic, whatever a peer
-//! sends. The snapshots of the `golden_bytes` tests pin the released bytes.
+//! sends. The tests compare both with the bytes of 0.9.0, in `wire/0.9.0.txt`.
 //!
 //! The *head* of a frame has its fixed fields. The *payload* is a body, or the text of a refusal.
 #![deny(clippy::cast_possible_truncation)]
@@ -245,21 +244,14 @@ pub(crate) fn lane_refusal(out: &mut BytesMut, number: u64, code: CloseCode, rea
     numbered(out, KIND_REFUSAL, &code.0.to_le_bytes(), number, truncate_reason(reason));
 }
 
-/// Reports the outcomes of up to 64 messages, as pairs of number and code. The caller keeps to that limit: a mismatch
-/// in a later pair would be read as `REFUSED`.
-///
-/// Version 0.2.0 would take the code `MISMATCH` for "maybe delivered". So it is sent as `REFUSED`, and the head has a
-/// bit for each pair that marks the mismatches.
+/// Reports the outcomes of messages, as pairs of number and code.
 pub(crate) fn settled(settled: &[(u64, CloseCode)]) -> Bytes {
-    let (mut pairs, mut mismatches) = (Vec::with_capacity(settled.len() * 12), 0_u64);
-    for (index, (number, code)) in (0..).zip(settled) {
-        let is_mismatch = *code == CloseCode::MISMATCH;
-        mismatches |= u64::from(is_mismatch).unbounded_shl(index);
-        pairs.extend_from_slice(&number.to_le_bytes());
-        pairs.extend_from_slice(&if is_mismatch { CloseCode::REFUSED } else { *code }.0.to_le_bytes());
+    let mut pairs = Vec::with_capacity(settled.len() * 12);
+    for (number, code) in settled {
+        pairs.put_u64_le(*number);
+        pairs.put_u32_le(code.0);
     }
-    let head = mismatches.to_le_bytes();
-    framed(KIND_SETTLED, &[if mismatches == 0 { &[] } else { &head }], &pairs)
+    framed(KIND_SETTLED, &[], &pairs)
 }
 
 /// Tells the sender of a lane to begin nothing new on it.
@@ -309,7 +301,7 @@ fn split_head<const KNOWN: usize>(
 }
 
 /// Takes the headers off the front of a frame's contents. `later` is the rest of the head, which begins with their
-/// length. The first release had no headers, so that field may be missing.
+/// length. A head that ends before that field has no headers.
 fn take_headers(what: &'static str, later: &mut Bytes, payload: &mut Bytes) -> Result<Headers, FrameError> {
     let len = later.try_get_u16_le().map_or(0, usize::from);
     if len == 0 {
@@ -393,6 +385,7 @@ pub(crate) fn read_reply(body: Bytes) -> Result<Bytes, FrameError> {
     split::<0>("a reply", body).map(|(_, payload)| payload)
 }
 
+/// 0.9.0 sends `MISMATCH` as `REFUSED`, and sets the bit of that pair in the head.
 pub(crate) fn read_settled(body: Bytes) -> Result<Vec<(u64, CloseCode)>, FrameError> {
     let ([], mut later, mut pairs) = split_head("an acknowledgement", body)?;
     let mut mismatches = later.try_get_u64_le().unwrap_or(0);

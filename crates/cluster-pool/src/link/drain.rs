@@ -10,7 +10,7 @@
 //! reordered. Control links are not drained, so they may open streams while they wind down.
 //!
 //! The rule is safe only if a stream is counted as opened before it can exist, and as seen only after it counts as
-//! open. `open.rs` keeps that order. The bytes of a report are released: later versions may only append to them.
+//! open. `open.rs` keeps that order. A later version may append to the bytes of a report.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
@@ -235,6 +235,14 @@ mod tests {
         ] {
             assert!(!own.settles(peer_report) && !peer_report.settles(own), "{own:?} {peer_report:?}");
         }
+    }
+
+    #[test]
+    fn a_report_has_the_bytes_of_0_9_0() {
+        let counts = StreamCounts { opened: 3, seen: 1, idle: true };
+        let recorded = crate::wire::recorded::of_0_9_0("drain");
+        assert_eq!(counts.encode(3), recorded);
+        assert_eq!(StreamCounts::decode(&recorded[1..]), Some(counts));
     }
 
     proptest! {

@@ -16,10 +16,13 @@ pub(crate) enum LifelineState {
     ProcessEnded,
 }
 
-/// Both ends of a connection derive the same keys from it, and no one else can. The labels are part of the wire format.
+/// The labels of the question's key and the answer's, which are part of the wire format.
+const LABELS: [&str; 2] = ["cluster client lifeline question", "cluster client lifeline answer"];
+
+/// Both ends of a connection derive the same keys from it, and no one else can.
 pub(crate) fn keys_of(connection: &dyn Connection) -> Option<Keys> {
-    let question = connection.secret("cluster client lifeline question")?;
-    Some(Keys { question, answer: connection.secret("cluster client lifeline answer")? })
+    let [question, answer] = LABELS.map(|label| connection.secret(label));
+    Some(Keys { question: question?, answer: answer? })
 }
 
 impl Link {
@@ -52,5 +55,13 @@ impl Link {
     pub(crate) fn note_process_ended(&self) {
         self.wind_down(CloseCode::DONE);
         self.note_lifeline(LifelineState::ProcessEnded);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_labels_are_those_of_0_9_0() {
+        assert_eq!(super::LABELS, ["cluster client lifeline question", "cluster client lifeline answer"]);
     }
 }

@@ -186,7 +186,7 @@ impl fmt::Debug for LinkRecv {
     }
 }
 
-/// The purpose of a one-way stream, which the stream begins with. These bytes are released, and listed in
+/// The purpose of a one-way stream, which the stream begins with. These bytes are listed in
 /// `docs/dev/wire.md`. A new purpose takes the next first byte, and an arm in the pool's `serve_one_way`. Versions that
 /// do not know it stop the stream with the code `UNSUPPORTED`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -318,5 +318,17 @@ impl RecvHalf for WatchedRecv {
     fn stop(&mut self, code: CloseCode) {
         self.half.stop(code);
         self.permit = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::recorded::of_0_9_0;
+
+    #[test]
+    fn a_one_way_stream_begins_as_in_0_9_0() {
+        assert_eq!(OneWay::Users.encode(), of_0_9_0("one-way stream of the application"));
+        assert_eq!(OneWay::Answer(7).encode(), of_0_9_0("one-way stream of an answer"));
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! The side that opens a transfer and the router that accepts it each call [`join`], and the application sees one
 //! ordinary stream. Each direction has its own cursor. [`STRIPES`] and [`CHUNK_LEN`] are not negotiated, so they are
-//! part of the wire format: with other values, a released version would put the chunks in the wrong order.
+//! part of the wire format: with other values, a peer would put the chunks in the wrong order.
 
 use std::io;
 use std::pin::Pin;
@@ -187,5 +187,15 @@ impl AsyncRead for StripedRecv {
 impl RecvHalf for StripedRecv {
     fn stop(&mut self, code: CloseCode) {
         self.stripes.iter_mut().for_each(|stripe| stripe.stop(code));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_is_striped_as_in_0_9_0() {
+        assert_eq!((STRIPES, CHUNK_LEN), (32, 65_536));
     }
 }

@@ -189,6 +189,17 @@ mod tests {
         assert_eq!(pack(&rows, None, ALL), None);
     }
 
+    /// A compressor may find other bytes for the same body, so only the reading is compared.
+    #[test]
+    fn bodies_packed_by_0_9_0_are_read() {
+        for way in ways() {
+            let name = if way == Compression::Lz4 { "packed, LZ4" } else { "packed, Zstandard" };
+            let recorded = crate::wire::recorded::of_0_9_0(name);
+            assert_eq!(recorded[0], way.code());
+            assert_eq!(unpack(&recorded.into()).unwrap(), "a".repeat(5_000));
+        }
+    }
+
     #[test]
     fn a_request_says_how_it_wants_to_be_answered() {
         for way in ways() {

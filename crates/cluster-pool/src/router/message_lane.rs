@@ -30,8 +30,7 @@ use crate::wire;
 use crate::wire::frame::{FrameBuffer, FrameError};
 
 /// Messages handled in a row before their outcomes are reported, if they have already arrived: one packet reports them
-/// all. It is also the most outcomes in one report, here and on the keyed lane, and must not exceed the 64 that one
-/// frame can describe.
+/// all. It is also the most outcomes in one report, here and on the keyed lane, whose length the sender limits.
 pub(super) const ACK_BATCH_MAX: usize = 64;
 /// The longest delay of a report for that reason.
 const ACK_DELAY_MAX: Duration = Duration::from_millis(1);

@@ -73,3 +73,13 @@ fn a_mark_is_the_same_on_every_machine() {
     // own test vectors, 0xbf9cf968.
     assert_eq!([mark("Order"), mark("foobar")], [0x9ad0_u16, 0x46f4].map(u16::to_le_bytes));
 }
+
+#[test]
+fn a_typed_body_has_the_bytes_of_0_9_0() {
+    let order = Order { item: "nuts".into(), pieces: 12 };
+    for (name, encoding) in [("typed, postcard", Encoding::Postcard), ("typed, MessagePack", Encoding::MessagePack)] {
+        let recorded = crate::wire::recorded::of_0_9_0(name);
+        assert_eq!(encode_named("Order", encoding, &order).unwrap(), recorded, "{name}");
+        assert_eq!(decode_named::<Order>("Order", encoding, &recorded).unwrap(), order, "{name}");
+    }
+}

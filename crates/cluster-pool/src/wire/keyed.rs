@@ -3,9 +3,9 @@
 //!
 //! The lane begins with [`lane`], and then carries one [`item`] after the other. Items are numbered implicitly, like
 //! messages. The receiver writes back each outcome on the same stream, after its [`detail`] if it has one. [`item`] and
-//! [`read_item`] must list the fields in the same order, and a new one goes after the length of the headers. Released
-//! versions skip it and do not send it, so read it from `later`, after `take_headers`, with a default. `HEAD_LEN` must
-//! stay, because a shorter head is an error.
+//! [`read_item`] must list the fields in the same order, and a new one goes after the length of the headers. The previous
+//! release skips it and does not send it, so read it from `later`, after `take_headers`, with a default. `HEAD_LEN`
+//! must stay, because a shorter head is an error.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster_transport::transport::CloseCode;
@@ -102,43 +102,4 @@ pub(crate) fn detail(out: &mut BytesMut, number: u64, code: CloseCode, payload: 
 pub(crate) fn read_detail(body: Bytes) -> Result<(u64, CloseCode, Bytes), FrameError> {
     let ([c0, c1, c2, c3, number @ ..], payload) = split::<12>("the detail of an outcome", body)?;
     Ok((u64::from_le_bytes(number), CloseCode(u32::from_le_bytes([c0, c1, c2, c3])), payload))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The bytes are those of `docs/dev/wire.md`.
-    #[test]
-    fn an_item_and_its_detail_have_the_documented_bytes() {
-        let request = Item {
-            channel: Channel(5),
-            priority: Priority::Normal,
-            is_packed: false,
-            is_withdrawable: false,
-            key: OrderKey::from_raw(7),
-            stamp: 8,
-            deadline_ms: 9,
-            reply_len_max: 10,
-            headers: Headers::new(),
-            body: Bytes::from_static(b"hi"),
-        };
-        let key_and_stamp = [7, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0];
-        let body = [&[30, 5, 0, 1, 0][..], &key_and_stamp, &[9, 0, 0, 0, 10, 0, 0, 0, 0, 0], b"hi"].concat();
-        // The envelope is the version, the kind (2 bytes) and the length (4 bytes). `body` begins with the length of
-        // its head.
-        assert_eq!(item(&request).concat(), [&[1, 84, 0, 33, 0, 0, 0][..], &body].concat());
-        assert!((0..31).all(|len| read_item(Bytes::copy_from_slice(&body[..len])).is_err()));
-        assert_eq!(read_item(body.into()).unwrap(), request);
-
-        let withdrawable = item(&Item { is_withdrawable: true, ..request }).concat();
-        assert_eq!(withdrawable[7..12], [30, 5, 0, 1, 2]);
-        assert!(read_item(withdrawable[7..].to_vec().into()).is_ok_and(|read| read.is_withdrawable && !read.is_packed));
-        assert_eq!(withdrawal(6)[..], [1, 85, 0, 9, 0, 0, 0, 8, 6, 0, 0, 0, 0, 0, 0, 0]);
-
-        let mut out = BytesMut::new();
-        detail(&mut out, 6, CloseCode::REFUSED, b"no");
-        assert_eq!(out[..], [1, 81, 0, 15, 0, 0, 0, 12, 3, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, b'n', b'o']);
-        assert_eq!(read_detail(out.freeze().slice(7..)).unwrap(), (6, CloseCode::REFUSED, "no".into()));
-    }
 }

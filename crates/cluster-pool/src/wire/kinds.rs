@@ -1,6 +1,6 @@
-//! The kinds of frames on data links. Their numbers are released and never change. A new kind takes the number after
-//! the highest, and is added to [`is_known`] and to `docs/dev/wire.md`. Older versions skip it on a lane, and refuse a
-//! stream that begins with it. So a kind that must be understood goes only to peers whose hello says that they know it.
+//! The kinds of frames on data links. A new kind takes the number after the highest, and is added to [`is_known`] and
+//! to `docs/dev/wire.md`. The previous release skips it on a lane, and refuses a stream that begins with it. So a kind
+//! that must be understood goes only to peers whose hello says that they know it.
 //!
 //! The kind is a field of each frame's envelope. The comments below list the fields in their order on the wire. The
 //! number 69 is not in use, so `is_known` leaves it out.
@@ -10,8 +10,8 @@ pub(crate) const KIND_LANE: u16 = 64;
 /// A message on a lane: channel, length of the headers, headers, body. Its number is that of the previous message plus
 /// one.
 pub(crate) const KIND_MESSAGE: u16 = 65;
-/// Sent back on a lane of messages: their outcomes, as pairs of number and code, 0 for taken. The head may have a bit
-/// for each pair, which turns its code `REFUSED` into `MISMATCH`.
+/// Sent back on a lane of messages: their outcomes, as pairs of number and code, 0 for taken. In those of 0.9.0, the
+/// head may have a bit for each pair, which turns its code `REFUSED` into `MISMATCH`.
 pub(crate) const KIND_SETTLED: u16 = 66;
 /// Sent back on a lane of messages: it accepts nothing new.
 pub(crate) const KIND_GOAWAY: u16 = 67;
@@ -57,7 +57,7 @@ pub(crate) const KIND_STAMP: u16 = 82;
 pub(crate) const KIND_KEYED_LANE: u16 = 83;
 /// A message or a request on that lane. `keyed::item` has its fields.
 pub(crate) const KIND_KEYED: u16 = 84;
-/// On that lane: the number of a request whose caller has gone. Older versions skip it, and go on until the deadline.
+/// On that lane: the number of a request whose caller has gone.
 pub(crate) const KIND_WITHDRAWAL: u16 = 85;
 /// Before a client's request: the client sends only a part of it until this frame comes back, which says that the
 /// server has the memory for it. It has no fields.

@@ -1,14 +1,14 @@
 //! Tests that the encoding matches its documentation, and that frames can be read whatever a later version adds.
 //!
-//! `golden_bytes` compares what this version writes with the snapshot in `snapshots/`. Those bytes and the literal ones
-//! here are released, so a failure is mended in the code, and not by changing them. A new frame gets a line in
-//! `golden_bytes`, and its reader one in each of the two property tests. Only then does the snapshot change, by that
-//! line. The frames of the keyed lane are tested in `keyed.rs`.
+//! A failure against the bytes of 0.9.0 is mended in the code, and not in `0.9.0.txt`. A new frame's reader gets a line
+//! in each of the two property tests.
 //!
 //! The encoders return whole frames, and the readers take what follows the envelope. So the tests cut off `HEADER_LEN`
-//! bytes, which are 7. The literal frames have no envelope, and begin with the length of their head.
+//! bytes, which are 7.
 
+use super::recorded::of_0_9_0;
 use super::*;
+use crate::message::OrderKey;
 use proptest::prelude::*;
 
 fn reply(body: &[u8]) -> Bytes {
@@ -45,80 +45,131 @@ fn opened(channel: Channel, headers: Headers, deadline_ms: u32, open: u32) -> St
     StreamHeader { channel, headers, deadline_ms, open }
 }
 
-#[test]
-fn what_was_added_since_the_first_release_stands_at_the_end_of_a_head() {
-    assert_eq!(stream(&opened(Channel(9), none(), 1, 300))[HEADER_LEN..], [12, 9, 0, 0, 0, 1, 0, 0, 0, 44, 1, 0, 0]);
-    let outcomes = [(1, CloseCode::REFUSED), (2, CloseCode::MISMATCH)];
-    let body = settled(&outcomes).slice(HEADER_LEN..);
-    // Both pairs have the code 3, `REFUSED`. Bit 1 of the head marks the second as a mismatch.
-    let pair = |number| [number, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0];
-    assert_eq!(body, [&[8, 0b10, 0, 0, 0, 0, 0, 0, 0][..], &pair(1), &pair(2)].concat());
-    assert_eq!(read_settled(body).unwrap(), outcomes);
-}
-
 fn on_lane(write: impl FnOnce(&mut BytesMut)) -> Bytes {
     let mut out = BytesMut::new();
     write(&mut out);
     out.freeze()
 }
 
-#[test]
-fn golden_bytes() {
-    let hex = |bytes: Bytes| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
-    let frames = [
-        ("lane, normal, series 3", lane(Priority::Normal, 3)),
-        ("the next message is the ninth", number(9)),
-        ("a lane of requests", requests()),
-        (
-            "on it: number 7 asks hi on channel 5 within 3000 ms",
-            on_lane(|out| lane_request(out, 7, Channel(5), 3_000, &none(), b"hi")),
-        ),
-        ("nobody waits for number 7", on_lane(|out| cancel_request(out, 7))),
-        ("number 7: ok", on_lane(|out| lane_reply(out, 7, b"ok"))),
-        ("number 7: overloaded, later", on_lane(|out| lane_refusal(out, 7, CloseCode::OVERLOADED, "later"))),
-        ("message hi on channel 0x0203", message(Channel(0x0203), b"hi")),
-        ("1 taken, 2 unsupported", settled(&[(1, CloseCode::DONE), (2, CloseCode::UNSUPPORTED)])),
-        ("go away", go_away()),
-        ("request hi on channel 5 within 3000 ms", request(Channel(5), 3_000, &none(), b"hi")),
-        ("the same with headers a: 1, bc: nothing", request(Channel(5), 3_000, &some(), b"hi")),
-        ("reply ok", reply(b"ok")),
-        ("refusal, overloaded: later", refusal(CloseCode::OVERLOADED, "later")),
-        ("stream on channel 9", stream(&opened(Channel(9), none(), 0, 0))),
-        ("the same with the headers, within 3000 ms", stream(&opened(Channel(9), some(), 3_000, 0))),
-        ("the eighth stream of a large transfer", stripe(7)),
-    ];
-    let lines: Vec<String> = frames.into_iter().map(|(what, bytes)| format!("{what}: {}", hex(bytes))).collect();
-    insta::assert_snapshot!(lines.join("\n"));
+fn keyed_item(is_packed: bool, is_withdrawable: bool) -> keyed::Item {
+    keyed::Item {
+        channel: Channel(5),
+        priority: Priority::Normal,
+        is_packed,
+        is_withdrawable,
+        key: OrderKey::from_raw(7),
+        stamp: 8,
+        deadline_ms: 9,
+        reply_len_max: 10,
+        headers: none(),
+        body: "hi".into(),
+    }
 }
 
-/// Frozen: whatever is added to a head, frames of the first release must keep their meaning.
+/// What follows the envelope of a recorded frame.
+fn body_of(name: &str) -> Bytes {
+    Bytes::from(of_0_9_0(name)).slice(HEADER_LEN..)
+}
+
 #[test]
-fn frames_of_the_first_release_are_understood() {
-    let (channel, ok) = (Channel(0x0203), Bytes::from_static(b"hi"));
-    let lane = Bytes::from_static(&[9, 1, 7, 0, 0, 0, 0, 0, 0, 0]);
-    assert_eq!(read_lane(lane).unwrap(), Some((Priority::Normal, 7)));
-    assert_eq!(read_number(Bytes::from_static(&[8, 9, 0, 0, 0, 0, 0, 0, 0])).unwrap(), 9);
-    let ask = Bytes::from_static(&[14, 3, 2, 0xb8, 0x0b, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, b'h', b'i']);
-    let asked = || RequestFrame { channel, deadline_ms: 3_000, headers: none(), body: ok.clone() };
-    assert_eq!(read_lane_request(ask).unwrap(), (7, asked()));
-    assert_eq!(read_cancellation(Bytes::from_static(&[8, 7, 0, 0, 0, 0, 0, 0, 0])).unwrap(), 7);
-    assert_eq!(number_of_answer(KIND_REPLY, &[8, 7, 0, 0, 0, 0, 0, 0, 0, b'h']).unwrap(), 7);
-    assert_eq!(number_of_answer(KIND_REFUSAL, &[12, 6, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0]).unwrap(), 7);
-    assert_eq!(read_message(Bytes::from_static(&[2, 3, 2, b'h', b'i'])).unwrap(), (channel, none(), ok.clone()));
+fn frames_are_written_as_0_9_0_writes_them() {
+    let joined = |pieces: Pieces| Bytes::from(pieces.concat());
+    let packed_message =
+        on_lane(|out| drop(add_message(out, KIND_PACKED_MESSAGE, Channel(0x0203), &none(), &"\0hi".into())));
+    let packed_request = request_in_pieces(KIND_PACKED_REQUEST, Channel(5), 3_000, &none(), &"\x01\0hi".into());
+    for (name, written) in [
+        ("lane", lane(Priority::Normal, 3)),
+        ("number", number(9)),
+        ("message", message(Channel(0x0203), b"hi")),
+        ("packed message", packed_message),
+        ("settled", settled(&[(1, CloseCode::DONE), (2, CloseCode::UNSUPPORTED)])),
+        ("go away", go_away()),
+        ("requests", requests()),
+        ("wide requests", wide_requests()),
+        ("stamp", on_lane(|out| stamp(out, 8))),
+        ("request on a lane", on_lane(|out| lane_request(out, 7, Channel(5), 3_000, &none(), b"hi"))),
+        ("given up", on_lane(|out| cancel_request(out, 7))),
+        ("reply on a lane", on_lane(|out| lane_reply(out, 7, b"ok"))),
+        ("refusal on a lane", on_lane(|out| lane_refusal(out, 7, CloseCode::OVERLOADED, "later"))),
+        ("admission", admission()),
+        ("request", request(Channel(5), 3_000, &none(), b"hi")),
+        ("request with headers", request(Channel(5), 3_000, &some(), b"hi")),
+        ("packed request", joined(packed_request)),
+        ("reply", joined(reply_in_pieces(KIND_REPLY, &"ok".into()))),
+        ("packed reply", joined(reply_in_pieces(KIND_PACKED_REPLY, &"\0ok".into()))),
+        ("refusal", refusal(CloseCode::OVERLOADED, "later")),
+        ("stream", stream(&opened(Channel(9), none(), 0, 0))),
+        ("stream with headers and a deadline", stream(&opened(Channel(9), some(), 3_000, 0))),
+        ("stream with a count", stream(&opened(Channel(9), none(), 1, 300))),
+        ("stripe", stripe(7)),
+        ("keyed lane", keyed::lane(3)),
+        ("keyed item", joined(keyed::item(&keyed_item(false, false)))),
+        ("keyed item, packed", joined(keyed::item(&keyed_item(true, false)))),
+        ("keyed item, withdrawable", joined(keyed::item(&keyed_item(false, true)))),
+        ("withdrawal", keyed::withdrawal(6)),
+        ("detail", on_lane(|out| keyed::detail(out, 6, CloseCode::REFUSED, b"no"))),
+    ] {
+        assert_eq!(written, of_0_9_0(name), "{name}");
+    }
+    assert_eq!(KIND_ITEM, 77, "an item has no head, only a typed body");
+}
+
+#[test]
+fn frames_of_0_9_0_are_read() {
+    assert_eq!(read_lane(body_of("lane")).unwrap(), Some((Priority::Normal, 3)));
+    for (name, number) in [("number", 9), ("stamp", 8), ("keyed lane", 3), ("withdrawal", 6)] {
+        assert_eq!(read_number(body_of(name)).unwrap(), number, "{name}");
+    }
+    assert_eq!(read_message(body_of("message")).unwrap(), (Channel(0x0203), none(), "hi".into()));
+    assert_eq!(read_settled(body_of("settled")).unwrap(), [(1, CloseCode::DONE), (2, CloseCode::UNSUPPORTED)]);
+
+    assert!(!is_wide(&body_of("requests")) && is_wide(&body_of("wide requests")));
+    let asked = |headers| RequestFrame { channel: Channel(5), deadline_ms: 3_000, headers, body: "hi".into() };
+    assert_eq!(read_lane_request(body_of("request on a lane")).unwrap(), (7, asked(none())));
+    assert_eq!(read_request(body_of("request")).unwrap(), asked(none()));
+    assert_eq!(read_request(body_of("request with headers")).unwrap(), asked(some()));
+    assert_eq!(read_cancellation(body_of("given up")).unwrap(), 7);
+    assert_eq!(number_of_answer(KIND_REPLY, &body_of("reply on a lane")).unwrap(), 7);
+    assert_eq!(number_of_answer(KIND_REFUSAL, &body_of("refusal on a lane")).unwrap(), 7);
+    for name in ["reply", "reply on a lane"] {
+        assert_eq!(read_reply(body_of(name)).unwrap(), "ok", "{name}");
+    }
+    for name in ["refusal", "refusal on a lane"] {
+        assert_eq!(read_refusal(body_of(name)).unwrap(), (CloseCode::OVERLOADED, "later".to_owned()), "{name}");
+    }
+
+    for (name, header) in [
+        ("stream", opened(Channel(9), none(), 0, 0)),
+        ("stream with headers and a deadline", opened(Channel(9), some(), 3_000, 0)),
+        ("stream with a count", opened(Channel(9), none(), 1, 300)),
+    ] {
+        assert_eq!(read_stream(body_of(name)).unwrap(), header, "{name}");
+    }
+    assert_eq!(read_stripe(body_of("stripe")).unwrap(), 7);
+
+    assert_eq!(keyed::read_item(body_of("keyed item")).unwrap(), keyed_item(false, false));
+    assert_eq!(keyed::read_item(body_of("keyed item, packed")).unwrap(), keyed_item(true, false));
+    assert_eq!(keyed::read_item(body_of("keyed item, withdrawable")).unwrap(), keyed_item(false, true));
+    assert!((0..31).all(|len| keyed::read_item(body_of("keyed item").slice(..len)).is_err()));
+    assert_eq!(keyed::read_detail(body_of("detail")).unwrap(), (6, CloseCode::REFUSED, "no".into()));
+}
+
+/// 0.9.0 sends a mismatch as `REFUSED` with a bit in the head. It reads every other code as it is, so it needs no bit.
+#[test]
+fn a_mismatch_is_read_in_both_forms_and_written_as_its_code() {
+    let outcomes = [(1, CloseCode::REFUSED), (2, CloseCode::MISMATCH)];
+    assert_eq!(read_settled(body_of("settled with a mismatch")).unwrap(), outcomes);
+    let written = settled(&outcomes).slice(HEADER_LEN..);
+    let pair = |number, code| [number, 0, 0, 0, 0, 0, 0, 0, code, 0, 0, 0];
+    assert_eq!(written, [&[0][..], &pair(1, 3), &pair(2, 18)].concat());
+    assert_eq!(read_settled(written).unwrap(), outcomes);
+}
+
+#[test]
+fn a_head_may_end_before_the_length_of_its_headers() {
+    let channel = Channel(0x0203);
+    assert_eq!(read_message(Bytes::from_static(&[2, 3, 2, b'h', b'i'])).unwrap(), (channel, none(), "hi".into()));
     assert_eq!(read_stream(Bytes::from_static(&[2, 3, 2])).unwrap(), opened(channel, none(), 0, 0));
-    let request = Bytes::from_static(&[6, 3, 2, 0xb8, 0x0b, 0, 0, b'h', b'i']);
-    assert_eq!(read_request(request).unwrap(), asked());
-    assert_eq!(read_reply(Bytes::from_static(&[0, b'h', b'i'])).unwrap(), ok);
-    let settled = Bytes::from_static(&[0, 2, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0]);
-    assert_eq!(read_settled(settled).unwrap(), [(2, CloseCode::UNSUPPORTED)]);
-    let refusal = Bytes::from_static(&[4, 6, 0, 0, 0, b'n', b'o']);
-    assert_eq!(read_refusal(refusal).unwrap(), (CloseCode::OVERLOADED, "no".to_owned()));
-    let kinds =
-        [KIND_LANE, KIND_MESSAGE, KIND_SETTLED, KIND_GOAWAY, KIND_REQUEST, KIND_REPLY, KIND_REFUSAL, KIND_STREAM];
-    assert_eq!(kinds, [64, 65, 66, 67, 70, 71, 72, 73]);
-    assert_eq!([KIND_NUMBER, KIND_REQUESTS, KIND_GIVEN_UP], [68, 75, 76]);
-    assert_eq!([KIND_PACKED_MESSAGE, KIND_PACKED_REQUEST, KIND_PACKED_REPLY], [78, 79, 80]);
-    assert_eq!((KIND_STRIPE, read_stripe(Bytes::from_static(&[1, 9])).unwrap()), (74, 9));
 }
 
 /// A frame is read alike, however it was written.

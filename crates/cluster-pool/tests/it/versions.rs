@@ -158,6 +158,23 @@ async fn a_server_of_0_9_0_is_dialled_and_can_read_the_hello() {
 }
 
 #[tokio::test]
+async fn a_ping_of_0_9_0_is_answered_with_a_stamp_only_between_members() {
+    let prod = authority("prod");
+    for (peer, hello, ping, stamp_len) in [
+        (client(&prod, db_1()), "hello of a client, data", "ping of a client", 0),
+        (credentials(&prod, "db-1"), "hello of a member, data", "ping of a member, stamped 8", 8),
+    ] {
+        let server = Node::fresh(&credentials(&prod, "server"));
+        let peer = Scripted::new(&peer);
+        let (connection, _welcome) = peer.greet(&server, &of_0_9_0(hello)).await;
+        until("the link is up", || server.pool.open_links(LinkClass::Data) == 1).await;
+        connection.send_datagram(of_0_9_0(ping).into()).unwrap();
+        let answer = in_time("an answer", connection.read_datagram()).await.unwrap();
+        assert_eq!(answer[..answer.len() - stamp_len], of_0_9_0("answer without its stamp"));
+    }
+}
+
+#[tokio::test]
 async fn an_older_dialler_is_refused_in_words_that_it_prints() {
     let prod = authority("prod");
     let said = Warnings::listen();

@@ -64,6 +64,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_question_and_its_answer_have_the_bytes_of_0_9_0() {
+        let asked = b"\x01pass?\0\0\x4d\0\0\0\0\0\0\0\0\0";
+        let answered = b"\x01pass!\0\0\x4d\0\0\0\0\0\0\0";
+        assert_eq!(ask(77, 18), asked);
+        assert_eq!(answer(asked), Some(*answered));
+        assert!(answers(answered, 77));
+    }
+
+    #[test]
     fn a_question_is_answered_with_its_number_and_nothing_else_is_one() {
         for len in [0, LEN_MIN, 1_200] {
             let asked = ask(77, len);

@@ -187,6 +187,12 @@ mod tests {
         true
     }
 
+    #[test]
+    fn the_protocols_are_those_of_0_9_0() {
+        assert_eq!(MEMBER_ALPN.offered(), [&b"cluster/1+credit"[..], b"cluster/1"]);
+        assert_eq!(CLIENT_ALPN.offered(), [&b"cluster-client/1+credit"[..], b"cluster-client/1"]);
+    }
+
     /// If the server preferred other keys than the offered ones, it would ask for them, which costs every handshake
     /// another round trip.
     #[test]

@@ -124,3 +124,19 @@ impl fmt::Display for CloseCode {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_codes_have_the_numbers_of_0_9_0() {
+        let from_zero = "DONE SHUTDOWN DUPLICATE REFUSED PROTOCOL CANCELLED OVERLOADED UNSUPPORTED SUPERSEDED REVOKED \
+                         DEADLINE TOO_LARGE FAILED DRAINING RECONNECT SILENT REPLY_TOO_LARGE EXPIRED MISMATCH \
+                         DECLARED_FAILED";
+        for (number, name) in (0..).zip(from_zero.split(' ')) {
+            assert_eq!(format!("{:?}", CloseCode(number)), format!("CloseCode::{name}"));
+        }
+        assert_eq!(CloseCode::application(7), CloseCode(0x1_0007));
+    }
+}

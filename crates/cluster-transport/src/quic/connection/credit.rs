@@ -6,7 +6,7 @@
 //!
 //! The handshake negotiates this through ALPN (`tls::OFFERS_CREDIT`), so nothing above the transport knows of it. The
 //! reports travel on each side's first one-way stream, and `docs/dev/wire.md` has their bytes. Whenever they cannot be
-//! relied on, writers keep only to quinn's credit, as they do with an older peer.
+//! relied on, writers keep only to quinn's credit, as they do on a control link.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -121,8 +121,7 @@ impl Outbox {
         while let Some(stream) = &mut self.stream {
             if self.encoded.is_empty() {
                 while let Some((stream, len)) = self.waiting.pop_first() {
-                    self.encoded.put_u64_le(stream);
-                    self.encoded.put_u64_le(len);
+                    self.encoded.put_slice(encode_report(stream, len).as_flattened());
                 }
             }
             if self.encoded.is_empty() {
@@ -138,13 +137,21 @@ impl Outbox {
     }
 }
 
+fn encode_report(stream: u64, len: u64) -> [[u8; 8]; 2] {
+    [stream, len].map(u64::to_le_bytes)
+}
+
+fn decode_report(report: [[u8; 8]; 2]) -> [u64; 2] {
+    report.map(u64::from_le_bytes)
+}
+
 async fn read_reports(connection: quinn::Connection, accepted: Arc<Semaphore>, writers: Arc<Mutex<Writers>>) {
     let stream = connection.accept_uni().await;
     accepted.close();
     if let Ok(mut stream) = stream {
         let mut report = [[0; 8]; 2];
         while stream.read_exact(report.as_flattened_mut()).await.is_ok() {
-            let [stream, len] = report.map(u64::from_le_bytes);
+            let [stream, len] = decode_report(report);
             writers.lock().note_report(stream, len);
         }
     }
@@ -235,6 +242,21 @@ impl Drop for WriterCredit {
     fn drop(&mut self) {
         if self.limit > UNREPORTED_LEN {
             self.writers.lock().streams.remove(&self.stream);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_has_the_bytes_of_0_9_0() {
+        let of_stream = [[4, 0, 0, 0, 0, 0, 0, 0], [0, 0x20, 0, 0, 0, 0, 0, 0]];
+        let of_window = [[0xff; 8], [0, 0, 0x10, 0, 0, 0, 0, 0]];
+        for (stream, len, recorded) in [(4, 8 << 10, of_stream), (ALL_STREAMS, 1 << 20, of_window)] {
+            assert_eq!(encode_report(stream, len), recorded);
+            assert_eq!(decode_report(recorded), [stream, len]);
         }
     }
 }

@@ -287,6 +287,15 @@ mod tests {
         assert!(!liveness.is_silent(), "not yet");
     }
 
+    #[tokio::test]
+    async fn a_tunnel_has_the_bytes_of_0_9_0() {
+        let recorded = b"over-tcp\0\x15a packet of 21 bytes.";
+        let mut written = MAGIC.to_vec();
+        write_packet(&mut written, &recorded[10..]);
+        assert_eq!(written, recorded);
+        assert_eq!(read_packet(&mut &recorded[8..]).await.unwrap(), b"a packet of 21 bytes.");
+    }
+
     #[test]
     fn damaged_packets_are_read_or_refused() {
         outside_tools::check_parser("tunnels", check_tunnel);
