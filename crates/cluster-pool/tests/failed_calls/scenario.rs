@@ -1,7 +1,6 @@
 //! Draws a mix of calls and a partial fault from a seed, and counts the calls that fail, in virtual time.
 //!
-//! `compat/clients/record.sh` builds this file with the crates of each release. So it may use only what 0.6.0 had, and
-//! a change in what it does calls for new records.
+//! The limits in `main.rs` hold for exactly these scenarios.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -119,9 +118,8 @@ impl Scenario {
         }
     }
 
-    /// Tells a record of this scenario from one of an earlier version of this file.
-    pub(crate) fn fingerprint(&self) -> String {
-        format!("{:08x}", Seed::new(0).derive(&format!("{self:?} {FAULT_TIME:?} {LOAD_TIME:?}"), 0).get() >> 32)
+    pub(crate) fn fingerprint(&self) -> u64 {
+        Seed::new(0).derive(&format!("{self:?} {FAULT_TIME:?} {LOAD_TIME:?}"), 0).get() >> 32
     }
 
     pub(crate) fn failed_calls(self) -> u64 {
