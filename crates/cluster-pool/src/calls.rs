@@ -48,7 +48,7 @@ pub use error::CallError;
 use error::cut_short;
 
 /// The longest item, in bytes (4 MiB). Send anything longer as several items. The receiver applies its own value, so
-/// older versions would cut a call with a longer item short.
+/// raising it would make the previous release cut such calls short.
 #[doc(hidden)]
 pub const ITEM_LEN_MAX: usize = 4 * 1024 * 1024;
 

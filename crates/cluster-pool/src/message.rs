@@ -1,8 +1,7 @@
 //! What applications send and receive, and what they learn about its delivery. This is plain data: nothing here knows
 //! of links, and the frames that carry it are in `wire`.
 //!
-//! The public types here are released, so a change may only add to them. What goes on the wire must also stay readable
-//! for older versions, which meet newer ones in every rolling upgrade.
+//! What goes on the wire must stay readable for the previous release, which meets this one in a rolling upgrade.
 //!
 //! A new field of [`Message`] is not sent by itself. `peer/driver/lane.rs` puts the fields into frames, and
 //! `peer/to_self.rs` handles a node's messages to itself.
@@ -38,8 +37,7 @@ pub use trace_context::{TraceParent, TraceParentError};
 /// Selects the receiver's handler for a message: a number that both sides agree on, 16 bits on the wire.
 ///
 /// The numbers up to 65533 are the application's. The cluster's own services, such as those for observers, use 65534,
-/// and `cluster-grpc` uses 65535. The operators' commands, such as `cluster doctor`, reach an application's untyped
-/// handlers on 1 to 5 if either end has version 0.4 or earlier.
+/// and `cluster-grpc` uses 65535.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[doc(alias = "method", alias = "route")]
 pub struct Channel(pub u16);

@@ -2,7 +2,7 @@
 //! the feature `planted`.
 //!
 //! The code asks for a bug at the place where it would act, as in `config.has(Bug::KeepLoser)`, and takes the wrong
-//! branch if it is planted. A new bug becomes a variant of `Loss`, because `Bug` is released as an exhaustive enum.
+//! branch if it is planted. A new bug becomes a variant of `Loss`.
 //!
 //! A variant of either enum thus describes a wrong behaviour, and never what the pool does. `Loss` is asked for with
 //! `has_loss`. A test plants one bug through the pool's settings, and expects its checks to fail.

@@ -27,7 +27,7 @@
 // A `FrameBuffer` reads the frames of a stream. Its `next` waits for a frame, reserves the memory of a long one, and
 // is cancel safe. Its `take` returns only a frame that is buffered already, and reserves nothing. After `TooLong`,
 // `skip` discards that frame as it arrives. `FrameError::Io` means that the stream or the link has ended; any other
-// error is the sender's fault. Released versions use these frames, so what `docs/dev/wire.md` specifies must stay.
+// error is the sender's fault. `docs/dev/wire.md` specifies the frames.
 //
 // A stream's `end` aborts both directions with a code. On the sending half, `finish` ends it after the data written so
 // far, and `poll_stopped` is ready once the other side has everything, has stopped reading, or is gone.

@@ -74,7 +74,7 @@ impl CallError {
     pub fn is_unsupported(&self) -> bool {
         match self {
             Self::Peer(error) => error.is_unsupported(),
-            // The variant is released, and has no room for a code.
+            // The README shows this variant with only its text, so it has no room for a code.
             Self::Refused(reason) => reason.starts_with(NO_HANDLER),
             _ => false,
         }

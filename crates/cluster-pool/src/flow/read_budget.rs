@@ -40,8 +40,8 @@ pub(crate) const ITEM_OVERHEAD: usize = 1024;
 const SENDER_BYTES: usize = 32 * 1024 * 1024;
 
 /// The longest body that counts as short. It is read without waiting for this budget. It is also the longest request
-/// that is sent on a lane of requests, where a receiver ends the lane at a frame that is much longer. So released
-/// versions depend on the value.
+/// that is sent on a lane of requests, where a receiver ends the lane at a frame that is much longer. So the value
+/// is part of the wire format.
 pub(crate) const SHORT_LEN_MAX: usize = 4 * 1024;
 
 /// The unit in which memory is counted, in bytes. tokio's semaphore acquires at most `u32::MAX` permits.

@@ -5,9 +5,9 @@
 //! so they may have any UTF-8 name and exceed [`HEADERS_LEN_MAX`]. Collecting from an iterator cannot fail, so every
 //! way of sending calls [`Headers::check`].
 //!
-//! A frame states the length of its headers in 16 bits. Receivers, also those of older versions, limit a frame to their
-//! longest body plus `HEADERS_LEN_MAX` and 256 bytes. So with a higher limit here, they could refuse a message whose
-//! body is allowed.
+//! A frame states the length of its headers in 16 bits. Receivers limit a frame to their longest body plus
+//! `HEADERS_LEN_MAX` and 256 bytes. So with a higher limit here, the previous release could refuse a message whose body
+//! is allowed.
 
 use std::fmt;
 use std::sync::Arc;

@@ -11,7 +11,6 @@ use std::num::NonZeroU64;
 ///
 /// One sender's items with one key are handled one after the other, in the order sent, whether they are messages or
 /// requests and whatever their channels and priorities. They do not wait for items with another key, or with none.
-/// A receiver before version 0.4 refuses them.
 ///
 /// All items with keys share one stream, whatever their priority. So a slow handler delays only its own key, but a lost
 /// packet or a large body delays all keys while it is on the path. One key may have 4 MiB outstanding, and all keys

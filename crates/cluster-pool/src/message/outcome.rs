@@ -6,7 +6,7 @@
 //! Applications decide by the outcome whether they may send again. So `NotSent` is only for a message that certainly
 //! was not handled, and every doubt is `MaybeDelivered`: an unknown code, or an `OutcomeSender` that is dropped.
 //!
-//! [`Outcome`] is released as an exhaustive enum, so a new case becomes a variant of [`NotSent`] or [`Unknown`].
+//! Programs match [`Outcome`] exhaustively, so a new case becomes a variant of [`NotSent`] or [`Unknown`].
 
 use std::fmt;
 use std::future::Future;
@@ -126,7 +126,7 @@ impl fmt::Display for Outcome {
 pub struct Receipt {
     /// The outcome.
     pub outcome: Outcome,
-    /// What the handler said, up to 1 KiB. It is missing if the link broke, or the receiver is older than version 0.4.
+    /// What the handler said, up to 1 KiB. It is missing if the link broke.
     pub reason: Option<String>,
 }
 

@@ -5,8 +5,7 @@
 //! priority's index is on the wire and selects its lane, so the order of [`Priority::ALL`] must not change.
 //!
 //! The shares are the counts in [`ORDER`]. They are not on the wire, so each node may have its own. Every index must
-//! occur there, or `next` would loop for ever. A fourth priority cannot be added, because the enum is released as
-//! exhaustive.
+//! occur there, or `next` would loop for ever.
 
 use cluster_transport::transport::StreamPriority;
 

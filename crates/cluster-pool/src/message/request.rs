@@ -59,7 +59,7 @@ impl Request {
 
     /// Lets a request with an order key end when its future is dropped, as one without a key always does. It is
     /// withdrawn wherever it waits, and its handler is cancelled at its next `await`, so its key is free for the next
-    /// item. It may have been handled all the same. A receiver before version 0.9 goes on until the deadline.
+    /// item. It may have been handled all the same.
     #[must_use]
     pub const fn with_cancel_on_drop(mut self) -> Self {
         self.cancel_on_drop = true;

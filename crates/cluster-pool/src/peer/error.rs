@@ -4,9 +4,7 @@
 //! seen the request.
 //!
 //! The compiler asks for a new variant in `fate` and `blame`, but not in the `is_` methods, nor where
-//! `client/connection.rs` judges a host by its errors. The variants are released, and callers may build and match them,
-//! so they cannot get new fields. An error's text must stay if a released version's tests match it, which
-//! `cargo xtask compat` checks.
+//! `client/connection.rs` judges a host by its errors.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -8,7 +8,7 @@
 //!
 //! The last line of the text counts the outcomes of messages, including requests with an order key. `refused` means by
 //! the receiver. The line leaves out the one other outcome, `closed`, and the `rejected` messages, which were never
-//! queued. The tests of released versions match "failed 5 times in a row, last because: ", so that wording must stay.
+//! queued.
 
 use std::fmt;
 use std::net::SocketAddr;

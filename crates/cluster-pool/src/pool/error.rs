@@ -1,8 +1,8 @@
 //! Why a dial or a call to the pool failed. A [`DialError`] describes one attempt, and is shared by all callers that
 //! waited for it. A [`PoolError`] is what one caller gets. `Blamed` says whose fault each is.
 //!
-//! The texts and the promises in the comments, such as "nothing was sent", are released behaviour, on which callers
-//! base their retries. A new variant needs an arm in `blame`.
+//! Callers base their retries on the promises in the comments, such as "nothing was sent". A new variant needs an arm
+//! in `blame`.
 //!
 //! `CallerMisused` blames this side's application, which here includes a call beyond the pool's limits or after its
 //! shutdown.

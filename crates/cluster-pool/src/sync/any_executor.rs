@@ -4,8 +4,8 @@
 //! outside a runtime.
 //!
 //! The future is still polled by the caller's executor and on its thread. Each poll only enters the spare runtime, so
-//! that the timers and tasks which the future creates belong to that. The crate exports this module as `anywhere`. That
-//! path is released, and other crates of the workspace use it.
+//! that the timers and tasks which the future creates belong to that. The crate exports this module as `anywhere`, for
+//! the other crates of the workspace.
 
 use std::pin::Pin;
 use std::sync::LazyLock;

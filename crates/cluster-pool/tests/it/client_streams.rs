@@ -76,7 +76,7 @@ impl Rig {
         join_all((0..100).map(|_| self.open())).await.into_iter().map(Result::unwrap).collect()
     }
 
-    /// Opens a stream as a client of 0.7.0 does, which keeps to no limit but the server's. It says that it has 10,000.
+    /// Opens a stream as a client that keeps to no limit but the server's. It says that it has 10,000.
     async fn open_unlimited(&self) -> Option<LinkStream> {
         const STREAM: u16 = 73;
         let head = [&[12, 1, 0, 0, 0, 0, 0, 0, 0][..], &10_000_u32.to_le_bytes()].concat();

@@ -6,7 +6,7 @@ mod parties;
 mod requests;
 pub(crate) mod world;
 
-/// `cargo xtask fresh` sets another.
+/// `cargo xtask suite fresh` sets another.
 fn seed() -> u64 {
     std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("a number"))
 }

@@ -104,7 +104,7 @@ fn a_receiver_refuses_a_request_or_a_message_that_would_overflow_its_stack() {
         assert!(error.to_string().contains(STACK) && error.is_mismatch(), "{error}");
         let outcome = peer.send(Message::new(Channel(1), encoded(&start, 200_000))).await.unwrap().await;
         assert!(matches!(outcome, Outcome::NotSent(_)), "{outcome:?}");
-        // An unoptimised build of 0.8.0 overflows at about 3,700.
+        // Without the limit, an unoptimised build overflows at about 3,700.
         peer.call(request(2_500)).await.unwrap();
     });
 }

@@ -118,7 +118,7 @@ async fn a_node_without_handlers_may_begin_to_read_its_inbox_late() {
     assert!(matches!(ticket.await, Outcome::Delivered { .. }));
 }
 
-/// Refuses a stream as the released versions refuse one of an unknown kind.
+/// An application's own server, which refuses the keyed lane.
 #[derive(Debug)]
 struct KnowsNoKeys;
 
@@ -126,7 +126,7 @@ struct KnowsNoKeys;
 impl StreamServer for KnowsNoKeys {
     async fn serve(&self, _: &Link, mut stream: LinkStream) {
         let first = cluster_pool::frame::read_frame(&mut stream, 100).await.unwrap();
-        assert!(first.kind > 80, "0.3.0 knows the kind {}", first.kind);
+        assert_eq!(first.kind, 83, "a keyed lane");
         stream.recv.stop(CloseCode::UNSUPPORTED);
         stream.send.reset(CloseCode::UNSUPPORTED);
     }
@@ -137,15 +137,22 @@ async fn a_node_that_cannot_order_by_key_refuses_such_items() {
     let authority = authority("prod");
     let serving = Serving { streams: Arc::new(KnowsNoKeys), ..Serving::default() };
     let any = "127.0.0.1:0".parse().unwrap();
-    let old =
-        Node::serving(&credentials(&authority, "old"), 1, any, PoolConfig::default(), serving, QuicConfig::default());
-    let new = Node::fresh(&credentials(&authority, "new"));
+    let server = Node::serving(
+        &credentials(&authority, "server"),
+        1,
+        any,
+        PoolConfig::default(),
+        serving,
+        QuicConfig::default(),
+    );
+    let caller = Node::fresh(&credentials(&authority, "caller"));
     let (peer, driver) =
-        Peer::new(&new.pool, &Router::new(), "old".parse().unwrap(), old.pool.local_addr(), PeerConfig::new()).unwrap();
+        Peer::new(&caller.pool, &Router::new(), "server".parse().unwrap(), server.pool.local_addr(), PeerConfig::new())
+            .unwrap();
     let _driving = tokio::task::JoinSet::from_iter([driver.drive()]);
     let key = OrderKey::of("actor");
     let error = peer.call(Request::new(WORK, "", 30 * S).with_order_key(key)).await.unwrap_err();
-    assert!(error.fate() == Fate::NotSent && error.to_string().contains("version 0.4"), "{error}");
+    assert!(error.fate() == Fate::NotSent && error.to_string().contains("cannot order by key"), "{error}");
     let ticket = peer.send(Message::new(WORK, "").with_order_key(key)).await.unwrap();
     let refused = Outcome::NotSent(NotSent::Refused(CloseCode::UNSUPPORTED));
     assert_eq!(tokio::time::timeout(30 * S, ticket).await, Ok(refused));

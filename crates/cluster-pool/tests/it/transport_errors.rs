@@ -10,7 +10,7 @@ use crate::isolation::world::{Role, World};
 use crate::warnings::Warnings;
 
 /// quinn-proto 0.11.19 provides the error: it miscounts the pieces of a stream whose long and short packets are unread.
-/// Only a link with an older peer can meet that.
+/// Only a link without our own credit can meet that.
 #[tokio::test(start_paused = true)]
 async fn a_link_that_ends_with_an_error_of_quic_is_logged_with_that_error() {
     let warnings = Warnings::listen();

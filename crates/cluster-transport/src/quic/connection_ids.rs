@@ -84,7 +84,7 @@ pub(super) enum Announced {
     Control,
     /// Any other class.
     Data,
-    /// Older diallers use quinn's 20 bytes for links of both kinds.
+    /// Any other length, such as quinn's default of 20 bytes.
     Nothing,
 }
 

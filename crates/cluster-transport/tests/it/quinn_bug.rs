@@ -1,5 +1,5 @@
 //! Reproduces a bug of quinn-proto 0.11.19 with nothing but quinn, rcgen and tokio: a reader that lags ends the whole
-//! connection. `docs/dev/quinn-reports.md` has the report, and `cargo xtask drift` runs this file on the newest quinn.
+//! connection. `docs/dev/quinn-reports.md` has the report, and the suite `drift` runs this file on the newest quinn.
 
 use std::sync::Arc;
 use std::time::Duration;

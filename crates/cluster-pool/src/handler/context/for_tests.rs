@@ -1,7 +1,7 @@
 //! Public constructors for applications' unit tests: of what a handler is given and what a caller gets back, so that
 //! such a test needs no link.
 //!
-//! Despite its name, this file is part of every build and of the released API. The types are `non_exhaustive` or have
+//! Despite its name, this file is part of every build and of the public API. The types are `non_exhaustive` or have
 //! private fields, so applications cannot build them otherwise. A new field gets a neutral value here.
 
 use std::time::Duration;

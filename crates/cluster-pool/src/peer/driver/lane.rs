@@ -11,7 +11,7 @@
 //!
 //! A lane begins with a frame that names its series. `message` frames follow, or `keyed item`s on the keyed lane. The
 //! receiver sends back `settled` (pairs of number and code, in any order), a `detail` before the outcome that it
-//! belongs to, and `go away`. `docs/dev/wire.md` has the layouts. Released versions read them, so they must not change.
+//! belongs to, and `go away`. `docs/dev/wire.md` has the layouts.
 #![deny(clippy::cast_possible_truncation)]
 
 use std::collections::VecDeque;

@@ -49,8 +49,8 @@ pub(super) enum End {
     Closed,
 }
 
-/// The reason given if the receiver refuses the keyed lane.
-const NO_KEYS: &str = "it cannot order by key, which needs a member of version 0.4 or later";
+/// The reason given if the receiver refuses the keyed lane, as a `StreamServer` other than a router may.
+const NO_KEYS: &str = "it cannot order by key, because it does not serve its streams with a `Router`";
 
 type LaneOpening = Pin<Box<dyn Future<Output = Result<LinkStream, String>> + Send>>;
 

@@ -7,7 +7,7 @@
 //! A peer's `call` and a client's connection both call [`exchange`]. It makes one attempt, and leaves admission and
 //! retries to them.
 //!
-//! `docs/dev/wire.md` has the layouts and codes, which released versions rely on.
+//! `docs/dev/wire.md` has the layouts and codes.
 
 mod own_stream;
 

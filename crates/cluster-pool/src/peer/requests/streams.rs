@@ -7,8 +7,7 @@
 //! limits only the opening, and `ends` the whole life of the stream. Only `ends` is sent. Opening does not wait for an
 //! answer, so a refusal usually shows only when the stream is used.
 //!
-//! `docs/dev/wire.md` has the layouts of the frames `stream` and `stripe`. They and the number of stripes are fixed,
-//! because released versions rely on them.
+//! `docs/dev/wire.md` has the layouts of the frames `stream` and `stripe`.
 
 use std::time::Duration;
 

@@ -146,7 +146,7 @@ async fn a_clients_slow_call_delays_no_other_kind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unread_upload_delays_no_other_call_of_an_older_client() {
+async fn an_unread_upload_delays_no_other_call_of_a_client_without_our_credit() {
     Case { party: Party::UnreadUploads, count: 2, role: Role::ClientWithoutCredit }.check().await;
 }
 

@@ -37,7 +37,7 @@ pub(super) const DOWNLOAD: Channel = Channel(4);
 pub(crate) enum Role {
     Member,
     Client,
-    /// Its transport is that of 0.8.0, which has only quinn's credit.
+    /// It does not offer `+credit`, which any version may stop doing, and so has only quinn's credit.
     ClientWithoutCredit,
 }
 

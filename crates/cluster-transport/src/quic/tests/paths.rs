@@ -151,11 +151,11 @@ async fn a_control_link_sends_no_probes_for_longer_packets() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dialler_that_announces_nothing_gets_packets_for_ethernet() {
-    let older = |a: &QuicTransport| {
+    let plain = |a: &QuicTransport| {
         let mut config = a.common.config.client(&a.tls, LinkClass::Data, 0, None);
         config.initial_dst_cid_provider(Arc::new(|| ConnectionId::new(&[7; 20])));
         config
     };
-    let link = Link::dial(path(2), [DEFAULT_MAX; 2], older).await;
+    let link = Link::dial(path(2), [DEFAULT_MAX; 2], plain).await;
     assert_eq!(link.ends[ACCEPTOR].path().unwrap().mtu, ETHERNET);
 }
