@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ParsedCertificate;
 use time::OffsetDateTime;
 
-pub use super::Validity;
+use super::Validity;
 use super::{Credentials, CredentialsError, Identity, Naming, PkiError, Role, SCHEME, encoded};
 
 /// Ten years: renewing an authority affects every node.

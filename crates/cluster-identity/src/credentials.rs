@@ -9,7 +9,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 
-pub use super::NodeSecret;
+use super::NodeSecret;
 use super::chains::{Chains, TlsRole};
 use super::expiry::{authority_warning, is_authority_ending};
 use super::facts::{CertificateFacts, build_chain, validity_of};

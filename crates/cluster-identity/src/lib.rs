@@ -17,11 +17,9 @@
 //! - A [`CredentialsSource`] supplies renewed ones, and [`Revocations`] lists who is no longer admitted.
 
 mod armour;
-#[doc(hidden)]
-pub mod authority;
+mod authority;
 mod chains;
-#[doc(hidden)]
-pub mod credentials;
+mod credentials;
 #[doc(hidden)]
 pub mod crypto;
 mod encoded;
@@ -35,11 +33,9 @@ pub mod fuzzing;
 #[doc(hidden)]
 pub mod input;
 mod naming;
-#[doc(hidden)]
-pub mod pki;
+mod pki;
 mod reload;
-#[doc(hidden)]
-pub mod revocation;
+mod revocation;
 mod secret;
 mod signature_cache;
 mod signed;

@@ -20,7 +20,7 @@ use rustls::pki_types::CertificateDer;
 
 pub use report::CertificateReport;
 
-pub use super::PkiError;
+use super::PkiError;
 use super::authority::{Authority, NODE_LIFETIME};
 use super::error::RESERVED;
 use super::facts::CertificateFacts;

@@ -59,7 +59,7 @@ pub mod identity {
         Token, TokenError, TokenSource, Tokens, Validity, default_provider,
     };
     #[doc(hidden)]
-    pub use cluster_identity::{authority, cluster_of_authority, credentials, pki, revocation, sha256, words};
+    pub use cluster_identity::{cluster_of_authority, sha256, words};
 
     pub use crate::pool::renewal::{CredentialsUser, Renewal, RenewalError, RenewalStatus};
 }

@@ -87,9 +87,6 @@ use queue::SendQueue;
 use queue::flows::Flows;
 use shared::{Shared, State};
 
-#[doc(hidden)]
-pub use crate::flow::read_budget::MESSAGE_LEN_MAX;
-
 /// Events that a reader may lag behind. A flapping link causes three per cycle.
 const EVENTS_BEHIND_MAX: usize = 64;
 

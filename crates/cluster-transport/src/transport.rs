@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_identity::{Credentials, Fingerprint, Identity, Revocations, Standing};
+use cluster_identity::{Credentials, Fingerprint, Identity, ReloadError, Revocations, Standing};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use class::LinkClass;
@@ -33,9 +33,6 @@ pub use silence::Silence;
 pub use way::Way;
 
 use crate::spawn::Spawner;
-
-#[doc(hidden)]
-pub use cluster_identity::ReloadError;
 
 /// Which stream goes first when a connection has more to send than its path can carry: the one with the highest
 /// priority. Streams of equal priority take turns.

@@ -151,8 +151,8 @@ impl Credit {
         }
     }
 
-    /// Waits until a request may open a stream. It keeps this permit until the answer, or between members only until the
-    /// stream is open.
+    /// Waits until a request may open a stream. It keeps this permit until the answer, or between members only until
+    /// the stream is open.
     pub(crate) async fn request_stream(&self) -> SemaphorePermit<'_> {
         self.requests.acquire().await.expect("nobody closes it")
     }

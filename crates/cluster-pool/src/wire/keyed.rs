@@ -3,9 +3,9 @@
 //!
 //! The lane begins with [`lane`], and then carries one [`item`] after the other. Items are numbered implicitly, like
 //! messages. The receiver writes back each outcome on the same stream, after its [`detail`] if it has one. [`item`] and
-//! [`read_item`] must list the fields in the same order, and a new one goes after the length of the headers. The previous
-//! release skips it and does not send it, so read it from `later`, after `take_headers`, with a default. `HEAD_LEN`
-//! must stay, because a shorter head is an error.
+//! [`read_item`] must list the fields in the same order, and a new one goes after the length of the headers. The
+//! previous release skips it and does not send it, so read it from `later`, after `take_headers`, with a default.
+//! `HEAD_LEN` must stay, because a shorter head is an error.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster_transport::transport::CloseCode;
