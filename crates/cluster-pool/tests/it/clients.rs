@@ -59,7 +59,9 @@ async fn a_client_has_no_more_connections_than_clients_may_have() {
         match process.pool.get_or_create_at(member.addr).await {
             Ok(lease) => held.push((lease, process)),
             Err(PoolError::DialAt { source, .. }) => {
-                assert_eq!((n, source.to_string()), (2, "the peer has reached its connection limit".into()));
+                let reason = "the peer has reached its connection limit `[pool] max_per_client`, which counts all \
+                              processes with this certificate";
+                assert_eq!((n, source.to_string()), (2, reason.into()));
             }
             Err(other) => panic!("{other}"),
         }

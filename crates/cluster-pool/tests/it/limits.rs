@@ -113,7 +113,7 @@ async fn a_peer_for_whom_there_is_no_place_is_told_so() {
     let held = a.data(&others[0]).await;
     let error = others[1].pool.get_or_create(&a.name, a.addr).await.unwrap_err();
     let PoolError::Dial { source, .. } = &error else { panic!("{error}") };
-    assert_eq!(source.to_string(), "the peer has reached its connection limit");
+    assert_eq!(source.to_string(), "the peer has reached its connection limit `[pool] max_total`");
     let limits = a.pool.stats().limits;
     assert_eq!((limits.peers, limits.callers), (1, 0), "counted where the place is missing");
     // An idle connection makes room for one that a peer dials, too.
