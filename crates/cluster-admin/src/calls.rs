@@ -1,5 +1,5 @@
 //! Calls between the admin interfaces of nodes. A header keeps them from the application's handlers, which may use the
-//! same channels. Agents up to version 0.4 ignore it, and answer all the same.
+//! same channels.
 
 use std::time::Duration;
 

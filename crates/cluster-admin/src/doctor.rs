@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use cluster_manager::cluster::traits::Messenger;
-use cluster_manager::pool::router::ADMIN_HEADER;
 use cluster_manager::pool::{LinkClass, PeerError};
 use cluster_manager::{
     Channel, Cluster, Context, HandlerError, MessageError, NodeId, ProblemKind, Reply, State, TypedRequest,
@@ -60,7 +59,7 @@ pub(crate) struct Checkup {
     /// The system's limit for that buffer, if known.
     buffer_bytes_max: Option<u64>,
     sees: Vec<PeerView>,
-    /// The kind of each problem. Agents up to version 0.4 neither send this nor accept it.
+    /// The kind of each problem. An agent without problems leaves it out, as 0.9.0 does.
     #[serde(skip_serializing_if = "Vec::is_empty", skip_deserializing)]
     kinds: Vec<String>,
 }
@@ -72,10 +71,6 @@ impl Checkup {
     }
 
     fn has_lost_majority(&self) -> bool {
-        if self.kinds.is_empty() {
-            // The words of released agents cannot change any more.
-            return self.problems.iter().any(|problem| problem.contains("`cluster recover "));
-        }
         self.kinds.iter().any(|kind| kind == ProblemKind::MAJORITY_LOST.as_str())
     }
 }
@@ -159,10 +154,7 @@ pub(crate) async fn checkup(context: Context, _: Examine) -> Result<Checkup, Han
         node: member.node.to_string(),
     });
     let dropped = cluster.metrics_now().value("cluster_limits_reached_total", "socket");
-    let mut kinds = Vec::new();
-    if context.headers().get(ADMIN_HEADER).is_some() {
-        kinds.extend(health.diagnose().iter().map(|problem| problem.kind.to_string()));
-    }
+    let (kinds, problems) = health.diagnose().into_iter().map(|it| (it.kind.to_string(), it.text)).unzip();
     Ok(Checkup {
         kinds,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -170,7 +162,7 @@ pub(crate) async fn checkup(context: Context, _: Examine) -> Result<Checkup, Han
         settings: config.shared().into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
         longest_path_ms: millis(config.swim.probe_timeout),
         ready: health.is_ready(),
-        problems: health.problems(),
+        problems,
         packets_dropped: dropped.unwrap_or_default() as u64,
         buffer_bytes_max: std::fs::read_to_string("/proc/sys/net/core/rmem_max")
             .ok()

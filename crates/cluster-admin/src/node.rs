@@ -55,8 +55,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// - The node refuses a text from `cluster send`, unless `CLUSTER_EVENTS` is set or `cluster events` is reading.
 /// - Discovery with `srv:` needs the Cargo feature `srv`.
 ///
-/// No command runs one of your handlers, whatever channels you use, unless it comes from version 0.4 or earlier. You do
-/// see what commands change: member keys, metadata, locks, and the event of a `cluster broadcast`.
+/// No command runs one of your handlers, whatever channels you use. You do see what commands change: member keys,
+/// metadata, locks, and the event of a `cluster broadcast`.
 ///
 /// # Exit codes and restarts
 /// A restart does not cure an invalid setting, so the shipped systemd unit does not restart a process that exits with

@@ -13,7 +13,7 @@ static IS_RUNNING: AtomicBool = AtomicBool::new(false);
 /// Reports a change of the agent's state.
 fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = send_to_abstract(states).unwrap_or_else(|| sd_notify::notify(states)) {
-        tracing::warn!(target: "cluster::notify", %error, "cannot send the agent's status to NOTIFY_SOCKET");
+        tracing::warn!(%error, "cannot send the agent's status to NOTIFY_SOCKET");
     }
 }
 

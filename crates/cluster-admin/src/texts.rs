@@ -36,7 +36,7 @@ pub(crate) fn channel() -> broadcast::Sender<Arc<Heard>> {
 /// Adds the handlers for these messages.
 pub(crate) fn serve(router: &Router, sender: broadcast::Sender<Arc<Heard>>) -> Result<(), ChannelTaken> {
     let take = move |from: Context, Text(text): Text| {
-        tracing::info!(target: "cluster::texts", from = %from.node(), len = text.len(), "received a text message");
+        tracing::info!(from = %from.node(), len = text.len(), "received a text message");
         let sent = sender.send(Arc::new(Heard { from: from.node().clone(), text }));
         async move { sent.map(drop).map_err(|_nobody| HandlerError::rejected("nobody reads this agent's output")) }
     };

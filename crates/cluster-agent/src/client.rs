@@ -90,14 +90,11 @@ pub(crate) async fn health(agent: &Agent, args: HealthArgs) -> Result<(), Failur
         live: bool,
         ready: bool,
         problems: Vec<String>,
-        /// Empty before 0.5.0, and at an address that hides the problems.
-        #[serde(default)]
+        /// Empty at an address that hides the problems.
         diagnosis: Vec<Problem>,
         others: usize,
         lost: usize,
-        #[serde(default)]
         tokens: Vec<String>,
-        #[serde(default)]
         drained: bool,
     }
     let path = if args.live { "/healthz" } else { "/readyz" };

@@ -128,7 +128,7 @@ impl BoundedListener {
             match self.listener.accept().await {
                 Ok(accepted) => {
                     if has_warned {
-                        tracing::warn!(target: "cluster::admin::bounded", "accepting connections on the admin address again");
+                        tracing::warn!("accepting connections on the admin address again");
                     }
                     return accepted;
                 }
@@ -136,7 +136,7 @@ impl BoundedListener {
                 Err(error) if is_of_the_caller(&error) => {}
                 Err(error) => {
                     if !has_warned {
-                        tracing::error!(target: "cluster::admin::bounded", %error, "cannot accept connections on the admin address; retrying every 100 ms");
+                        tracing::error!(%error, "cannot accept connections on the admin address; retrying every 100 ms");
                         has_warned = true;
                     }
                     tokio::time::sleep(AGAIN).await;

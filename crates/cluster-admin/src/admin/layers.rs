@@ -1,7 +1,7 @@
 //! `/layers`: the routes that layers add for their groups of shards. Any node takes a request, and passes it to a member
 //! that has the layer, so an agent needs none of its code.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ impl TypedRequest for AskLayer {
 /// `None` if the member does not serve that group with that layer.
 type LayerReply = Option<Result<String, LayerError>>;
 
-/// The name cannot travel among the parameters, because a node of 0.6.0 passes on whatever its visitor has put there.
+/// A change. The name travels apart from the parameters, which are whatever the visitor has sent.
 #[derive(Debug, Serialize, Deserialize)]
 struct AskLayerAs {
     operator: String,
@@ -78,7 +78,7 @@ pub(crate) fn serve(router: &Router) -> Result<(), ChannelTaken> {
         let (cluster, layers) = layers_for(&from, &name)?;
         let mut groups = join_all(layers.iter().map(|layer| layer.status())).await;
         let problems = cluster.health().await.diagnose();
-        // The released reply has room for the kinds only in its JSON.
+        // The reply that 0.9.0 reads has room for the kinds only in its JSON.
         for group in groups.iter_mut().filter_map(Value::as_object_mut) {
             group.insert("node_problem_kinds".into(), problems.iter().map(|problem| problem.kind.as_str()).collect());
         }
@@ -179,7 +179,7 @@ pub(super) async fn status(
     }
     let asked = servers.into_iter().map(|node| async move {
         let answer = calls::ask(cluster, &node, request, STATUS_TIMEOUT).await;
-        let silence = answer.as_ref().err().map(|error| why_silent(&node, error));
+        let silence = answer.as_ref().err().map(|error| calls::in_words(&node, error));
         let (problems, groups) = answer.unwrap_or_default();
         let groups = serde_json::from_str(&groups).unwrap_or_default();
         LayerStatus { node: node.to_string(), silence, problems, groups }
@@ -187,13 +187,6 @@ pub(super) async fn status(
     let mut all: Vec<LayerStatus> = stream::iter(asked).buffer_unordered(AT_ONCE).collect().await;
     all.sort_by(|a, b| a.node.cmp(&b.node));
     Ok(Json(all))
-}
-
-fn why_silent(node: &NodeId, error: &cluster_manager::MessageError) -> String {
-    if error.is_unsupported() {
-        return format!("{node} has no admin interface, or one that is older than 0.6");
-    }
-    calls::in_words(node, error)
 }
 
 pub(super) async fn read(
@@ -244,10 +237,8 @@ async fn ask_in_turn(
     let timeout = if request.may_change { CHANGE_TIMEOUT } else { READ_TIMEOUT };
     let absent = format!("no member serves a group {group:?} with the layer {layer:?}: see `cluster shards`");
     let mut refused = Refused::new(StatusCode::NOT_FOUND, absent);
-    let mut attempts = VecDeque::from_iter(servers.into_iter().map(|node| (node, operator.clone())));
-    while let Some((node, operator)) = attempts.pop_front() {
-        let is_named = operator.is_some();
-        let reply = match operator {
+    for node in servers {
+        let reply = match operator.clone() {
             Some(operator) => calls::ask(messenger, &node, &AskLayerAs { operator, call: call.clone() }, timeout).await,
             None => calls::ask(messenger, &node, &call, timeout).await,
         };
@@ -257,10 +248,8 @@ async fn ask_in_turn(
                 return serde_json::from_str(&json).map(Json).map_err(|e| Refused::new(StatusCode::BAD_GATEWAY, e));
             }
             Ok(Some(Err(error))) => return Err(refusal(error)),
-            // A node of 0.6.0 takes no name, so it is asked only if no newer one answers.
-            Err(error) if is_named && error.is_unsupported() => attempts.push_back((node, None)),
             Err(error) => {
-                refused = Refused::new(StatusCode::BAD_GATEWAY, why_silent(&node, &error));
+                refused = Refused::new(StatusCode::BAD_GATEWAY, calls::in_words(&node, &error));
                 let may_be_at_work = error.fate() != Fate::NotSent && !error.is_unsupported();
                 if may_be_at_work {
                     break;
@@ -293,7 +282,6 @@ mod tests {
     type Step = (&'static str, Channel, Result<Reply, MessageError>);
 
     const NAMED: Channel = AskLayerAs::CHANNEL;
-    const UNNAMED: Channel = AskLayer::CHANNEL;
 
     /// The status of a change that the servers `a` and `b` are asked for. Exactly these calls must be made, in order.
     async fn status_after(steps: impl IntoIterator<Item = Step>) -> u16 {
@@ -318,7 +306,8 @@ mod tests {
     #[tokio::test]
     async fn a_change_that_was_not_handled_goes_to_the_next_server() {
         let gone = MessageError::NotAMember { node: node("a") };
-        for first in [Err(gone), Err(refused("a", CloseCode::DRAINING)), Ok(reply::<AskLayer>(&None))] {
+        let [draining, no_interface] = [CloseCode::DRAINING, CloseCode::UNSUPPORTED].map(|code| refused("a", code));
+        for first in [Err(gone), Err(draining), Err(no_interface), Ok(reply::<AskLayer>(&None))] {
             assert_eq!(status_after([("a", NAMED, first), ("b", NAMED, Ok(done()))]).await, 200);
         }
     }
@@ -328,13 +317,6 @@ mod tests {
         assert_eq!(status_after([("a", NAMED, Err(timed_out("a")))]).await, 502);
         let conflict = reply::<AskLayer>(&Some(Err(LayerError::Conflict(String::new()))));
         assert_eq!(status_after([("a", NAMED, Ok(conflict))]).await, 409);
-    }
-
-    #[tokio::test]
-    async fn a_server_that_takes_no_operators_name_is_asked_last_without_it() {
-        let old = ("a", NAMED, Err(refused("a", CloseCode::UNSUPPORTED)));
-        let without_group = ("b", NAMED, Ok(reply::<AskLayer>(&None)));
-        assert_eq!(status_after([old, without_group, ("a", UNNAMED, Ok(done()))]).await, 200);
     }
 
     #[tokio::test]

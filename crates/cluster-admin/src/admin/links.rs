@@ -46,7 +46,7 @@ pub(crate) fn serve(router: &Router, operators: Vec<NodeId>, parts: Parts) -> Re
                 }
             };
             if let Err(error) = ended {
-                tracing::debug!(target: "cluster::admin::links", client = %context.node(), %error, "an admin response was not completed");
+                tracing::debug!(client = %context.node(), %error, "an admin response was not completed");
             }
         }
     };

@@ -68,13 +68,13 @@ impl Listening {
         let log = |error: &io::Error| match error.kind() {
             // As in many containers.
             NotFound | ReadOnlyFilesystem | Unsupported => {
-                tracing::info!(target: "cluster::admin::listening", %error, "there is no directory for a default socket")
+                tracing::info!(%error, "there is no directory for a default socket")
             }
             _ if !is_agent => {
-                tracing::info!(target: "cluster::admin::listening", %error, "commands will not find this node at the default socket: set CLUSTER_ADMIN")
+                tracing::info!(%error, "commands will not find this node at the default socket: set CLUSTER_ADMIN")
             }
             _ => {
-                tracing::warn!(target: "cluster::admin::listening", %error, "commands will not find this agent at the default socket: give it --admin")
+                tracing::warn!(%error, "commands will not find this agent at the default socket: give it --admin")
             }
         };
         Socket::bind_default().inspect_err(log).ok().map(|socket| Self::Socket(socket, Role::Operate))

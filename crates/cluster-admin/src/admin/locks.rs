@@ -159,7 +159,7 @@ async fn report(term: Term, news: Option<mpsc::Sender<Event>>, unconfirmed: impl
     };
     tokio::select! {
         biased;
-        () = unconfirmed => tracing::warn!(target: "cluster::admin::locks", name = term.name(), "a lock is released because its client has not confirmed it"),
+        () = unconfirmed => tracing::warn!(name = term.name(), "a lock is released because its client has not confirmed it"),
         () = announce => {}
     }
 }

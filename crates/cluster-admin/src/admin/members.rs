@@ -74,7 +74,7 @@ fn having(pair: Option<String>) -> Answer<impl Fn(&MemberInfo) -> bool> {
     Ok(move |info: &MemberInfo| pair.as_ref().is_none_or(|(key, value)| info.metadata.value(key) == Some(value)))
 }
 
-// Unknown parameters are ignored, as in the released versions.
+// Unknown parameters are ignored.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(super) struct ListQuery {
     /// Only the members in this state.

@@ -144,6 +144,6 @@ pub(super) async fn drain(
         return Err(Refused::new(StatusCode::CONFLICT, words));
     }
     cluster.set_drained(drained);
-    tracing::info!(target: "cluster::admin::shards", drained, "an operator has changed whether this node takes shards");
+    tracing::info!(drained, "an operator has changed whether this node takes shards");
     Ok(Json(DrainedNode { node: node.to_string() }))
 }

@@ -8,7 +8,7 @@ use cluster_manager::ProblemKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Examinee, Silence, States};
+use super::{Answer, Checkup, Examinee, Silence, States};
 use crate::plain::plain;
 use crate::spans::in_words;
 
@@ -32,8 +32,7 @@ pub enum Level {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     pub level: Level,
-    /// A stable name for programs. It is empty for what an agent up to version 0.4 reports.
-    #[serde(default)]
+    /// A stable name for programs.
     pub(crate) kind: String,
     /// The nodes that it is about.
     pub(crate) nodes: Vec<String>,
@@ -124,8 +123,8 @@ fn silent(examinees: &[Examinee]) -> Vec<Finding> {
         kind: "no_admin_interface".into(),
         level: Level::Note,
         nodes: non_agents,
-        what: "not an agent of this version: its view is unknown".into(),
-        remedy: "upgrade it if it is an agent; an application can report through the crate cluster-admin".into(),
+        what: "it has no admin interface, so its view is unknown".into(),
+        remedy: "an application can report through the crate cluster-admin".into(),
     });
     unreachable.chain(gone).chain(non_agents).collect()
 }
@@ -151,10 +150,11 @@ fn own_problems(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
     let mut by_problem: BTreeMap<&str, Finding> = BTreeMap::new();
     let mut ranks = BTreeMap::new();
     for (node, answer) in answers {
-        for (index, problem) in answer.checkup.problems.iter().enumerate() {
+        let Checkup { problems, kinds, .. } = &answer.checkup;
+        for (index, (problem, kind)) in problems.iter().zip(kinds).enumerate() {
             let finding = by_problem.entry(problem).or_insert_with(|| Finding {
-                level: Level::Problem,
-                kind: String::new(),
+                level: if NOTES.iter().any(|note| note.as_str() == kind) { Level::Note } else { Level::Problem },
+                kind: kind.clone(),
                 nodes: Vec::new(),
                 what: problem.clone(),
                 remedy: String::new(),
@@ -162,12 +162,6 @@ fn own_problems(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
             let rank = ranks.entry(problem.as_str()).or_insert(index);
             *rank = index.min(*rank);
             finding.nodes.push((*node).to_owned());
-            if let Some(kind) = answer.checkup.kinds.get(index) {
-                finding.kind.clone_from(kind);
-                if NOTES.iter().any(|note| note.as_str() == kind) {
-                    finding.level = Level::Note;
-                }
-            }
         }
     }
     let mut found = Vec::from_iter(by_problem.into_values());
@@ -220,8 +214,7 @@ fn settings(answers: &BTreeMap<&str, &Answer>) -> Vec<Finding> {
         let words = values.iter().map(|(value, nodes)| format!("{value} at {}", some(nodes))).collect::<Vec<_>>();
         // Agents of different versions compare settings by these names, so they are translated only here.
         let name = match name {
-            // The manual says "failure timeout", but scripts find this finding by its released words.
-            "silence that is forgiven" => "pause budget",
+            "silence that is forgiven" => "failure timeout",
             "death known by lifelines" => "lifelines",
             name => name,
         };
@@ -338,7 +331,7 @@ fn versions(answers: &BTreeMap<&str, &Answer>) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Checkup, PeerView, beyond};
+    use super::super::{PeerView, beyond};
     use super::*;
     use std::time::Duration;
 
@@ -400,6 +393,7 @@ mod tests {
             ("two ail", |all| {
                 for examinee in &mut all[1..] {
                     answer(examinee).checkup.problems = vec!["2 of 4 control links are down".into()];
+                    answer(examinee).checkup.kinds = vec!["links_down".into()];
                 }
             }),
             ("a clock", |all| answer(&mut all[0]).clock_ahead_ms = -12_300),

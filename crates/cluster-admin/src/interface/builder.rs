@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use cluster_manager::types::sync::Mutex;
-use cluster_manager::{ChannelTaken, Cluster, NodeId, ProblemKind, Router};
+use cluster_manager::{Cluster, NodeId, ProblemKind, Router};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -166,18 +166,12 @@ impl Bound {
         let mut parts = Parts::new(leave.clone(), texts.clone(), settings);
         parts.metrics_port = builder.metrics.map(|addr| addr.port());
 
-        let add_handlers = |router: &Router| -> Result<(), ChannelTaken> {
-            if let Some(operators) = &builder.operators {
-                admin::serve_clients(router, operators.clone(), parts.clone())?;
-            }
-            texts::serve(router, texts.clone())
-        };
         let handlers = Router::new();
-        add_handlers(&handlers).and_then(|()| admin::serve_layers(&handlers)).map_err(Failure::new)?;
-        if builder.is_agent() {
-            // Agents and commands up to version 0.4 call the channels of applications.
-            add_handlers(cluster.router()).map_err(Failure::new)?;
+        if let Some(operators) = builder.operators {
+            admin::serve_clients(&handlers, operators, parts.clone()).map_err(Failure::new)?;
         }
+        texts::serve(&handlers, texts.clone()).map_err(Failure::new)?;
+        admin::serve_layers(&handlers).map_err(Failure::new)?;
 
         let application = Handle::current();
         let runtime = thread.as_ref().map_or(&application, ServerThread::runtime).clone();

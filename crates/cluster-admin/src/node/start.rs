@@ -33,7 +33,6 @@ pub(crate) async fn prepare(settings: &Settings) -> Result<ClusterBuilder, Failu
         && !roster.contains(node)
     {
         tracing::warn!(
-            target: "cluster::agent",
             "{}: the roster {roster} lacks this node, so {node} does not vote: list the voters by name, and give other members no roster",
             origin("roster")
         );
@@ -42,7 +41,7 @@ pub(crate) async fn prepare(settings: &Settings) -> Result<ClusterBuilder, Failu
     let builder = with_address(builder, settings).await?;
     if matches!(settings.keys, Keys::Token(_, Some(_))) {
         tracing::warn!(
-            target: "cluster::agent", "a token is accepted beside this node's certificate: restart without it once every node has one"
+            "a token is accepted beside this node's certificate: restart without it once every node has one"
         );
     }
     let builder = settings.discover.iter().fold(builder, |builder, discover| discover.add_to(builder));

@@ -177,7 +177,6 @@ async fn messages(agent: &Agent, args: MessagesArgs) -> Result<(), Failure> {
 
 async fn retry(agent: &Agent, RetryArgs { message, ignore_unknown_fields }: RetryArgs) -> Result<(), Failure> {
     let mut request = parameters(&message);
-    // A node of 0.6.0 refuses this parameter, so a plain retry leaves it out.
     if ignore_unknown_fields {
         request["unknown_fields"] = json!("ignore");
         print_before_loss(agent, &message).await?;

@@ -23,8 +23,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Default, Deserialize)]
 pub(super) struct Leaders {
     roster: Option<Vec<String>>,
-    /// An agent of 0.3.0 tells neither these nor the quorum.
-    #[serde(default)]
     voters: Vec<String>,
     quorum: Option<Quorum>,
     leaders: Vec<Leader>,
@@ -62,7 +60,7 @@ impl Leaders {
 
     /// What a wait at the agent `own` has reached, or why it goes on. Only a voter knows first-hand who votes.
     fn check_roster(&self, own: &str, named: Option<&[String]>) -> Result<String, String> {
-        let no_voter = || format!("{own} cannot tell who votes: ask a voter of version 0.4 or later");
+        let no_voter = || format!("{own} cannot tell who votes: ask a voter");
         let unfinished = || self.roster_lines().join("; ");
         let Quorum { in_force, missing, .. } = self.quorum.as_ref().ok_or_else(no_voter)?;
         let wanted = named.or(self.roster.as_deref());

@@ -36,7 +36,7 @@ struct State {
     problems: Vec<String>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Deserialize)]
 struct Leaders {
     leaders: Vec<Leader>,
 }
@@ -61,8 +61,7 @@ pub(crate) async fn top(agent: &Agent, args: TopArgs) -> Result<(), Failure> {
     let look = async || -> Result<Vec<String>, Failure> {
         let Answer { body, .. } = AdminRequest::get("/readyz").of(agent).await?;
         let members = AdminRequest::get("/members").of(agent).await?.success()?;
-        // An agent before 0.3.0 has no locks.
-        let Leaders { leaders } = parsed(&AdminRequest::get("/leaders").of(agent).await?.body).unwrap_or_default();
+        let Leaders { leaders } = parsed(&AdminRequest::get("/leaders").of(agent).await?.success()?)?;
         Ok(lines(&parsed(&body)?, &leaders, table::rows(&members)?))
     };
     let mut seen = look().await?;

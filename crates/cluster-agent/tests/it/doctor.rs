@@ -39,7 +39,7 @@ fn a_doctor_hears_everybody_and_says_what_does_not_fit_together() {
         })
     };
     assert!(about("n2", "did not report its status: no reply from n2 within 1.5s"), "{findings:#?}");
-    assert!(about("n4", "pause budget: 15s at n4, 6s 300ms at n1, n3"), "{findings:#?}");
+    assert!(about("n4", "failure timeout: 15s at n4, 6s 300ms at n1, n3"), "{findings:#?}");
 }
 
 #[test]

@@ -242,7 +242,7 @@ fn unready_replica(kind: &str, text: &str) -> Router {
     let health = json!({
         "node": "n1", "live": true, "ready": false, "problems": [text], "diagnosis": diagnosis, "lost": 0, "shards": [{}],
     });
-    let mut group = json!({ "group": "g", "shards": 1, "shards_owned": 0, "busiest_keys": [] });
+    let mut group = json!({ "group": "g", "shards": 1, "shards_owned": 0, "busiest_keys": [], "problems": [] });
     for name in ["messages", "request_errors", "message_errors", "store_errors"] {
         group["history"][format!("{name}_per_second")] = json!([]);
     }

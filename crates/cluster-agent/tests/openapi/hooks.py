@@ -1,4 +1,4 @@
-"""Leaves out three forms that the description does not offer, but that the agent accepts for clients of released versions."""
+"""Leaves out three forms that the description does not offer, but that the agent accepts."""
 
 import schemathesis
 

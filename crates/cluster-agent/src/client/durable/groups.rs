@@ -15,7 +15,6 @@ const KEYS_SHOWN: usize = 5;
 #[derive(Deserialize)]
 pub(super) struct Server {
     silence: Option<String>,
-    #[serde(default)]
     problems: Vec<String>,
     groups: Vec<Part>,
 }
@@ -33,8 +32,6 @@ struct Part {
     commit_ms: Option<f64>,
     backlog: u64,
     is_backlog_counted: bool,
-    /// A node of 0.6.0 does not say.
-    #[serde(default)]
     is_store_failing: bool,
     failing: u64,
     lag_ms: u64,
@@ -123,14 +120,15 @@ mod tests {
     #[test]
     fn rates_are_added_and_times_are_weighted_by_them() {
         let server = |rate: u32, ms: u32, key: &str| {
-            json!({ "groups": [{
+            json!({ "problems": [], "groups": [{
                 "group": "g", "shards": 8, "shards_owned": 3, "requests_per_second": rate, "messages_per_second": 0,
                 "handler_runs_per_second": rate, "commits_per_second": 0, "handler_ms": ms, "commit_ms": null,
-                "backlog": 5, "is_backlog_counted": ms == 1, "failing": 1, "lag_ms": 20_000 * ms,
-                "busiest_keys": [{ "key": key, "requests_per_second": rate }],
+                "backlog": 5, "is_backlog_counted": ms == 1, "is_store_failing": false, "failing": 1,
+                "lag_ms": 20_000 * ms, "busiest_keys": [{ "key": key, "requests_per_second": rate }],
             }] })
         };
-        let servers = json!([server(10, 5, "a\n"), server(30, 1, "b"), { "silence": "c is late", "groups": [] }]);
+        let silent = json!({ "silence": "c is late", "problems": [], "groups": [] });
+        let servers = json!([server(10, 5, "a\n"), server(30, 1, "b"), silent]);
         let shown = text(serde_json::from_value(servers).unwrap());
         let lines = Vec::from_iter(shown.lines().skip(1).map(|line| Vec::from_iter(line.split_whitespace()).join(" ")));
         let busiest = r#"busiest keys of g: b (30.0/s), "a\n" (10.0/s)"#;

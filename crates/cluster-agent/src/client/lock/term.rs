@@ -58,10 +58,10 @@ impl<'a> Term<'a> {
         let name = args.name.as_str();
         let limit = args.timeout.map_or(Duration::MAX, Into::into);
         let (token, events) = if args.try_once || limit.is_zero() {
-            elected(agent, json!({ "name": name, "try": true })).await?
+            elected(agent, json!({ "name": name, "confirm": true, "try": true })).await?
         } else {
             // Lasts through the diagnosis, because an agent that does not vote follows the voters only while it asks.
-            let mut waiting = pin!(elected(agent, json!({ "name": name })));
+            let mut waiting = pin!(elected(agent, json!({ "name": name, "confirm": true })));
             match timeout(limit, &mut waiting).await {
                 Ok(elected) => elected?,
                 Err(_elapsed) => return Err(diagnose(agent, name).await),
@@ -154,7 +154,7 @@ async fn confirm(agent: &Agent, name: &str, token: u64) -> Result<Instant, Failu
 #[derive(Deserialize)]
 struct Event {
     token: u64,
-    /// An agent of 0.3.0 gives none.
+    /// Only `stopping` has one.
     reason: Option<String>,
 }
 
@@ -178,15 +178,8 @@ struct Events {
 impl Events {
     async fn open(agent: &Agent, body: &Value) -> Result<Self, LockError> {
         let patience = if body["try"] == true { ATTEMPT_TIMEOUT } else { Duration::ZERO };
-        let post = |body| AdminRequest::post("/lock", Some(body)).with_timeout(patience).stream_or_refusal(agent);
-        let mut confirmed = body.clone();
-        confirmed["confirm"] = true.into();
-        let mut answer = post(confirmed).await.map_err(unavailable)?;
-        // An agent of 0.3.0 knows no confirmation, and runs on after its package was upgraded.
-        if matches!(answer, Err((StatusCode::BAD_REQUEST, _))) {
-            answer = post(body.clone()).await.map_err(unavailable)?;
-        }
-        match answer {
+        let request = AdminRequest::post("/lock", Some(body.clone())).with_timeout(patience);
+        match request.stream_or_refusal(agent).await.map_err(unavailable)? {
             Ok(stream) => Ok(Self { stream, unread: Vec::new() }),
             Err((StatusCode::LOCKED, why)) => Err(LockError::Taken(format!("was not acquired: {why}"))),
             Err((StatusCode::CONFLICT | StatusCode::SERVICE_UNAVAILABLE, why)) => Err(unavailable(why)),
