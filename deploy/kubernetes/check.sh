@@ -85,10 +85,3 @@ done >kubelet.log 2>&1 &
 sh "$manifests/restart.sh" voter
 [ "$(uids | grep -cvxF "$before")" = 3 ]
 echo "ok    if the new pods get ready, it replaces all three, also when two were down"
-
-kubectl create namespace upgrade
-kubectl config set-context check --namespace upgrade
-grep -v updateStrategy "$manifests/voters.yaml" | kubectl apply --server-side -f -
-grep '^kubectl patch statefulset voter' "$manifests/../../docs/reference/older-versions.md" | sh
-kubectl apply --server-side -f "$manifests/voters.yaml"
-echo "ok    after the manual's patch, voters with rolling updates accept the manifest"

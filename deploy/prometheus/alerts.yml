@@ -91,12 +91,10 @@ groups:
 
       - alert: ClusterStoredMessagesStuck
         # Fires when messages or timers of durable state keep failing, or are over a minute late.
-        # A running handler adds nothing to the queue lag. Nodes of 0.6.0 and earlier have only the message lag.
+        # A running handler adds nothing to the queue lag.
         expr: |
           sum by (job, namespace, app, group) (increase(cluster_durable_messages_failed_total[5m])) > 0
-          or max by (job, namespace, app, group) (
-            max_over_time(cluster_durable_queue_lag_seconds[5m])
-            or max_over_time(cluster_durable_message_lag_seconds[5m])) > 60
+          or max by (job, namespace, app, group) (max_over_time(cluster_durable_queue_lag_seconds[5m])) > 60
         for: 10m
         labels: { severity: ticket }
         annotations:
@@ -121,10 +119,8 @@ groups:
 
       - alert: ClusterCertificateExpires
         # Fires when a certificate is in the last twentieth of its life.
-        # Some certificates last an hour, some a year. Agents of 0.2.0 do not say how long: for them, two weeks tell.
-        expr: |
-          cluster_certificate_seconds
-            < 0.05 * (cluster_certificate_span_seconds or max_over_time(cluster_certificate_seconds[2w:1h]))
+        # Some certificates last an hour, some a year.
+        expr: cluster_certificate_seconds < 0.05 * cluster_certificate_span_seconds
         for: 1m
         labels: { severity: page }
         annotations:
@@ -207,10 +203,7 @@ groups:
         # Fires when a certificate for more than two weeks is in its last week, or a renewal has failed in the last hour.
         # A certificate that lasts less than two weeks is renewed automatically.
         expr: |
-          cluster_certificate_seconds < 7 * 86400 and (
-            cluster_certificate_span_seconds > 14 * 86400
-            or max_over_time(cluster_certificate_seconds[2w:1h]) > 7 * 86400 unless cluster_certificate_span_seconds
-          )
+          cluster_certificate_seconds < 7 * 86400 and cluster_certificate_span_seconds > 14 * 86400
           or increase(cluster_certificate_renewal_failures_total[1h]) > 0
         labels: { severity: ticket }
         annotations:

@@ -111,6 +111,9 @@ tests:
       - { series: 'cluster_certificate_seconds{job="db",node="a"}', values: 626400-60x1440 }
       - { series: 'cluster_certificate_seconds{job="db",node="b"}', values: 86400-60x1440 }
       - { series: 'cluster_certificate_seconds{job="db",node="c"}', values: 86400-60x1320 86400-60x120 }
+      - { series: 'cluster_certificate_span_seconds{job="db",node="a"}', values: 31536000x1440 }
+      - { series: 'cluster_certificate_span_seconds{job="db",node="b"}', values: 86400x1440 }
+      - { series: 'cluster_certificate_span_seconds{job="db",node="c"}', values: 86400x1440 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 5h, exp_samples: [] }
       - expr: ALERTS
@@ -257,7 +260,7 @@ tests:
       - { series: 'cluster_durable_messages_failed_total{job="db",node="a",group="always"}', values: 0+1x20 }
       - { series: 'cluster_durable_requests_failed_total{job="db",node="a",group="once"}', values: 0x17 1x2 }
       - { series: 'cluster_durable_requests_failed_total{job="db",node="a",group="always"}', values: 0+1x20 }
-      - { series: 'cluster_durable_message_lag_seconds{job="db",node="a",group="late"}', values: 0+30x20 }
+      - { series: 'cluster_durable_queue_lag_seconds{job="db",node="a",group="late"}', values: 0+30x20 }
       - { series: 'cluster_durable_queue_lag_seconds{job="db",node="b",group="late"}', values: 0x20 }
       - { series: 'cluster_durable_message_lag_seconds{job="db",node="a",group="long call"}', values: 0+60x20 }
       - { series: 'cluster_durable_queue_lag_seconds{job="db",node="a",group="long call"}', values: 0x20 }
