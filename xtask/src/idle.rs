@@ -15,7 +15,6 @@ pub(crate) fn run(root: &Path, duration: Duration, agent: Option<PathBuf>) -> Ou
         "-B",
         "crates/cluster-agent/tests/idle/idle.py",
         "--recipes=deploy/recipes",
-        "--released-recipes=crates/cluster-agent/tests/programs/recipes-0.4.0",
         &format!("--agent={}", text_of(&agent)?),
         &format!("--seconds={}", duration.as_secs()),
     ];

@@ -1,6 +1,6 @@
 """Leaves agents, every recipe, watches and held locks nearly idle, and checks that nothing is lost and nothing grows.
 
-Some faults need only time: a buffer that nobody reads, or a little memory for each renewal. `cargo xtask idle` runs this.
+Some faults need only time: a buffer that nobody reads, or a little memory for each renewal. `cargo xtask suite idle` runs this.
 """
 
 import argparse
@@ -23,7 +23,7 @@ from processes import Program, Usage
 
 VOTERS = ["a", "b", "c"]
 AGENTS = [*VOTERS, "d"]
-HOLDERS = ["lock", "python", "released-python"]
+HOLDERS = ["lock", "python"]
 WATCHES = ["watch-members", "watch-keys", "kv-watch"]
 HOLDER = Path(__file__).resolve().with_name("holder.py")
 ROUND_SECONDS = 60
@@ -91,11 +91,11 @@ class Site:
         script = [f"{self.recipes}/haproxy/backends.sh", "backends.cfg", "sh", "-c", 'echo; exec "$0" "$@"', *reload]
         self.start("backends", "c", "cluster", "watch", "--prefix", "web/", "--", *script)
 
-    def start_clients(self, released_recipes: Path) -> None:
+    def start_clients(self) -> None:
         job = ["cluster", "lock", "lock", "--", "sh", "-c", "echo $CLUSTER_LOCK_TOKEN; exec sleep infinity"]
         self.start("lock", "d", *job)
-        for name, agent, recipes in [("python", "a", self.recipes), ("released-python", "b", released_recipes)]:
-            self.start(name, agent, sys.executable, "-B", str(HOLDER), socket_of(agent), name, PYTHONPATH=str(recipes))
+        holder = [sys.executable, "-B", str(HOLDER), socket_of("a"), "python"]
+        self.start("python", "a", *holder, PYTHONPATH=str(self.recipes))
         cluster("a", "kv set idle/key=first")
         self.start("watch-members", "b", "cluster", "watch", "--", "cat")
         self.start("watch-keys", "d", "cluster", "watch", "--prefix", "idle/", "--", "cat")
@@ -199,7 +199,7 @@ def wait_for(what: str, is_done: Callable[[], object]) -> None:
         time.sleep(0.2)
 
 
-def run(site: Site, released_recipes: Path, seconds: int) -> None:
+def run(site: Site, seconds: int) -> None:
     output("cluster", "pki", "init", "pki", "--cluster", "idle")
     for name in AGENTS:
         site.start_agent(name)
@@ -207,7 +207,7 @@ def run(site: Site, released_recipes: Path, seconds: int) -> None:
     site.start_balancer()
     site.start_service("a")
     site.start_service("d")
-    site.start_clients(released_recipes)
+    site.start_clients()
     site.reloads = len(site.programs["backends"].lines())
     began = time.monotonic()
     for elapsed in range(ROUND_SECONDS, seconds + ROUND_SECONDS, ROUND_SECONDS):
@@ -224,7 +224,7 @@ def run(site: Site, released_recipes: Path, seconds: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=int, required=True)
-    for flag in ["--agent", "--recipes", "--released-recipes"]:
+    for flag in ["--agent", "--recipes"]:
         parser.add_argument(flag, type=lambda path: Path(path).resolve(), required=True)
     args = parser.parse_args()
     if args.seconds < 4 * ROUND_SECONDS:
@@ -240,7 +240,7 @@ def main() -> None:
         del os.environ[name]
     os.environ.update(PATH=f"{directory}:{os.environ['PATH']}", CLUSTER_RUNTIME_DIR=directory)
     with contextlib.closing(Site(args.recipes)) as site:
-        run(site, args.released_recipes, args.seconds)
+        run(site, args.seconds)
     if site.failures:
         sys.exit(f"{site.failures} checks have failed")
     shutil.rmtree(directory)

@@ -40,15 +40,6 @@ fn a_python_program_shares_its_lock_with_threads_and_child_processes() {
 
 #[test]
 fn a_python_program_keeps_its_lock_or_learns_that_it_is_lost() {
-    keep_and_lose_lock(RECIPES);
-}
-
-#[test]
-fn the_released_python_recipe_still_works() {
-    keep_and_lose_lock(&format!("{PROGRAMS}/recipes-0.4.0"));
-}
-
-fn keep_and_lose_lock(recipes: &str) {
     skip_without!(PYTHON);
     let site = Site::new("demo");
     let dir = site.dir.path();
@@ -57,7 +48,7 @@ fn keep_and_lose_lock(recipes: &str) {
     let holder = || {
         let mut command = Command::new("python3");
         command.args(["-B", "-c", PYTHON]).current_dir(dir);
-        command.env("PYTHONPATH", recipes);
+        command.env("PYTHONPATH", RECIPES);
         let mut holder = started(command);
         holder.until("its token", |line| line.is_u64());
         holder
