@@ -1,4 +1,4 @@
-# Stand-ins for the images `rust` and `postgres`, so that `cargo xtask docker` needs no registry. It prepares the context.
+# Stand-ins for the images `rust` and `postgres`, so that the suite `docker` needs no registry. It prepares the context.
 # Debian's packages are only unpacked, so this does the little that their scripts would.
 FROM cluster-suite/debian:bookworm AS debian
 ENV PATH=/usr/local/bin:/usr/bin:/bin:/usr/lib/postgresql/15/bin

@@ -31,13 +31,13 @@ fn python_by_openapi_python_client() {
 }
 
 #[test]
-#[ignore = "needs openapi-generator: cargo xtask clients"]
+#[ignore = "needs openapi-generator: cargo xtask suite clients"]
 fn python_by_openapi_generator() {
     check(&format!("{GENERATE} -g python"), "python3 call.py openapi-generator");
 }
 
 #[test]
-#[ignore = "needs openapi-generator and Go: cargo xtask clients"]
+#[ignore = "needs openapi-generator and Go: cargo xtask suite clients"]
 fn go() {
     let options = "packageName=generated,withGoMod=false,disallowAdditionalPropertiesIfNotPresent=false";
     let build = r#"go mod init check; test -z "$(gofmt -l call.go)"; go vet call.go; go build call.go"#;
@@ -45,7 +45,7 @@ fn go() {
 }
 
 #[test]
-#[ignore = "needs openapi-generator and TypeScript: cargo xtask clients"]
+#[ignore = "needs openapi-generator and TypeScript: cargo xtask suite clients"]
 fn typescript() {
     let build = "tsc --strict --skipLibCheck --target es2022 --module commonjs call.ts";
     check(&format!("{GENERATE} -g typescript-fetch -o generated; {build}"), "node call.js");

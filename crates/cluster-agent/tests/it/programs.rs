@@ -235,7 +235,7 @@ fn fields_by_position_and_repeated_parameters_are_read_as_in_version_0_3() {
     assert_eq!(get_json(&agent, "/kv?key=other&key=k")[0]["value"], "v");
 }
 
-/// `cargo xtask openapi` compares the schemas with the answers.
+/// `cargo xtask suite openapi` compares the schemas with the answers.
 #[test]
 fn the_description_is_whole_and_names_the_role_that_each_route_demands() {
     let agent = Site::new("prod").agent("a", &["--admin", "127.0.0.1:0", "--admin-role", "service"]);
