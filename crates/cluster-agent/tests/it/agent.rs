@@ -20,13 +20,18 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 const ANY_PORT: &str = "127.0.0.1:0";
 
+/// The agent of this build.
+pub(crate) fn current() -> PathBuf {
+    env!("CARGO_BIN_EXE_cluster").into()
+}
+
 pub(crate) fn cluster_command() -> Command {
-    command_of(Path::new(env!("CARGO_BIN_EXE_cluster")))
+    command_of(&current())
 }
 
 /// Another program of this build, by its path from the directory of `cluster`.
 pub(crate) fn built(program: &str) -> PathBuf {
-    let path = Path::new(env!("CARGO_BIN_EXE_cluster")).with_file_name(program);
+    let path = current().with_file_name(program);
     assert!(path.exists(), "{} is not built: run this test through `cargo xtask`", path.display());
     path
 }
@@ -46,7 +51,7 @@ pub(crate) fn command_of(agent: &Path) -> Command {
 
 /// The same command, started through another program.
 pub(crate) fn cluster_command_by(program: &str, args: &[&str]) -> Command {
-    command_of_by(Path::new(env!("CARGO_BIN_EXE_cluster")), program, args)
+    command_of_by(&current(), program, args)
 }
 
 pub(crate) fn command_of_by(agent: &Path, program: &str, args: &[&str]) -> Command {
@@ -138,7 +143,7 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new(cluster_name: &str) -> Self {
-        Self::of(Path::new(env!("CARGO_BIN_EXE_cluster")), cluster_name)
+        Self::of(&current(), cluster_name)
     }
 
     pub(crate) fn of(program: &Path, cluster_name: &str) -> Self {

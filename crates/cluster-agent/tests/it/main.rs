@@ -23,8 +23,6 @@ mod life;
 mod locks;
 mod measured;
 mod network;
-#[cfg(target_os = "linux")]
-mod old_agents;
 mod origins;
 mod output;
 mod page;
@@ -33,6 +31,8 @@ mod prometheus;
 #[cfg(target_os = "linux")]
 mod released;
 mod restarts;
+#[cfg(target_os = "linux")]
+mod roll;
 mod saved;
 mod secrets;
 mod shards;

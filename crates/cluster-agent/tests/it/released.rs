@@ -15,6 +15,7 @@ use cluster_manager::Cluster;
 use cluster_shards::Shards;
 use serde::Deserialize;
 
+use crate::agent::current;
 use crate::shards::Ping;
 use surface::Facts;
 
@@ -35,10 +36,6 @@ pub(crate) fn lines_of(path: &Path) -> Facts {
     let text = std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     assert!(!text.is_empty(), "{} is empty", path.display());
     text.lines().map(str::to_owned).collect()
-}
-
-pub(crate) fn current() -> PathBuf {
-    env!("CARGO_BIN_EXE_cluster").into()
 }
 
 /// Those of the facts that the program does not show.

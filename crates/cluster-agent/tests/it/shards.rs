@@ -1,8 +1,8 @@
 //! Agents as the voters of members that serve shards, which run in the test's process.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
-use cluster_manager::{Channel, Cluster, Fate, HandlerError, NodeId, Pki, Profile, TypedRequest};
+use cluster_manager::{Channel, Cluster, HandlerError, NodeId, Pki, Profile, TypedRequest};
 use cluster_shards::{Service, Shard, Shards};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -39,7 +39,7 @@ impl Service for Orders {
 pub(crate) struct Server {
     pub(crate) shards: Shards<Ping>,
     pub(crate) cluster: Cluster,
-    runtime: Runtime,
+    _runtime: Runtime,
 }
 
 impl Server {
@@ -51,7 +51,7 @@ impl Server {
         let cluster = runtime.block_on(builder.seeds([&seed.bind]).start()).unwrap();
         let shards = Shards::new(&cluster, "orders", 8).unwrap();
         shards.serve(Orders, 1).unwrap();
-        Self { shards, cluster, runtime }
+        Self { shards, cluster, _runtime: runtime }
     }
 }
 
@@ -83,21 +83,4 @@ fn the_command_names_the_owner_of_a_key_or_says_why_it_has_none() {
     assert_eq!(run(&["shards", "orders", &key_in(0)]).status.code(), Some(1));
     has(text(&run(&["shards", "order"]).stderr), "known groups: orders").unwrap();
     has(text(&run(&["drain"]).stderr), "n1 serves no shards").unwrap();
-}
-
-/// The site's agents are of version 0.3.0.
-#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "released agents run only on Linux"))]
-pub(crate) fn check_old_voters(site: &Site) {
-    let voters = site.cluster(3, &["--roster", "n1,n2,n3", "--admin", "127.0.0.1:0"]);
-    let server = Server::start(site, "app", &voters[0]);
-    // The voters' start, and two whole leases after it.
-    let error = server.runtime.block_on(server.shards.ask("a", Ping, Duration::from_secs(20))).unwrap_err();
-    assert_eq!(error.fate(), Fate::NotSent);
-    has(error.to_string(), "no majority of the voters").unwrap();
-    let health = server.runtime.block_on(server.cluster.health());
-    assert_eq!(health.shards[0].unowned, 8);
-    has(health.to_string(), "voter n1 runs a version that grants leases only to voters: upgrade it").unwrap();
-    assert!(!health.to_string().contains("damaged"), "a load has begun: {health}");
-    let old = cluster(&["health", "--admin", voters[0].admin.as_deref().unwrap()]);
-    assert!(old.status.success() && !text(&old.stdout).contains("roster"), "{}", text(&old.stdout));
 }

@@ -1,5 +1,5 @@
-//! A member that serves shards and calls every shard, until its standard input ends. `cargo xtask compat` builds it
-//! with this tree's libraries and with those of each release from 0.4.0 on, so it uses only the API of 0.4.0.
+//! A member that serves shards and calls every shard, until its standard input ends. `cargo xtask suite roll` builds it
+//! with this tree's libraries and with those of 0.9.0, so it uses only the API that both have.
 //!
 //! A shard counts its requests. Its store is a journal that all processes append to, and that checks no fencing token:
 //! whatever a second owner does stays there for the test to find.

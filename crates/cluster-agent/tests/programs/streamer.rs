@@ -1,6 +1,6 @@
 //! A member that echoes streams and requests. Given a server, it calls that instead, as a member and as a client, and
-//! fails unless all comes back. `cargo xtask compat` builds it with this tree's libraries and with those of each
-//! release from 0.8.0 on, so it uses only the API of 0.8.0.
+//! fails unless all comes back. `cargo xtask suite roll` builds it with this tree's libraries and with those of 0.9.0,
+//! so it uses only the API that both have.
 
 use std::error::Error;
 use std::io;
@@ -30,9 +30,6 @@ struct Args {
     /// Call the server.
     #[arg(long)]
     call: bool,
-    /// Also call it beside an upload that it does not read, which only a server after 0.8.0 allows a client.
-    #[arg(long)]
-    beside_unread: bool,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -57,9 +54,7 @@ async fn main() -> Outcome {
     let client = ConnectionManager::start(&pki.load(app)?, ConnectionConfig::new([args.server.to_string()])).await?;
     let connection = client.get_connection().await?;
     let mut unread = connection.open_stream(UNREAD, Headers::new(), None, TIMEOUT).await?;
-    if args.beside_unread {
-        unread.write_all(&vec![0; 1_040_000]).await?;
-    }
+    unread.write_all(&vec![0; 1_040_000]).await?;
     echo(connection.open_stream(ECHO, Headers::new(), None, TIMEOUT).await?).await?;
     let lens = [10, 5_000, 300_000, 2 << 20].repeat(6);
     let replies = try_join_all(lens.iter().map(|len| connection.request(ECHO, pattern(*len), TIMEOUT))).await?;

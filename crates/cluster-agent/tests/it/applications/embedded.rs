@@ -11,7 +11,7 @@ use cluster_manager::{Channel, Cluster, NodeId, Pki, Profile, Router, message_fn
 use tokio::runtime::Runtime;
 
 use crate::admin::http;
-use crate::agent::{Agent, Site, TIMEOUT, cluster, command_of, has, text};
+use crate::agent::{Agent, Site, TIMEOUT, command_of, has, text};
 
 struct Application {
     cluster: Cluster,
@@ -141,35 +141,4 @@ fn an_interface_serves_only_where_and_whom_it_is_asked_to() {
     events.until("its snapshot", |_| true);
     drop(admin);
     events.wait();
-}
-
-/// The site's agents are of version 0.4.0.
-#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "released agents run only on Linux"))]
-pub(crate) fn check_old_agents(mut site: Site) {
-    run(&site, "pki issue pki --client ops");
-    let programs = [site.program.clone(), env!("CARGO_BIN_EXE_cluster").into()];
-    // With a problem to report, since only a new agent may be sent its kind.
-    let args = ["--admin=127.0.0.1:0", "--operator=ops", "--expect=9"];
-    let mut old = site.agent("old", &args);
-    site.program = programs[1].clone();
-    let mut new = site.agent("new", &[&args[..], &["--join", &old.bind]].concat());
-    old.until_event("joined", "new");
-    new.until_event("joined", "old");
-    for program in programs {
-        site.program = program;
-        for (from, to) in [(&old, "new"), (&new, "old")] {
-            let ask = |command: &str| run(&site, &format!("{command} --remote {} --pki pki --as ops", from.bind));
-            assert_eq!(ask(&format!("request {to} hello")), "hello\n");
-            has(ask(&format!("send {to} hello")), "delivered").unwrap();
-            let said = ask("doctor --pairs");
-            assert!(said.starts_with("2 of 2") && said.contains("2 of 9") && !said.contains("not reached"), "{said}");
-        }
-    }
-    let app = Application::start(&site, &mut old);
-    let admin = app.serve(on_loopback(Role::Operate)).unwrap();
-    has(text(&cluster(&["doctor", "--admin", &admin.addresses()[0]]).stdout), "3 of 3").unwrap();
-    assert_eq!(app.calls.load(Ordering::SeqCst), 0);
-    // The limit that the manual states.
-    cluster(&["request", "app", "hello", "--admin", old.admin.as_ref().unwrap()]);
-    assert_eq!(app.calls.load(Ordering::SeqCst), 1);
 }

@@ -131,10 +131,10 @@ async fn only_an_operator_settles_a_payout_and_the_log_has_the_name() {
     }
 }
 
-/// `old` has the programs of 0.6.0.
+/// `old` has the programs of 0.9.0.
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "released wallets run only on Linux"))]
 #[tokio::main(worker_threads = 1)]
-pub(crate) async fn check_old_wallets(old: &Path) {
+pub(crate) async fn check_beside(old: &Path) {
     let wallet = built("wallet");
     let new = wallet.parent().unwrap();
     let mut wallets = Wallets::on_sqlite().unwrap();
@@ -150,7 +150,7 @@ pub(crate) async fn check_old_wallets(old: &Path) {
 
     wallets.stop().await;
     wallets.prefer(old).start(&["old"]).await;
-    until_printed(&wallets, "cluster durable messages payouts bob/rent", "cannot be decoded");
+    until_printed(&wallets, "cluster durable messages payouts bob/rent", "is in doubt");
     assert_eq!(wallets.balance("bob"), 40);
 
     // An agent lacks the group, so it passes a change on to the old one.
@@ -165,11 +165,16 @@ pub(crate) async fn check_old_wallets(old: &Path) {
     wallets.prefer(new).start(&["new"]).await;
     until_printed(&wallets, SEARCH, "ann/rent\nbob/rent\n");
     let hold = json!({ "hold": { "amount": 0, "seconds": 3_600 } });
-    // Among so many accounts, each version owns some.
-    for account in (0..12).map(|number| format!("holder-{number}")) {
-        wallets.apply(&account, "hold", &hold);
-        let line = format!("cluster durable drop accounts {account} {}", wallets.messages(&account)[0]["id"]);
-        within(TIMEOUT, || wallets.shell(&line).map(drop));
+    // Among so many accounts, each version owns some. The command of each version asks the node of the other.
+    for (programs, node) in [(old, "new"), (new, "old")] {
+        let admin = wallets.admin(node);
+        wallets.prefer(programs).set("CLUSTER_ADMIN", &admin);
+        until_printed(&wallets, "cluster durable groups", "payouts");
+        for account in (0..12).map(|number| format!("{node}-{number}")) {
+            wallets.apply(&account, "hold", &hold);
+            let line = format!("cluster durable drop accounts {account} {}", wallets.messages(&account)[0]["id"]);
+            within(TIMEOUT, || wallets.shell(&line).map(drop));
+        }
     }
     within(TIMEOUT, || wallets.shell(&format!("cluster drain --wait 20s --admin {}", wallets.admin("old"))).map(drop));
     for account in ["ann", "bob"] {

@@ -7,9 +7,8 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::fleet::{Fleet, client};
-use crate::agent::{checked, text};
+use crate::agent::{checked, current, text};
 use crate::locks::{P, started};
-use crate::released::current;
 
 impl Fleet {
     #[track_caller]
@@ -147,27 +146,7 @@ fn two_histories() {
     checked(4, "health's advice for two rosters that came into force apart");
 }
 
-/// Needs the agents of 0.2.0 and 0.3.0.
-pub(crate) fn upgrade_old_voters(without_leases: PathBuf, only_for_voters: PathBuf) {
-    let mut fleet = Fleet::new();
-    let run_on_b = |fleet: &mut Fleet, program| {
-        fleet.stop('b', Signal::TERM);
-        fleet.site.program = program;
-        fleet.start_with('b', "a,b");
-    };
-    "af".chars().for_each(|name| fleet.start_with(name, "a,b"));
-    run_on_b(&mut fleet, without_leases);
-    fleet.until_advised("a", "voter b runs a version without leases: upgrade it");
-    run_on_b(&mut fleet, only_for_voters);
-    fleet.hold('b').release();
-    let waiter = started(client('f', "lock job -- true"));
-    fleet.until_advised("f", "voter b runs a version that grants leases only to voters: upgrade it");
-    run_on_b(&mut fleet, current());
-    assert_eq!(waiter.wait().0, Some(0));
-    checked(3, "health's advice to upgrade a voter of 0.2.0 and of 0.3.0; this `cluster lock` works with the latter");
-}
-
-/// Needs the agent of 0.3.0, which knows nothing of recoveries.
+/// `old` is the agent of 0.9.0.
 pub(crate) fn roll_back_after_recovery(old: PathBuf) {
     let mut fleet = Fleet::of_three();
     // An hour ahead of the clocks, so that only the state files can keep the tokens rising.
@@ -192,5 +171,5 @@ pub(crate) fn roll_back_after_recovery(old: PathBuf) {
         }
     }
     fleet.until_no_problem("ade");
-    checked(5, "recovered voters roll back to 0.3.0 and forward again, and their tokens keep rising");
+    checked(5, "recovered voters roll back to 0.9.0 and forward again, and their tokens keep rising");
 }

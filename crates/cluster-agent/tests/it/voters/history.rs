@@ -25,14 +25,13 @@ fn a_random_history_has_one_holder_at_a_time() {
     check(None);
 }
 
-/// With a released agent, each start draws its version, and only the faults that it survives are made.
+/// With a released agent, each start draws its version.
 pub(crate) fn check(released: Option<PathBuf>) {
     let number = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
     let seed = number("INTEGRATION_SEED").unwrap_or(1);
     let span = Duration::from_secs(number("INTEGRATION_SOAK_SECONDS").unwrap_or(20));
     note(&format!("seed {seed}"));
     let mut rng = fastrand::Rng::with_seed(seed);
-    let is_mixed = released.is_some();
     let mut world = World::new(rng.fork(), released);
     let contenders = Contenders::start(&mut rng);
     let began = Instant::now();
@@ -54,7 +53,7 @@ pub(crate) fn check(released: Option<PathBuf>) {
         slowest = slowest.max(world.check());
     }
     let by_requests = contenders.terms_by_requests();
-    assert!(by_requests > 0 || is_mixed, "no term was held by plain requests");
+    assert!(by_requests > 0, "no term was held by plain requests");
     let (terms, commands) = contenders.finish();
     assert!(terms > 1 && commands > 1, "{terms} terms and {commands} commands show nothing");
     checked(

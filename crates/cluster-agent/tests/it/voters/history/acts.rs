@@ -9,14 +9,13 @@ use rustix::process::Signal;
 
 use super::model::{Model, Names, listed};
 use super::note;
-use crate::agent::{TIMEOUT, text, within};
-use crate::released::current;
+use crate::agent::{TIMEOUT, current, text, within};
 use crate::voters::fleet::{Fleet, MACHINES, place};
 
 type Act = fn(&mut World, char) -> Option<()>;
 
-/// What version 0.3.0 survives. A change of roster is seldom possible, so it is tried more often.
-const FAULTS: [Act; 9] = [
+/// A change of roster is seldom possible, so it is tried more often.
+const ACTS: [Act; 14] = [
     World::stop,
     World::restart,
     World::pause,
@@ -26,10 +25,12 @@ const FAULTS: [Act; 9] = [
     World::change_roster,
     World::replace_unreachable,
     World::mend,
+    World::lose_file,
+    World::restore_file,
+    World::use_old_flags,
+    World::fill_disk,
+    World::recover,
 ];
-
-const MISHAPS: [Act; 5] =
-    [World::lose_file, World::restore_file, World::use_old_flags, World::fill_disk, World::recover];
 
 /// How health says that no lock can be had: with a known roster in force, and without one.
 const NO_MAJORITY: [&str; 2] = ["no majority of the roster", "so no node leads"];
@@ -57,12 +58,11 @@ impl World {
 
     pub(super) fn act(&mut self) {
         self.backups.extend(CANDIDATES.chars().map(|name| (name, self.fleet.state(name))));
-        let acts = if self.released.is_some() { FAULTS.to_vec() } else { [&FAULTS[..], &MISHAPS].concat() };
         loop {
             // A voter is hit three times as often as another member.
             let voters = String::from_iter(&self.model.roster);
             let name = self.pick(MACHINES.chars().chain(voters.repeat(2).chars())).expect("a machine");
-            if self.pick(&acts).and_then(|act| act(self, name)).is_some() {
+            if self.pick(ACTS).and_then(|act| act(self, name)).is_some() {
                 return;
             }
         }
@@ -71,9 +71,7 @@ impl World {
     /// Checks liveness and health, and returns how long a lock took.
     pub(super) fn check(&mut self) -> Duration {
         let model = &self.model;
-        // Voters of 0.3.0 grant only to voters.
-        let may_ask = |name: &char| model.roster.contains(name) || self.released.is_none();
-        let served = Names::from_iter(model.quorums().flatten().filter(may_ask));
+        let served = Names::from_iter(model.quorums().flatten());
         let took = self.rng.choice(&served).map_or(Duration::ZERO, |name| {
             note(&format!("  a lock is due on {name}"));
             within(TIMEOUT, || match self.fleet.run(*name, &format!("lock probe-{name} --timeout 10s -- true")) {
@@ -81,7 +79,7 @@ impl World {
                 done => Err(format!("{name}: {}{model:?}", text(&done.stderr))),
             })
         });
-        for name in model.roster.intersection(&model.running).filter(|name| !model.released.contains(name)) {
+        for name in model.roster.intersection(&model.running) {
             let misses_majority = |said: &str| NO_MAJORITY.iter().any(|words| said.contains(words));
             if served.contains(name) {
                 self.fleet.until_said(&name.to_string(), "health", |said| !said.is_empty() && !misses_majority(said));
@@ -132,8 +130,6 @@ impl World {
         self.stop(name);
         let released = self.released.clone().filter(|_| self.rng.bool());
         note(&format!("{name} starts{}", if released.is_some() { " as the released version" } else { "" }));
-        self.model.released.remove(&name);
-        self.model.released.extend(released.is_some().then_some(name));
         self.fleet.site.program = released.unwrap_or_else(current);
         self.fleet.start(name);
         self.model.running.insert(name);
@@ -188,10 +184,6 @@ impl World {
         let roster = Names::from_iter(CANDIDATES.chars().filter(|name| reached.contains(name) && self.rng.u8(..4) > 0));
         (roster.len() >= 3 && roster != self.model.roster && !roster.is_disjoint(&self.model.roster)).then_some(())?;
         let told = &reached & &(&roster | &self.model.roster);
-        // Version 0.3.0 would return with what it heard before the change, and undo it.
-        for name in &(&self.model.released - &reached) {
-            self.stop(*name);
-        }
         note(&format!("{} are given the roster {}", listed(&told), listed(&roster)));
         self.fleet.change_roster(&String::from_iter(&told), &listed(&roster));
         self.await_roster(&told, roster);

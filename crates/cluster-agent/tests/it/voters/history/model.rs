@@ -15,8 +15,6 @@ pub(super) struct Model {
     /// Their state files were lost or restored since the last repair.
     pub(super) forgetful: Names,
     pub(super) full_disks: Names,
-    /// They run the released version.
-    pub(super) released: Names,
     /// Packets from the first to the second are dropped.
     pub(super) cuts: BTreeSet<(char, char)>,
 }

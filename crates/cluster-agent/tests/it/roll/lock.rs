@@ -98,7 +98,7 @@ impl Lock {
         if self.clients.get_mut(&agent).is_some_and(Client::is_running) {
             return;
         }
-        // From 0.4.0 on, the job's parent is a watcher, so `$PPID` does not name the client.
+        // The job's parent is a watcher, so `$PPID` does not name the client.
         let mut command = command_of_by(&self.program, "sh", &["-c", r#"export CLIENT=$$; exec "$0" "$@""#]);
         command.args(["lock", "job", "--admin"]).arg(&self.sockets[agent]).args(["--", "sh", "-c", JOB]);
         command.env("AGENT", agent.to_string()).current_dir(self.dir.path()).stdin(Stdio::null());

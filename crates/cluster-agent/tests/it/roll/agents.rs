@@ -1,4 +1,5 @@
-//! Five agents of a release become this version and go back, one at a time, while all talk to all.
+//! Five agents of 0.9.0 become this version and go back, one at a time, while all talk to all, contend for a lock and
+//! write member keys.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,9 +10,9 @@ use serde_json::Value;
 
 use super::keys::Keys;
 use super::lock::Lock;
+use super::previous;
 use super::traffic::{Round, Traffic, post};
-use super::{agent_of, current};
-use crate::agent::{Agent, Site, checked, command_of_by};
+use crate::agent::{Agent, Site, checked, command_of_by, current};
 
 const NODES: usize = 5;
 
@@ -23,11 +24,6 @@ struct Fleet {
     ended: Vec<Value>,
     /// The member and the incarnation of each process that was killed.
     killed: Vec<(Value, u64)>,
-    services: Option<Services>,
-}
-
-/// What agents have from 0.3.0 on.
-struct Services {
     lock: Lock,
     keys: Keys,
 }
@@ -36,53 +32,35 @@ pub(super) fn name(i: usize) -> String {
     format!("n{}", i + 1)
 }
 
+fn file(site: &Site, i: usize, kind: &str) -> PathBuf {
+    site.dir.path().join(format!("{}.{kind}", name(i)))
+}
+
+fn sockets(site: &Site) -> Vec<PathBuf> {
+    (0..NODES).map(|i| file(site, i, "admin")).collect()
+}
+
 impl Fleet {
-    fn new(release: &str) -> Self {
-        let site = Site::of(&agent_of(release), "prod");
+    fn new() -> Self {
+        let site = Site::of(&previous(), "prod");
         Self {
             lan: Lan::new(NODES),
-            site,
             agents: BTreeMap::new(),
             ended: Vec::new(),
             killed: Vec::new(),
-            services: None,
+            lock: Lock::new(&site.program, sockets(&site)),
+            keys: Keys::new(sockets(&site)),
+            site,
         }
-    }
-
-    fn sockets(&self) -> Vec<PathBuf> {
-        (0..NODES).map(|i| self.file(i, "admin")).collect()
-    }
-
-    fn hand_lock_to(&mut self, i: usize) {
-        if let Some(Services { lock, .. }) = &mut self.services {
-            lock.hand_to(i);
-        }
-    }
-
-    fn write_keys(&mut self) {
-        if let Some(Services { keys, .. }) = &mut self.services {
-            keys.write();
-        }
-    }
-
-    fn await_keys(&self) {
-        if let Some(Services { keys, .. }) = &self.services {
-            keys.await_convergence();
-        }
-    }
-
-    fn file(&self, i: usize, kind: &str) -> PathBuf {
-        self.site.dir.path().join(format!("{}.{kind}", name(i)))
     }
 
     /// Only the first start has a seed: later ones depend on the state file that the other version wrote.
     fn start(&mut self, i: usize, program: &Path, seed: &[&str]) {
-        let (socket, state) = (self.file(i, "admin"), self.file(i, "json"));
+        let socket = file(&self.site, i, "admin");
+        let state = file(&self.site, i, "json");
         let files = ["--admin", socket.to_str().expect("a path"), "--state", state.to_str().expect("a path")];
         let mut command = command_of_by(program, "ip", &["netns", "exec", &name(i)]);
-        if self.services.is_some() {
-            command.env("CLUSTER_ROSTER", Vec::from_iter((0..NODES).map(name)).join(","));
-        }
+        command.env("CLUSTER_ROSTER", Vec::from_iter((0..NODES).map(name)).join(","));
         let agent =
             self.site.spawn_with(command, &name(i), &format!("{}:7000", Lan::ip(i + 1)), &[&files, seed].concat());
         self.agents.insert(i, agent.ready());
@@ -107,7 +85,7 @@ impl Fleet {
     fn replace(&mut self, traffic: &Traffic, i: usize, program: &Path) {
         traffic.restart_begins(i);
         let marks = self.marks();
-        post(&self.file(i, "admin"), "/leave", r#"{"restart_within_ms": 60000}"#).expect("it leaves");
+        post(&file(&self.site, i, "admin"), "/leave", r#"{"restart_within_ms": 60000}"#).expect("it leaves");
         let (code, lines, log) = self.agents.remove(&i).expect("it runs").wait();
         assert_eq!(code, Some(0), "{log}");
         self.ended.extend(lines);
@@ -132,28 +110,26 @@ impl Fleet {
     }
 
     fn come_back(&mut self, traffic: &Traffic, i: usize, program: &Path) {
-        if let Some(Services { lock, keys }) = &mut self.services {
-            lock.await_holder_without(i);
-            keys.forget(i);
-        }
+        self.lock.await_holder_without(i);
+        self.keys.forget(i);
         self.start(i, program, &[]);
         self.await_members(i);
         traffic.restart_ends(i);
-        self.write_keys();
-        self.await_keys();
+        self.keys.write();
+        self.keys.await_convergence();
     }
 
     /// Cuts two agents off from the others until each side suspects the other, which is within the failure timeout.
     fn partition(&mut self, traffic: &Traffic, apart: [usize; 2]) {
         let marks = self.marks();
         apart.iter().for_each(|i| self.lan.switch(i + 1, 1));
-        self.write_keys();
+        self.keys.write();
         for (i, agent) in &mut self.agents {
             agent.until_from(marks[i], "suspected", |line| line["event"] == "suspected");
         }
         apart.iter().for_each(|i| self.lan.switch(i + 1, 0));
         traffic.await_all_pairs();
-        self.await_keys();
+        self.keys.await_convergence();
     }
 
     /// Stops all agents; returns every line that any process wrote.
@@ -165,85 +141,37 @@ impl Fleet {
 }
 
 #[test]
-#[ignore = "needs the released agents: cargo xtask compat"]
-fn a_cluster_of_0_2_0_rolls_forward_and_back_under_load() {
-    roll(Fleet::new("0.2.0"));
-}
-
-#[test]
-#[ignore = "needs the released agents: cargo xtask compat"]
-fn a_cluster_of_0_3_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() {
-    roll_with_services("0.3.0");
-}
-
-#[test]
-#[ignore = "needs the released agents: cargo xtask compat"]
-fn a_cluster_of_0_4_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() {
-    roll_with_services("0.4.0");
-}
-
-#[test]
-#[ignore = "needs the released agents: cargo xtask compat"]
-fn a_cluster_of_0_5_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() {
-    roll_with_services("0.5.0");
-}
-
-#[test]
-#[ignore = "needs the released agents: cargo xtask compat"]
-fn a_cluster_of_0_6_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() {
-    roll_with_services("0.6.0");
-}
-
-#[test]
-#[ignore = "needs the released agents: cargo xtask compat"]
-fn a_cluster_of_0_7_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() {
-    roll_with_services("0.7.0");
-}
-
-#[test]
-#[ignore = "needs the released agents: cargo xtask compat"]
-fn a_cluster_of_0_8_0_rolls_forward_and_back_with_a_held_lock_and_member_keys() {
-    roll_with_services("0.8.0");
-}
-
-fn roll_with_services(release: &str) {
-    let mut fleet = Fleet::new(release);
-    let lock = Lock::new(&fleet.site.program, fleet.sockets());
-    fleet.services = Some(Services { lock, keys: Keys::new(fleet.sockets()) });
-    roll(fleet);
-}
-
-fn roll(mut fleet: Fleet) {
-    let old = fleet.site.program.clone();
+#[ignore = "needs the released programs: cargo xtask suite roll"]
+fn a_cluster_rolls_forward_and_back_under_load_with_a_held_lock_and_member_keys() {
+    let mut fleet = Fleet::new();
+    let old = previous();
     let new = current();
     (0..NODES).for_each(|i| fleet.start(i, &old, &["--join", &format!("{}:7000", Lan::ip(1))]));
     (0..NODES).for_each(|i| fleet.await_members(i));
-    let traffic = Traffic::begin(fleet.sockets());
+    let traffic = Traffic::begin(sockets(&fleet.site));
     traffic.await_all_pairs();
-    fleet.write_keys();
-    fleet.await_keys();
+    fleet.keys.write();
+    fleet.keys.await_convergence();
     // Forward, an old agent is killed; on the way back, a new one. Each side of the partition has both versions.
     for (from, to) in [(&old, &new), (&new, &old)] {
         for i in 0..NODES {
             // In turn the holder restarts, and a voter under a holder of the other version. The last agent has only
             // the other version to pass the lock to.
-            fleet.hand_lock_to(i - i % 2);
+            fleet.lock.hand_to(i - i % 2);
             fleet.replace(&traffic, i, to);
             if i == 1 {
-                fleet.hand_lock_to(NODES - 1);
+                fleet.lock.hand_to(NODES - 1);
                 fleet.kill(&traffic, NODES - 1, from);
-                fleet.hand_lock_to(1);
+                fleet.lock.hand_to(1);
                 fleet.partition(&traffic, [1, 2]);
             }
         }
     }
-    let services = fleet.services.as_mut().map_or_else(String::new, |Services { lock, keys }| {
-        format!(
-            "; {} terms of a lock, one at a time, with rising tokens; all read {} batches of keys",
-            lock.end(),
-            keys.batches
-        )
-    });
+    let services = format!(
+        "; {} terms of a lock, one at a time, with rising tokens; all read {} batches of keys",
+        fleet.lock.end(),
+        fleet.keys.batches
+    );
     let (rounds, lines) = (traffic.end(), fleet.end());
     let was_killed = |line: &Value| {
         let is_it = |(node, last): &(Value, u64)| line["node"] == *node && line["incarnation"] == *last;

@@ -1,4 +1,4 @@
-//! Long streams and requests between a release and this version, with each as the caller.
+//! Long streams and requests between 0.9.0 and this version, with each as the caller.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -7,22 +7,21 @@ use std::process::{Command, Stdio};
 use cluster_testkit::lan::Lan;
 use outside_tools::KilledOnDrop;
 
-use super::agent_of;
-use crate::agent::{Site, checked};
-use crate::released::current;
+use super::previous;
+use crate::agent::{Site, checked, current};
 
 #[test]
-#[ignore = "needs the released agents: cargo xtask compat"]
-fn streams_and_long_requests_pass_between_0_8_0_and_this_version() {
+#[ignore = "needs the released programs: cargo xtask suite roll"]
+fn streams_and_long_requests_pass_between_the_versions() {
     let _loopback = Lan::new(0);
-    let old = agent_of("0.8.0").with_file_name("streamer");
+    let old = previous().with_file_name("streamer");
     let new = current().with_file_name("examples/streamer");
-    call(&new, &old, "127.0.0.1:7001", &[]);
-    call(&old, &new, "127.0.0.1:7002", &["--beside-unread"]);
+    call(&new, &old, "127.0.0.1:7001");
+    call(&old, &new, "127.0.0.1:7002");
     checked(2, "members and clients of either version get their streams, transfers and requests back from the other");
 }
 
-fn call(caller: &Path, server: &Path, addr: &str, options: &[&str]) {
+fn call(caller: &Path, server: &Path, addr: &str) {
     let site = Site::of(&current(), "prod");
     let command = |program| {
         let mut command = Command::new(program);
@@ -33,6 +32,6 @@ fn call(caller: &Path, server: &Path, addr: &str, options: &[&str]) {
     let mut lines = BufReader::new(serving.stdout.take().expect("it is piped")).lines();
     let _serving = KilledOnDrop(serving);
     assert_eq!(lines.next().transpose().expect("it can be read").as_deref(), Some("ready"));
-    let status = command(caller).arg("--call").args(options).status().expect("it starts");
+    let status = command(caller).arg("--call").status().expect("it starts");
     assert!(status.success(), "{} has called {}: {status}", caller.display(), server.display());
 }

@@ -1,4 +1,4 @@
-//! Four shard servers of a release and their three voters become this version and go back, one at a time. Every server
+//! Four shard servers of 0.9.0 and their three voters become this version and go back, one at a time. Every server
 //! also calls every shard, so requests, redirects and handovers cross between the versions in both directions.
 
 use std::collections::BTreeMap;
@@ -9,11 +9,11 @@ use cluster_testkit::lan::Lan;
 use outside_tools::KilledOnDrop;
 use rustix::process::Signal;
 
-use super::agent_of;
 use super::journal::Journal;
+use super::previous;
 use crate::admin::get;
-use crate::agent::{Agent, Site, TIMEOUT, checked, within};
-use crate::released::{current, stored};
+use crate::agent::{Agent, Site, TIMEOUT, checked, current, within};
+use crate::released::stored;
 
 const VOTERS: usize = 3;
 
@@ -27,39 +27,10 @@ struct Version {
 }
 
 #[test]
-#[ignore = "needs the released agents: cargo xtask compat"]
-fn shard_servers_of_0_4_0_and_their_voters_roll_forward_and_back_under_load() {
-    roll("0.4.0");
-}
-
-#[test]
-#[ignore = "needs the released agents: cargo xtask compat"]
-fn shard_servers_of_0_5_0_and_their_voters_roll_forward_and_back_under_load() {
-    roll("0.5.0");
-}
-
-#[test]
-#[ignore = "needs the released agents: cargo xtask compat"]
-fn shard_servers_of_0_6_0_and_their_voters_roll_forward_and_back_under_load() {
-    roll("0.6.0");
-}
-
-#[test]
-#[ignore = "needs the released agents: cargo xtask compat"]
-fn shard_servers_of_0_7_0_and_their_voters_roll_forward_and_back_under_load() {
-    roll("0.7.0");
-}
-
-#[test]
-#[ignore = "needs the released agents: cargo xtask compat"]
-fn shard_servers_of_0_8_0_and_their_voters_roll_forward_and_back_under_load() {
-    roll("0.8.0");
-}
-
-fn roll(release: &str) {
+#[ignore = "needs the released programs: cargo xtask suite roll"]
+fn shard_servers_and_their_voters_roll_forward_and_back_under_load() {
     let _loopback = Lan::new(0);
-    let old =
-        Version { name: "old", agent: agent_of(release), server: agent_of(release).with_file_name("shard_server") };
+    let old = Version { name: "old", agent: previous(), server: previous().with_file_name("shard_server") };
     let new = Version { name: "new", agent: current(), server: current().with_file_name("examples/shard_server") };
     let mut fleet = Fleet::start(&old);
     let mut failed = 0;

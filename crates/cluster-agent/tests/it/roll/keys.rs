@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use super::rolling::name;
+use super::agents::name;
 use super::traffic::{post, request};
 use crate::agent::{TIMEOUT, within};
 
