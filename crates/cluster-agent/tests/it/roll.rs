@@ -7,6 +7,7 @@ mod keys;
 mod lock;
 mod refusal;
 mod shards;
+mod skipped;
 mod streams;
 mod traffic;
 
