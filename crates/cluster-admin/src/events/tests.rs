@@ -29,6 +29,7 @@ fn evidence_of(accusation: Accusation, finding: Option<Finding>) -> Evidence {
         votes_needed: 2,
         silence,
         rtt,
+        unanswered_for: (accusation == Accusation::ProbeUnanswered).then_some(Duration::from_millis(5_000)),
         finding,
         ..Evidence::bare(accusation)
     }
