@@ -28,8 +28,6 @@ mod output;
 mod page;
 mod programs;
 mod prometheus;
-#[cfg(target_os = "linux")]
-mod released;
 mod restarts;
 #[cfg(target_os = "linux")]
 mod roll;
@@ -39,6 +37,10 @@ mod shards;
 mod sidecar;
 #[cfg(target_os = "linux")]
 mod soak;
+#[cfg(target_os = "linux")]
+mod stored;
+#[cfg(target_os = "linux")]
+mod surface;
 mod talking;
 mod verbs;
 #[cfg(target_os = "linux")]

@@ -13,12 +13,9 @@ use super::journal::Journal;
 use super::previous;
 use crate::admin::get;
 use crate::agent::{Agent, Site, TIMEOUT, checked, current, within};
-use crate::released::stored;
+use crate::stored::{WEIGHTS, shard_owners};
 
 const VOTERS: usize = 3;
-
-/// The weight of each server.
-const WEIGHTS: [u32; 4] = [1, 1, 2, 2];
 
 struct Version {
     name: &'static str,
@@ -71,8 +68,7 @@ struct Fleet {
 impl Fleet {
     fn start(version: &Version) -> Self {
         let site = Site::of(&version.agent, "prod");
-        let owners = std::fs::read_to_string(stored("0.4.0", "shard_owners.txt")).expect("it can be read");
-        let owners = Vec::from_iter(owners.lines().map(str::to_owned));
+        let owners = shard_owners();
         let journals = (0..owners.len()).map(|shard| Journal::create(site.dir.path(), shard)).collect();
         let mut fleet = Self { servers: BTreeMap::new(), voters: BTreeMap::new(), journals, owners, site };
         for i in 0..VOTERS {

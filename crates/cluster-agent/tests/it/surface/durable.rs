@@ -1,22 +1,19 @@
-//! The facts from 0.6.0 on: the routes below `/layers`, `cluster durable`, and the program `cluster-durable`.
-//!
-//! The wallet and that program are those beside the agent, or else this tree's. Each fact has the word `durable`.
+//! The routes below `/layers`, `cluster durable`, and the program `cluster-durable`, beside a wallet.
 
 use std::net::TcpListener;
-use std::path::Path;
+use std::time::Duration;
 
+use outside_tools::wait;
 use serde_json::{Value, json};
 
-use super::help;
-use super::surface::{Facts, answer, shape};
+use super::transcript::Transcript;
 use crate::admin::{get, http};
 use crate::agent::{TIMEOUT, has, within};
 use crate::durable::wallets::{self, Wallets};
 
 const ROUTES: &str = "/layers/durable";
 
-const READS: [&str; 13] = [
-    "",
+const READS: [&str; 12] = [
     "/keys",
     "/keys?group=nobody",
     "/keys?group=accounts&prefix=&after=a&limit=1",
@@ -55,7 +52,7 @@ const COMMANDS: [&str; 20] = [
     r#"keys payouts --state '"Misspelt"'"#,
     r#"keys payouts --state '"Paid"'"#,
     "state accounts ann --json",
-    r#"state accounts '"\u{61}nn"' --quoted"#,
+    r#"state accounts '"\u{61}nn"' --quoted > shown"#,
     "state accounts damaged",
     "state accounts nobody",
     "messages accounts --failing --limit 2 --json",
@@ -115,8 +112,7 @@ const OF_TOOL: [&str; 50] = [
     "prune --store sqlite:last.db --to sqlite:checked.db --yes",
     "move --store sqlite:checked.db --to sqlite:emptied.db",
     "remove accounts --store sqlite:emptied.db --yes --beside-others",
-    // The order differs because each line must yield a fact of its own.
-    "move --to sqlite:emptied.db --store sqlite:checked.db",
+    "move --store sqlite:checked.db --to sqlite:emptied.db",
     "undo-move --store sqlite:checked.db --to sqlite:emptied.db",
     "prune --store sqlite:checked.db --to sqlite:emptied.db --yes",
     "backup - --store sqlite:restored.db > with-errors 2>&1",
@@ -130,35 +126,29 @@ pub(super) fn can_visit() -> bool {
 }
 
 #[tokio::main(flavor = "current_thread")]
-pub(super) async fn visit(agent: &Path) -> Facts {
-    let mut facts = Facts::new();
+pub(super) async fn visit(transcript: &mut Transcript<'_>) {
     let mut wallets = Wallets::on_sqlite().expect("they are built");
     // With a provider, the wallet has the only group that takes an operator's requests. No payout is open, so it gets no call.
     let provider = TcpListener::bind("127.0.0.1:0").expect("a port");
     wallets.set("WALLET_PROVIDER", &format!("http://{}/pay", provider.local_addr().expect("an address")));
     wallets.set("DECLINE", DECLINE);
-    wallets.prefer(agent.parent().expect("a directory")).start(&["a"]).await;
+    wallets.start(&["a"]).await;
     fill(&wallets);
-    routes(&wallets, &mut facts);
+    groups(&wallets, transcript);
+    routes(&wallets, transcript);
     for line in COMMANDS {
         wallets.set("ID", &next_id(&wallets, "ann"));
-        command(&wallets, &format!("cluster durable {line}"), &mut facts);
+        command(&wallets, &format!("cluster durable {line}"), transcript);
     }
     wallets.stop().await;
     for line in OF_TOOL {
-        command(&wallets, &format!("cluster-durable {line}"), &mut facts);
+        command(&wallets, &format!("cluster-durable {line}"), transcript);
     }
-    let tool = wallets.shell("command -v cluster-durable").expect("it is built");
-    help::read(Path::new(tool.trim_end()), &["cluster-durable"], &mut facts);
-    // The fields of states and requests are the wallet's.
-    facts.retain(|fact| !fact.contains(".state.") && !fact.contains(".request."));
-    facts
 }
 
-/// Gives `ann` seven timers and two payouts in doubt, and `damaged` a message that fails. Then waits until the group has rates.
+/// Gives `ann` seven timers and two payouts in doubt, and `damaged` a message that fails.
 fn fill(wallets: &Wallets) {
-    let deposit = json!({ "deposit": { "amount": 100 } });
-    wallets.apply("ann", "deposit", &deposit);
+    wallets.apply("ann", "deposit", &json!({ "deposit": { "amount": 100 } }));
     for hold in 0..7 {
         wallets.apply("ann", &format!("hold {hold}"), &json!({ "hold": { "amount": 1, "seconds": 3_600 } }));
     }
@@ -171,39 +161,64 @@ fn fill(wallets: &Wallets) {
         wallets.sqlite(&format!("INSERT INTO durable_states {row}"));
     }
     wallets.apply("ann", "transfer", &json!({ "transfer": { "to": "damaged", "amount": 1 } }));
+    let failing = format!("{ROUTES}/messages?group=accounts&key=damaged&only=failing");
+    within(TIMEOUT, || has(get(&wallets.admin("a"), &failing).1, r#""last_error":""#));
+}
+
+/// Rates, times and problems come late, so deposits go on until every field of the accounts has a value.
+fn groups(wallets: &Wallets, transcript: &mut Transcript<'_>) {
     let mut id = 0;
-    within(TIMEOUT, || {
+    let (answer, mut accounts) = wait::until_blocking(TIMEOUT, Duration::from_millis(50), || {
         id += 1;
-        wallets.apply("ann", &id.to_string(), &deposit);
-        has(get(&wallets.admin("a"), ROUTES).1, r#""key":"ann""#)
+        wallets.apply("ann", &id.to_string(), &json!({ "deposit": { "amount": 100 } }));
+        let answer = get(&wallets.admin("a"), ROUTES);
+        let servers: Value = serde_json::from_str(&answer.1).expect("JSON");
+        let mut groups = servers[0]["groups"].as_array().into_iter().flatten();
+        let accounts = groups.find(|group| group["group"] == "accounts").filter(|group| is_filled(group));
+        accounts.map(|accounts| (answer, accounts.clone())).ok_or_else(|| servers.to_string())
     });
+    // On a slow machine, a window can pass before the first deposit.
+    for windows in accounts["history"].as_object_mut().expect("an object").values_mut() {
+        windows.as_array_mut().expect("an array").retain(is_filled);
+    }
+    transcript.answer(&format!("GET {ROUTES}"), answer);
+    transcript.value("each of its groups", &accounts);
+}
+
+fn is_filled(value: &Value) -> bool {
+    match value {
+        Value::Null => false,
+        Value::Array(items) => items.iter().any(is_filled),
+        Value::Object(fields) => fields.values().all(is_filled),
+        _ => true,
+    }
 }
 
 fn next_id(wallets: &Wallets, key: &str) -> String {
     wallets.messages(key)[0]["id"].as_str().expect("a message with an id").to_owned()
 }
 
-fn routes(wallets: &Wallets, facts: &mut Facts) {
+fn routes(wallets: &Wallets, transcript: &mut Transcript<'_>) {
     let admin = &wallets.admin("a");
     for route in READS {
-        answer(&format!("GET {ROUTES}{route}"), get(admin, &format!("{ROUTES}{route}")), facts);
+        transcript.answer(&format!("GET {ROUTES}{route}"), get(admin, &format!("{ROUTES}{route}")));
     }
     let of_ann = format!("{ROUTES}/messages?group=accounts&key=ann");
     let page: Value = serde_json::from_str(&get(admin, &format!("{of_ann}&limit=1")).1).unwrap_or_default();
     for (name, value) in [("after", &page["next"]), ("id", &page["messages"][0]["id"])] {
         let (status, _) = get(admin, &format!("{of_ann}&{name}={}", value.as_str().unwrap_or_default()));
-        facts.insert(format!("GET {of_ann}&{name}=VALUE {status}"));
+        transcript.note(format!("GET {of_ann}&{name}=VALUE => {status}"));
     }
     for (verb, key, id_of) in
         [("retry", "ann", "ann"), ("retry", "damaged", "damaged"), ("drop", "ann", "ann"), ("drop", "nobody", "ann")]
     {
         let body = json!({ "group": "accounts", "key": key, "id": next_id(wallets, id_of) }).to_string();
         let route = format!("{ROUTES}/{verb}");
-        answer(&format!("POST {route} for {key}"), http(admin, "POST", &route, &body), facts);
+        transcript.answer(&format!("POST {route} for {key}"), http(admin, "POST", &route, &body));
     }
     let mut post = |verb: &str, what: &str, body: Value| {
         let route = format!("{ROUTES}/{verb}");
-        answer(&format!("POST {route} with {what}"), http(admin, "POST", &route, &body.to_string()), facts);
+        transcript.answer(&format!("POST {route} with {what}"), http(admin, "POST", &route, &body.to_string()));
     };
     let id = next_id(wallets, "ann");
     post("retry", "unknown_fields", json!({ "group": "accounts", "key": "ann", "id": id, "unknown_fields": "ignore" }));
@@ -212,8 +227,6 @@ fn routes(wallets: &Wallets, facts: &mut Facts) {
     }
 }
 
-fn command(wallets: &Wallets, line: &str, facts: &mut Facts) {
-    let done = wallets.run(line);
-    facts.insert(format!("{line} exits with {}", done.status.code().expect("a code")));
-    shape(&format!("{line} prints "), &serde_json::from_slice(&done.stdout).unwrap_or_default(), facts);
+fn command(wallets: &Wallets, line: &str, transcript: &mut Transcript<'_>) {
+    transcript.command(line, &wallets.run(line));
 }

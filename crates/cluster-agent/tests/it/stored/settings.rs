@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use super::{RELEASES, lines_of, stored};
+use super::{lines_of, stored};
 use crate::admin::{get, http};
 use crate::agent::{Agent, Site, cluster_command, command_of, text};
 
@@ -19,23 +19,16 @@ fn started_with(site: &Site, settings: &Path) -> Agent {
 }
 
 /// The settings that show from outside; the manager's tests check the values of the others.
-pub(crate) fn assert_in_effect(site: &Site, release: &str) {
-    // A release that added no key has no file of its own.
-    let mut files = RELEASES.iter().rev().skip_while(|later| **later != release).map(|it| stored(it, "agent.toml"));
-    let agent = started_with(site, &files.find(|file| file.exists()).expect("a settings file"));
-    let (_, members) = get(agent.admin.as_deref().expect("an admin address"), "/members");
-    let own = &serde_json::from_str::<Value>(&members).expect("JSON")[0];
-    assert_eq!(
-        (&own["addr"], &own["meta"]),
-        (&json!("127.0.0.1:9"), &json!({"role": "db", "zone": "eu"})),
-        "{release}"
-    );
-}
-
 #[test]
 fn released_settings_files_start_an_agent() {
-    for release in RELEASES {
-        assert_in_effect(&Site::new("prod"), release);
+    // A release that added no key has no file of its own.
+    for release in ["0.1", "0.2.0", "0.3.0", "0.4.0"] {
+        let site = Site::new("prod");
+        let agent = started_with(&site, &stored(release, "agent.toml"));
+        let (_, members) = get(agent.admin.as_deref().expect("an admin address"), "/members");
+        let own = &serde_json::from_str::<Value>(&members).expect("JSON")[0];
+        assert_eq!(own["addr"], "127.0.0.1:9", "{release}");
+        assert_eq!(own["meta"], json!({"role": "db", "zone": "eu"}), "{release}");
     }
 }
 
@@ -58,18 +51,13 @@ fn copy_token(site: &Site) {
     std::fs::copy(stored("0.3.0", "token"), site.dir.path().join("token")).expect("copied");
 }
 
-/// An agent `db-1` whose settings name the token file of 0.3.0.
-pub(crate) fn started_with_token(site: &Site) -> Agent {
-    copy_token(site);
-    started_with(site, &stored("0.3.0", "agent-with-token.toml"))
-}
-
 #[test]
 fn released_settings_with_a_token_file_start_an_agent_that_has_its_tokens() {
     let site = Site::new("prod");
-    let agent = started_with_token(&site);
+    copy_token(&site);
+    let agent = started_with(&site, &stored("0.3.0", "agent-with-token.toml"));
     let (_, health) = get(agent.admin.as_deref().expect("an admin address"), "/healthz");
-    for fingerprint in lines_of(&stored("0.3.0", "token.fingerprints")) {
+    for fingerprint in lines_of("0.3.0", "token.fingerprints") {
         assert!(health.contains(&fingerprint), "no {fingerprint} in {health}");
     }
 }
