@@ -37,7 +37,7 @@ pub use campaign::Held;
 pub use config::LeaseConfig;
 pub use history::Abstention;
 pub use journal::{Decision, Outcome};
-pub use message::{Ack, Ask, Claim, Era, Message, Name, Record, Stamp, Status, Vote};
+pub use message::{Ack, Ask, Claim, Era, Name, Record, Stamp, Status, Vote};
 pub use packet::{Packet, Presence, Remark, Ticket};
 pub use part::Part;
 pub use recovery::{Recovery, RecoveryError};
@@ -218,11 +218,6 @@ impl Lease {
         self.handle_timeout(now);
     }
 
-    /// As [`handle_packet`](Self::handle_packet), for a driver that uses [`poll_message`](Self::poll_message).
-    pub fn handle_message(&mut self, now: Instant, from: &NodeId, message: Message) {
-        self.handle_packet(now, from, message.into());
-    }
-
     /// A packet has come from another node.
     pub fn handle_packet(&mut self, now: Instant, from: &NodeId, packet: Packet) {
         self.voter.expire(now);
@@ -263,12 +258,6 @@ impl Lease {
     /// The next packet to send.
     pub fn poll_packet(&mut self) -> Option<(NodeId, Packet)> {
         self.outbox.pop_front()
-    }
-
-    /// As [`poll_packet`](Self::poll_packet), but others take this node for one of version 0.3: it has no turn in their
-    /// queues, and no part in a recovery.
-    pub fn poll_message(&mut self) -> Option<(NodeId, Message)> {
-        std::iter::from_fn(|| self.poll_packet()).find_map(|(to, packet)| Some((to, packet.into_message()?)))
     }
 
     /// A record to write to disk. There is no other until [`handle_saved`](Self::handle_saved).

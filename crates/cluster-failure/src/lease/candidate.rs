@@ -244,7 +244,7 @@ impl Candidate {
         }
     }
 
-    pub(super) fn handle_ack(&mut self, now: Instant, from: &NodeId, ack: &Ack, remarks: Option<&[Remark]>) {
+    pub(super) fn handle_ack(&mut self, now: Instant, from: &NodeId, ack: &Ack, remarks: &[Remark]) {
         let is_ours = ack.asker == self.life && ack.stamp <= self.stamp;
         let Some((voter, line)) = self.quorum.line(from).filter(|(_, line)| is_ours && !line.is_late(ack)) else {
             return;
@@ -255,7 +255,7 @@ impl Candidate {
                 campaign.lose_backers(voter, self.quorum.renewed_until(campaign.backers));
             }
         }
-        self.quorum.handle_ack(now, from, ack, remarks.is_some());
+        self.quorum.handle_ack(now, from, ack);
         for name in &forgotten {
             if self.campaigns.get(name).is_some_and(Campaign::seeks_votes) {
                 self.quorum.each(voter, |line| line.claim(name));
@@ -263,24 +263,21 @@ impl Candidate {
             }
             self.wake(name, voter);
         }
-        for (index, (claim, vote)) in ack.votes.iter().enumerate() {
-            self.handle_vote(now, voter, claim, *vote, remarks.and_then(|remarks| remarks.get(index)));
+        for ((claim, vote), remark) in ack.votes.iter().zip(remarks) {
+            self.handle_vote(now, voter, claim, *vote, remark);
         }
     }
 
-    fn handle_vote(&mut self, now: Instant, voter: u16, claim: &Claim, vote: Vote, remark: Option<&Remark>) {
+    fn handle_vote(&mut self, now: Instant, voter: u16, claim: &Claim, vote: Vote, remark: &Remark) {
         let name = &claim.name;
         let Some(campaign) = self.campaigns.get_mut(name).filter(|campaign| campaign.token == claim.token) else {
             return;
         };
-        let holder = remark.and_then(|remark| remark.holder.clone());
         match (vote, campaign.phase) {
-            // A voter of version 0.3 does not compare layouts.
-            (Vote::Granted, _) if campaign.seeks_votes() && (remark.is_some() || Part::of(name).is_none()) => {
+            (Vote::Granted, _) if campaign.seeks_votes() => {
                 campaign.backers |= voter;
                 if !campaign.is_held() {
-                    let previous = remark.map_or(claim.token - 1, |remark| remark.previous);
-                    campaign.votes.insert(voter, previous);
+                    campaign.votes.insert(voter, remark.previous);
                 }
                 if claim.is_held == campaign.is_held() {
                     self.quorum.each(voter, |line| line.drop_claim(name));
@@ -294,11 +291,11 @@ impl Candidate {
                 let until = now + self.config.straggler_wait();
                 let refusals = campaign.refusals.get_or_insert_with(|| Refusals { until, ..Refusals::default() });
                 refusals.voters |= voter;
-                if remark.is_some_and(|remark| remark.is_queued) {
+                if remark.is_queued {
                     refusals.queued |= voter;
                 }
-                if holder.is_some() {
-                    refusals.holder = holder;
+                if remark.holder.is_some() {
+                    refusals.holder.clone_from(&remark.holder);
                 }
                 self.count_votes(now, name);
             }
@@ -323,7 +320,7 @@ impl Candidate {
         let mut earlier = campaign.earlier_tokens(self.quorum.those(|line| line.until() > now));
         earlier.truncate(self.quorum.era().map_or(0, |era| era.roster.majority()));
         // A part's state moves along only if its last term is known, and a voter that has just started may not know it.
-        let awaits_votes = self.quorum.those(|line| line.until() > now && line.has_queues()) & !campaign.backers != 0;
+        let awaits_votes = self.quorum.those(|line| line.until() > now) & !campaign.backers != 0;
         if earlier.first() != earlier.last() && awaits_votes && Part::of(name).is_some() {
             let decide_at = *campaign.decide_at.get_or_insert(now + self.config.straggler_wait());
             if now < decide_at {
@@ -354,7 +351,7 @@ impl Candidate {
         let longest = self.quorum.era().map_or(self.config.term, |era| era.longest);
         campaign.backoff.put_off(now, self.config.retry * 4, (longest / self.config.renewals).saturating_mul(2));
         campaign.awaited = refusals.queued & !campaign.backers;
-        let must_poll = campaign.inquiry == Inquiry::Open || self.quorum.those(Line::has_queues) & self.granting == 0;
+        let must_poll = campaign.inquiry == Inquiry::Open;
         self.give_up(name);
         if must_poll {
             self.wake(name, 0);
@@ -405,7 +402,7 @@ impl Candidate {
             let tickets = releases.iter().chain(&claims).map(ticket).collect();
             self.stamp = self.stamp.next(now);
             let ask = Ask { life: self.life, stamp: self.stamp, era: era.id(), term, leaves_out, claims, releases };
-            send(voter, Packet::Ask(ask, Some(tickets)));
+            send(voter, Packet::Ask(ask, tickets));
         }
         self.quorum.lines().map(|(.., line)| line.next_deadline(now)).min().unwrap_or(Instant::END)
     }

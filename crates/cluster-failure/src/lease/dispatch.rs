@@ -20,7 +20,7 @@ impl Lease {
     pub(super) fn receive(&mut self, now: Instant, from: &NodeId, packet: Packet) {
         match packet {
             Packet::Status(status, presence) => {
-                // The floor of a bystander of version 0.3 is only its wall clock.
+                // A bystander's floor stands for no grant, and must not push the tokens ahead.
                 if status.era.is_some() || status.is_pledged {
                     self.voter.floors.note(status.floor);
                 }
@@ -28,10 +28,10 @@ impl Lease {
                     self.candidate.ask_now(from);
                 }
             }
-            Packet::Ask(ask, tickets) => self.answer(now, from, ask, &tickets.unwrap_or_default()),
+            Packet::Ask(ask, tickets) => self.answer(now, from, ask, &tickets),
             Packet::Ack(ack, remarks) => {
                 self.voter.floors.note(ack.floor);
-                self.candidate.handle_ack(now, from, &ack, remarks.as_deref());
+                self.candidate.handle_ack(now, from, &ack, &remarks);
             }
             Packet::Free(names) => self.candidate.handle_free(from, &names),
         }

@@ -95,13 +95,7 @@ impl StatusExchange {
     }
 
     /// Returns whether the sender has entered another era.
-    pub(super) fn handle_status(
-        &mut self,
-        now: Instant,
-        from: &NodeId,
-        status: Status,
-        presence: Option<Presence>,
-    ) -> bool {
+    pub(super) fn handle_status(&mut self, now: Instant, from: &NodeId, status: Status, presence: Presence) -> bool {
         let former = self.history.reports().last(from).and_then(|report| report.status.era.as_ref());
         let has_moved = !Era::is_same(former, status.era.as_ref());
         if status.wants_reply {
@@ -140,7 +134,7 @@ impl StatusExchange {
     pub(super) fn decide(&mut self, now: Instant, voter: &mut Voter, has_quorum: bool) {
         self.has_quorum = has_quorum;
         let (status, presence) = self.status(now, voter);
-        self.history.handle_status(now, &self.own, status, Some(presence));
+        self.history.handle_status(now, &self.own, status, presence);
         self.history.decide(now, has_quorum);
         // Without a record, the wall clock is the best guess at what is above all earlier tokens.
         let micros = |since_1970: std::time::Duration| u64::try_from(since_1970.as_micros()).unwrap_or(0);
@@ -179,7 +173,7 @@ impl StatusExchange {
         }
         for (to, wants_reply) in receivers {
             let status = Status { floor: voter.floors.highest(), wants_reply, ..status.clone() };
-            outbox.push_back((to, Packet::Status(status, Some(presence))));
+            outbox.push_back((to, Packet::Status(status, presence)));
         }
         let is_at_rest = self.recovery.is_none() && votes_from.is_none() && self.unsettled().is_empty();
         if is_at_rest && !presence.cannot_write { Instant::END } else { self.repeat_at }

@@ -222,7 +222,7 @@ impl History {
         }
     }
 
-    pub(super) fn handle_status(&mut self, now: Instant, from: &NodeId, status: Status, presence: Option<Presence>) {
+    pub(super) fn handle_status(&mut self, now: Instant, from: &NodeId, status: Status, presence: Presence) {
         let mut report = Report { status: Status { floor: 0, wants_reply: false, ..status }, presence, at: Some(now) };
         if let Some((era, theirs)) = self.record.era.as_mut().zip(report.status.era.as_mut())
             && Era::is_same(Some(era), Some(theirs))
@@ -291,7 +291,7 @@ impl History {
     /// A pledge cannot be taken back, so the change is finished even if this node has another wish by now.
     fn pledge_to_join(&self) -> Option<&Roster> {
         let era = self.record.era.as_ref();
-        // A removed voter of version 0.3 may pledge its old roster on old statuses.
+        // The state file of a node that does not vote may hold a pledge, which must not end the era.
         let voters = self.reports.all_fresh().filter(|(node, _)| era.is_none_or(|era| era.roster.contains(node)));
         let peers = voters.filter(|(_, report)| Era::is_same(era, report.status.era.as_ref()));
         peers.filter_map(|(_, report)| report.pledge()).find(|pledge| era.is_some() || pledge.contains(&self.own))
@@ -340,8 +340,7 @@ impl History {
     /// A pledge ends all terms, so it waits until a majority of the next roster is past its start. This has no bearing
     /// on safety.
     fn could_elect(&self, roster: &Roster) -> bool {
-        let is_starting = |report: &Report| report.presence.is_some_and(|presence| presence.is_starting);
-        self.reports.count(roster, |_, report| !is_starting(report)) >= roster.majority()
+        self.reports.count(roster, |_, report| !report.presence.is_starting) >= roster.majority()
     }
 
     /// Those that have pledged must have no grants left, or a leader of this era would run beside one of the next.
@@ -362,7 +361,7 @@ impl History {
     fn new_era(&self, roster: &Roster, number: Option<u64>) -> Era {
         let reports = || roster.voters().iter().filter_map(|voter| self.reports.last(voter));
         let longest = reports().map(|report| report.status.term).fold(self.config.term, Ord::max);
-        let first = || number::first(reports().map(|report| report.presence.map(|presence| presence.nonce)));
+        let first = || number::first(reports().map(|report| report.presence.nonce));
         Era { number: number.unwrap_or_else(first), roster: roster.clone(), longest }
     }
 

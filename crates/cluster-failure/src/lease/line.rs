@@ -11,7 +11,6 @@ use super::campaign::Campaign;
 use super::config::{LeaseConfig, Retry};
 use super::message::{Ack, Claim, Name, Stamp};
 use super::page::{PAGES_APART, Page};
-use super::part::Part;
 
 /// The most unconfirmed releases of one name that are repeated. With a claim of the longest name, they fit into a page.
 const RELEASES_PER_NAME_MAX: usize = 4;
@@ -30,8 +29,6 @@ pub(super) struct Line {
     reached_until: Instant,
     /// Until when it counts as voting.
     voting_until: Instant,
-    /// Whether it keeps queues and knows of parts, as voters do from version 0.4.
-    has_queues: bool,
     /// The first wait for an answer.
     patience: Duration,
     /// Whom this node may leave out by the voter's endorsement, and until when.
@@ -63,10 +60,6 @@ impl Line {
         self.voting_until
     }
 
-    pub(super) const fn has_queues(&self) -> bool {
-        self.has_queues
-    }
-
     /// Until when the voter endorses this node, if it leaves out these voters.
     pub(super) fn endorsed_until(&self, leaves_out: u16) -> Option<Instant> {
         self.endorsed.filter(|(allowed, _)| leaves_out & !allowed == 0).map(|(_, until)| until)
@@ -90,9 +83,7 @@ impl Line {
 
     /// Sends the claim of a name until it is [dropped](Self::drop_claim).
     pub(super) fn claim(&mut self, name: &Name) {
-        if self.has_queues || Part::of(name).is_none() {
-            self.claims.set(name, Instant::ORIGIN, Retry::default());
-        }
+        self.claims.set(name, Instant::ORIGIN, Retry::default());
     }
 
     pub(super) fn drop_claim(&mut self, name: &Name) {
@@ -109,9 +100,9 @@ impl Line {
         self.releases.set(&name, Instant::ORIGIN, (claims, Retry::default()));
     }
 
-    /// Sends the name's ticket, with a release of nothing.
+    /// Sends the name's ticket, with a release of nothing. A voter keeps tickets only within a run.
     pub(super) fn mention(&mut self, name: &Name) {
-        if self.has_queues && self.releases.get(name).is_none() {
+        if self.run.is_some() && self.releases.get(name).is_none() {
             self.release(Claim { name: name.clone(), token: 0, is_held: false });
         }
     }
@@ -187,7 +178,7 @@ impl Line {
         !ack.term.is_zero() && self.run != Some((ack.life, ack.run))
     }
 
-    pub(super) fn handle_ack(&mut self, now: Instant, ack: &Ack, has_queues: bool, config: &LeaseConfig) {
+    pub(super) fn handle_ack(&mut self, now: Instant, ack: &Ack, config: &LeaseConfig) {
         self.acked = ack.stamp;
         self.reached_until = ack.stamp.at + config.term;
         self.voting_until = if ack.term.is_zero() { Instant::ORIGIN } else { ack.stamp.at + config.freshness() };
@@ -202,7 +193,6 @@ impl Line {
         if self.is_new_run(ack) {
             self.run = Some((ack.life, ack.run));
             self.until = Instant::ORIGIN;
-            self.has_queues = has_queues;
             self.claims = Agenda::default();
         }
         if !ack.term.is_zero() {

@@ -10,17 +10,6 @@ use super::roster::Roster;
 /// What is led.
 pub type Name = Arc<str>;
 
-/// A message between two nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Message {
-    /// Which roster the sender follows.
-    Status(Status),
-    /// From a candidate to a voter.
-    Ask(Ask),
-    /// The voter's answer.
-    Ack(Ack),
-}
-
 /// A roster that is in force.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[doc(alias = "configuration epoch")]

@@ -1,19 +1,19 @@
-//! A [`Message`] with the fields that version 0.4 has added. They are `None` if the sender is older.
+//! What travels between two nodes: a status, a question or an answer with its details, or a call to claim.
 
 use cluster_types::{Life, NodeId};
 
-use super::message::{Ack, Ask, Message, Name, Status};
+use super::message::{Ack, Ask, Name, Status};
 
 /// What one node sends to another.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Packet {
     /// Which roster the sender follows.
-    Status(Status, Option<Presence>),
+    Status(Status, Presence),
     /// A question, with a ticket for each release and then one for each claim.
-    Ask(Ask, Option<Vec<Ticket>>),
+    Ask(Ask, Vec<Ticket>),
     /// An answer, with a remark for each vote.
-    Ack(Ack, Option<Vec<Remark>>),
+    Ack(Ack, Vec<Remark>),
     /// From a voter: it is the receiver's turn to claim these names.
     Free(Vec<Name>),
 }
@@ -26,9 +26,9 @@ pub struct Presence {
     pub nonce: u64,
     /// Whether a majority of its era's voters grants to it.
     pub has_quorum: bool,
-    /// Whether a write of its record is overdue. Version 0.4 does not say.
+    /// Whether a write of its record is overdue.
     pub cannot_write: bool,
-    /// Whether it has started too recently to vote. Version 0.4 does not say.
+    /// Whether it has started too recently to vote.
     pub is_starting: bool,
 }
 
@@ -40,7 +40,7 @@ pub struct Ticket {
     pub number: u64,
     /// Whether the answer is to name the holder.
     pub wants_holder: bool,
-    /// The voter's process for which the question is meant. Version 0.4 does not say.
+    /// The voter's process for which the question is meant; `None` until one has granted to the asker.
     pub voter: Option<Life>,
     /// Whether a report that the asker's process has ended may end the grant of this claim.
     pub fast_failover: bool,
@@ -56,27 +56,4 @@ pub struct Remark {
     pub holder: Option<NodeId>,
     /// Whether the voter will send [`Packet::Free`] when its reason to refuse has ended, and not before.
     pub is_queued: bool,
-}
-
-impl Packet {
-    /// The part that version 0.3 reads.
-    #[must_use]
-    pub fn into_message(self) -> Option<Message> {
-        match self {
-            Self::Status(status, _) => Some(Message::Status(status)),
-            Self::Ask(ask, _) => Some(Message::Ask(ask)),
-            Self::Ack(ack, _) => Some(Message::Ack(ack)),
-            Self::Free(_) => None,
-        }
-    }
-}
-
-impl From<Message> for Packet {
-    fn from(message: Message) -> Self {
-        match message {
-            Message::Status(status) => Self::Status(status, None),
-            Message::Ask(ask) => Self::Ask(ask, None),
-            Message::Ack(ack) => Self::Ack(ack, None),
-        }
-    }
 }

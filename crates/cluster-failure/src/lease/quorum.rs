@@ -94,9 +94,9 @@ impl Quorum {
         (self.majority_until(|_, line| line.endorsed_until(self.leaves_out.0?)), self.endorsed.1)
     }
 
-    pub(super) fn handle_ack(&mut self, now: Instant, from: &NodeId, ack: &Ack, has_queues: bool) {
+    pub(super) fn handle_ack(&mut self, now: Instant, from: &NodeId, ack: &Ack) {
         let Some(line) = self.lines.get_mut(from) else { return };
-        line.handle_ack(now, ack, has_queues, &self.config);
+        line.handle_ack(now, ack, &self.config);
         if let (Some(leaves_out), since) = self.leaves_out
             && ack.stamp > since
             && !ack.term.is_zero()

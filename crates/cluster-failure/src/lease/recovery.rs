@@ -50,9 +50,6 @@ pub enum RecoveryError {
     /// A voter of the new roster does not answer.
     #[error("{0} is in the new roster, but does not answer: start it and let it join, or leave it out")]
     Absent(NodeId),
-    /// A voter of the new roster cannot take part.
-    #[error("{0} runs a version before 0.4: upgrade it first")]
-    TooOld(NodeId),
     /// A voter of the new roster follows another history.
     #[error("{0} has the state file of another cluster or of an earlier roster: restart it without that file")]
     Foreign(NodeId),
@@ -133,7 +130,6 @@ impl Attempt {
         }
         for voter in self.order.roster.voters() {
             let report = answer(voter).ok_or_else(|| RecoveryError::Absent(voter.clone()))?;
-            report.presence.ok_or_else(|| RecoveryError::TooOld(voter.clone()))?;
             if history.era().is_some_and(|era| report.contradicts(era)) {
                 return Err(RecoveryError::Foreign(voter.clone()));
             }

@@ -56,8 +56,7 @@ impl<'a> View<'a> {
     /// but makes no new ones once its reserve of tokens is used up.
     #[must_use]
     pub fn cannot_write(self, voter: &NodeId) -> bool {
-        let presence = self.exchange.history.reports().fresh(voter).and_then(|report| report.presence);
-        presence.is_some_and(|presence| presence.cannot_write)
+        self.exchange.history.reports().fresh(voter).is_some_and(|report| report.presence.cannot_write)
     }
 
     /// Whether a node has sent its status lately.

@@ -201,8 +201,8 @@ impl Voter {
             .map(|(leaves_out, until)| Endorsement { era: ask.era, bit: limits.bit, leaves_out, until })
             .filter(|wanted| self.config.has(Bug::EndorsesAnyone) || self.endorsements.allows(&asker, wanted));
         endorsement.into_iter().for_each(|endorsement| self.endorsements.insert(&asker, endorsement));
-        let answers = ask.claims.into_iter().filter(|_| !term.is_zero()).map(|claim| {
-            let (vote, remark) = self.answer(now, &asker, &claim, tickets.next(), limits.ceiling);
+        let answers = ask.claims.into_iter().zip(tickets).filter(|_| !term.is_zero()).map(|(claim, ticket)| {
+            let (vote, remark) = self.answer(now, &asker, &claim, ticket, limits.ceiling);
             ((claim, vote), remark)
         });
         let (votes, remarks) = answers.unzip();
@@ -217,7 +217,7 @@ impl Voter {
             votes,
             released: ask.releases,
         };
-        Some(Packet::Ack(ack, Some(remarks)))
+        Some(Packet::Ack(ack, remarks))
     }
 
     /// Returns the session's run and end, or `None` if the question is late.
@@ -275,20 +275,11 @@ impl Voter {
         Part::of(name).filter(|granted| granted.group == part.group).map(|granted| granted.layout)
     }
 
-    fn answer(
-        &mut self,
-        now: Instant,
-        asker: &Process,
-        claim: &Claim,
-        ticket: Option<Ticket>,
-        ceiling: u64,
-    ) -> (Vote, Remark) {
+    fn answer(&mut self, now: Instant, asker: &Process, claim: &Claim, ticket: Ticket, ceiling: u64) -> (Vote, Remark) {
         let name = &claim.name;
         // The release of an earlier claim may be late. That one may have been a term.
         self.release(now, asker, &Claim { name: name.clone(), token: claim.token.saturating_sub(1), is_held: true });
-        if let Some(ticket) = ticket {
-            self.queues.set_ticket(asker, name, ticket.number);
-        }
+        self.queues.set_ticket(asker, name, ticket.number);
         let is_other_layout = !self.config.has(Bug::IgnoresLayouts)
             && Part::of(name).is_some_and(|part| self.layout_of(&part).is_some_and(|layout| layout != part.layout));
         let vote = if is_other_layout { Vote::Yield } else { self.vote(asker, claim, ticket, ceiling) };
@@ -296,15 +287,13 @@ impl Voter {
             self.journal.note(name, &asker.0, claim.token, Outcome::Refused(vote));
         }
         self.offer(now, name);
-        let holder = self.leader_of(name).filter(|_| ticket.is_some_and(|ticket| ticket.wants_holder));
+        let holder = self.leader_of(name).filter(|_| ticket.wants_holder);
         let holder = holder.map(|(node, _)| node.clone());
         (vote, Remark { previous: self.floors.previous(name), holder, is_queued: !is_other_layout })
     }
 
-    fn vote(&mut self, asker: &Process, claim: &Claim, ticket: Option<Ticket>, ceiling: u64) -> Vote {
-        // A node of version 0.3 has no ticket, and would never get a turn.
-        let is_reserved = ticket.is_some() && self.queues.first(&claim.name).is_some_and(|first| first != asker);
-        let ticket = ticket.unwrap_or_default();
+    fn vote(&mut self, asker: &Process, claim: &Claim, ticket: Ticket, ceiling: u64) -> Vote {
+        let is_reserved = self.queues.first(&claim.name).is_some_and(|first| first != asker);
         let Some(session) = self.sessions.get_mut(asker) else { return Vote::Retry };
         match self.grants.get_mut(&claim.name) {
             Some(grant) if grant.holder == *asker && grant.token == claim.token => grant.is_held |= claim.is_held,

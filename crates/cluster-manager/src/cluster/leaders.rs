@@ -199,7 +199,7 @@ impl Cluster {
         self.0.leading.roster()
     }
 
-    /// The live members that say that they vote. Voters of version 0.3 do not say so.
+    /// The live members that say that they vote.
     #[must_use]
     pub fn voters(&self) -> Vec<NodeId> {
         self.0.leading.directory.voters()

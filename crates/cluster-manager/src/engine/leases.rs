@@ -19,7 +19,7 @@ use crate::report::health::Quorum;
 use admission::Admission;
 use wire::Datagram;
 
-/// A node with this feature of the fabric takes part in leases.
+/// Every node has this feature of the fabric, because one of 0.9.0 talks of leases only to those that do.
 pub const LEASES: Feature = Feature::fabric(1).expect("a number below 32");
 
 /// Added to the epochs of a standing that rests on a roster, so that none equals one from before the roster was given.
@@ -138,9 +138,7 @@ impl Leases {
     }
 
     pub(super) fn handle_link_up(&mut self, now: Instant, peer: &PeerInfo) {
-        if peer.facts.features().has(LEASES) {
-            self.lease.greet(now, &peer.node);
-        }
+        self.lease.greet(now, &peer.node);
     }
 
     pub(super) fn note_statement(&mut self, now: Instant, Statement { member, evidence, .. }: &Statement) {
@@ -180,7 +178,7 @@ impl Leases {
             }
             Some(Datagram::Welcome(answer, is_admitted)) => {
                 self.admission.handle_answer(from, answer, is_admitted);
-                self.admission.decide(&capable_neighbours(swim));
+                self.admission.decide(&neighbours(swim));
             }
         }
         true
@@ -191,7 +189,7 @@ impl Leases {
         if self.greeted.as_ref() != self.lease.wish() {
             self.greeted = self.lease.wish().cloned();
             // Also those that are not voters: they may follow a roster that has no voter in common with this one.
-            capable_neighbours(swim).iter().for_each(|node| self.lease.greet(now, node));
+            neighbours(swim).iter().for_each(|node| self.lease.greet(now, node));
         }
         let leaves_out = self.leaves_out(swim);
         if self.leaves_out != leaves_out {
@@ -206,7 +204,7 @@ impl Leases {
         }
         if now >= self.admission.ask_at && self.seeks_admission(swim) {
             self.admission.ask_at = now + swim.config().budget.period();
-            let neighbours = capable_neighbours(swim);
+            let neighbours = neighbours(swim);
             self.admission.decide(&neighbours);
             neighbours.into_iter().for_each(|node| self.send(swim, node, &Datagram::CountedIn, outputs));
         }
@@ -223,7 +221,7 @@ impl Leases {
     }
 
     fn send(&self, swim: &Swim, to: NodeId, datagram: &Datagram, outputs: &mut VecDeque<Output>) {
-        if !self.is_silenced && swim.is_linked(&to) && is_capable(swim, &to) {
+        if !self.is_silenced && swim.is_linked(&to) {
             outputs.push_back(Output::Datagram { to, bytes: datagram.encode() });
         }
     }
@@ -283,11 +281,6 @@ impl Leases {
     }
 }
 
-/// A member whose record has not arrived yet may well be.
-fn is_capable(swim: &Swim, node: &NodeId) -> bool {
-    swim.member(node).is_none_or(|member| member.claim.facts.features().has(LEASES))
-}
-
-fn capable_neighbours(swim: &Swim) -> Vec<NodeId> {
-    swim.wanted_links().into_iter().map(|(node, _)| node).filter(|node| is_capable(swim, node)).collect()
+fn neighbours(swim: &Swim) -> Vec<NodeId> {
+    swim.wanted_links().into_iter().map(|(node, _)| node).collect()
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 use cluster_manager::engine::LeaseSetup;
 use cluster_manager::{Cluster, ClusterConfig, LeadError, Profile, Readiness, Roster, Term};
 use cluster_testkit::{EngineWorld, StackConfig, StackWorld, WorldConfig};
-use cluster_types::Features;
 
 use crate::clocks::health;
 
@@ -286,32 +285,37 @@ fn with_a_roster_only_its_majority_is_good_and_ready() {
     assert_eq!(look(&[0, 1], &[2, 3, 4]), (vec![2, 3, 4], vec![2, 3, 4]));
 }
 
-fn engines(nodes: usize, voters: Roster) -> EngineWorld {
+fn engines(voters: Roster) -> EngineWorld {
     let (mut world, mut setup) = (EngineWorld::new(WorldConfig::default(), 1), LeaseSetup::default());
     setup.roster = Some(voters);
     world.set_lease_setup(setup);
-    (0..nodes).for_each(|i| world.set_features(i, Features::from_bits(0b11, 0)));
     world
 }
 
+/// The other voters have no link to it, as if it were too old, but a further member tells of it.
 #[test]
-fn a_voter_of_an_earlier_version_is_named_and_there_is_no_leader() {
-    let mut world = engines(3, roster(0..3));
-    world.start_cluster(2);
-    world.set_lease_setup(LeaseSetup::default());
-    world.set_features(2, Features::from_bits(0b01, 0));
-    world.start(2, &[0]);
+fn a_voter_that_is_known_only_from_gossip_is_named_and_there_is_no_leader() {
+    let mut world = engines(roster(0..3));
+    world.partition(&[0, 1], &[2]);
+    world.start(3, &[]);
+    for voter in 0..3 {
+        world.start(voter, &[3]);
+    }
     world.change_lease(0, |lease| lease.campaign("job".into(), false));
     world.run_for(20 * S);
     assert_eq!(world.engine(0).lease().0.term("job"), None);
-    assert!(world.engine(0).health().roster_problems.join("\n").contains("runs a version without leases"));
-    assert_eq!(world.engine(2).swim().stats().unknown, 0, "it is sent nothing that it does not know");
+    let problems = world.engine(0).health().roster_problems.join("\n");
+    assert!(
+        problems.contains(&format!("voter {} (alive) does not answer", cluster_testkit::world::name_of(2))),
+        "{problems}"
+    );
+    assert_eq!(world.count("failed"), 0);
 }
 
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn voters_that_are_not_neighbours_link_to_each_other() {
-    let mut world = engines(0, roster([0, 20, 40, 60, 79]));
+    let mut world = engines(roster([0, 20, 40, 60, 79]));
     world.start_cluster(80);
     world.change_lease(79, |lease| lease.campaign("job".into(), false));
     world.run_for(12 * S);
@@ -322,7 +326,7 @@ fn voters_that_are_not_neighbours_link_to_each_other() {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_thousand_names_cost_the_traffic_of_one() {
     let bytes = |names: usize| {
-        let mut world = engines(3, roster(0..3));
+        let mut world = engines(roster(0..3));
         world.start_cluster(3);
         let name = |n| format!("shard/{n}");
         (0..3).for_each(|i| {

@@ -63,9 +63,8 @@ impl<'a> Adoption<'a> {
         let we_elect = self.reports.strength(era).is_electing;
         let they_elect = self.reports.strength(theirs).is_electing;
         if era.roster == theirs.roster && self.record.pledge.is_none() {
-            // The majorities of equal rosters meet, so either will do. Version 0.3 never takes the lower number.
-            let insists = report.presence.is_none() && theirs.number > era.number;
-            return insists || (they_elect, theirs.number) > (we_elect, era.number);
+            // The majorities of equal rosters meet, so either will do.
+            return (they_elect, theirs.number) > (we_elect, era.number);
         }
         self.wish == Some(&theirs.roster) && (!is_voter || (they_elect && !we_elect))
     }

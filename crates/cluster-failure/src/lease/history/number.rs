@@ -1,5 +1,5 @@
 //! An era's number has three fields: the identity of its history, the recoveries so far, and the changes since the last
-//! one. Version 0.3 stores the number and adds one for a change, so the identity survives a rollback.
+//! one.
 
 use cluster_types::Seed;
 
@@ -12,7 +12,7 @@ const RECOVERY_BITS: u32 = 9;
 const IDENTITY_BITS: u32 = 26;
 
 impl Era {
-    /// The identity that all eras of one history share. It is 0 if a voter of version 0.3 began the history.
+    /// The identity that all eras of one history share. It is 0 in the state files of a history that 0.3.0 began.
     #[must_use]
     pub const fn history(&self) -> u64 {
         self.number >> (CHANGE_BITS + RECOVERY_BITS)
@@ -39,8 +39,8 @@ impl Era {
 }
 
 /// The number of a first era, from the nonces of its voters.
-pub(super) fn first(mut nonces: impl Iterator<Item = Option<u64>>) -> u64 {
-    let seed = nonces.try_fold(Seed::new(0), |seed, nonce| Some(seed.derive("history", nonce?)));
-    let identity = seed.map_or(0, |seed| (seed.get() >> (u64::BITS - IDENTITY_BITS)).max(1));
+pub(super) fn first(nonces: impl Iterator<Item = u64>) -> u64 {
+    let seed = nonces.fold(Seed::new(0), |seed, nonce| seed.derive("history", nonce));
+    let identity = (seed.get() >> (u64::BITS - IDENTITY_BITS)).max(1);
     identity << (CHANGE_BITS + RECOVERY_BITS) | 1
 }

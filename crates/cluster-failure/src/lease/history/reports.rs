@@ -11,7 +11,7 @@ use crate::lease::roster::Roster;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::lease) struct Report {
     pub(in crate::lease) status: Status,
-    pub(in crate::lease) presence: Option<Presence>,
+    pub(in crate::lease) presence: Presence,
     /// When it came; `None` once it is too old to decide anything. Its sender may have restarted without its record.
     pub(in crate::lease) at: Option<Instant>,
 }
@@ -101,9 +101,7 @@ impl Reports {
     pub(super) fn strength(&self, era: &Era) -> Strength {
         let is_given = |report: &Report| report.upholds(era) && report.status.next.as_ref() == Some(&era.roster);
         let has_majority = self.count(&era.roster, |_, report| is_given(report)) >= era.roster.majority();
-        // Version 0.3 does not say whether it elects.
-        let elects = |report: &Report| report.presence.map_or(has_majority, |presence| presence.has_quorum);
-        let is_electing = self.count(&era.roster, |_, report| report.upholds(era) && elects(report)) > 0;
+        let is_electing = self.count(&era.roster, |_, report| report.upholds(era) && report.presence.has_quorum) > 0;
         Strength { is_electing, has_majority: has_majority || is_electing, voters: era.roster.voters().len() }
     }
 

@@ -7,7 +7,7 @@ use cluster_types::{Instant, Life, NodeId, Seed};
 
 use super::roster;
 use super::world::{index_of, name_of};
-use crate::lease::{Held, Lease, LeaseConfig, Name, Packet, Part, Record, Recovery, RecoveryError, Roster};
+use crate::lease::{Era, Held, Lease, LeaseConfig, Name, Packet, Part, Record, Recovery, RecoveryError, Roster};
 use crate::planted::Bug;
 
 pub(super) const P: Duration = Duration::from_millis(6_400);
@@ -16,6 +16,11 @@ pub(super) const NODES: usize = 6;
 
 pub(super) fn nodes(names: &str) -> impl Iterator<Item = usize> + Clone {
     names.bytes().map(|name| usize::from(name - b'a'))
+}
+
+/// A state file of a history that 0.3.0 began, which has no identity.
+pub(super) fn record_without_identity(voters: &str) -> Record {
+    Record { era: Some(Era { number: 1, roster: roster(voters), longest: P }), ..Record::default() }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -30,8 +35,6 @@ pub(super) struct Machine {
     pub(super) is_disk_full: bool,
     pub(super) is_paused: bool,
     pub(super) clock_ahead: Duration,
-    /// Whether it sends and reads only the fields of version 0.3.
-    pub(super) is_old: bool,
     pub(super) life: Option<Life>,
     starts: u32,
     writing: Option<(Instant, Record)>,
@@ -87,9 +90,7 @@ impl Fleet {
         let mut lease = Lease::new(name_of(i), life, config, machine.disk.clone(), self.now);
         machine.flags.iter().for_each(|roster| lease.set_roster(roster.clone()));
         machine.names.iter().for_each(|name| lease.campaign(name.clone(), false));
-        if !machine.is_old {
-            lease.become_client();
-        }
+        lease.become_client();
         machine.life = Some(life);
         machine.lease = Some(lease);
     }
@@ -213,9 +214,7 @@ impl Fleet {
         self.sent += 1;
         let draw = Seed::new(self.sent);
         let is_lost = self.cuts.contains(&(from, to)) || draw.below(0, 100) < self.loss_percent;
-        let is_old = self.machines[from].is_old || self.machines[to].is_old;
-        let packet = if is_old { packet.into_message().map(Packet::from) } else { Some(packet) };
-        if let Some(packet) = packet.filter(|_| !is_lost && self.machines[to].lease.is_some()) {
+        if !is_lost && self.machines[to].lease.is_some() {
             let at = self.now + self.latency.mul_f64(0.5 + draw.fraction(1) / 2.0);
             self.machines[to].inbox.insert((at, self.sent), (from, packet));
         }

@@ -7,7 +7,7 @@ use cluster_types::Seed;
 use outside_tools::{first_of, sized};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-use super::fleet::{Fleet, MS, NODES, P, nodes};
+use super::fleet::{Fleet, MS, NODES, P, nodes, record_without_identity};
 use super::world::{index_of, name_of};
 use super::{ONE_LEADER, TOKENS_RISE, roster};
 use crate::lease::{Era, Part, Record, Recovery, Roster};
@@ -220,11 +220,11 @@ fn the_checker_finds_what_lost_and_foreign_files_and_layouts_would_do() {
 fn walk(seed: u64) -> Result<(), String> {
     let mut draws = Seed::new(seed).stream();
     let mut draw = |bound: usize| usize::try_from(draws.below(bound as u64)).unwrap();
-    let has_old = draw(4) == 0;
+    let has_identity = draw(4) != 0;
     let mut site = Site::new(|fleet| {
         fleet.latency = MS * [2, 40, 150][draw(3)];
         fleet.machines[draw(NODES)].clock_ahead = Duration::from_secs([0, 0, 120][draw(3)]);
-        fleet.machines[draw(3)].is_old = has_old;
+        fleet.machines[draw(3)].disk = if has_identity { Record::default() } else { record_without_identity("abc") };
     });
     site.fleet.loss_percent = [0, 0, 10][draw(3)];
     let mut acts = Vec::new();

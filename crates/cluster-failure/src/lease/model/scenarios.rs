@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::fleet::{Fleet, MS, P, nodes};
+use super::fleet::{Fleet, MS, P, nodes, record_without_identity};
 use super::roster;
 use super::world::{index_of, name_of};
 use crate::lease::{Abstention, Outcome, Record, Recovery, RecoveryError, Vote};
@@ -76,12 +76,13 @@ fn a_recovery_that_could_make_a_second_leader_is_refused() {
 #[test]
 fn an_old_voter_does_not_stop_a_cluster_that_was_rebuilt_without_files() {
     for has_identity in [true, false] {
-        let mut fleet = led("abcd", |fleet| fleet.machines[0].is_old = !has_identity);
+        let first_file = |voters| if has_identity { Record::default() } else { record_without_identity(voters) };
+        let mut fleet = led("abcd", |fleet| fleet.machines[0].disk = first_file("abcd"));
         nodes("abcd").for_each(|i| fleet.give(i, &roster("abc")));
         fleet.run(2 * P);
         nodes("abcd").for_each(|i| fleet.kill(i));
         for i in nodes("ade") {
-            fleet.machines[i].disk = Record::default();
+            fleet.machines[i].disk = first_file("ade");
             fleet.start_with(i, "ade");
         }
         fleet.run(2 * P);
@@ -206,8 +207,8 @@ fn ten_times_the_names_take_ten_times_the_messages() {
 }
 
 /// d holds "fast" with fast failover and "lock" without, and e waits for both. Then the voters hear that d has ended.
-fn reported(prepare: impl FnOnce(&mut Fleet)) -> Fleet {
-    let mut fleet = Fleet::formed("abc", prepare);
+fn reported() -> Fleet {
+    let mut fleet = Fleet::formed("abc", |_| {});
     for i in nodes("de") {
         fleet.start(i);
         // The choice of a waiter has no effect on the holder.
@@ -230,7 +231,7 @@ fn reported(prepare: impl FnOnce(&mut Fleet)) -> Fleet {
 
 #[test]
 fn a_report_of_an_exit_frees_only_the_names_whose_holder_has_chosen_that() {
-    let mut fleet = reported(|_| {});
+    let mut fleet = reported();
     fleet.kill(3);
     fleet.run(20 * MS);
     assert_eq!(fleet.holder("fast"), Some(4));
@@ -242,7 +243,7 @@ fn a_report_of_an_exit_frees_only_the_names_whose_holder_has_chosen_that() {
 
 #[test]
 fn after_a_false_report_a_holder_loses_its_fast_names_within_a_lease_and_keeps_the_others() {
-    let mut fleet = reported(|_| {});
+    let mut fleet = reported();
     let first = fleet.valid_term(3, "fast").unwrap();
     fleet.isolate("d");
     fleet.run(20 * MS);
@@ -252,16 +253,6 @@ fn after_a_false_report_a_holder_loses_its_fast_names_within_a_lease_and_keeps_t
     assert_eq!(fleet.valid_term(3, "fast"), None);
     fleet.run(2 * P);
     assert_eq!((fleet.holder("lock"), fleet.terms["lock"].len()), (Some(3), 1));
-}
-
-#[test]
-fn voters_that_cannot_read_the_choice_wait_out_the_lease() {
-    let mut fleet = reported(|fleet| nodes("ab").for_each(|i| fleet.machines[i].is_old = true));
-    fleet.kill(3);
-    fleet.run(P * 3 / 4);
-    assert_eq!(fleet.holder("fast"), None);
-    fleet.run(P);
-    assert_eq!(fleet.holder("fast"), Some(4));
 }
 
 #[test]

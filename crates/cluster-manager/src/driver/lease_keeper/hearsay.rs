@@ -9,18 +9,17 @@ use cluster_types::NodeId;
 
 use crate::problem::{Problem, ProblemKind};
 use crate::report::health::Quorum;
-use crate::services::keys::ANNOUNCEMENTS;
 use crate::services::leading::VoterNotice;
 
 /// The latest notices.
 #[derive(Debug, Default)]
-pub(super) struct Hearsay(BTreeMap<NodeId, Option<VoterNotice>>);
+pub(super) struct Hearsay(BTreeMap<NodeId, VoterNotice>);
 
 impl Hearsay {
-    pub(super) fn update(&mut self, notices: BTreeMap<NodeId, Option<VoterNotice>>) {
+    pub(super) fn update(&mut self, notices: BTreeMap<NodeId, VoterNotice>) {
         // Announcements go with their members, but the last ones still tell who is missing.
         if notices.is_empty() {
-            for notice in self.0.values_mut().flatten() {
+            for notice in self.0.values_mut() {
                 notice.is_voting = false;
             }
         } else {
@@ -30,7 +29,7 @@ impl Hearsay {
 
     /// `None` if no roster was announced, or none of its voters is remembered as a member.
     pub(super) fn quorum(&self, swim: &Swim) -> Option<Quorum> {
-        let notices = || self.0.values().flatten();
+        let notices = || self.0.values();
         let support = |roster: &Roster| notices().filter(|notice| notice.roster == *roster).count();
         let chosen = notices().max_by_key(|notice| (notice.is_in_force, support(&notice.roster)))?;
         let voters = chosen.roster.voters();
@@ -38,13 +37,8 @@ impl Hearsay {
             return None;
         }
         let (answering, missing) = voters.iter().cloned().partition(|voter| {
-            let Some(member) = swim.member(voter).filter(|member| member.state().is_live()) else { return false };
-            match self.0.get(voter) {
-                _ if !chosen.is_in_force => true,
-                Some(notice) => notice.as_ref().is_none_or(|notice| notice.is_voting),
-                // Version 0.3 announces nothing.
-                None => !member.claim.facts.features().has(ANNOUNCEMENTS),
-            }
+            let is_live = swim.member(voter).is_some_and(|member| member.state().is_live());
+            is_live && (!chosen.is_in_force || self.0.get(voter).is_some_and(|notice| notice.is_voting))
         });
         let in_force = chosen.is_in_force.then(|| chosen.roster.clone());
         Some(Quorum { in_force, answering, missing, is_catching_up: false, is_hearsay: true })

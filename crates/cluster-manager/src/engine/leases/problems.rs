@@ -7,10 +7,8 @@ use cluster_failure::lease::{Abstention, Lease, Roster};
 use cluster_gossip::Swim;
 use cluster_types::{Instant, NodeId};
 
-use super::LEASES;
 use crate::problem::{Problem, ProblemKind as Kind};
 use crate::report::health::Quorum;
-use crate::services::keys::ANNOUNCEMENTS;
 
 /// `None` if the node has nothing to do with leases.
 pub(super) fn quorum(now: Instant, lease: &Lease, swim: &Swim) -> Option<Quorum> {
@@ -41,7 +39,7 @@ pub(super) fn problems(now: Instant, lease: &Lease, swim: &Swim) -> Vec<Problem>
     for (roster, voter) in named.iter().flat_map(|roster| roster.voters().iter().map(move |voter| (roster, voter))) {
         let is_gone = swim.member(voter).is_some_and(|member| !member.state().is_live());
         if is_gone || !lease.reaches(now, voter) {
-            problems.push(Kind::VOTER_MISSING.with(why_absent(voter, roster, lease, swim, quorum.has_majority())));
+            problems.push(Kind::VOTER_MISSING.with(why_absent(voter, roster, swim, quorum.has_majority())));
         } else if lease.view().cannot_write(voter) {
             problems.push(Kind::STATE_UNWRITABLE.with(format!(
                 "voter {voter} cannot write its state file, so it counts as missing: check its disk, and restart no \
@@ -113,7 +111,7 @@ fn rosters(lease: &Lease, quorum: &Quorum, own: &NodeId) -> Vec<Problem> {
     }));
     let Some(wish) = lease.wish() else {
         let words = "no roster is in force at the members that this node knows, so locks and shards wait: if that \
-                     lasts, start three or five members of version 0.4 with the same roster";
+                     lasts, start three or five members with the same roster";
         problems.extend(lease.in_force().is_none().then(|| Kind::NO_ROSTER.with(words)));
         return problems;
     };
@@ -153,17 +151,10 @@ fn without_the_missing(quorum: &Quorum, own: &NodeId) -> String {
     format!("; only if the missing ones have stopped for good, run `cluster recover {present} --stopped {missing}`")
 }
 
-fn why_absent(voter: &NodeId, roster: &Roster, lease: &Lease, swim: &Swim, has_majority: bool) -> String {
+fn why_absent(voter: &NodeId, roster: &Roster, swim: &Swim, has_majority: bool) -> String {
     let Some(member) = swim.member(voter) else {
         return format!("voter {voter} is not a member of this cluster: start it, or correct the roster {roster}");
     };
-    let features = member.claim.facts.features();
-    if !features.has(LEASES) {
-        format!("voter {voter} runs a version without leases: upgrade it")
-    } else if !features.has(ANNOUNCEMENTS) && !lease.is_voter() && member.state().is_live() {
-        format!("voter {voter} runs a version that grants leases only to voters: upgrade it")
-    } else {
-        let replace = if has_majority { ", or replace it in the roster" } else { "" };
-        format!("voter {voter} ({}) does not answer: bring it back{replace}", member.state().as_str())
-    }
+    let replace = if has_majority { ", or replace it in the roster" } else { "" };
+    format!("voter {voter} ({}) does not answer: bring it back{replace}", member.state().as_str())
 }

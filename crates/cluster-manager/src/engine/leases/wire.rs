@@ -50,14 +50,12 @@ impl Datagram {
                 let Status { is_pledged, is_quiet, term, floor, wants_reply, .. } = *status;
                 let next = status.next.as_ref().map(names);
                 let body: WireStatus<'_> = (era, next, is_pledged, is_quiet, nanos(term), floor, wants_reply);
-                let Some(presence) = presence else { return envelope(STATUS, &body) };
                 let flags = [presence.cannot_write, presence.is_starting];
                 extended(STATUS, &(body, presence.nonce, presence.has_quorum), flags.contains(&true).then_some(flags))
             }
             Self::Lease(Packet::Ask(Ask { life, stamp: sent, era, term, leaves_out, claims, releases }, tickets)) => {
                 let (claims, releases) = (claims.iter().map(claim).collect(), releases.iter().map(claim).collect());
                 let body: WireAsk<'_> = (*life, stamp(*sent), *era, nanos(*term), *leaves_out, claims, releases);
-                let Some(tickets) = tickets else { return envelope(ASK, &body) };
                 let numbers = Vec::from_iter(tickets.iter().map(|ticket| (ticket.number, ticket.wants_holder)));
                 let voter = tickets.first().and_then(|ticket| ticket.voter);
                 let choices = Vec::from_iter(tickets.iter().map(|ticket| ticket.fast_failover));
@@ -69,7 +67,8 @@ impl Datagram {
                 let (sent, run, term) = (stamp(ack.stamp), stamp(ack.run), nanos(ack.term));
                 let body: WireAck<'_> =
                     (ack.life, ack.asker, sent, run, term, ack.floor, ack.is_endorsed, votes, released);
-                extended(ACK, &body, remarks.as_ref().map(|remarks| Vec::from_iter(remarks.iter().map(remark))))
+                let remarks: Vec<_> = remarks.iter().map(remark).collect();
+                envelope(ACK, &(body, remarks))
             }
             Self::Lease(Packet::Free(names)) => envelope(FREE, &Vec::from_iter(names.iter().map(|name| &**name))),
             Self::Lease(other) => unreachable!("the lease of this version sends no {other:?}"),
@@ -83,17 +82,21 @@ impl Datagram {
         let (Envelope { kind, body }, _) = Envelope::parse(bytes, DATAGRAM_LEN_MAX).ok()?;
         match kind {
             STATUS => {
-                let (status, rest) = postcard::take_from_bytes(body).ok()?;
-                let presence = postcard::take_from_bytes(rest).ok().map(|(fields, rest)| read_presence(fields, rest));
-                Some(Self::Lease(Packet::Status(read_status(status)?, presence)))
+                let ((status, presence), rest) = postcard::take_from_bytes(body).ok()?;
+                Some(Self::Lease(Packet::Status(read_status(status)?, read_presence(presence, rest))))
             }
             ASK => {
                 let (ask, rest) = postcard::take_from_bytes(body).ok()?;
-                Some(Self::Lease(Packet::Ask(read_ask(ask)?, read_tickets(rest))))
+                let ask = read_ask(ask)?;
+                let tickets = read_tickets(rest)?;
+                (tickets.len() == ask.releases.len() + ask.claims.len())
+                    .then_some(Self::Lease(Packet::Ask(ask, tickets)))
             }
             ACK => {
                 let (ack, rest) = postcard::take_from_bytes(body).ok()?;
-                Some(Self::Lease(Packet::Ack(read_ack(ack)?, read_list(rest, read_remark))))
+                let ack = read_ack(ack)?;
+                let remarks = read_list(rest, read_remark)?;
+                (remarks.len() == ack.votes.len()).then_some(Self::Lease(Packet::Ack(ack, remarks)))
             }
             FREE => {
                 let names = read_list(body, |name: &str| (name.len() <= NAME_LEN_MAX).then(|| name.into()))?;
@@ -125,7 +128,7 @@ fn envelope<T: Serialize>(kind: u16, body: &T) -> Vec<u8> {
     Envelope { kind, body: &postcard::to_vec(body).expect("numbers and texts can be encoded") }.encode()
 }
 
-/// With the fields of a later version at the end.
+/// With fields at the end that may be left out.
 fn extended(kind: u16, body: &impl Serialize, added: Option<impl Serialize>) -> Vec<u8> {
     added.map_or_else(|| envelope(kind, body), |added| envelope(kind, &(body, added)))
 }

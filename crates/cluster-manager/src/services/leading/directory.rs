@@ -42,9 +42,9 @@ impl Directory {
         self.announce(VOTER, notice.map(VoterNotice::encode));
     }
 
-    pub(crate) fn notices(&self) -> BTreeMap<NodeId, Option<VoterNotice>> {
+    pub(crate) fn notices(&self) -> BTreeMap<NodeId, VoterNotice> {
         let entries = self.0.scan(VOTER).into_iter().take(VOTERS_MAX);
-        entries.map(|entry| (entry.node, VoterNotice::decode(&entry.value))).collect()
+        entries.filter_map(|entry| Some((entry.node, VoterNotice::decode(&entry.value)?))).collect()
     }
 
     pub(crate) fn watch_notices(&self) -> KeyWatch {

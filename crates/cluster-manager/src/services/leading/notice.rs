@@ -32,7 +32,6 @@ impl VoterNotice {
         postcard::to_vec(&(voters, self.is_in_force, self.is_voting)).expect("a vector has room")
     }
 
-    /// `None` for the empty value of version 0.4.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (voters, is_in_force, is_voting): (Vec<&str>, _, _) = postcard::from_bytes(bytes).ok()?;
         Some(Self { roster: Roster::new(voters).ok()?, is_in_force, is_voting })

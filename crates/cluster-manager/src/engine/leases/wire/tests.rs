@@ -22,7 +22,7 @@ fn status(era: Option<Era>, next: Option<&str>, [cannot_write, is_starting]: [bo
     presence.has_quorum = true;
     presence.cannot_write = cannot_write;
     presence.is_starting = is_starting;
-    Datagram::Lease(Packet::Status(status, Some(presence)))
+    Datagram::Lease(Packet::Status(status, presence))
 }
 
 fn ticket(number: u64, voter: Option<u64>, fast_failover: bool) -> Ticket {
@@ -37,7 +37,7 @@ fn ticket(number: u64, voter: Option<u64>, fast_failover: bool) -> Ticket {
 fn ask(claims: Vec<Claim>, releases: Vec<Claim>, tickets: Vec<Ticket>) -> Datagram {
     let stamp = read_stamp((300, 1));
     let ask = Ask { life: Life::from_raw(9), stamp, era: 7, term: TERM, leaves_out: Some(0b100), claims, releases };
-    Datagram::Lease(Packet::Ask(ask, Some(tickets)))
+    Datagram::Lease(Packet::Ask(ask, tickets))
 }
 
 fn ack(vote: Option<Vote>) -> Datagram {
@@ -56,7 +56,7 @@ fn ack(vote: Option<Vote>) -> Datagram {
     remark.previous = 4;
     remark.holder = "b".parse().ok();
     remark.is_queued = true;
-    Datagram::Lease(Packet::Ack(ack, Some(vec![remark; usize::from(vote.is_some())])))
+    Datagram::Lease(Packet::Ack(ack, vec![remark; usize::from(vote.is_some())]))
 }
 
 /// The kind and the body of each. The bytes follow from `docs/dev/wire.md`: 300 is the varint `ac 02`.
@@ -127,6 +127,26 @@ fn later_fields_are_skipped() {
 }
 
 #[test]
+fn a_datagram_that_is_cut_short_is_refused() {
+    // These have none of the fields that may be left out.
+    for datagram in [status(Some(era()), None, [false; 2]), ask(vec![], vec![], vec![]), ack(Some(Vote::Granted))] {
+        let bytes = datagram.encode();
+        let (Envelope { kind, body }, _) = Envelope::parse(&bytes, DATAGRAM_LEN_MAX).unwrap();
+        for len in 0..body.len() {
+            assert_eq!(decode(kind, &body[..len]), None, "{len} bytes of {datagram:?}");
+        }
+    }
+}
+
+#[test]
+fn a_claim_without_its_ticket_or_a_vote_without_its_remark_is_refused() {
+    let question = ask(vec![job(2, true)], vec![job(1, false)], vec![Ticket::default()]);
+    assert_eq!(Datagram::decode(&question.encode()), None);
+    let Datagram::Lease(Packet::Ack(answer, _)) = ack(Some(Vote::Granted)) else { panic!("an answer") };
+    assert_eq!(Datagram::decode(&Datagram::Lease(Packet::Ack(answer, vec![])).encode()), None);
+}
+
+#[test]
 fn a_token_that_no_other_could_follow_is_refused() {
     let question = |token| ask(vec![job(token, true)], vec![], vec![Ticket::default()]).encode();
     assert!(Datagram::decode(&question(NUMBER_MAX - 1)).is_some());
@@ -139,7 +159,7 @@ fn the_largest_rosters_fit_into_a_datagram() {
     let (number, term) = (NUMBER_MAX - 1, Duration::from_nanos(u64::MAX));
     let (era, next) = (Some(Era { number, roster: roster.clone(), longest: term }), Some(roster));
     let status = Status { era, next, is_pledged: true, is_quiet: false, term, floor: number, wants_reply: true };
-    let status = Datagram::Lease(Packet::Status(status, Some(read_presence((u64::MAX, true), &[0, 1]))));
+    let status = Datagram::Lease(Packet::Status(status, read_presence((u64::MAX, true), &[0, 1])));
     assert!(status.encode().len() <= DATAGRAM_LEN_MAX);
     assert_eq!(Datagram::decode(&status.encode()), Some(status));
 }
