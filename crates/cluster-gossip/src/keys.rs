@@ -41,8 +41,8 @@ pub use table::{Cursor, KeyChange, KeyTable};
 pub use wire::{Item, KIND, MESSAGE_LEN_MAX, Message, Offer, Part};
 pub use writer::{KeyBatch, KeyError, Writer};
 
-/// The feature of a node that holds and forwards member keys. Two such neighbours use it without waiting for others, so
-/// it is never announced as on or off.
+/// The feature of a node that holds and forwards member keys. One of 0.9.0 exchanges keys only with neighbours that have
+/// it. It is never announced as on or off.
 pub const KEYS: Feature = Feature::fabric(2).expect("a number below 32");
 
 /// The longest key, in bytes.

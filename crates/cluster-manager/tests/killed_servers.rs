@@ -255,7 +255,6 @@ async fn a_server_that_shuts_down_finishes_its_repeatable_calls() {
     assert!(report.is_clean(), "{report}");
 }
 
-/// Without lifelines, a server's hello is that of an older version.
 #[tokio::test]
 async fn no_tcp_connection_is_made_unless_both_sides_want_a_lifeline() {
     let keys = Keys::new();

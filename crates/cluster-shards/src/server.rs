@@ -142,9 +142,7 @@ fn elsewhere<T>(group: &Group, shard: u32) -> Answer<T> {
 async fn serve_stream<S: Service>(slots: &Slots<S>, from: &Context, stream: LinkStream) -> io::Result<()> {
     require_member(from).map_err(io::Error::other)?;
     let group = &slots.group;
-    // Version 0.4 sends only offers, and does not say when its shutdown runs short of time.
-    let of_old_owner = || Purpose::Offer { is_urgent: !group.table.lock().takes_shards(from.node()), failures: 0 };
-    match wire::read_header(from.headers()).unwrap_or_else(of_old_owner) {
+    match wire::read_header(from.headers()).ok_or_else(|| io::Error::other("the stream names no known purpose"))? {
         Purpose::Offer { is_urgent, failures } => {
             handover::receive(slots, from.node(), is_urgent, failures, stream).await
         }

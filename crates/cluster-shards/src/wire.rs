@@ -41,7 +41,7 @@ impl<R: TypedRequest> TypedRequest for Routed<R> {
     }
 }
 
-/// What version 0.4 does not know travels in this header, which it ignores.
+/// Carries the [`RequestId`] of a request, or the [`Purpose`] of a stream.
 const HEADER: &str = "cluster-shards";
 
 /// Marks a request if one like it has failed.
@@ -108,7 +108,7 @@ pub(crate) enum Purpose {
 pub(crate) enum ProbeError {
     NotOpened(MessageError),
     Timeout,
-    /// The stream ended without a reply, as it does with version 0.4.
+    /// The stream ended without a reply: the member has dropped it, or its link has closed.
     Unanswered,
 }
 

@@ -20,7 +20,7 @@ impl Feature {
         if number < FEATURES_EACH { Some(Self(FEATURES_EACH + number)) } else { None }
     }
 
-    /// A feature of the fabric itself, numbered 0 to 31. `None` above 31. The first release has none.
+    /// A feature of the fabric itself, numbered 0 to 31. `None` above 31.
     #[must_use]
     pub const fn fabric(number: u8) -> Option<Self> {
         if number < FEATURES_EACH { Some(Self(number)) } else { None }

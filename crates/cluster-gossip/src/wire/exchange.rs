@@ -59,7 +59,7 @@ pub enum Request {
     Push(Vec<Entry>),
     /// Are you there? Sent when datagrams get no answer.
     Probe,
-    /// What is the metadata of these members? Nodes of the first release only answer for the first of them.
+    /// What is the metadata of these members?
     Metadata(Vec<NodeId>),
     /// Which certificates have these tags?
     Certificates(Vec<CertificateTag>),
@@ -183,10 +183,9 @@ const fn too_many(found: u64) -> WireError {
     WireError::Range { field: "count of members", found }
 }
 
-/// One name, then the names of the others: the first release asked for only one.
+/// One name, then a list of the others.
 fn names(bytes: &[u8]) -> Result<Vec<NodeId>, WireError> {
-    let (first, others): (&str, &[u8]) = body_and_rest(bytes)?;
-    let others: Vec<&str> = if others.is_empty() { Vec::new() } else { body(others)? };
+    let (first, others): (&str, Vec<&str>) = body(bytes)?;
     if others.len() >= BODIES_MAX {
         return Err(too_many(others.len() as u64 + 1));
     }

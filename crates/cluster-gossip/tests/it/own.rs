@@ -100,8 +100,7 @@ fn a_rival_that_this_node_has_found_itself_is_a_conflict_and_the_older_boot_stay
     }
 }
 
-/// An attack that worked against the first release: one datagram with three updates, each above the answer to the
-/// previous one.
+/// The attack is one datagram with three updates, each above the answer to the previous one.
 #[test]
 fn nobody_gives_up_its_name_for_what_others_say() {
     let mut hand = Hand::with(&["a", "b"]);

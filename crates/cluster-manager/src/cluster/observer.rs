@@ -262,8 +262,7 @@ impl Observer {
     }
 
     /// Keeps a failed member until it is forgotten or reaped, for [`Placement::with_failed`](crate::Placement::with_failed).
-    /// Its `state` says that it has failed. Call this before the first read. Nodes before version 0.9 ignore it, and
-    /// list only the live members.
+    /// Its `state` says that it has failed. Call this before the first read.
     pub fn with_failed(mut self) -> Self {
         self.headers.insert(WITH_FAILED_HEADER, "").expect("the name is valid, and the header short");
         self

@@ -1,5 +1,4 @@
-//! One member forges broadcasts and invents members; and honest clusters of two versions, which must not suffer from
-//! the defence.
+//! One member forges broadcasts and invents members; and honest clusters, which must not suffer from the defence.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,10 +17,10 @@ fn secs(s: u64) -> Duration {
     Duration::from_secs(s)
 }
 
-/// A cluster in which these nodes are of the first release. One more node, of the current version, may be started.
-fn cluster(nodes: usize, is_old: impl Fn(usize) -> bool) -> EngineWorld {
+/// A cluster in which these nodes neither give nor demand proofs. One more node, which does, may be started.
+fn cluster(nodes: usize, is_careless: impl Fn(usize) -> bool) -> EngineWorld {
     let mut world = EngineWorld::new(WorldConfig::default(), 1);
-    (0..=nodes).for_each(|i| world.set_features(i, if i < nodes && is_old(i) { Features::NONE } else { PROOFS }));
+    (0..=nodes).for_each(|i| world.set_features(i, if i < nodes && is_careless(i) { Features::NONE } else { PROOFS }));
     world.start_cluster(nodes);
     assert!(world.run_until(secs(5), |world| all_place_alike(world, nodes)).is_some());
     world.run_for(secs(5));
@@ -73,7 +72,7 @@ fn a_forged_highest_number_silences_nobody() {
     assert_eq!(receivers(&world, b"true"), all_but(5, 2));
 }
 
-/// It poses as a node of the first release, and invents more of them.
+/// It says that it knows no proofs, and invents more members that do not.
 #[test]
 fn a_liar_cannot_switch_the_proofs_off() {
     let mut world = cluster(5, |i| i == LIAR);
@@ -125,46 +124,62 @@ fn a_lying_seed_misleads_only_those_who_join_by_its_list() {
 /// Most of these members are never linked to each other.
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
-fn large_clusters_of_two_versions_agree_on_owners_and_deliver_every_broadcast() {
+fn a_large_cluster_agrees_on_owners_and_delivers_every_broadcast() {
     const NODES: usize = 60;
-    for old in [0, 1, 6, 30, 54] {
-        let mut world = cluster(NODES, |i| i < old);
-        world.start(NODES, &[0]);
-        let took = world.run_until(secs(2), |world| all_place_alike(world, NODES + 1));
-        assert!(took.is_some(), "{old} old nodes");
-        world.run_for(secs(3));
-        for origin in [0, NODES - 1, NODES] {
-            let longest = [origin as u8; BROADCAST_LEN_MAX];
-            world.broadcast(origin, &longest);
-            world.run_for(secs(2));
-            assert_eq!(receivers(&world, &longest), all_but(NODES + 1, origin), "{old} old nodes");
-        }
+    let mut world = cluster(NODES, |_| false);
+    world.start(NODES, &[0]);
+    assert!(world.run_until(secs(2), |world| all_place_alike(world, NODES + 1)).is_some());
+    world.run_for(secs(3));
+    for origin in [0, NODES - 1, NODES] {
+        let longest = [origin as u8; BROADCAST_LEN_MAX];
+        world.broadcast(origin, &longest);
+        world.run_for(secs(2));
+        assert_eq!(receivers(&world, &longest), all_but(NODES + 1, origin));
+    }
+}
+
+/// Node 0 stands for one of 0.9.0, which is linked to all. Nodes 1 and 2 stand for older ones, whose links the rest
+/// refuse.
+#[test]
+fn members_that_are_known_only_from_gossip_are_not_declared_failed_and_need_signatures_like_all() {
+    const NODES: usize = 8;
+    let mut world = EngineWorld::new(WorldConfig::default(), 1);
+    world.set_features(1, Features::NONE);
+    world.partition(&[1, 2], &[3, 4, 5, 6, 7]);
+    world.start_cluster(NODES);
+    assert!(world.run_until(secs(30), |world| all_place_alike(world, NODES)).is_some());
+    world.broadcast(1, b"unsigned");
+    world.broadcast(2, b"signed");
+    world.run_for(secs(60));
+    assert_eq!(receivers(&world, b"unsigned"), [0, 2], "only those with a link to its origin");
+    assert_eq!(receivers(&world, b"signed"), all_but(NODES, 2));
+    assert_eq!(world.count("failed"), 0);
+    for i in 0..NODES {
+        assert_eq!(world.engine(i).swim().muted().count(), 0, "node {i}");
     }
 }
 
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn proofs_cost_nothing_at_rest() {
-    let [old, new] = [true, false].map(|is_old| {
-        let mut world = cluster(40, |_| is_old);
+    let [without, with] = [true, false].map(|is_careless| {
+        let mut world = cluster(40, |_| is_careless);
         world.run_for(secs(10));
         let before = world.sent().payload;
         world.run_for(secs(60));
         world.sent().payload - before
     });
     // The times of probes and comparisons are drawn.
-    assert!(new <= old + old / 50, "{new} B, and {old} B without proofs");
+    assert!(with <= without + without / 50, "{with} B, and {without} B without proofs");
 }
 
 /// Only the seed is linked to both.
 #[test]
 fn a_member_that_cannot_be_reached_is_proven_by_its_signature() {
-    for is_seed_old in [false, true] {
-        let mut world = cluster(2, |i| i == 0 && is_seed_old);
-        world.partition(&[1], &[2]);
-        world.start(2, &[0]);
-        assert!(world.run_until(secs(1), |world| all_place_alike(world, 3)).is_some(), "old seed: {is_seed_old}");
-    }
+    let mut world = cluster(2, |_| false);
+    world.partition(&[1], &[2]);
+    world.start(2, &[0]);
+    assert!(world.run_until(secs(1), |world| all_place_alike(world, 3)).is_some());
 }
 
 /// A node of 0.9.0 uses proofs, leases, member keys and announcements only with members that have these features.

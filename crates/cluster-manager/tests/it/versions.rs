@@ -1,4 +1,4 @@
-//! Clusters with nodes of several versions: the first release, the current one with features, and a future one.
+//! Clusters with nodes of several versions: one without features, one with a feature, and a future one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ fn features() -> Features {
     Features::NONE.with(feature())
 }
 
-/// A third of the nodes are of the first release, a third know a feature, and a third are of a later version. All but
+/// A third of the nodes know no feature, a third know one, and a third are of a later version. All but
 /// the first join through the first.
 fn mixed(seed: u64) -> EngineWorld {
     let mut world = EngineWorld::new(WorldConfig::default(), seed);
@@ -128,7 +128,7 @@ fn accused_are(world: &EngineWorld, crashed: &[usize], ended: Instant, seed: u64
     }
 }
 
-/// Two nodes of a later version have no path to each other. Their facts arrive through a node of the first release that
+/// Two nodes of a later version have no path to each other. Their facts arrive through a node of this version, which
 /// does not understand them.
 #[test]
 fn a_fact_that_only_later_versions_understand_arrives_through_an_early_one() {

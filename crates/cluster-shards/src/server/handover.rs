@@ -130,7 +130,7 @@ impl<'a, S: Service> Handover<'a, S> {
     ) {
         let group = &self.slots.group;
         let failures = saved.as_ref().map_or(0, |saved| saved.failures);
-        // Long enough for version 0.4, which takes only what it is assigned, to hear that this node has withdrawn.
+        // A refusal may not last: the member may be about to get terms, or to finish another offer of this shard.
         let last_round = Instant::now() + group.pause_budget / 8;
         let mut pause = PAUSE_MIN;
         loop {

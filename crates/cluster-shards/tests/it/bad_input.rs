@@ -1,7 +1,10 @@
 //! Wrong settings and failing services give a clear error, and other shards go on.
 
-use cluster_manager::{Cluster, ClusterConfig, Fate, HandlerError, Profile, TypedRequest as _, stream_fn};
+use cluster_manager::shards::hash;
+use cluster_manager::{Cluster, ClusterConfig, Fate, HandlerError, Headers, Profile, TypedRequest as _, stream_fn};
 use cluster_shards::{Service, Shard, ShardError, Shards};
+use cluster_testkit::world::name_of;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::fleet::{Ask, COUNT, Fleet, P, S};
 
@@ -16,6 +19,30 @@ fn members_that_disagree_on_the_number_of_shards_never_both_serve() {
     assert!(error.to_string().contains("into 32 shards, and this node into 8"), "{error}");
     fleet.world.leave(3);
     assert_eq!(fleet.world.block_on(other.ask("k", Ask::Count, P)).unwrap(), 1);
+}
+
+/// The bytes are those of 0.9.0, and follow from `docs/dev/wire.md`.
+#[test]
+fn a_shard_is_taken_only_from_a_stream_that_says_that_it_is_an_offer() {
+    let mut fleet = Fleet::new(2, false);
+    let shard = fleet.caller.shard_of(fleet.key_at(3));
+    let fingerprint = hash(format!("1 {COUNT} counts").as_bytes());
+    let offer = [&fingerprint.to_le_bytes()[..], &shard.to_le_bytes(), &7_u64.to_le_bytes()].concat();
+    let cluster = fleet.world.cluster(0).clone();
+    // No header, an unknown purpose, and an urgent offer.
+    for (purpose, confirmation) in [(None, None), (Some([9, 1, 0]), None), (Some([0, 1, 0]), Some(1))] {
+        let mut headers = Headers::new();
+        if let Some(purpose) = purpose {
+            headers.insert("cluster-shards", purpose).unwrap();
+        }
+        let answer = fleet.world.block_on(async {
+            let mut stream = cluster.open_stream_with(&name_of(4), Ask::CHANNEL, headers, None, S).await.unwrap();
+            stream.write_all(&offer).await.ok()?;
+            stream.flush().await.ok()?;
+            stream.read_u8().await.ok()
+        });
+        assert_eq!(answer, confirmation, "{purpose:?}");
+    }
 }
 
 #[test]

@@ -17,7 +17,7 @@ fn no_lie_fails_an_honest_member_nor_takes_its_name() {
     assert!(lies > 40 * 100, "{lies}");
 }
 
-/// The attacks that succeeded against the first release are planted again, and each is found.
+/// Each mistake that lets a liar succeed is planted, and found.
 #[cfg(feature = "planted")]
 #[test]
 fn each_mistake_that_believes_a_liar_is_found() {

@@ -3,8 +3,8 @@
 //!
 //! Proof is a link to the member, its signature, or two peers that have proof themselves and *vouch* for it. A peer
 //! vouches by answering a request for the member's metadata, which it does not do without proof. So one liar never
-//! finds a second voucher. (Nodes of the first release answer for every member.) Checking the signature of every member
-//! instead would cost each newcomer a certificate per member, and nobody holds them all.
+//! finds a second voucher. Checking the signature of every member instead
+//! would cost each newcomer a certificate per member, and nobody holds them all.
 //!
 //! The members that a seed lists are shown at once, because a node that has joined must find them. But its list is no
 //! proof, and does not vouch: the seed may have just joined through a liar.
@@ -231,7 +231,7 @@ impl UnprovenMembers {
     }
 }
 
-/// A true name is not enough. A liar that is the first to tell of a member could say that it signs no broadcasts.
+/// A true name is not enough. A liar that is the first to tell of a member could misstate its features.
 pub(crate) fn is_same_process(a: &Claim, b: &Claim) -> bool {
     a.life == b.life && a.facts.features() == b.facts.features()
 }

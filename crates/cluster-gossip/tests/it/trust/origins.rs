@@ -16,14 +16,15 @@ fn current(name: &str) -> Claim {
     Claim { facts: Facts::NONE.with_feature(PROOFS), ..alive(name) }
 }
 
-/// A node that demands proofs. It is linked to four peers, of which the first `old` are of the first release.
-fn demanding(old: usize) -> Hand {
+/// A node that demands proofs. It is linked to four peers, of which the first `featureless` say that they know no
+/// proofs.
+fn demanding(featureless: usize) -> Hand {
     let (cluster, known) = ("test".parse().unwrap(), Mutex::new(PEERS.map(tag).into()));
     let (config, seed) = (SwimConfig::lan(), Seed::new(5));
     let swim = Swim::new(config, &cluster, current("m"), Metadata::default(), BOOT_MS, seed, Instant::ORIGIN);
     let mut hand = Hand::over(swim.with_seal(Arc::new(Names { own: node("m"), known })));
     for (nth, peer) in PEERS.into_iter().enumerate() {
-        let claim = if nth < old { alive(peer) } else { current(peer) };
+        let claim = if nth < featureless { alive(peer) } else { current(peer) };
         hand.swim.handle_link_up(hand.now, PeerInfo::from(&claim));
         hand.hear(peer, &[claim]);
     }
@@ -106,12 +107,22 @@ fn a_broadcast_waits_for_the_certificate_of_its_origin() {
     assert_eq!(deliveries(&hand.read()), 1);
 }
 
+/// With four, the origin itself says that it signs nothing.
 #[test]
-fn among_old_peers_an_unsigned_copy_is_delivered_and_its_signature_is_still_passed_on() {
+fn an_unsigned_copy_is_dropped_whatever_its_origin_and_the_peers_say_of_their_features() {
+    for featureless in 0..=PEERS.len() {
+        let mut hand = demanding(featureless);
+        let outputs = relay(&mut hand, "a", &broadcast("x", 1, b"true"), None);
+        assert_eq!((deliveries(&outputs), passed_on(&outputs)), (0, vec![]), "{featureless}");
+        assert_eq!(hand.swim.violations(&node("a")), 0, "an honest peer passes on what it has from the origin");
+    }
+}
+
+#[test]
+fn an_unsigned_copy_from_its_origin_is_delivered_and_its_signature_is_still_passed_on() {
+    let mut hand = demanding(0);
     let sent = broadcast("x", 1, b"true");
-    assert_eq!(deliveries(&relay(&mut demanding(1), "a", &sent, None)), 0, "one may be a liar");
-    let mut hand = demanding(2);
-    let outputs = relay(&mut hand, "a", &sent, None);
+    let outputs = relay(&mut hand, "x", &sent, None);
     assert_eq!((deliveries(&outputs), passed_on(&outputs)), (1, vec![None]));
     let proof = signature("x", &sent);
     let outputs = relay(&mut hand, "c", &sent, Some(&proof));

@@ -33,8 +33,7 @@ pub struct FollowConfig {
     /// cluster, or has yet to join it. The client then keeps the list that it has, and observes another node if one
     /// answers. Without this, an isolated node reports all other members as failed, and gets every call.
     ///
-    /// A node that still hears any other member is not isolated, even in a minority. Nodes before version 0.8 ignore
-    /// this setting. Default: `false`.
+    /// A node that still hears any other member is not isolated, even in a minority. Default: `false`.
     pub ignore_isolated: bool,
 }
 

@@ -158,7 +158,7 @@ impl KeyObserver {
                 }
             }
             ended => {
-                tracing::debug!(?ended, "the observed node stopped, its link closed, or its version has no keys");
+                tracing::debug!(?ended, "the observed node stopped, or its link closed");
                 self.heard = None;
                 if !self.mirror.is_told {
                     tokio::time::sleep(AGAIN).await;

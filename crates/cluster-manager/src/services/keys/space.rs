@@ -1,26 +1,24 @@
 //! A node has two sets of member keys: the application's, and the announcements of the fabric. They share no limit, and
 //! no reader of one sees the other.
 
-use cluster_gossip::keys::{HashFn, KEYS, KIND};
+use cluster_gossip::keys::{HashFn, KIND};
 use cluster_pool::identity::sha256;
 use cluster_types::Feature;
 
-/// A node with this feature of the fabric forwards announcements, and grants leases to members that do not vote.
+/// Every node has this feature of the fabric, because one of 0.9.0 exchanges announcements only with those that do.
 pub const ANNOUNCEMENTS: Feature = Feature::fabric(3).expect("a number below 32");
 
 /// What tells the two sets apart on the wire.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KeySpace {
     pub(crate) kind: u16,
-    pub(super) feature: Feature,
     /// Differs, so that a signature in one set is worthless in the other.
     pub(super) hash: HashFn,
 }
 
 impl KeySpace {
-    pub(crate) const APPLICATION: Self = Self { kind: KIND, feature: KEYS, hash: sha256 };
-    pub(crate) const FABRIC: Self =
-        Self { kind: 54, feature: ANNOUNCEMENTS, hash: |bytes| sha256(&[&[0xff], bytes].concat()) };
+    pub(crate) const APPLICATION: Self = Self { kind: KIND, hash: sha256 };
+    pub(crate) const FABRIC: Self = Self { kind: 54, hash: |bytes| sha256(&[&[0xff], bytes].concat()) };
 
     pub(super) const fn is_application(self) -> bool {
         self.kind == KIND

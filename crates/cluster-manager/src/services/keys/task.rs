@@ -118,21 +118,18 @@ impl Task {
                 message,
             )));
         }
-        let may_catch_up = !is_joining && !is_isolated && !self.awaits_link(&replica, &pool);
+        let may_catch_up = !is_joining && !is_isolated && !self.awaits_link(&replica);
         self.show(&mut replica, if may_catch_up { watches } else { 0 });
         Some(replica.next_deadline().map_or(write_deadline, |deadline| deadline.min(write_deadline)))
     }
 
     /// Whether the node knows of members, but has lost its links before it heard of their keys.
-    fn awaits_link(&mut self, replica: &Replica, pool: &ConnectionPool) -> bool {
+    fn awaits_link(&mut self, replica: &Replica) -> bool {
         if replica.neighbours().next().is_some() {
             self.has_heard = self.has_heard || replica.is_caught_up();
             return false;
         }
-        // A neighbour of a version without keys will never tell of any.
-        !self.has_heard
-            && replica.members().next().is_some()
-            && pool.links(LinkClass::Control).iter().all(|link| has_keys(link, self.shared.context.space))
+        !self.has_heard && replica.members().next().is_some()
     }
 
     /// Tells the replica about members and links.
@@ -150,9 +147,7 @@ impl Task {
             links_changed |= self.handle_membership(replica, now, &delivery);
         }
         if links_changed {
-            let links = Vec::from_iter(
-                pool.links(LinkClass::Control).into_iter().filter(|link| has_keys(link, self.shared.context.space)),
-            );
+            let links = pool.links(LinkClass::Control);
             let gone = replica.neighbours().filter(|peer| links.iter().all(|link| link.node() != *peer));
             Vec::from_iter(gone.cloned()).iter().for_each(|peer| replica.handle_link_down(now, peer));
             links.iter().for_each(|link| replica.handle_link_up(now, link.node(), link.life()));
@@ -219,10 +214,6 @@ fn life_of(members: &MemberTable, node: &NodeId) -> Option<Life> {
     members.member(node.as_str()).filter(|member| member.state().is_live()).map(|member| member.claim.life)
 }
 
-fn has_keys(link: &Link, space: KeySpace) -> bool {
-    !link.remote().client && link.remote().facts.features().has(space.feature)
-}
-
 fn handle_request(
     replica: &mut Replica,
     space: KeySpace,
@@ -231,7 +222,7 @@ fn handle_request(
     request: InboundRequest,
 ) {
     let (peer, life) = (request.link.node(), request.link.life());
-    if !pool.current(LinkClass::Control, peer).is_some_and(|link| link.life() == life && has_keys(&link, space)) {
+    if !pool.current(LinkClass::Control, peer).is_some_and(|link| link.life() == life) {
         return;
     }
     replica.handle_link_up(now, peer, life);

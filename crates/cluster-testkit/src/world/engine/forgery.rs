@@ -21,8 +21,8 @@ impl EngineWorld {
     }
 
     /// Node `liar` tells all its peers of members that do not exist and know no features. It calls every other one a
-    /// suspect. If it is of the first release, it also lists them and vouches for them from now on. Returns what it
-    /// said.
+    /// suspect. If it [demands no proofs](Self::set_features), it also lists them and vouches for them from now on.
+    /// Returns what it said.
     pub fn invent_members(&mut self, liar: usize, count: u16) -> Vec<Claim> {
         let Claim { life, incarnation, .. } = *self.nodes[liar].engine.swim().own();
         let invent = |i: u16| {

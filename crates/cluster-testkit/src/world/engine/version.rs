@@ -38,8 +38,8 @@ impl Versions {
 }
 
 impl EngineWorld {
-    /// Sets the features that node `i` knows from its next start on. Without [`PROOFS`], it behaves like a node of the
-    /// first release.
+    /// Sets the features that node `i` knows from its next start on. Without [`PROOFS`], it signs no broadcasts, and
+    /// demands no proof of broadcasts or members.
     pub fn set_features(&mut self, i: usize, features: Features) {
         self.versions.later.remove(&i);
         self.versions.facts.insert(i, Facts::of(features));

@@ -33,7 +33,7 @@ const WITHIN: Duration = Duration::from_secs(120);
 /// So that what they hold up misses its time. Not for ever: a link that has lost against another one ends only with them.
 const UNREAD_FOR: Duration = Duration::from_secs(150);
 
-/// Longer than a reader of 0.2.0 waited for the rest of a frame.
+/// Long enough to find a reader that gives up on the rest of a frame after ten seconds.
 const SLOW_MS: u64 = 11_000;
 
 /// Adds the handlers of loads to a node's router, and gives it the usual memory in proportion to a stream's credit.
