@@ -10,6 +10,7 @@ mod reports;
 mod restarts;
 mod simulation;
 mod stopping;
+mod stored;
 mod successors;
 mod systems;
 mod test_net;
