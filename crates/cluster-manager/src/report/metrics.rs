@@ -1,15 +1,16 @@
-//! A node's metrics, and their export to the recorders of the `metrics` crate.
+//! A node's metrics, and their export to a recorder of the `metrics` crate.
 //!
 //! [`TABLE`] lists all metrics with their meaning. They are read on scrape, all at once, so they cost nothing while
 //! packets are handled.
 
 mod client;
-mod recorders;
+mod recorder;
 mod sources;
 mod table;
 mod value;
 
 pub use client::CLIENT_TABLE;
+pub use recorder::Recorder;
 pub(crate) use sources::Sources;
 pub use table::{LIMITS, TABLE};
 
@@ -75,8 +76,7 @@ pub struct Sample {
 /// let metrics: Metrics = cluster.metrics().await;
 /// assert_eq!(metrics.value("cluster_members", "alive"), Some(1.0), "this node");
 ///
-/// metrics.record(); // to the recorder of the `metrics` crate that is installed, if any
-/// let page = metrics.page(); // or as Prometheus reads them
+/// let page = metrics.page(); // as Prometheus reads them; `record` passes them to an exporter instead
 /// assert!(page.contains(r#"cluster_members{node="a",state="alive"} 1"#));
 /// # Ok(())
 /// # }

@@ -86,7 +86,7 @@ async fn activity_is_counted_and_logged_within_the_span_of_its_node() {
         assert_eq!(of_b.value("cluster_handled_total", what), Some(value), "{what}");
     }
     let recorder = PrometheusBuilder::new().build_recorder();
-    metrics::with_local_recorder(&recorder, || of_a.record());
+    of_a.record(&recorder);
     let page = recorder.handle().render();
     assert!(page.contains("cluster_messages_total{node=\"a\",outcome=\"delivered\"} 1"), "{page}");
     assert!(page.contains("# HELP cluster_ready "), "{page}");
