@@ -74,9 +74,7 @@ pub struct Health {
     /// The state of the voters; `None` if this node neither knows of a roster nor asks for leases.
     pub quorum: Option<Quorum>,
     /// What is wrong with its [roster](crate::Cluster::roster), in words.
-    pub roster_problems: Vec<String>,
-    /// The same with their kinds.
-    pub(crate) roster_diagnosis: Vec<Problem>,
+    pub roster_problems: Vec<Problem>,
     /// What the application and libraries have put into their slots.
     pub(crate) reported: Vec<Problem>,
     /// The highest severity among those.
@@ -240,10 +238,7 @@ impl Health {
     }
 
     pub(crate) fn with_roster_problems(mut self, problems: impl IntoIterator<Item = Problem>) -> Self {
-        for problem in problems {
-            self.roster_problems.push(problem.text.clone());
-            self.roster_diagnosis.push(problem);
-        }
+        self.roster_problems.extend(problems);
         self
     }
 

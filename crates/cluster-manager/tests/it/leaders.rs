@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_manager::engine::LeaseSetup;
-use cluster_manager::{Cluster, ClusterConfig, LeadError, Profile, Readiness, Roster, Term};
+use cluster_manager::{Cluster, ClusterConfig, Health, LeadError, Profile, Readiness, Roster, Term};
 use cluster_testkit::{EngineWorld, StackConfig, StackWorld, WorldConfig};
 
 use crate::clocks::health;
@@ -16,6 +16,11 @@ use crate::clocks::health;
 const S: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
 const P: Duration = Duration::from_millis(6_300);
+
+fn roster_words(health: &Health) -> String {
+    let texts: Vec<&str> = health.roster_problems.iter().map(|problem| problem.text.as_str()).collect();
+    texts.join("\n")
+}
 
 fn roster(nodes: impl IntoIterator<Item = usize>) -> Roster {
     Roster::new(nodes.into_iter().map(|i| cluster_testkit::world::name_of(i).to_string())).unwrap()
@@ -104,7 +109,7 @@ impl Office {
     }
 
     fn problems(&mut self, i: usize) -> String {
-        health(&mut self.world, i).roster_problems.join("\n")
+        roster_words(&health(&mut self.world, i))
     }
 }
 
@@ -304,7 +309,7 @@ fn a_voter_that_is_known_only_from_gossip_is_named_and_there_is_no_leader() {
     world.change_lease(0, |lease| lease.campaign("job".into(), false));
     world.run_for(20 * S);
     assert_eq!(world.engine(0).lease().0.term("job"), None);
-    let problems = world.engine(0).health().roster_problems.join("\n");
+    let problems = roster_words(&world.engine(0).health());
     assert!(
         problems.contains(&format!("voter {} (alive) does not answer", cluster_testkit::world::name_of(2))),
         "{problems}"

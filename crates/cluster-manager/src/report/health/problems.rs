@@ -105,7 +105,7 @@ impl Health {
             }),
             (!self.application_healthy).then(|| Kind::APPLICATION_UNHEALTHY.with("the application says that it is unhealthy: see its log")),
         ]);
-        problems.extend(self.roster_diagnosis.iter().cloned());
+        problems.extend(self.roster_problems.iter().cloned());
         problems.extend(self.shard_problems());
         let failing = self.discoveries.iter().filter_map(|discovery| discovery.last_error.as_ref());
         problems.extend(failing.map(|error| {
