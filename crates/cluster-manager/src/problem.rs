@@ -91,7 +91,7 @@ impl ProblemKind {
     pub const VOTER_STARTING: Self = Self("voter_starting");
     /// This voter cannot tell which roster is in force.
     pub const VOTER_UNCONFIRMED: Self = Self("voter_unconfirmed");
-    /// A voter does not answer, or is too old to vote.
+    /// A voter does not answer.
     pub const VOTER_MISSING: Self = Self("voter_missing");
     /// No majority of the voters votes at the moment.
     pub const NO_QUORUM: Self = Self("no_quorum");
@@ -145,6 +145,8 @@ impl ProblemKind {
     pub const LIFELINES_PROXIED: Self = Self("lifelines_proxied");
     /// The node cannot listen on TCP.
     pub const TCP_CLOSED: Self = Self("tcp_closed");
+    /// A node or a client is refused, because its version is too old.
+    pub const PEER_TOO_OLD: Self = Self("peer_too_old");
     /// Control links are down.
     pub const LINKS_DOWN: Self = Self("links_down");
     /// A member is alive, but its link for messages and requests cannot be opened.

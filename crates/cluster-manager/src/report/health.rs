@@ -12,7 +12,7 @@ use std::time::Duration;
 use cluster_gossip::SwimStats;
 use cluster_gossip::swim::ClockOffset;
 use cluster_pool::identity::RenewalStatus;
-use cluster_pool::{Stall, Way};
+use cluster_pool::{Stall, TooOldPeers, Way};
 use cluster_types::{JoinFailure, NodeId};
 
 use crate::config::readiness::Readiness;
@@ -127,6 +127,8 @@ pub struct Health {
     pub links_up: usize,
     /// Missing control links that could not be dialled, with the reasons.
     pub links_missing: Vec<(NodeId, String)>,
+    /// The peers that were lately refused for their version, whichever side dialled.
+    pub(crate) too_old: TooOldPeers,
     /// Live members whose data links could not be dialled, with the reasons.
     pub(crate) data_links_down: Vec<(NodeId, String)>,
     /// The number of observed members with a lifeline: a crash of their process is known at once.
@@ -298,6 +300,23 @@ mod tests {
             };
             assert!(advises_it(JoinFailure::Silent) && !advises_it(JoinFailure::OtherCluster), "{expected:?}");
         }
+    }
+
+    #[test]
+    fn peers_that_are_too_old_are_named_and_no_firewall_is_blamed() {
+        let mut health =
+            Health { links_up: 1, links_missing: vec![("n2".parse().unwrap(), "why".into())], ..healthy() };
+        health.data_links_down = health.links_missing.clone();
+        health.too_old.nodes = vec!["n2".parse().unwrap()];
+        health.too_old.clients = vec!["app".parse().unwrap(), "ops".parse().unwrap()];
+        assert!(health.is_ready());
+        assert_eq!(
+            health.problems(),
+            [
+                "this node refuses nodes that are older than 0.9.0: upgrade n2 to 0.9.0 first",
+                "this node refuses clients that are older than 0.9.0: upgrade app, ops to 0.9.0 first",
+            ]
+        );
     }
 
     /// Each fault alone: whether the node is still live and ready, and what is reported.

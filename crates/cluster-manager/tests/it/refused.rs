@@ -1,11 +1,18 @@
 //! A node that cannot join is told the kind of the reason, and what to do.
 
-use std::time::UNIX_EPOCH;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use cluster_manager::types::JoinFailure;
-use cluster_manager::{Authority, Cluster, Credentials, JoinError, Profile, SeedOutcome};
+use cluster_manager::{Authority, Cluster, Credentials, Host, JoinError, ProblemKind, Profile, SeedOutcome};
+use cluster_pool::frame::write_frame;
 use cluster_pool::identity::Validity;
-use cluster_pool::{Identity, Revocations};
+use cluster_pool::{CloseCode, Identity, Revocations, Transport};
+use cluster_testkit::{MemoryNet, MemoryTransport};
+use outside_tools::wait::{self, ensure};
+use tokio::task::JoinSet;
+
+use crate::handle::TIMEOUT;
 
 fn authority(cluster: &str) -> Authority {
     Cluster::local_authority(cluster).expect("an authority")
@@ -61,4 +68,79 @@ async fn join_errors_distinguish_certificate_clock_and_name_problems() {
     let rival = Cluster::local("c", &prod).start().await.expect("it starts");
     let error = rival.join([friendly.local_addr()]).await.expect_err("taken");
     assert!(error.to_string().contains("has this node's name"), "{error}");
+}
+
+/// The hello of "b" of "prod" as 0.8.0 says it: protocol 1 to 1, the features 0 to 3, and of the flags only 128.
+const HELLO_OF_0_8_0: &[u8] =
+    b"\x01\x01\x04prod\x01b\x00\x07\x09\x00\x7f\x00\x00\x01\x01\x00\x00\x00\x01\x0f\x00\x00\x80";
+
+/// Greets every dialler with that hello, until the result is dropped.
+fn serve_as_0_8_0(transport: MemoryTransport) -> JoinSet<()> {
+    let mut server = JoinSet::new();
+    server.spawn(async move {
+        let mut open = Vec::new();
+        while let Some(incoming) = transport.accept().await {
+            let connection = incoming.handshake.await.expect("a handshake");
+            let (mut send, recv) = connection.open_bi().await.expect("a stream");
+            write_frame(&mut *send, 1, HELLO_OF_0_8_0).await.expect("it is written");
+            open.push((connection, send, recv));
+        }
+    });
+    server
+}
+
+fn start_on(transport: Arc<MemoryTransport>, credentials: Credentials) -> Cluster {
+    Cluster::builder(credentials, Profile::Lan).start_on(Host::system(transport).expect("a host")).expect("it starts")
+}
+
+fn start_a(net: &MemoryNet, prod: &Authority) -> Cluster {
+    let identity = Identity::node(prod.cluster().clone(), "a".parse().expect("a name"));
+    let now = UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
+    let credentials = prod.issue_identity(identity, Validity::days(now, 1)).expect("issued");
+    start_on(Arc::new(net.transport(&credentials)), credentials)
+}
+
+async fn until_health_says(cluster: &Cluster, kind: ProblemKind, words: &str) {
+    let look = async || {
+        let health = cluster.health().await;
+        let problems = health.diagnose();
+        ensure(problems.iter().any(|problem| problem.kind == kind && problem.text.contains(words)), health)
+    };
+    wait::until(TIMEOUT, Duration::from_millis(10), look).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_seed_that_is_too_old_is_named_in_the_join_error_and_in_health() {
+    let (net, prod) = (MemoryNet::new(), authority("prod"));
+    let transport = net.transport(&issue(&prod, "prod", 0));
+    let seed = transport.local_addr();
+    let _old = serve_as_0_8_0(transport);
+    let a = start_a(&net, &prod);
+
+    let error = a.join([seed]).await.expect_err("the seed is refused");
+    assert!(error.to_string().contains("upgraded to 0.9.0 first"), "{error}");
+    let JoinError::AllFailed { report } = &error else { panic!("{error}") };
+    let [(_, SeedOutcome::Failed(failure))] = &report.seeds[..] else { panic!("{error}") };
+    assert_eq!(failure.failure, JoinFailure::Version);
+    until_health_says(&a, ProblemKind::PEER_TOO_OLD, "upgrade b to 0.9.0 first").await;
+
+    tokio::select! {
+        biased;
+        ended = a.join_retrying([seed]) => panic!("the join has ended: {ended:?}"),
+        () = until_health_says(&a, ProblemKind::JOINING, "upgraded to 0.9.0 first") => {}
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_neighbour_that_returns_too_old_is_named_in_health() {
+    let (net, prod) = (MemoryNet::new(), authority("prod"));
+    let a = start_a(&net, &prod);
+    let credentials = issue(&prod, "prod", 0);
+    let transport = Arc::new(net.transport(&credentials));
+    let b = start_on(Arc::clone(&transport), credentials.clone());
+    b.join([a.local_addr()]).await.expect("it joins");
+    // As after a kill: "b" does not leave, and its links end.
+    transport.close(CloseCode::DONE);
+    let _old = serve_as_0_8_0(net.transport_at(b.local_addr(), &credentials));
+    until_health_says(&a, ProblemKind::PEER_TOO_OLD, "upgrade b to 0.9.0 first").await;
 }

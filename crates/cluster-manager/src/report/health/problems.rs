@@ -65,6 +65,7 @@ impl Health {
                 self.fatal(),
                 reported_first,
                 self.membership(),
+                self.versions(),
                 self.machine(),
                 self.trust(),
                 self.paths(),
@@ -222,9 +223,22 @@ impl Health {
             .collect()
     }
 
+    /// The peers that are refused for their version.
+    fn versions(&self) -> Vec<Problem> {
+        let refused = |what: &str, peers: &[NodeId]| {
+            let names = listed(peers.iter())?;
+            let words = format!("this node refuses {what} that are older than 0.9.0: upgrade {names} to 0.9.0 first");
+            Some(Kind::PEER_TOO_OLD.with(words))
+        };
+        present([refused("nodes", &self.too_old.nodes), refused("clients", &self.too_old.clients)])
+    }
+
     /// Missing lifelines and control links.
     fn links(&self) -> Vec<Problem> {
-        let down = self.links_wanted.saturating_sub(self.links_up);
+        // No firewall is to blame for a link that is refused.
+        let (refused, failed): (Vec<_>, Vec<_>) =
+            self.links_missing.iter().partition(|(node, _)| self.too_old.nodes.contains(node));
+        let down = self.links_wanted.saturating_sub(self.links_up + refused.len());
         // A member whose address is wrong has no lifeline either, and no firewall is to blame.
         let is_dialable = |node: &&NodeId| self.not_reached.iter().all(|(other, _)| other != *node);
         present([
@@ -239,7 +253,7 @@ impl Health {
                 Kind::TCP_CLOSED.with(format!("this node cannot listen on TCP at {addr}: {reason}; its crash would take seconds to detect, and only UDP reaches it; free the port: the node keeps trying"))
             }),
             (down > 0).then(|| {
-                let known = self.links_missing.iter().take(LINKS_SHOWN);
+                let known = failed.iter().take(LINKS_SHOWN);
                 let why: String = known.map(|(node, why)| format!("; none to {node}: {why}")).collect();
                 Kind::LINKS_DOWN.with(format!("{down} of {} control links are down{why}; check the firewalls if this persists", self.links_wanted))
             }),
@@ -263,7 +277,11 @@ impl Health {
                  mapping, or one dead path of several; check the connection tracking and the routes between them"
             )),
         });
-        let is_unexplained = |node| !self.isolated && self.not_reached.iter().all(|(other, _)| other != node);
+        let is_unexplained = |node| {
+            !self.isolated
+                && !self.too_old.nodes.contains(node)
+                && self.not_reached.iter().all(|(other, _)| other != node)
+        };
         let down = self.data_links_down.iter().filter(|(node, _)| is_unexplained(node)).take(LINKS_SHOWN).map(|(node, why)| {
             Kind::DATA_LINK_DOWN.with(format!(
                 "{node} is alive, but messages and requests to it fail: {why}; let new connections and UDP packets of 1,200 B \
