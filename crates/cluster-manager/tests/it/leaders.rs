@@ -300,20 +300,18 @@ fn engines(voters: Roster) -> EngineWorld {
 /// The other voters have no link to it, as if it were too old, but a further member tells of it.
 #[test]
 fn a_voter_that_is_known_only_from_gossip_is_named_and_there_is_no_leader() {
-    let mut world = engines(roster(0..3));
-    world.partition(&[0, 1], &[2]);
-    world.start(3, &[]);
-    for voter in 0..3 {
-        world.start(voter, &[3]);
-    }
+    let mut world = engines(roster([0, 1, 3]));
+    world.partition(&[0, 1], &[3]);
+    world.start_cluster(2);
+    world.set_lease_setup(LeaseSetup::default());
+    world.start(2, &[0]);
+    world.start(3, &[2]);
     world.change_lease(0, |lease| lease.campaign("job".into(), false));
     world.run_for(20 * S);
     assert_eq!(world.engine(0).lease().0.term("job"), None);
     let problems = roster_words(&world.engine(0).health());
-    assert!(
-        problems.contains(&format!("voter {} (alive) does not answer", cluster_testkit::world::name_of(2))),
-        "{problems}"
-    );
+    let absent = cluster_testkit::world::name_of(3);
+    assert!(problems.contains(&format!("voter {absent} (alive) does not answer")), "{problems}");
     assert_eq!(world.count("failed"), 0);
 }
 
