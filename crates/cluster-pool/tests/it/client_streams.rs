@@ -107,7 +107,7 @@ async fn requests_pass_a_full_connection_whatever_the_server_allows_members() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_client_gets_room_for_requests_and_a_bounded_number_of_streams() {
+async fn a_client_without_limits_gets_room_for_requests_and_a_bounded_number_of_streams() {
     let rig = Rig::new(&["a"], &PoolConfig::new()).await;
     let mut open = Vec::new();
     while let Some(stream) = rig.open_unlimited().await {
