@@ -1,1 +1,0 @@
-../../crates/cluster-raft/build.rs

@@ -1,1 +1,0 @@
-//! Only the manifest matters. Cargo reuses a built dependency only if it and all below it have the same features.
