@@ -35,7 +35,7 @@ pub enum Encoding {
     /// to be readable as other values: choose [`MessagePack`](Self::MessagePack) for such types.
     #[default]
     Auto,
-    /// MessagePack with field names, in which types may change as they may in JSON. Nodes of 0.2.0 cannot read it.
+    /// MessagePack with field names, in which types may change as they may in JSON.
     MessagePack,
 }
 
@@ -153,6 +153,8 @@ impl Choice {
 
 #[cfg(test)]
 mod tests {
+    use openraft::alias::EntryOf;
+
     use super::*;
 
     #[derive(Debug, Serialize, serde::Deserialize)]
@@ -161,11 +163,17 @@ mod tests {
         In(Box<Self>),
     }
 
+    impl std::fmt::Display for Tree {
+        fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("a tree")
+        }
+    }
+
     #[test]
     fn a_follower_refuses_an_entry_that_would_overflow_its_stack() {
         outside_tools::in_child_process(|| {
             let nested = |depth: usize| [vec![1; depth], vec![0]].concat();
-            Format::Postcard.read::<Tree>(&nested(1_000)).expect("it replicates with 0.8.0");
+            Format::Postcard.read::<Tree>(&nested(1_000)).expect("it fits the stack budget");
             let refused = Format::Postcard.read::<Tree>(&nested(1_000_000)).expect_err("too deep").to_string();
             assert!(refused.contains("1792 KiB of stack"), "{refused}");
         });
@@ -173,15 +181,15 @@ mod tests {
 
     #[test]
     fn the_check_passes_exactly_what_an_entry_in_message_pack_can_hold() {
-        openraft::declare_raft_types!(Types: D = Tree, R = (), NodeId = crate::RaftId, SnapshotData = std::io::Cursor<Vec<u8>>, AsyncRuntime = crate::Runtime);
+        openraft::declare_raft_types!(Types: D = Tree, R = (), NodeId = crate::RaftId, AsyncRuntime = crate::Runtime);
         let verdicts = Vec::from_iter((250..260).map(|depth| {
             let data = (0..depth).fold(Tree::Leaf, |inner, _| Tree::In(Box::new(inner)));
             let verdict = Encoding::MessagePack.check_entry(&data).is_ok();
             assert_eq!(Encoding::Auto.check_entry(&data), Ok(()));
-            let entry =
-                openraft::Entry::<Types> { log_id: Default::default(), payload: openraft::EntryPayload::Normal(data) };
+            let log_id = openraft::testing::log_id::<Types>(1, crate::RaftId::from(1), 1);
+            let entry = EntryOf::<Types> { log_id, payload: openraft::EntryPayload::Normal(data) };
             let sent = Format::MessagePack.write(&entry, Vec::new()).unwrap();
-            assert_eq!(Format::MessagePack.read::<openraft::Entry<Types>>(&sent).is_ok(), verdict, "{depth}");
+            assert_eq!(Format::MessagePack.read::<EntryOf<Types>>(&sent).is_ok(), verdict, "{depth}");
             verdict
         }));
         assert!(verdicts[0] && !verdicts[9]);

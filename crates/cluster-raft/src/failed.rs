@@ -8,7 +8,7 @@ use crate::encoding::FormatError;
 use crate::hearing::Unheard;
 use crate::wire::Unreadable;
 
-/// How a member begins its refusal of a request that it cannot read, since version 0.2.0.
+/// How a member begins its refusal of a request that it cannot read. The sender goes by these words.
 const UNDECODABLE: &str = "its message cannot be decoded";
 
 /// Why there is no reply, or none that can be read.
@@ -30,7 +30,6 @@ pub(crate) enum Failed {
     Unwritten(FormatError),
     #[error("the network works, but the types of the two nodes do not fit, or the other one needs an upgrade: {0}")]
     Types(Box<Self>),
-    #[cfg(feature = "openraft-0-10")]
     #[error("its Raft has stopped: {0}")]
     Stopped(String),
 }
@@ -55,7 +54,6 @@ impl From<FormatError> for Failed {
 
 impl Failed {
     /// Whether the other node does not know this kind of request.
-    #[cfg(feature = "openraft-0-10")]
     pub(crate) fn is_unknown(&self, kind: u8) -> bool {
         let unknown = format!("{UNDECODABLE}: unknown request kind {kind}:");
         matches!(self, Self::Message(MessageError::Peer(PeerError::Refused { words, .. })) if words.starts_with(&unknown))

@@ -1,29 +1,35 @@
 //! The check of the fuzzer, and of the test with its corpus.
 
-use std::io::Cursor;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
 
 use crate::RaftId;
 use crate::encoding::Format;
 use crate::wire::{self, Asked};
 
-openraft::declare_raft_types!(
-    Types: D = Vec<Option<String>>, R = (), NodeId = RaftId, Node = (), SnapshotData = Cursor<Vec<u8>>, AsyncRuntime = crate::Runtime
-);
+#[derive(Debug, Serialize, Deserialize)]
+struct Data(Vec<Option<String>>);
 
-/// Returns whether the bytes are accepted as a request of either release of openraft. An append must survive a round
-/// trip in both formats.
+impl fmt::Display for Data {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.0)
+    }
+}
+
+openraft::declare_raft_types!(Types: D = Data, R = (), NodeId = RaftId, Node = (), AsyncRuntime = crate::Runtime);
+
+/// Returns whether the bytes are accepted as a request. An append must survive a round trip in both formats.
 #[must_use]
 pub fn request(bytes: &[u8]) -> bool {
-    #[cfg(feature = "openraft-0-10")]
-    let is_accepted = crate::v0_10::wire::check_request(bytes);
-    #[cfg(not(feature = "openraft-0-10"))]
-    let is_accepted = false;
-    let Ok(asked) = Asked::<Types>::read(bytes) else { return is_accepted };
-    if let Asked::Append(append) = asked {
-        let written = |append: &_, format| wire::append::<Types>(append, format).expect("it was read");
+    let Ok(asked) = Asked::<Types>::read(bytes) else { return false };
+    if let Asked::Append { request, behind } = asked {
         for format in [Format::Postcard, Format::MessagePack] {
-            let Ok(Asked::Append(again)) = Asked::read(&written(&append, format).0) else { panic!("{format:?}") };
-            assert_eq!(written(&again, format), written(&append, format));
+            let written = wire::append(&request, format, behind).expect("it was read");
+            let Ok(Asked::<Types>::Append { request: again, behind }) = Asked::read(&written.0) else {
+                panic!("{format:?}")
+            };
+            assert_eq!(wire::append(&again, format, behind).expect("it was read"), written);
         }
     }
     true

@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use openraft_0_10::async_runtime::WatchReceiver;
-use openraft_0_10::storage::RaftStateMachine;
-use openraft_0_10::{LogIdOptionExt, Raft, RaftMetrics, RaftTypeConfig};
+use openraft::async_runtime::WatchReceiver;
+use openraft::storage::RaftStateMachine;
+use openraft::{LogIdOptionExt, Raft, RaftMetrics, RaftTypeConfig};
 
-use super::member::Member;
-use super::{release, wire};
-use crate::RaftId;
 use crate::group::Group;
+use crate::hearing::is_quorum;
+use crate::member::Member;
+use crate::{RaftId, wire};
 
 /// Returns the new leader.
-pub(super) async fn hand_over<C, M>(raft: &Raft<C, M>, group: &Arc<Group>) -> Option<RaftId>
+pub(crate) async fn hand_over<C, M>(raft: &Raft<C, M>, group: &Arc<Group>) -> Option<RaftId>
 where
     C: RaftTypeConfig<NodeId = RaftId>,
     M: RaftStateMachine<C>,
@@ -33,7 +33,7 @@ where
 }
 
 /// The voter with the longest log among those that would lead, provided that a majority knows about handovers: a voter
-/// on openraft 0.9 refuses the successor while its leader's lease lasts.
+/// of 0.9.0 may run openraft 0.9, which refuses the successor while its leader's lease lasts.
 async fn successor<C: RaftTypeConfig<NodeId = RaftId>>(now: &RaftMetrics<C>, group: &Arc<Group>) -> Option<RaftId> {
     let matched = now.replication.as_ref()?;
     let mut others: Vec<RaftId> = now.membership_config.voter_ids().filter(|voter| *voter != group.id).collect();
@@ -47,7 +47,7 @@ async fn successor<C: RaftTypeConfig<NodeId = RaftId>>(now: &RaftMetrics<C>, gro
         let Ok(would_lead) = answer else { continue };
         knowing.push(voter);
         successor = successor.or_else(|| would_lead.then_some(voter));
-        if successor.is_some() && release::is_quorum::<C>(&now.membership_config, &knowing) {
+        if successor.is_some() && is_quorum::<C>(&now.membership_config, &knowing) {
             return successor;
         }
     }

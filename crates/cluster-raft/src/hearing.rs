@@ -2,12 +2,15 @@
 //! nothing, and its heartbeats would keep the others from electing another leader. Openraft has no check for this. In
 //! Ongaro's dissertation (2014, section 6.2), a leader steps down after an election timeout without a majority.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use cluster_manager::types::sync::Mutex;
+use openraft::RaftTypeConfig;
+use openraft::alias::StoredMembershipOf;
+use openraft::membership::{QuorumSet, RaftMembership};
 use tokio::time::Instant;
 
 use crate::RaftId;
@@ -24,9 +27,9 @@ pub(crate) struct Unheard(Duration);
 /// Tells whether these members can commit an entry.
 type IsQuorum = Box<dyn Fn(&[RaftId]) -> bool + Send + Sync>;
 
-/// Whether these members are a majority of each set of voters. There are two sets while the voters change.
-pub(crate) fn is_majority(voters: &[BTreeSet<RaftId>], members: &[RaftId]) -> bool {
-    voters.iter().all(|set| 2 * set.iter().filter(|voter| members.contains(voter)).count() > set.len())
+/// Whether these members can commit an entry. While the voters change, that needs the old and the new ones.
+pub(crate) fn is_quorum<C: RaftTypeConfig<NodeId = RaftId>>(of: &StoredMembershipOf<C>, members: &[RaftId]) -> bool {
+    of.membership().write_quorum_set().is_quorum(members.iter())
 }
 
 /// When the other members last answered this node, and whose answers count.
@@ -100,9 +103,15 @@ fn speaks(silence: Duration, election_timeout: Duration) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use openraft::Membership;
+
     use super::*;
 
     const S: Duration = Duration::from_secs(1);
+
+    openraft::declare_raft_types!(Types: NodeId = RaftId, Node = (), AsyncRuntime = crate::Runtime);
 
     fn voters(ids: &[u64]) -> BTreeSet<RaftId> {
         ids.iter().map(|id| RaftId::from(*id)).collect()
@@ -113,7 +122,8 @@ mod tests {
         let (start, mut heard) = (Instant::now(), Heard::default());
         let me = RaftId::from(1);
         let silence = |heard: &Heard, sets: &[BTreeSet<RaftId>]| {
-            heard.silence(me, |members| is_majority(sets, members), start + 10 * S)
+            let membership = StoredMembershipOf::<Types>::new(None, Membership::new_with_defaults(sets.to_vec(), []));
+            heard.silence(me, |members| is_quorum::<Types>(&membership, members), start + 10 * S)
         };
         assert_eq!(silence(&heard, &[voters(&[1])]), Some(Duration::ZERO), "alone, it is the majority");
         let five = [voters(&[1, 2, 3, 4, 5])];

@@ -1,4 +1,4 @@
-//! A member's name in the form that openraft needs: a `Copy` type.
+//! A member's name as a `Copy` type, so that openraft's votes and log ids are `Copy` too.
 
 use std::fmt;
 use std::str::FromStr;

@@ -29,23 +29,6 @@ pub(crate) fn begin<T: Send + 'static>(
     async { receiver.await.unwrap_or(Err(Failed::Ended)) }
 }
 
-/// Like [`begin`], but cancels the request if the returned future is dropped.
-pub(crate) fn begin_for<T: Send + 'static>(
-    spawner: &dyn Spawner,
-    request: impl Future<Output = Result<T, Failed>> + Send + 'static,
-) -> impl Future<Output = Result<T, Failed>> + Send + 'static {
-    let (mut sender, receiver) = oneshot::channel();
-    spawner.spawn(Box::pin(async move {
-        let reply = tokio::select! {
-            biased;
-            reply = request => reply,
-            () = sender.closed() => return,
-        };
-        let _ = sender.send(reply);
-    }));
-    async { receiver.await.unwrap_or(Err(Failed::Ended)) }
-}
-
 #[cfg(test)]
 mod tests {
     use cluster_manager::pool::RuntimeSpawner;
@@ -69,12 +52,5 @@ mod tests {
         let (slow, is_over) = request();
         tokio::time::timeout(Duration::from_millis(100), begin(&spawner, slow)).await.expect_err("it takes longer");
         assert_eq!(is_over.await, Ok(true), "its reply was read");
-        let (slow, is_over) = request();
-        let kept = begin_for(&spawner, slow);
-        assert_eq!(is_over.await, Ok(true), "though nobody has looked for it");
-        assert!(matches!(kept.await, Ok(7)));
-        let (slow, is_over) = request();
-        drop(begin_for(&spawner, slow));
-        assert!(is_over.await.is_err(), "given up");
     }
 }

@@ -1,42 +1,42 @@
-//! Which leader has asked a candidate to stand. Only that leader's lease may be overridden, and a candidate on the alpha
-//! of openraft does not name it.
+//! Which leader has asked a candidate to stand. Only that leader's lease may be overridden, and a candidate of 0.9.0
+//! does not name it if it runs the alpha of openraft 0.10.
 
 use std::time::Duration;
 
 use cluster_manager::types::sync::Mutex;
-use openraft_0_10::RaftTypeConfig;
-use openraft_0_10::alias::VoteOf;
-use openraft_0_10::raft::TransferLeaderRequest;
-use openraft_0_10::vote::{RaftLeaderId, RaftTerm, RaftVote};
+use openraft::RaftTypeConfig;
+use openraft::alias::VoteOf;
+use openraft::raft::TransferLeaderRequest;
+use openraft::vote::{RaftLeaderId, RaftTerm, RaftVote};
 use tokio::sync::Notify;
 
 /// How long a successor's request for a vote waits for the leader's word, which it may have overtaken.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A candidate's claim that a leader has asked for this election.
-pub(super) enum Mandate<C: RaftTypeConfig> {
+pub(crate) enum Mandate<C: RaftTypeConfig> {
     From(VoteOf<C>),
     Unnamed,
 }
 
-pub(super) struct Handovers<C: RaftTypeConfig> {
+pub(crate) struct Handovers<C: RaftTypeConfig> {
     /// The last handover that this node has announced or was told of. Locked for one read or write.
     last: Mutex<Option<TransferLeaderRequest<C>>>,
     announced: Notify,
 }
 
 impl<C: RaftTypeConfig> Handovers<C> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { last: Mutex::new(None), announced: Notify::new() }
     }
 
-    pub(super) fn note(&self, request: &TransferLeaderRequest<C>) {
+    pub(crate) fn note(&self, request: &TransferLeaderRequest<C>) {
         *self.last.lock() = Some(request.clone());
         self.announced.notify_waiters();
     }
 
     /// The vote of the leader that has given the mandate, if that is known.
-    pub(super) async fn giver(&self, mandate: Mandate<C>, candidate: VoteOf<C>) -> Option<VoteOf<C>> {
+    pub(crate) async fn giver(&self, mandate: Mandate<C>, candidate: VoteOf<C>) -> Option<VoteOf<C>> {
         if let Mandate::From(leader) = mandate {
             return Some(leader);
         }

@@ -5,36 +5,35 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::NodeId;
-use openraft_0_10::RaftTypeConfig;
-use openraft_0_10::errors::{NetworkError, RPCError, Timeout, Unreachable};
-use openraft_0_10::network::RPCTypes;
+use openraft::RaftTypeConfig;
+use openraft::errors::{NetworkError, RPCError, Timeout, Unreachable};
+use openraft::network::RPCTypes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::wire;
 use crate::failed::Failed;
 use crate::group::Group;
-use crate::{RaftId, asking};
+use crate::{RaftId, asking, wire};
 
 #[derive(Debug)]
-pub(super) struct Member {
-    pub(super) group: Arc<Group>,
-    pub(super) id: RaftId,
+pub(crate) struct Member {
+    pub(crate) group: Arc<Group>,
+    pub(crate) id: RaftId,
     /// `None` if the id is not a valid member name.
     node: Option<NodeId>,
 }
 
 impl Member {
-    pub(super) fn new(group: &Arc<Group>, id: RaftId) -> Self {
+    pub(crate) fn new(group: &Arc<Group>, id: RaftId) -> Self {
         Self { group: Arc::clone(group), id, node: id.node() }
     }
 
-    pub(super) fn node(&self) -> Result<NodeId, Failed> {
+    pub(crate) fn node(&self) -> Result<NodeId, Failed> {
         self.node.clone().ok_or(Failed::NoName(self.id))
     }
 
     /// The request is sent when the future is first polled.
-    pub(super) fn send<T: DeserializeOwned>(
+    pub(crate) fn send<T: DeserializeOwned>(
         &self,
         body: Bytes,
         timeout: Duration,
@@ -43,16 +42,16 @@ impl Member {
         async move { wire::read_reply(&asking::ask(group, node?, body, timeout).await?) }
     }
 
-    pub(super) async fn ask<T: DeserializeOwned>(
+    pub(crate) async fn ask<T: DeserializeOwned>(
         &self,
         kind: u8,
         request: &(impl Serialize + Sync),
         timeout: Duration,
     ) -> Result<T, Failed> {
-        self.send(crate::wire::request(kind, request)?, timeout).await
+        self.send(wire::request(kind, request)?, timeout).await
     }
 
-    pub(super) fn failed<C>(&self, failed: &Failed, action: RPCTypes, timeout: Duration) -> RPCError<C>
+    pub(crate) fn failed<C>(&self, failed: &Failed, action: RPCTypes, timeout: Duration) -> RPCError<C>
     where
         C: RaftTypeConfig<NodeId = RaftId>,
     {

@@ -1,4 +1,4 @@
-//! One node of a group: the handle of openraft 0.10, with what the cluster adds.
+//! One node of a group: openraft's own handle, with what the cluster adds.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -9,18 +9,17 @@ use std::{fmt, io};
 use cluster_manager::pool::router::ChannelTaken;
 use cluster_manager::{Channel, Cluster};
 use futures_util::FutureExt;
-use openraft_0_10::async_runtime::WatchReceiver;
-use openraft_0_10::errors::{Fatal, RaftError};
-use openraft_0_10::storage::{RaftLogStorage, RaftStateMachine};
-use openraft_0_10::{Config, ConfigError, Raft, RaftTypeConfig};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{Fatal, RaftError};
+use openraft::storage::{RaftLogStorage, RaftStateMachine};
+use openraft::{Config, ConfigError, Raft, RaftTypeConfig};
 
-use super::answering::Answering;
-use super::network::Network;
-use super::runtime::Runtime;
-use super::{handover, release};
+use crate::answering::Answering;
 use crate::group::{Group, Settings};
-use crate::runtime::Place;
-use crate::{Encoding, RaftId, SnapshotData, TrafficReport, serving};
+use crate::network::Network;
+use crate::runtime::{Place, Runtime};
+use crate::transfer::Receiver;
+use crate::{Encoding, RaftId, SnapshotData, TrafficReport, handover, hearing, serving};
 
 /// Starts this node's part in a Raft group. If a cluster has several groups, each one needs its own channel.
 #[derive(Debug, Clone)]
@@ -33,6 +32,31 @@ pub struct RaftBuilder {
 }
 
 /// Why a node could not take part in a group.
+///
+/// ```
+/// use cluster_manager::{Channel, Cluster};
+/// use cluster_raft::openraft::Config;
+/// use cluster_raft::{RaftBuilder, StartError, config};
+/// # use raft_kv::store::Store;
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let dir = tempfile::tempdir()?;
+/// # let cluster = Cluster::local("db-1", &Cluster::local_authority("demo")?).start().await?;
+/// # let (log, machine) = Store::open(dir.path())?.halves();
+/// # let receiving = machine.clone();
+/// # let room = move || receiving.room();
+/// // With heartbeats this rare, the followers would hold an election before the next one arrives.
+/// let too_rare = Config { heartbeat_interval: 1_000, ..config() };
+/// match RaftBuilder::new(&cluster, Channel(20)).config(too_rare).start(log, machine, room).await {
+///     Err(StartError::Config(error)) => println!("{error}"),
+///     Err(StartError::ChannelTaken(error)) => println!("another group has this channel: {error}"),
+///     Err(error) => return Err(error.into()),
+///     Ok(_raft) => unreachable!("the settings make no sense"),
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError<C: RaftTypeConfig> {
@@ -49,22 +73,14 @@ pub enum StartError<C: RaftTypeConfig> {
 
 impl RaftBuilder {
     /// For the group whose members use this channel.
-    #[cfg_attr(
-        not(openraft_stable),
-        deprecated(note = "this runs an alpha of openraft: depend on `cluster-raft-stable`, which has the same paths")
-    )]
     pub fn new(cluster: &Cluster, channel: Channel) -> Self {
         Self { cluster: cluster.clone(), channel, config: config(), settings: Settings::default() }
     }
 
     /// Uses these settings instead of [`config`].
     ///
-    /// `enable_leader_restore` is off unless it is `Some(true)`. On stable openraft, it makes a leader that restarts
-    /// stand at once, even without `enable_elect`.
-    ///
-    /// On the alpha, such a leader goes on in its term, and can miss the last acknowledged writes in a linearizable
-    /// read, unless the store syncs what it applies. Writes are slower too: the leader sends an entry only once its own
-    /// disk has it, or it could reuse the log id after a restart.
+    /// `enable_leader_restore` is off unless it is `Some(true)`. It makes a leader that restarts stand at once, even
+    /// without `enable_elect`.
     pub fn config(self, config: Config) -> Self {
         Self { config, ..self }
     }
@@ -81,9 +97,6 @@ impl RaftBuilder {
 
     /// Whether this node stands for election as soon as the cluster reports that the leader has ended or left, which is
     /// the default. Turn it off on all nodes if you use `ReadPolicy::LeaseRead`: such a report can be wrong.
-    ///
-    /// With the alpha of openraft, a delayed handover can also override a newer leader's lease, in a rare race. So
-    /// avoid `ReadPolicy::LeaseRead` there if a read must never be stale. Nothing else relies on that lease.
     pub fn early_elections(self, enabled: bool) -> Self {
         Self { settings: Settings { early_elections: enabled, ..self.settings }, ..self }
     }
@@ -110,18 +123,18 @@ impl RaftBuilder {
         let Self { cluster, channel, mut config, settings } = self;
         config.enable_leader_restore.get_or_insert(false);
         let config = Arc::new(config.validate()?);
-        let may_stand = release::may_stand(&config);
         let soonest = Duration::from_millis(config.election_timeout_min);
         // Followers wait for the longest election timeout, and then for a random one. The leader gets as long.
         let election_timeout = soonest + Duration::from_millis(config.election_timeout_max);
-        let group = Arc::new(Group::new((&cluster, channel), settings, soonest, may_stand));
+        let group = Arc::new(Group::new((&cluster, channel), settings, soonest, config.enable_elect));
         let network = Network::new(Arc::clone(&group));
         let start = async {
-            let raft = network.guards.build(group.id, config, network.clone(), log, machine).await?;
+            let raft = Raft::build(group.id, config, network.clone(), log, machine).await?;
+            network.own_role.get_or_init(|| raft.server_metrics());
             network.own_log.get_or_init(|| raft.data_metrics());
             let metrics = raft.server_metrics();
             let is_quorum =
-                move |members: &[RaftId]| release::is_quorum::<C>(&metrics.borrow_watched().membership_config, members);
+                move |members: &[RaftId]| hearing::is_quorum::<C>(&metrics.borrow_watched().membership_config, members);
             group.hearing.begin(is_quorum, election_timeout);
             raft.run();
             Ok(raft)
@@ -130,26 +143,25 @@ impl RaftBuilder {
             RaftError::APIError(invalid) => StartError::Config(invalid),
             RaftError::Fatal(fatal) => StartError::Fatal(Box::new(fatal)),
         })?;
-        let answering = Answering::new(
-            raft.clone(),
-            Arc::clone(&group),
-            Arc::clone(&network.handovers),
-            Box::new(move || room().boxed()),
-        );
-        serving::begin(&cluster, &group, answering).await?;
+        let answering = Answering::new(raft.clone(), Arc::clone(&group), Arc::clone(&network.handovers));
+        let snapshots = Receiver::new(Box::new(move || room().boxed()));
+        serving::begin(&cluster, &group, raft.clone(), answering, snapshots).await?;
         Ok(RaftNode { raft, network })
     }
 }
 
-/// The timeouts of [`cluster_raft::config`](crate::config), with pre-vote: a member that was cut off does not depose
-/// the leader when it returns. A leader that restarts must be elected again.
+/// Settings for members in one building: a heartbeat every 100 ms. A new leader is elected within 1.2 s of the former
+/// one's last heartbeat, or at once if that one has left or its process has ended. An operation that takes longer than
+/// a heartbeat interval, such as sending a large entry over a slow link, gets the time it needs.
+///
+/// Pre-vote is on, so a member that was cut off does not depose the leader when it returns. A leader that restarts must
+/// be elected again.
 #[must_use]
 pub fn config() -> Config {
-    let openraft::Config { heartbeat_interval, election_timeout_min, election_timeout_max, .. } = crate::config();
     Config {
-        heartbeat_interval,
-        election_timeout_min,
-        election_timeout_max,
+        heartbeat_interval: 100,
+        election_timeout_min: 400,
+        election_timeout_max: 600,
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         ..Config::default()
@@ -159,9 +171,11 @@ pub fn config() -> Config {
 /// This node's part in its group. It dereferences to openraft's [`Raft`], which writes, reads, and changes who votes.
 /// Cheap to clone.
 ///
-/// You decide who votes: a member that fails is not removed, and a member that joins is not added.
+/// You decide who votes: a member that fails is not removed, and a member that joins is not added. Membership can be
+/// wrong for a while, and can differ between the sides of a partition; a group that followed it could end up with two
+/// leaders.
 ///
-/// The conflict hints of stable openraft are not sent, so a leader finds the end of a follower's log by bisection.
+/// Openraft's conflict hints are not sent, so a leader finds the end of a follower's log by bisection.
 pub struct RaftNode<C: RaftTypeConfig, M: RaftStateMachine<C>> {
     raft: Raft<C, M>,
     network: Network<C, M::SnapshotData>,
@@ -224,7 +238,8 @@ impl<C: RaftTypeConfig<NodeId = RaftId>, M: RaftStateMachine<C>> RaftNode<C, M> 
     /// leader. It takes at most three times `election_timeout_min`.
     ///
     /// `None` if this node does not lead, or goes on leading: no voter would follow it, or a majority is unreachable or
-    /// runs openraft 0.9. Also `None` if the successor fails meanwhile; the others then elect a leader after a timeout.
+    /// knows no handover, like nodes of 0.9.0 on openraft 0.9. Also `None` if the successor fails meanwhile; the others
+    /// then elect a leader after a timeout.
     ///
     /// # Cancel safety
     /// If the future is dropped, a handover that has begun goes on.

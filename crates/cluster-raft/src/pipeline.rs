@@ -8,21 +8,21 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesOrdered};
 use futures_util::{FutureExt, StreamExt};
-use openraft_0_10::alias::{LogIdOf, WatchReceiverOf};
-use openraft_0_10::async_runtime::WatchReceiver;
-use openraft_0_10::entry::RaftEntry;
-use openraft_0_10::errors::RPCError;
-use openraft_0_10::metrics::RaftDataMetrics;
-use openraft_0_10::network::RPCTypes;
-use openraft_0_10::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
-use openraft_0_10::{LogIdOptionExt, RaftTypeConfig};
+use openraft::alias::{LogIdOf, WatchReceiverOf};
+use openraft::async_runtime::WatchReceiver;
+use openraft::entry::RaftEntry;
+use openraft::errors::RPCError;
+use openraft::metrics::RaftDataMetrics;
+use openraft::network::RPCTypes;
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
+use openraft::{LogIdOptionExt, RaftTypeConfig};
 use tokio::time::Instant;
 
-use super::member::Member;
-use super::wire::{self, Appended};
 use crate::asking::APPEND_TIMEOUT;
-use crate::encoding::Choice;
+use crate::encoding::{Choice, FormatError};
 use crate::failed::Failed;
+use crate::member::Member;
+use crate::wire::{self, Appended, Unreadable};
 use crate::{RaftId, in_flight};
 
 /// Appends in flight to one member: a quarter of the requests that a peer has in flight by default.
@@ -35,14 +35,15 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 const LINGER: Duration = Duration::from_millis(1);
 
 /// Tells how far this node's own log goes.
-pub(super) type OwnLog<C> = WatchReceiverOf<C, RaftDataMetrics<C>>;
+pub(crate) type OwnLog<C> = WatchReceiverOf<C, RaftDataMetrics<C>>;
 
 /// What this node has learned about a member's version.
 #[derive(Debug)]
-pub(super) struct Abilities {
-    pub(super) choice: Choice,
-    /// It runs openraft 0.9, or did when it was last reached.
-    pub(super) one_at_a_time: bool,
+pub(crate) struct Abilities {
+    pub(crate) choice: Choice,
+    /// It knows no pipelined appends, or did not when it was last reached. A member of 0.9.0 may run openraft 0.9,
+    /// which refuses them.
+    pub(crate) one_at_a_time: bool,
 }
 
 /// An append in flight.
@@ -57,7 +58,7 @@ struct Flight<C: RaftTypeConfig> {
     unreported: bool,
 }
 
-pub(super) struct Pipeline<'a, C: RaftTypeConfig> {
+pub(crate) struct Pipeline<'a, C: RaftTypeConfig> {
     to: &'a Member,
     abilities: &'a mut Abilities,
     own_log: Option<OwnLog<C>>,
@@ -73,7 +74,7 @@ pub(super) struct Pipeline<'a, C: RaftTypeConfig> {
     answered: bool,
 }
 
-pub(super) type Outcome<C> = Result<StreamAppendResult<C>, RPCError<C>>;
+type Outcome<C> = Result<AppendResult<C>, RPCError<C>>;
 
 enum Step<C: RaftTypeConfig> {
     Replied(Result<Appended<C>, Failed>),
@@ -82,7 +83,7 @@ enum Step<C: RaftTypeConfig> {
 }
 
 impl<'a, C: RaftTypeConfig<NodeId = RaftId>> Pipeline<'a, C> {
-    pub(super) fn new(
+    pub(crate) fn new(
         (to, abilities): (&'a Member, &'a mut Abilities),
         own_log: Option<OwnLog<C>>,
         input: BoxStream<'static, AppendEntriesRequest<C>>,
@@ -93,7 +94,7 @@ impl<'a, C: RaftTypeConfig<NodeId = RaftId>> Pipeline<'a, C> {
     }
 
     /// The outcomes of the appends, up to the first that is not a success.
-    pub(super) fn outcomes(self) -> BoxStream<'a, Outcome<C>> {
+    pub(crate) fn outcomes(self) -> BoxStream<'a, Outcome<C>> {
         let next = |pipeline: Option<Self>| async move {
             let mut pipeline = pipeline?;
             let outcome = match pipeline.next().await {
@@ -106,7 +107,7 @@ impl<'a, C: RaftTypeConfig<NodeId = RaftId>> Pipeline<'a, C> {
         futures_util::stream::unfold(Some(self), next).boxed()
     }
 
-    async fn next(&mut self) -> Result<Option<StreamAppendResult<C>>, Failed> {
+    async fn next(&mut self) -> Result<Option<AppendResult<C>>, Failed> {
         loop {
             match self.step().await {
                 None => return Ok(None),
@@ -125,16 +126,16 @@ impl<'a, C: RaftTypeConfig<NodeId = RaftId>> Pipeline<'a, C> {
                             }
                         }
                         (Appended::HigherVote(vote), _) => {
-                            return Ok(Some(Err(StreamAppendError::HigherVote(vote))));
+                            return Ok(Some(Err(AppendError::HigherVote(vote))));
                         }
                         // It has overtaken another one, which says nothing about the member's log.
                         (Appended::Conflict, _) if behind => return Ok(None),
                         (Appended::Conflict, Some(previous)) => {
-                            return Ok(Some(Err(StreamAppendError::Conflict(previous))));
+                            return Ok(Some(Err(AppendError::Conflict { log_id: previous, hint: None })));
                         }
                         // No member says these.
                         (Appended::Conflict | Appended::PartialSuccess(_), _) => {
-                            return Err(crate::wire::Unreadable::from(crate::encoding::FormatError::Misread).into());
+                            return Err(Unreadable::from(FormatError::Misread).into());
                         }
                     }
                 }

@@ -2,6 +2,7 @@
 //! task carries that information with it. On a real machine, the tasks run on the application's runtime. In a simulated
 //! world they belong to the node's process, and stop, resume and die with it.
 
+use std::convert::Infallible;
 use std::fmt;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -14,9 +15,12 @@ use std::time::Duration;
 use cluster_manager::Cluster;
 use cluster_manager::pool::Spawner;
 use futures_util::FutureExt;
-use openraft::async_runtime::TokioOneShotSender;
-use openraft::{AsyncRuntime, OptionalSend, TokioInstant, TokioRuntime};
+use openraft::{AsyncRuntime, OptionalSend};
+use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime};
+use rand_core::{Rng, TryRng};
 use tokio::sync::oneshot;
+
+use crate::watch::InOrder;
 
 tokio::task_local! {
     static PLACE: Place;
@@ -42,7 +46,7 @@ impl Place {
 }
 
 /// Runs a task in the place of the task that calls this; without one, on tokio.
-pub(crate) fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> Task<T> {
+fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> Task<T> {
     let (ended, task) = oneshot::channel();
     spawn_boxed(Box::pin(async move {
         let outcome = AssertUnwindSafe(future).catch_unwind().await;
@@ -60,7 +64,8 @@ fn spawn_boxed(run: Pin<Box<dyn Future<Output = ()> + Send>>) {
     }
 }
 
-/// The runtime for openraft's `AsyncRuntime`: tokio, with tasks that run where the handlers of their node run.
+/// The runtime for openraft's `AsyncRuntime`: tokio, with tasks that run where the handlers of their node run. In a
+/// simulated world, they stop, resume and die with the node, and do the same in every run of a seed.
 ///
 /// A storage can spawn its own tasks here. They then stop and end with the node:
 ///
@@ -78,14 +83,14 @@ fn spawn_boxed(run: Pin<Box<dyn Future<Output = ()> + Send>>) {
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Runtime;
+#[derive(Debug)]
+pub struct Runtime(TokioRuntime);
 
 /// A task panicked, or its runtime ended before it did.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", if self.panicked { "the task panicked" } else { "the task was cancelled" })]
 pub struct TaskError {
-    pub(crate) panicked: bool,
+    panicked: bool,
 }
 
 /// A spawned task. Await it to get its result.
@@ -113,11 +118,13 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = tokio::time::error::Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
     type ThreadLocalRng = Draws;
-    type OneshotSender<T: OptionalSend> = TokioOneShotSender<T>;
-    type OneshotReceiver<T: OptionalSend> = oneshot::Receiver<T>;
-    type OneshotReceiverError = oneshot::error::RecvError;
+    type Mpsc = TokioMpsc;
+    #[doc(hidden)]
+    type Watch = InOrder;
+    type Oneshot = TokioOneshot;
+    type Mutex<T: OptionalSend + 'static> = TokioMutex<T>;
 
-    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
+    fn spawn<T>(future: T) -> Task<T::Output>
     where
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
@@ -126,34 +133,35 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        tokio::time::sleep(duration)
+        TokioRuntime::sleep(duration)
     }
 
-    fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        tokio::time::sleep_until(deadline)
+    fn sleep_until(deadline: TokioInstant) -> Self::Sleep {
+        TokioRuntime::sleep_until(deadline)
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        tokio::time::timeout(duration, future)
+        TokioRuntime::timeout(duration, future)
     }
 
-    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
-        tokio::time::timeout_at(deadline, future)
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: TokioInstant, future: F) -> Self::Timeout<R, F> {
+        TokioRuntime::timeout_at(deadline, future)
     }
 
-    fn is_panic(error: &Self::JoinError) -> bool {
+    fn is_panic(error: &TaskError) -> bool {
         error.panicked
     }
 
-    fn thread_rng() -> Self::ThreadLocalRng {
+    fn thread_rng() -> Draws {
         Draws::new()
     }
 
-    fn oneshot<T>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>)
-    where
-        T: OptionalSend,
-    {
-        TokioRuntime::oneshot()
+    fn new(threads: usize) -> Self {
+        Self(TokioRuntime::new(threads))
+    }
+
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
+        self.0.block_on(future)
     }
 }
 
@@ -164,7 +172,7 @@ impl AsyncRuntime for Runtime {
 /// ```
 /// use cluster_raft::openraft::AsyncRuntime;
 /// use cluster_raft::{Draws, Runtime};
-/// use rand_core::RngCore;
+/// use rand_core::Rng;
 ///
 /// let mut draws: Draws = Runtime::thread_rng();
 /// let retry_after_ms = 50 + draws.next_u64() % 50;
@@ -174,9 +182,9 @@ impl AsyncRuntime for Runtime {
 pub struct Draws(u64);
 
 impl Draws {
-    pub(crate) fn new() -> Self {
+    fn new() -> Self {
         let seed = PLACE.try_with(|place| place.draws.fetch_add(1, Ordering::Relaxed)).ok();
-        Self(seed.unwrap_or_else(|| rand_core::RngCore::next_u64(&mut TokioRuntime::thread_rng())))
+        Self(seed.unwrap_or_else(|| TokioRuntime::thread_rng().next_u64()))
     }
 }
 
@@ -188,22 +196,40 @@ const fn mix(mut z: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-impl rand_core::RngCore for Draws {
-    fn next_u32(&mut self) -> u32 {
-        (self.next_u64() >> 32) as u32
+impl TryRng for Draws {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        Ok((self.next_u64() >> 32) as u32)
     }
 
-    fn next_u64(&mut self) -> u64 {
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
         self.0 = mix(self.0);
-        self.0
+        Ok(self.0)
     }
 
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
-        rand_core::impls::fill_bytes_via_next(self, bytes);
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+        rand_core::utils::fill_bytes_via_next_word(bytes, || self.try_next_u64())
     }
+}
 
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), rand_core::Error> {
-        self.fill_bytes(bytes);
-        Ok(())
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The other parts of the suite test tokio, some against the real clock.
+    #[tokio::test]
+    async fn its_own_parts_pass_the_suite_of_openraft() {
+        type Suite = openraft::testing::runtime::Suite<Runtime>;
+        Suite::test_spawn_join_handle().await;
+        Suite::test_thread_rng().await;
+        Suite::test_watch_init_value().await;
+        Suite::test_watch_send_error_no_receiver().await;
+        Suite::test_watch_send_if_modified().await;
+        Suite::test_watch_changed_marks_as_seen().await;
+        Suite::test_watch_borrow_and_update_marks_seen().await;
+        Suite::test_watch_changed_returns_immediately_when_unseen().await;
+        Suite::test_watch_multiple_receivers().await;
+        Suite::test_watch_subscribe().await;
     }
 }

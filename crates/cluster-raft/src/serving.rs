@@ -13,46 +13,63 @@ use cluster_manager::pool::{CloseCode, RequestHandler, StreamHandler};
 use cluster_manager::{Cluster, Context, HandlerError};
 use futures_util::FutureExt;
 use futures_util::future::Fuse;
+use openraft::storage::RaftStateMachine;
+use openraft::{Raft, RaftTypeConfig};
 use tokio::io::AsyncReadExt;
 
-use crate::RaftId;
-use crate::consensus::Consensus;
+use crate::answering::Answering;
 use crate::encoding::Format;
 use crate::failed::Failed;
 use crate::group::Group;
 use crate::succession::{self, Departures};
 use crate::transfer::{self, Receiver};
 use crate::wire::{self, Unreadable};
+use crate::{RaftId, SnapshotData};
 
 /// Serves the group's channel until the node ends. If the channel is taken, Raft is ended.
-pub(crate) async fn begin<R: Consensus>(cluster: &Cluster, group: &Arc<Group>, raft: R) -> Result<(), ChannelTaken> {
-    let serving = Arc::new(Serving { raft, group: Arc::clone(group), snapshots: Receiver::default() });
+pub(crate) async fn begin<C, M>(
+    cluster: &Cluster,
+    group: &Arc<Group>,
+    raft: Raft<C, M>,
+    answering: Answering<C, M>,
+    snapshots: Receiver<M::SnapshotData>,
+) -> Result<(), ChannelTaken>
+where
+    C: RaftTypeConfig<NodeId = RaftId>,
+    M: RaftStateMachine<C, SnapshotData: SnapshotData>,
+{
+    let serving = Arc::new(Serving { raft, group: Arc::clone(group), answering, snapshots });
     let router = cluster.router();
     let served = match router.handles_streams(group.channel) {
         true => Err(ChannelTaken { channel: group.channel }),
         false => router.on_request(group.channel, Arc::clone(&serving) as _),
     };
     if let Err(taken) = served.and_then(|()| router.on_stream(group.channel, Arc::clone(&serving) as _)) {
-        serving.raft.end().await;
+        serving.end().await;
         return Err(taken);
     }
     cluster.spawner().spawn(Box::pin(serving.follow(Departures::new(cluster))));
     Ok(())
 }
 
-struct Serving<R: Consensus> {
-    raft: R,
+struct Serving<C: RaftTypeConfig, M: RaftStateMachine<C>> {
+    raft: Raft<C, M>,
     group: Arc<Group>,
-    snapshots: Receiver<R>,
+    answering: Answering<C, M>,
+    snapshots: Receiver<M::SnapshotData>,
 }
 
-impl<R: Consensus> fmt::Debug for Serving<R> {
+impl<C: RaftTypeConfig, M: RaftStateMachine<C>> fmt::Debug for Serving<C, M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Serving")
     }
 }
 
-impl<R: Consensus> Serving<R> {
+impl<C, M> Serving<C, M>
+where
+    C: RaftTypeConfig<NodeId = RaftId>,
+    M: RaftStateMachine<C, SnapshotData: SnapshotData>,
+{
     /// Holds an election when the leader is gone, and stops Raft when the node ends. Otherwise Raft, which can no
     /// longer reach any member, would hold elections forever.
     async fn follow(self: Arc<Self>, mut departures: Departures) {
@@ -72,7 +89,13 @@ impl<R: Consensus> Serving<R> {
                 repeating.set(succession::repeat(&self.raft, &self.group, turn).fuse());
             }
         }
-        self.raft.end().await;
+        self.end().await;
+    }
+
+    async fn end(&self) {
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::warn!(%error, "Raft did not shut down cleanly");
+        }
     }
 
     async fn serve(&self, speaker: RaftId, stream: &mut LinkStream) -> Result<(), Failed> {
@@ -83,7 +106,7 @@ impl<R: Consensus> Serving<R> {
             }
             wire::REQUEST => {
                 let body = transfer::read_request(stream).await?;
-                let reply = self.raft.answer(speaker, &body).await?;
+                let reply = self.answering.answer(speaker, &body).await?;
                 transfer::reply(stream, &reply).await
             }
             unknown => Err(Unreadable::UnknownKind(unknown).into()),
@@ -92,15 +115,23 @@ impl<R: Consensus> Serving<R> {
 }
 
 #[async_trait]
-impl<R: Consensus> RequestHandler for Serving<R> {
+impl<C, M> RequestHandler for Serving<C, M>
+where
+    C: RaftTypeConfig<NodeId = RaftId>,
+    M: RaftStateMachine<C, SnapshotData: SnapshotData>,
+{
     async fn handle_request(&self, context: &Context, body: Bytes) -> Handled {
-        let answered = self.raft.answer(RaftId::from(context.node()), &body).await;
+        let answered = self.answering.answer(RaftId::from(context.node()), &body).await;
         answered.map_err(|failed| HandlerError::rejected(failed.to_string()))
     }
 }
 
 #[async_trait]
-impl<R: Consensus> StreamHandler for Serving<R> {
+impl<C, M> StreamHandler for Serving<C, M>
+where
+    C: RaftTypeConfig<NodeId = RaftId>,
+    M: RaftStateMachine<C, SnapshotData: SnapshotData>,
+{
     async fn handle_stream(&self, context: &Context, mut stream: LinkStream) {
         if let Err(error) = self.serve(RaftId::from(context.node()), &mut stream).await {
             if let Failed::Unreadable(_) = error {

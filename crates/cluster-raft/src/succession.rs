@@ -3,14 +3,17 @@
 //! then hold an election at once. That is safe for the log and for `ensure_linearizable`: an unnecessary election only
 //! costs a term. It is not safe for reads under a lease, which rely on the followers waiting.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_manager::cluster::traits::NodeRegistry;
 use cluster_manager::{Delivery, EventKind, Events, Finding};
+use openraft::async_runtime::WatchReceiver;
+use openraft::storage::RaftStateMachine;
+use openraft::{Raft, RaftTypeConfig};
 
 use crate::RaftId;
-use crate::consensus::Consensus;
 use crate::group::Group;
 
 /// The interval between the second attempts of two voters.
@@ -49,27 +52,32 @@ impl Departures {
 /// All voters do so at once. A voter that stands for election itself is no longer bound to the former leader, and of
 /// several candidates of the same term, the one with the greatest name wins. If that one lacks a log entry, no
 /// candidate wins, and the others try again, one after the other.
-pub(crate) async fn follow(raft: &impl Consensus, group: &Group, gone: RaftId) -> Option<u32> {
+pub(crate) async fn follow<C: RaftTypeConfig<NodeId = RaftId>, M: RaftStateMachine<C>>(
+    raft: &Raft<C, M>,
+    group: &Group,
+    gone: RaftId,
+) -> Option<u32> {
     let own = group.id;
-    let still_leads = || raft.leader() == Some(gone);
+    let still_leads = || leader(raft) == Some(gone);
     let cluster = group.cluster.upgrade().filter(|_| still_leads())?;
     // If this node is leaving as well, it needs no new leader. And by now there may already be one.
     if cluster.health().await.leaving || !still_leads() {
         return None;
     }
     drop(cluster);
-    let voters = raft.voters();
+    // While the voters change, both the old and the new ones.
+    let voters: BTreeSet<RaftId> = raft.server_metrics().borrow_watched().membership_config.voter_ids().collect();
     if !voters.contains(&own) {
         return None;
     }
     let turn = voters.iter().filter(|voter| **voter > own && **voter != gone).count();
     let turn = u32::try_from(turn).unwrap_or(u32::MAX);
     tracing::info!(leader = %gone, "the leader is gone: starting an election immediately");
-    raft.stand().await;
+    stand(raft).await;
     if turn > 0 {
         tokio::time::sleep(TURN * turn).await;
-        if raft.leader().is_none_or(|leader| leader == gone) {
-            raft.stand().await;
+        if leader(raft).is_none_or(|leader| leader == gone) {
+            stand(raft).await;
         }
     }
     Some(turn)
@@ -77,13 +85,28 @@ pub(crate) async fn follow(raft: &impl Consensus, group: &Group, gone: RaftId) -
 
 /// Stands again if those elections have left no leader. On a slow path or a busy machine, one voter's second attempt
 /// can depose the winner, or come before the others know that the leader is gone.
-pub(crate) async fn repeat(raft: &impl Consensus, group: &Group, turn: u32) {
+pub(crate) async fn repeat<C: RaftTypeConfig<NodeId = RaftId>, M: RaftStateMachine<C>>(
+    raft: &Raft<C, M>,
+    group: &Group,
+    turn: u32,
+) {
     for _ in 0..CHECKS {
         tokio::time::sleep(CHECK_PAUSE + CHECK_STAGGER * turn).await;
-        if raft.leader().is_some() || !group.may_stand.load(Ordering::Relaxed) {
+        if leader(raft).is_some() || !group.may_stand.load(Ordering::Relaxed) {
             return;
         }
-        raft.stand().await;
+        stand(raft).await;
+    }
+}
+
+fn leader<C: RaftTypeConfig<NodeId = RaftId>, M: RaftStateMachine<C>>(raft: &Raft<C, M>) -> Option<RaftId> {
+    raft.server_metrics().borrow_watched().current_leader
+}
+
+async fn stand<C: RaftTypeConfig, M: RaftStateMachine<C>>(raft: &Raft<C, M>) {
+    // Without a pre-vote, which the others would refuse until the former leader's lease is over.
+    if let Err(error) = raft.trigger().elect(false).await {
+        tracing::debug!(%error, "no election: Raft has ended");
     }
 }
 

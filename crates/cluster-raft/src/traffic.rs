@@ -20,15 +20,15 @@ pub(crate) struct Traffic {
 ///
 /// ```
 /// use cluster_manager::{Channel, Cluster};
-/// use cluster_raft::{RaftBuilder, TrafficReport};
-/// # use raft_kv::{change::Types, store::Store};
+/// use cluster_raft::TrafficReport;
+/// # use raft_kv::{node::Replica, store::Store};
 ///
 /// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn main() -> Result<(), raft_kv::Failure> {
 /// # let dir = tempfile::tempdir()?;
 /// # let cluster = Cluster::local("db-1", &Cluster::local_authority("demo")?).start().await?;
-/// # let (log, machine) = Store::open(dir.path())?.halves();
-/// let raft = RaftBuilder::new(&cluster, Channel(20)).start::<Types, _, _>(log, machine).await?;
+/// # let replica = Replica::start(&cluster, &Store::open(dir.path())?).await?;
+/// # let raft = replica.raft();
 /// let traffic: TrafficReport = raft.traffic();
 /// assert_eq!(traffic.appends, 0, "nobody else is in the group");
 /// traffic.record(Channel(20)); // to the recorder of the `metrics` crate, before each scrape
@@ -110,8 +110,7 @@ impl Traffic {
 }
 
 impl TrafficReport {
-    /// Passes the counters to the recorder of `metrics` 0.25 or 0.24, as `cluster_raft_*`, with the group's channel as
-    /// a label.
+    /// Passes the counters to the recorder of `metrics`, as `cluster_raft_*`, with the group's channel as a label.
     pub fn record(&self, channel: cluster_manager::Channel) {
         let counters = [
             ("cluster_raft_appends_total", self.appends, "Appends sent, heartbeats included."),
@@ -127,8 +126,6 @@ impl TrafficReport {
         for (name, count, meaning) in counters {
             metrics::describe_counter!(name, meaning);
             metrics::counter!(name, "channel" => channel.0.to_string()).absolute(count);
-            metrics_0_24::describe_counter!(name, meaning);
-            metrics_0_24::counter!(name, "channel" => channel.0.to_string()).absolute(count);
         }
     }
 }

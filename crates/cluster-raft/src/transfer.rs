@@ -16,12 +16,12 @@ use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::transport::stream_code;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::Instant;
 
-use crate::consensus::{SnapshotData, Unstored};
 use crate::encoding::{Choice, Format};
 use crate::failed::Failed;
+use crate::fatal::Fatal;
 use crate::group::Group;
 use crate::wire::{self, Unreadable};
 
@@ -45,32 +45,37 @@ const FRAME_MAX: usize = 16 * 1024 * 1024;
 /// log.
 const REQUEST_MAX: usize = 1024 * 1024 * 1024;
 
+/// What snapshot data must implement to be sent. `tokio::fs::File` and `Cursor<Vec<u8>>` do.
+pub trait SnapshotData: AsyncRead + AsyncWrite + AsyncSeek + Unpin + Send + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + AsyncSeek + Unpin + Send + 'static> SnapshotData for T {}
+
 /// Announces a snapshot.
 #[derive(Serialize, Deserialize)]
-struct Offer<V, M> {
-    vote: V,
-    meta: M,
-    len: u64,
+pub(crate) struct Offer<V, M> {
+    pub(crate) vote: V,
+    pub(crate) meta: M,
+    pub(crate) len: u64,
 }
 
 /// The receiver's answer: where to start.
 #[derive(Debug, Serialize, Deserialize)]
-enum Begin<V> {
+pub(crate) enum Begin<V> {
     /// At this byte.
     At(u64),
     /// Not at all: there is a higher vote, so another member leads.
     HigherVote(V),
     /// Not at all: the receiver has no place for the data. It has the bytes of [`End::Failed`].
-    Failed(Unstored),
+    Failed(Fatal),
 }
 
 /// The outcome of a transfer.
 #[derive(Debug, Serialize, Deserialize)]
-enum End<V> {
+pub(crate) enum End<V> {
     Installed(V),
     /// The hash does not match. The received data was discarded.
     Damaged,
-    Failed(Unstored),
+    Failed(Fatal),
 }
 
 /// Why a snapshot was not installed.
@@ -83,7 +88,7 @@ pub(crate) enum Unsent {
     /// This node cannot read the data.
     Reading(io::Error),
     /// The receiver cannot store it.
-    Refused(Unstored),
+    Refused(Fatal),
 }
 
 async fn write_frame(stream: &mut LinkStream, bytes: &[u8]) -> io::Result<()> {

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use openraft_0_10::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
-use openraft_0_10::{OptionalSend, OptionalSync};
+use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
+use openraft::{OptionalSend, OptionalSync};
 use tokio::sync::{Notify, watch};
 
-/// The watch channels of [`Runtime`](super::Runtime).
+/// The watch channels of [`Runtime`](crate::Runtime).
 #[derive(Debug)]
 pub struct InOrder;
 

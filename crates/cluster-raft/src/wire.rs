@@ -2,29 +2,50 @@
 //!
 //! | request | then | its reply |
 //! |---|---|---|
-//! | 0: append | vote, previous log id, commit, then each entry | [`AppendEntriesResponse`], or why Raft stopped |
-//! | 1: vote | [`VoteRequest`] | [`VoteResponse`], or why Raft stopped |
+//! | 0: append | vote, previous log id, commit, then each entry | [`Appended`] |
+//! | 1: vote | [`VoteRequest`] | `VoteResponse` |
 //! | 2: append | as 0, with each entry in MessagePack | as for 0 |
+//! | 3: an append behind others that are in flight | a request of kind 0 or 2 | as for 0 |
+//! | 4: pre-vote | as 1 | as for 1 |
+//! | 5: would you lead? | nothing | yes or no |
+//! | 6: lead now | [`TransferLeaderRequest`] | `TransferLeaderResponse` |
 //!
-//! Kinds 3 to 6 are those of openraft 0.10: see `v0_10/wire.rs`.
+//! Each reply is inside a [`Reply`]. A request for a vote ends with the vote of the leader that has asked for this
+//! election, if one has.
 //!
 //! Streams also begin with one byte: 0 is followed by a snapshot (see [`transfer`](crate::transfer)), 1 by a request
 //! that is too long for a message, 2 by a snapshot that is announced in MessagePack. A stream that cannot be read is
 //! ended with the code `PROTOCOL`.
+//!
+//! A member of 0.9.0 may run one of two older versions of openraft. On 0.9, it refuses kinds 3 to 6 as unknown, and its
+//! request for a vote ends after the log id. On the alpha of 0.10, that request says only whether a leader has asked.
 #![deny(clippy::cast_possible_truncation)]
 
+#[cfg(test)]
+mod released;
+
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use openraft::{LogId, LogIdOptionExt, RaftLogId, RaftTypeConfig, Vote};
-use serde::Serialize;
+use openraft::alias::{LogIdOf, VoteOf};
+use openraft::entry::RaftEntry;
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest};
+use openraft::vote::{RaftLeaderId, RaftVote};
+use openraft::{LogIdOptionExt, RaftTypeConfig};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::RaftId;
 use crate::encoding::{Format, FormatError};
+use crate::failed::Failed;
+use crate::fatal::Fatal;
+use crate::mandate::Mandate;
 
-pub(crate) const APPEND: u8 = 0;
+const APPEND: u8 = 0;
 pub(crate) const VOTE: u8 = 1;
-pub(crate) const APPEND_MESSAGE_PACK: u8 = 2;
+const APPEND_MESSAGE_PACK: u8 = 2;
+pub(crate) const BEHIND: u8 = 3;
+pub(crate) const PRE_VOTE: u8 = 4;
+pub(crate) const WOULD_LEAD: u8 = 5;
+pub(crate) const LEAD: u8 = 6;
 
 /// The first byte of a stream with a snapshot.
 pub(crate) const SNAPSHOT: u8 = 0;
@@ -60,82 +81,117 @@ impl From<FormatError> for Unreadable {
     }
 }
 
-pub(crate) type Appended = Result<AppendEntriesResponse<RaftId>, openraft::error::RaftError<RaftId>>;
-pub(crate) type Voted = Result<VoteResponse<RaftId>, openraft::error::RaftError<RaftId>>;
+/// A node whose Raft has stopped refuses the request. Only a member of 0.9.0 on openraft 0.9 sends the error instead.
+type Reply<T> = Result<T, Unanswered>;
 
-pub(crate) enum Asked<C: RaftTypeConfig<NodeId = RaftId>> {
-    Append(AppendEntriesRequest<C>),
-    Vote(VoteRequest<RaftId>),
+#[derive(Serialize, Deserialize)]
+enum Unanswered {
+    /// Never sent. It gives the next variant its number.
+    Unused,
+    Fatal(Fatal),
+}
+
+/// The reply to an append.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(crate) enum Appended<C: RaftTypeConfig> {
+    Success,
+    PartialSuccess(Option<LogIdOf<C>>),
+    Conflict,
+    HigherVote(VoteOf<C>),
+}
+
+/// A follower takes all of an append or nothing, and the sender knows which log ids it has sent.
+impl<C: RaftTypeConfig> From<AppendResult<C>> for Appended<C> {
+    fn from(outcome: AppendResult<C>) -> Self {
+        match outcome {
+            Ok(_last) => Self::Success,
+            // Without the hint, the leader bisects the log.
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+pub(crate) enum Asked<C: RaftTypeConfig> {
+    Append { request: AppendEntriesRequest<C>, behind: bool },
+    Vote(VoteRequest<C>, Option<Mandate<C>>),
+    PreVote(VoteRequest<C>),
+    WouldLead,
+    Lead(TransferLeaderRequest<C>),
 }
 
 impl<C: RaftTypeConfig<NodeId = RaftId>> Asked<C> {
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, Unreadable> {
-        let (kind, body) = bytes.split_first().ok_or(Unreadable::Empty)?;
-        match *kind {
-            APPEND => read_append(body, Format::Postcard).map(Self::Append),
-            APPEND_MESSAGE_PACK => read_append(body, Format::MessagePack).map(Self::Append),
-            VOTE => read(body).map(Self::Vote),
-            unknown => Err(Unreadable::UnknownKind(unknown)),
-        }
+        Ok(match bytes {
+            [] => return Err(Unreadable::Empty),
+            [BEHIND, kind @ (APPEND | APPEND_MESSAGE_PACK), body @ ..] => Self::append(*kind, body, true)?,
+            [BEHIND, ..] => return Err(FormatError::Misread.into()),
+            [kind @ (APPEND | APPEND_MESSAGE_PACK), body @ ..] => Self::append(*kind, body, false)?,
+            [VOTE, body @ ..] => Self::vote(body)?,
+            [PRE_VOTE, body @ ..] => Self::PreVote(take_vote(&mut &*body)?),
+            [WOULD_LEAD, ..] => Self::WouldLead,
+            [LEAD, body @ ..] => Self::Lead(read(body)?),
+            [unknown, ..] => return Err(Unreadable::UnknownKind(*unknown)),
+        })
     }
 
-    /// The member that leads, or wants to lead, according to the request.
-    pub(crate) fn speaker(&self) -> RaftId {
-        let vote = match self {
-            Self::Append(request) => &request.vote,
-            Self::Vote(request) => &request.vote,
+    fn append(kind: u8, mut bytes: &[u8], behind: bool) -> Result<Self, FormatError> {
+        let format = if kind == APPEND { Format::Postcard } else { Format::MessagePack };
+        let (vote, prev_log_id, leader_commit): (_, Option<LogIdOf<C>>, _) = Format::Postcard.take(&mut bytes)?;
+        let mut entries = Vec::new();
+        while !bytes.is_empty() {
+            let entry: C::Entry = format.take(&mut bytes)?;
+            // Postcard reads on in the middle of an entry if the sender's type has other fields.
+            if entry.index().checked_sub(prev_log_id.next_index()) != Some(entries.len() as u64) {
+                return Err(FormatError::Misread);
+            }
+            entries.push(entry);
+        }
+        Ok(Self::Append { request: AppendEntriesRequest { vote, prev_log_id, entries, leader_commit }, behind })
+    }
+
+    fn vote(mut bytes: &[u8]) -> Result<Self, Unreadable> {
+        let request = take_vote(&mut bytes)?;
+        let mandate = match bytes {
+            [1] => Some(Mandate::Unnamed),
+            [1, leader @ ..] => Some(Mandate::From(read(leader)?)),
+            _ => None,
         };
-        vote.leader_id().voted_for().unwrap_or_default()
+        Ok(Self::Vote(request, mandate))
+    }
+
+    /// The member that leads, or wants to lead, if the request names one.
+    pub(crate) fn speaker(&self) -> Option<RaftId> {
+        Some(chosen::<C>(match self {
+            Self::Append { request, .. } => &request.vote,
+            Self::Vote(request, _) | Self::PreVote(request) => &request.vote,
+            Self::Lead(request) => request.from_leader(),
+            Self::WouldLead => return None,
+        }))
     }
 }
 
-fn read_append<C: RaftTypeConfig<NodeId = RaftId>>(
-    mut bytes: &[u8],
-    format: Format,
-) -> Result<AppendEntriesRequest<C>, Unreadable> {
-    type Head = (Vote<RaftId>, Option<LogId<RaftId>>, Option<LogId<RaftId>>);
-    let (vote, prev_log_id, leader_commit): Head = Format::Postcard.take(&mut bytes)?;
-    let entries = read_entries(bytes, format, prev_log_id.next_index(), |entry: &C::Entry| entry.get_log_id().index)?;
-    Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
+fn take_vote<C: RaftTypeConfig>(bytes: &mut &[u8]) -> Result<VoteRequest<C>, FormatError> {
+    let (vote, last_log_id) = Format::Postcard.take(bytes)?;
+    Ok(VoteRequest::new(vote, last_log_id))
 }
 
-/// Reads the entries of an append, the first of which must have this index.
-pub(crate) fn read_entries<E: DeserializeOwned>(
-    mut bytes: &[u8],
-    format: Format,
-    first: u64,
-    index: impl Fn(&E) -> u64,
-) -> Result<Vec<E>, FormatError> {
-    let mut entries = Vec::new();
-    while !bytes.is_empty() {
-        let entry = format.take(&mut bytes)?;
-        // Postcard reads on in the middle of an entry if the sender's type has other fields.
-        if index(&entry).checked_sub(first) != Some(entries.len() as u64) {
-            return Err(FormatError::Misread);
-        }
-        entries.push(entry);
-    }
-    Ok(entries)
+pub(crate) fn chosen<C: RaftTypeConfig<NodeId = RaftId>>(vote: &VoteOf<C>) -> RaftId {
+    *vote.leader_id().node_id()
 }
 
-pub(crate) fn append<C: RaftTypeConfig<NodeId = RaftId>>(
+/// Encodes as many entries as fit, but at least one if there are any. Returns how many there are.
+pub(crate) fn append<C: RaftTypeConfig>(
     request: &AppendEntriesRequest<C>,
     format: Format,
+    behind: bool,
 ) -> Result<(Bytes, usize), FormatError> {
-    write_append(Vec::new(), &(&request.vote, &request.prev_log_id, &request.leader_commit), &request.entries, format)
-}
-
-/// Adds an append with as many entries as fit, but at least one if there are any. Returns how many there are.
-pub(crate) fn write_append(
-    mut bytes: Vec<u8>,
-    head: &impl Serialize,
-    entries: &[impl Serialize],
-    format: Format,
-) -> Result<(Bytes, usize), FormatError> {
-    bytes.push(if format == Format::Postcard { APPEND } else { APPEND_MESSAGE_PACK });
-    bytes = Format::Postcard.write(head, bytes)?;
+    let kind = if format == Format::Postcard { APPEND } else { APPEND_MESSAGE_PACK };
+    let kinds = if behind { vec![BEHIND, kind] } else { vec![kind] };
+    let mut bytes = Format::Postcard.write(&(&request.vote, &request.prev_log_id, &request.leader_commit), kinds)?;
     let mut taken = 0;
-    for entry in entries {
+    for entry in &request.entries {
         let before = bytes.len();
         bytes = format.write(entry, bytes)?;
         if taken > 0 && bytes.len() > APPEND_BYTES {
@@ -145,6 +201,18 @@ pub(crate) fn write_append(
         taken += 1;
     }
     Ok((bytes.into(), taken))
+}
+
+pub(crate) fn write_reply(reply: Result<impl Serialize, impl ToString>) -> Result<Bytes, Failed> {
+    let reply = reply.map_err(|error| Failed::Stopped(error.to_string()))?;
+    Ok(write(&Reply::Ok(reply))?)
+}
+
+pub(crate) fn read_reply<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failed> {
+    read::<Reply<T>>(bytes)?.map_err(|unanswered| match unanswered {
+        Unanswered::Unused => Unreadable::from(FormatError::Misread).into(),
+        Unanswered::Fatal(fatal) => Failed::Stopped(fatal.to_string()),
+    })
 }
 
 pub(crate) fn request(kind: u8, request: &impl Serialize) -> Result<Bytes, FormatError> {

@@ -54,6 +54,10 @@ struct GuideLeaderElection;
 struct GuideShards;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/raft.md")]
+struct GuideRaft;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/fencing-sql.md")]
 struct GuideFencingSql;
 

@@ -60,23 +60,12 @@ impl fmt::Display for Batch {
 /// Data about a member of the group: none, because its name is enough.
 pub type Nothing = BTreeMap<String, String>;
 
-cluster_raft::v0_10::openraft::declare_raft_types!(
+cluster_raft::openraft::declare_raft_types!(
     /// The types that this store uses Raft with.
     pub LogTypes:
         D = Batch,
         R = Vec<Outcome>,
         NodeId = cluster_raft::RaftId,
         Node = Nothing,
-        AsyncRuntime = cluster_raft::v0_10::Runtime,
-);
-
-cluster_raft::openraft::declare_raft_types!(
-    /// The same for openraft 0.9, which the programs of 0.2.0 use.
-    pub Types:
-        D = Batch,
-        R = Vec<Outcome>,
-        NodeId = cluster_raft::RaftId,
-        Node = Nothing,
-        SnapshotData = crate::store::Scratch,
         AsyncRuntime = cluster_raft::Runtime,
 );

@@ -17,8 +17,8 @@ use crate::change::{Batch, Outcome, Write};
 /// Changes that may wait. Further callers wait until there is room.
 const WAITING: usize = 1_024;
 
-/// Entries that a leader commits at the same time, where Raft can.
-pub const IN_FLIGHT: usize = 8;
+/// Entries that a leader commits at the same time.
+const IN_FLIGHT: usize = 8;
 
 /// How long after one entry the next may begin, while the first is not committed yet. Each entry costs every node a
 /// sync, so it pays only on a path that takes longer than that.
@@ -43,13 +43,9 @@ struct Waiting {
 pub struct Writes(mpsc::Sender<Waiting>);
 
 impl Writes {
-    /// Handles changes until every clone has been dropped. `commit` commits and applies an entry; up to `in_flight` of
-    /// its calls run at a time.
-    pub fn written_by<F>(
-        spawner: &Arc<dyn Spawner>,
-        in_flight: usize,
-        commit: impl Fn(Batch) -> F + Send + 'static,
-    ) -> Self
+    /// Handles changes until every clone has been dropped. `commit` commits and applies an entry; up to eight of its
+    /// calls run at a time.
+    pub fn written_by<F>(spawner: &Arc<dyn Spawner>, commit: impl Fn(Batch) -> F + Send + 'static) -> Self
     where
         F: Future<Output = Result<Vec<Outcome>, Elsewhere>> + Send + 'static,
     {
@@ -57,7 +53,7 @@ impl Writes {
         spawner.spawn(Box::pin(async move {
             let (mut together, mut entries, mut due) = (Vec::new(), FuturesUnordered::new(), Instant::now());
             loop {
-                let (is_idle, has_room) = (entries.is_empty(), entries.len() < in_flight);
+                let (is_idle, has_room) = (entries.is_empty(), entries.len() < IN_FLIGHT);
                 let gather = async {
                     if !is_idle {
                         tokio::time::sleep_until(due).await;

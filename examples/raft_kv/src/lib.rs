@@ -10,7 +10,6 @@
 
 pub mod change;
 pub mod client;
-mod compat;
 pub mod consensus;
 pub mod leading;
 pub mod node;

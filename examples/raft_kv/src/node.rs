@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_manager::{Cluster, Context, HandlerError, ItemReceiver, ItemSender, NodeId, StreamingCall, TypedRequest};
-use cluster_raft::RaftId;
-use cluster_raft::v0_10::RaftBuilder;
-use cluster_raft::v0_10::openraft::Raft;
+use cluster_raft::openraft::Raft;
+use cluster_raft::openraft::async_runtime::WatchReceiver;
+use cluster_raft::openraft::errors::{InitializeError, RaftError};
+use cluster_raft::{RaftBuilder, RaftId};
 use futures_util::future::BoxFuture;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::Failure;
-use crate::change::{Nothing, Types};
-use crate::consensus::{self, Consensus, Group};
-use crate::leading::{Elsewhere, IN_FLIGHT, Reads, Writes};
+use crate::change::Nothing;
+use crate::consensus::{self, Group};
+use crate::leading::{Elsewhere, Reads, Writes};
 use crate::protocol::{Answer, Asked, GROUP, Operation, Refusal, Replied, Status, Watched};
 use crate::store::{Machine, Seen, Store};
 
@@ -26,15 +27,9 @@ const FORWARD: Duration = Duration::from_secs(10);
 const AT_ONCE: usize = 1_024;
 
 /// A node of the store. Cheap to clone.
-pub type Replica = NodeOn<Group>;
-
-/// A node of the store on openraft 0.9, for the programs of 0.2.0. It can be in one group with [`Replica`]s.
-pub type Node = NodeOn<cluster_raft::RaftNode<Types>>;
-
-/// A node of the store, on either version of openraft.
 #[derive(Debug, Clone)]
-pub struct NodeOn<R> {
-    raft: R,
+pub struct Replica {
+    raft: Group,
     machine: Machine,
     writes: Writes,
     reads: Reads,
@@ -81,7 +76,6 @@ impl Replica {
     ///
     /// # Errors
     /// As [`start`](Self::start), or the settings are invalid.
-    #[allow(deprecated, reason = "`raft_kv` keeps the alpha; `raft_kv_stable` is built from the same source")]
     pub async fn start_as(
         cluster: &Cluster,
         store: &Store,
@@ -101,34 +95,28 @@ impl Replica {
             let receiving = machine.clone();
             let raft = group.start(log, machine.clone(), move || receiving.room()).await?;
             let (spawner, writing, reading) = (cluster.spawner(), Raft::clone(&raft), raft.clone());
-            let writes = Writes::written_by(&spawner, IN_FLIGHT, move |batch| consensus::write(writing.clone(), batch));
+            let writes = Writes::written_by(&spawner, move |batch| consensus::write(writing.clone(), batch));
             let reads = Reads::confirmed_by(&spawner, move || consensus::confirm(reading.clone()));
-            Self::serve(cluster, (raft, machine), writes, reads)
+            let node = Self { raft, machine, writes, reads };
+            node.serve(cluster)?;
+            Ok(node)
         })
     }
-}
 
-impl<R: Consensus> NodeOn<R> {
-    pub(crate) fn serve(
-        cluster: &Cluster,
-        (raft, machine): (R, Machine),
-        writes: Writes,
-        reads: Reads,
-    ) -> Result<Self, Failure> {
-        let node = Self { raft, machine, writes, reads };
-        let served = node.clone();
+    fn serve(&self, cluster: &Cluster) -> Result<(), Failure> {
+        let served = self.clone();
         cluster.router().answer_limited(AT_ONCE, move |_context: Context, asked: Asked| {
             let node = served.clone();
             async move {
                 let outcome = node.answer(asked).await;
-                Ok(Replied { outcome, leader: node.raft.leader() })
+                Ok(Replied { outcome, leader: node.leader() })
             }
         })?;
-        let machine = node.machine.clone();
+        let machine = self.machine.clone();
         cluster
             .router()
             .on_call::<Watched, _, _>(move |context, asked, seen| watched(machine.watch(), context, asked, seen))?;
-        Ok(node)
+        Ok(())
     }
 
     /// Forms a group from these nodes, unless there is one already. Every node may call this, if all name the same
@@ -139,7 +127,10 @@ impl<R: Consensus> NodeOn<R> {
     pub async fn found(&self, voters: &[NodeId]) -> Result<(), Failure> {
         let voters: BTreeMap<RaftId, Nothing> =
             voters.iter().map(|node| (RaftId::from(node), Nothing::new())).collect();
-        self.raft.found(voters).await
+        match self.raft.initialize(voters).await {
+            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Waits until Raft has failed, for example because of the disk, and returns the reason. The node then serves no
@@ -148,7 +139,12 @@ impl<R: Consensus> NodeOn<R> {
     /// # Cancel safety
     /// Safe.
     pub async fn failed(&self) -> String {
-        self.raft.failed().await.unwrap_or_else(|| "it was stopped".to_owned())
+        // These change seldom, and end with Raft.
+        let _ended = self.raft.server_metrics().wait_until(|_now| false).await;
+        match &self.raft.metrics().borrow_watched().running_state {
+            Ok(()) => "it was stopped".to_owned(),
+            Err(fatal) => fatal.to_string(),
+        }
     }
 
     /// Closes the store, and stops serving. A leader hands over first, and meanwhile tells its clients where to go.
@@ -166,7 +162,7 @@ impl<R: Consensus> NodeOn<R> {
 
     /// The node's part in the Raft group, for example to change the voters.
     #[must_use]
-    pub const fn raft(&self) -> &R {
+    pub const fn raft(&self) -> &Group {
         &self.raft
     }
 
@@ -202,8 +198,13 @@ impl<R: Consensus> NodeOn<R> {
                 }
             },
             // The leader may have just died: the group notices that sooner than the link does.
-            () = self.raft.deposed(RaftId::from(&leader)) => Err(Refusal::NoLeader),
+            () = self.deposed(RaftId::from(&leader)) => Err(Refusal::NoLeader),
         }
+    }
+
+    /// Waits until another node leads, or none.
+    async fn deposed(&self, leader: RaftId) {
+        let _or_ended = self.raft.server_metrics().wait_until(|now| now.current_leader != Some(leader)).await;
     }
 
     async fn here(&self, operation: Operation) -> Result<Answer, Elsewhere> {
@@ -226,9 +227,24 @@ impl<R: Consensus> NodeOn<R> {
         Refusal::Failed { node: self.raft.id(), reason }
     }
 
+    /// The leader, as far as this node knows.
+    #[must_use]
+    pub fn leader(&self) -> Option<RaftId> {
+        self.raft.server_metrics().borrow_watched().current_leader
+    }
+
     /// The state of this node.
     #[must_use]
     pub fn status(&self) -> Status {
-        self.raft.status()
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        Status {
+            node: self.raft.id(),
+            leader: metrics.current_leader,
+            term: metrics.current_term,
+            last: metrics.last_log_index.unwrap_or_default(),
+            applied: metrics.last_applied.map_or(0, |id| id.index),
+            purged: metrics.purged.map_or(0, |id| id.index),
+            voters: metrics.membership_config.voter_ids().collect(),
+        }
     }
 }

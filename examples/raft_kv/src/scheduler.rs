@@ -9,9 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::MissedTickBehavior;
 
-use crate::change::{Change, Outcome, Ticket, Types, Write};
-use crate::consensus::Consensus;
-use crate::node::NodeOn;
+use crate::change::{Change, Outcome, Ticket, Write};
+use crate::node::Replica;
 use crate::protocol::{Answer, Asked, Operation, Refusal};
 
 /// The interval between two runs.
@@ -22,20 +21,19 @@ const LAST_RUN: &str = "scheduler/last-run";
 
 /// A node that may run the job. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Scheduler<R = cluster_raft::RaftNode<Types>>(NodeOn<R>);
+pub struct Scheduler(Replica);
 
-impl<R: Consensus> Scheduler<R> {
+impl Scheduler {
     /// A scheduler on a node of the store.
     #[must_use]
-    pub const fn new(node: NodeOn<R>) -> Self {
+    pub const fn new(node: Replica) -> Self {
         Self(node)
     }
 
     /// Whether this node leads, as far as it knows.
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        let raft = self.0.raft();
-        raft.leader() == Some(raft.id())
+        self.0.leader() == Some(self.0.raft().id())
     }
 
     /// Calls `job` with the number of each run that this node has claimed, until the node is stopped or its disk fails.

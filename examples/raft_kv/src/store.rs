@@ -4,7 +4,6 @@
 //! synced: the file preserves their order, so after a power cut it contains an older, complete state, and the log has
 //! the rest.
 
-mod compat;
 mod log;
 mod machine;
 mod scratch;

@@ -13,7 +13,7 @@ const NEVER_SIMULATED: [&str; 2] = ["cluster-admin", "cluster-agent"];
 const CHECKED: [&str; 3] = [
     "crates/cluster-manager/src/driver/lifeline_set.rs",
     "crates/cluster-manager/src/services/leading/flag.rs",
-    "crates/cluster-raft/src/v0_10/watch.rs",
+    "crates/cluster-raft/src/watch.rs",
 ];
 
 /// A finding for each other file that makes a channel, or keeps its sender.

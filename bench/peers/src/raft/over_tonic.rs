@@ -13,17 +13,17 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use cluster_manager::pool::RuntimeSpawner;
 use cluster_raft::RaftId;
-use cluster_raft::v0_10::openraft::alias::{SnapshotOf, VoteOf};
-use cluster_raft::v0_10::openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use cluster_raft::v0_10::openraft::network::{RPCOption, RaftNetworkV2};
-use cluster_raft::v0_10::openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+use cluster_raft::openraft::alias::{LogIdOf, SnapshotOf, VoteOf};
+use cluster_raft::openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use cluster_raft::openraft::network::{RPCOption, RaftNetworkV2};
+use cluster_raft::openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, StreamAppendError, VoteRequest, VoteResponse,
 };
-use cluster_raft::v0_10::openraft::{OptionalSend, Raft, RaftNetworkFactory};
+use cluster_raft::openraft::{OptionalSend, Raft, RaftNetworkFactory};
 use http::uri::PathAndQuery;
 use raft_kv::change::{LogTypes, Nothing, Outcome, Write};
 use raft_kv::consensus;
-use raft_kv::leading::{Elsewhere, IN_FLIGHT, Writes};
+use raft_kv::leading::{Elsewhere, Writes};
 use raft_kv::store::{Machine, Scratch, Store};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -91,6 +91,9 @@ impl RaftNetworkFactory<LogTypes> for Network {
     }
 }
 
+/// Without openraft's hint of a conflict, as on links.
+type Appended = Result<Option<LogIdOf<LogTypes>>, StreamAppendError<LogTypes>>;
+
 type Rpc<T> = Result<T, RPCError<LogTypes>>;
 
 impl Peer {
@@ -110,8 +113,9 @@ impl RaftNetworkV2<LogTypes> for Peer {
         &mut self,
         request: AppendEntriesRequest<LogTypes>,
         _option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<LogTypes>> {
-        self.ask(APPEND, &request).await
+    ) -> Rpc<AppendResult<LogTypes>> {
+        let appended: Appended = self.ask(APPEND, &request).await?;
+        Ok(appended.map_err(AppendError::from))
     }
 
     async fn vote(&mut self, request: VoteRequest<LogTypes>, _option: RPCOption) -> Rpc<VoteResponse<LogTypes>> {
@@ -154,7 +158,10 @@ fn stopped(error: impl ToString) -> Status {
 impl Serving {
     async fn answer(&self, path: &str, body: &[u8]) -> Result<Response<Bytes>, Status> {
         match path {
-            APPEND => written(&self.raft.append_entries(read(body)?).await.map_err(stopped)?),
+            APPEND => {
+                let appended = self.raft.append_entries(read(body)?).await.map_err(stopped)?;
+                written(&appended.map_err(StreamAppendError::from))
+            }
             VOTE => written(&self.raft.vote(read(body)?).await.map_err(stopped)?),
             WRITE => written(&match self.writes.write(read(body)?).await {
                 Ok(outcome) => Written::Ok(outcome),
@@ -193,10 +200,10 @@ pub(super) async fn serve(dir: &Path, place: usize, ids: &[RaftId], addrs: &[Soc
     let network =
         Network(ids.iter().copied().zip(addrs.iter().map(|addr| channel(dir, addrs[place].ip(), *addr))).collect());
     let (log, machine) = store.halves();
-    let config = Arc::new(cluster_raft::v0_10::config().validate().expect("settings"));
+    let config = Arc::new(cluster_raft::config().validate().expect("settings"));
     let raft = Raft::new(ids[place], config, network, log, machine).await.expect("it starts");
     let (spawner, writing) = (Arc::new(RuntimeSpawner::current()) as _, raft.clone());
-    let writes = Writes::written_by(&spawner, IN_FLIGHT, move |batch| consensus::write(writing.clone(), batch));
+    let writes = Writes::written_by(&spawner, move |batch| consensus::write(writing.clone(), batch));
     let serving = server(dir).add_service(Serving { raft: raft.clone(), writes }).serve(addrs[place]);
     println!("ready");
     let found = async {

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::{Channel, Cluster, NodeId, stream_fn};
-use cluster_raft::v0_10::openraft::async_runtime::WatchReceiver;
-use cluster_raft::v0_10::openraft::{Config, SnapshotPolicy};
+use cluster_raft::openraft::async_runtime::WatchReceiver;
+use cluster_raft::openraft::{Config, SnapshotPolicy};
 use raft_kv::change::{Change, Nothing, Ticket, Write};
 use raft_kv::node::Replica;
 use raft_kv::protocol::{Asked, Operation};
@@ -85,7 +85,7 @@ async fn start(dir: &Path, another: &Path, rate: Option<u64>) -> Vec<(Cluster, R
         cluster.router().on_stream(FILE, into_file).expect("nobody has it");
         let store = Store::open(&dir.join(name.as_str())).expect("a store");
         // Builds a snapshot only when one is requested.
-        let config = Config { snapshot_policy: SnapshotPolicy::Never, ..cluster_raft::v0_10::config() };
+        let config = Config { snapshot_policy: SnapshotPolicy::Never, ..cluster_raft::config() };
         // The leader sends nothing while it purges a gibibyte, which takes seconds. It must stay the leader, because
         // only it has the snapshot.
         let config = Config { election_timeout_min: 5_000, election_timeout_max: 6_000, ..config };

@@ -1,47 +1,51 @@
 //! The receiving side of a snapshot.
 
-use std::io::SeekFrom;
+use std::io::{self, SeekFrom};
 
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::types::sync::Mutex;
+use futures_util::future::BoxFuture;
+use openraft::alias::{SnapshotMetaOf, VoteOf};
+use openraft::async_runtime::WatchReceiver;
+use openraft::storage::RaftStateMachine;
+use openraft::vote::RaftVote;
+use openraft::{Raft, RaftTypeConfig, Snapshot};
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
-use super::{Begin, End, FRAME_MAX, Offer, PIECE, read_frame, write_frame};
-use crate::consensus::{Consensus, Unstored, unstored};
+use super::{Begin, End, FRAME_MAX, Offer, PIECE, SnapshotData, read_frame, write_frame};
 use crate::encoding::Format;
 use crate::failed::Failed;
+use crate::fatal::Fatal;
 use crate::traffic::Traffic;
 use crate::{RaftId, wire};
 
-/// Receives the snapshots that other members send to this node.
-pub(crate) struct Receiver<R: Consensus> {
-    /// An interrupted transfer that can be continued.
-    part: Mutex<Option<Part<R>>>,
-}
+/// Makes an empty place for a snapshot.
+type Room<D> = Box<dyn Fn() -> BoxFuture<'static, io::Result<D>> + Send + Sync>;
 
-impl<R: Consensus> Default for Receiver<R> {
-    fn default() -> Self {
-        Self { part: Mutex::default() }
-    }
+/// Receives the snapshots that other members send to this node.
+pub(crate) struct Receiver<D> {
+    room: Room<D>,
+    /// An interrupted transfer that can be continued.
+    part: Mutex<Option<Part<D>>>,
 }
 
 /// The part of a snapshot that has arrived.
-struct Part<R: Consensus> {
+struct Part<D> {
     id: String,
     len: u64,
-    data: R::Data,
+    data: D,
     /// Number of bytes written; `hash` covers them.
     at: u64,
     hash: blake3::Hasher,
 }
 
 /// Keeps the part for the next transfer on drop, unless it was taken out.
-struct Kept<'a, R: Consensus> {
-    receiver: &'a Receiver<R>,
-    part: Option<Part<R>>,
+struct Kept<'a, D> {
+    receiver: &'a Receiver<D>,
+    part: Option<Part<D>>,
 }
 
-impl<R: Consensus> Drop for Kept<'_, R> {
+impl<D> Drop for Kept<'_, D> {
     fn drop(&mut self) {
         if let Some(part) = self.part.take() {
             *self.receiver.part.lock() = Some(part);
@@ -49,68 +53,72 @@ impl<R: Consensus> Drop for Kept<'_, R> {
     }
 }
 
-impl<R: Consensus> Receiver<R> {
+impl<D: SnapshotData> Receiver<D> {
+    pub(crate) fn new(room: Room<D>) -> Self {
+        Self { room, part: Mutex::default() }
+    }
+
     /// Handles one transfer from start to end.
-    pub(crate) async fn receive(
+    pub(crate) async fn receive<C: RaftTypeConfig<NodeId = RaftId>, M: RaftStateMachine<C, SnapshotData = D>>(
         &self,
-        raft: &R,
+        raft: &Raft<C, M>,
         traffic: &Traffic,
         (stream, format): (&mut LinkStream, Format),
         speaker: RaftId,
     ) -> Result<(), Failed> {
-        let offer: Offer<R::Vote, R::Meta> =
+        let Offer::<VoteOf<C>, SnapshotMetaOf<C>> { vote, meta, len } =
             format.read(&read_frame(stream, FRAME_MAX).await?).map_err(wire::Unreadable::from)?;
-        if R::chosen(&offer.vote) != speaker {
+        if wire::chosen::<C>(&vote) != speaker {
             return Err(wire::Unreadable::NotItsVote { speaker }.into());
         }
-        if let Some(held) = raft.higher_than(&offer.vote) {
+        let held = raft.server_metrics().borrow_watched().vote.clone();
+        if RaftVote::partial_cmp(&held, &vote).is_some_and(std::cmp::Ordering::is_gt) {
             return write_frame(stream, &wire::write(&Begin::HigherVote(held))?).await.map_err(Into::into);
         }
-        let end = match self.take(raft, traffic, stream, &offer).await {
-            Ok(Some(data)) => match raft.install(offer.vote, offer.meta, data).await {
-                Ok(vote) => {
+        let end = match self.take(traffic, stream, format!("{:?}", meta.last_log_id), len).await {
+            Ok(Some(snapshot)) => match raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await {
+                Ok(installed) => {
                     traffic.note_snapshot_received();
-                    End::Installed(vote)
+                    End::Installed(installed.vote)
                 }
-                Err(fatal) => End::Failed(fatal),
+                Err(fatal) => End::Failed(Fatal::unstored(&io::Error::other(fatal.to_string()))),
             },
             Ok(None) => End::Damaged,
-            Err(Stopped::Failed(fatal)) => End::Failed(fatal),
+            Err(Stopped::Storage(error)) => End::Failed(Fatal::unstored(&error)),
             Err(Stopped::Stream(error)) => return Err(error),
         };
         if let End::Failed(error) = &end {
-            tracing::error!(from = %speaker, len = offer.len, %error, "a snapshot cannot be stored");
+            tracing::error!(from = %speaker, len, %error, "a snapshot cannot be stored");
         }
         write_frame(stream, &wire::write(&end)?).await?;
         stream.shutdown().await?;
         Ok(())
     }
 
-    /// Receives the whole snapshot; `None` if its hash does not match.
+    /// Receives the whole snapshot, which `id` tells from others; `None` if its hash does not match.
     async fn take(
         &self,
-        raft: &R,
         traffic: &Traffic,
         stream: &mut LinkStream,
-        offer: &Offer<R::Vote, R::Meta>,
-    ) -> Result<Option<R::Data>, Stopped> {
-        let (id, writing) = (R::name(&offer.meta), |error| Stopped::Failed(unstored(error)));
+        id: String,
+        len: u64,
+    ) -> Result<Option<D>, Stopped> {
         let former = self.part.lock().take();
-        let former = former.filter(|part| (&part.id, part.len) == (&id, offer.len));
+        let former = former.filter(|part| (&part.id, part.len) == (&id, len));
         let part = match former {
             Some(mut part) => {
                 traffic.note_resumed();
-                part.data.seek(SeekFrom::Start(part.at)).await.map_err(writing)?;
+                part.data.seek(SeekFrom::Start(part.at)).await.map_err(Stopped::Storage)?;
                 part
             }
             None => {
-                let data = raft.room().await.map_err(Stopped::Failed)?;
-                Part { id, len: offer.len, data, at: 0, hash: blake3::Hasher::new() }
+                let data = (self.room)().await.map_err(Stopped::Storage)?;
+                Part { id, len, data, at: 0, hash: blake3::Hasher::new() }
             }
         };
         let at = part.at;
         let mut kept = Kept { receiver: self, part: Some(part) };
-        let begin = wire::write(&Begin::<R::Vote>::At(at)).map_err(|e| Stopped::Stream(e.into()))?;
+        let begin = wire::write(&Begin::<()>::At(at)).map_err(|e| Stopped::Stream(e.into()))?;
         write_frame(stream, &begin).await.map_err(|e| Stopped::Stream(e.into()))?;
         let mut piece = Vec::with_capacity(PIECE);
         while let Some(part) = kept.part.as_mut().filter(|part| part.at < part.len) {
@@ -121,29 +129,29 @@ impl<R: Consensus> Receiver<R> {
             // next write, so after an error its content is unknown.
             if let Err(error) = part.data.write_all(&piece).await {
                 kept.part = None;
-                return Err(writing(error));
+                return Err(Stopped::Storage(error));
             }
             part.hash.update(&piece);
             part.at += piece.len() as u64;
             traffic.note_received(piece.len());
             read.map_err(|e| Stopped::Stream(e.into()))?;
             if (piece.len() as u64) < most {
-                return Err(Stopped::Stream(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()));
+                return Err(Stopped::Stream(io::Error::from(io::ErrorKind::UnexpectedEof).into()));
             }
         }
         let mut hash = [0; blake3::OUT_LEN];
         stream.read_exact(&mut hash).await.map_err(|e| Stopped::Stream(e.into()))?;
         let Some(mut part) = kept.part.take() else { return Ok(None) };
-        part.data.flush().await.map_err(writing)?;
-        part.data.shutdown().await.map_err(writing)?;
-        part.data.rewind().await.map_err(writing)?;
+        part.data.flush().await.map_err(Stopped::Storage)?;
+        part.data.shutdown().await.map_err(Stopped::Storage)?;
+        part.data.rewind().await.map_err(Stopped::Storage)?;
         Ok((part.hash.finalize() == hash).then_some(part.data))
     }
 }
 
 enum Stopped {
-    /// This node's storage or its Raft failed.
-    Failed(Unstored),
+    /// This node's storage failed.
+    Storage(io::Error),
     /// The stream failed. The part that has arrived is kept.
     Stream(Failed),
 }

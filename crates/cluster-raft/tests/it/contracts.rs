@@ -6,25 +6,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::{Context, HandlerError, request_fn};
-use cluster_raft::openraft::error::{Fatal, StreamingError};
+use cluster_raft::openraft::alias::VoteOf;
+use cluster_raft::openraft::errors::StreamingError;
 use cluster_raft::openraft::network::RPCOption;
 use cluster_raft::openraft::raft::{AppendEntriesRequest, VoteRequest};
 use cluster_raft::openraft::testing::log_id;
 use cluster_raft::openraft::{
-    Config, Entry, EntryPayload, Membership, RaftNetwork, RaftNetworkFactory, Snapshot, StoredMembership, Vote,
+    Config, Entry, EntryPayload, Membership, RaftNetworkFactory, RaftNetworkV2, Snapshot, StoredMembership, Vote,
 };
 use cluster_raft::{Encoding, RaftId, Target, config};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::memory::{Command, File, Flattened, GROUP, Loose, Member, Meta, Tagged, members};
-use crate::{MESSAGE_LEN_MAX, Settings, TIMEOUT, founder_stays, until};
+use crate::{MESSAGE_LEN_MAX, Settings, TIMEOUT, founder_stays, patient, until};
 
 const MIB: usize = 1024 * 1024;
 
 /// Three voters with this data about each. The first one leads.
 async fn voters(settings: Settings, about: Option<Value>) -> Vec<Member> {
-    let all = members(&["a", "b", "z"], settings).await;
+    let all = members::<3>(settings).await;
     let leader = &all[0].raft;
     let form = async {
         leader.initialize(BTreeMap::from([(leader.id(), about.clone())])).await.expect("founded");
@@ -69,31 +70,31 @@ async fn data_about_members_that_postcard_cannot_read_reaches_all() {
 
 #[test]
 fn an_id_is_read_from_a_reader_and_from_a_value() {
-    let vote = Vote::new(3, "db-1".parse::<RaftId>().expect("a name"));
+    let vote: VoteOf<Loose> = Vote::new(3, "db-1".parse::<RaftId>().expect("a name"));
     let text = serde_json::to_vec(&vote).expect("written");
-    assert_eq!(serde_json::from_reader::<_, Vote<RaftId>>(&text[..]).expect("read"), vote);
-    assert_eq!(serde_json::from_value::<Vote<RaftId>>(json!(vote)).expect("read"), vote);
+    assert_eq!(serde_json::from_reader::<_, VoteOf<Loose>>(&text[..]).expect("read"), vote);
+    assert_eq!(serde_json::from_value::<VoteOf<Loose>>(json!(vote)).expect("read"), vote);
     assert_eq!(serde_json::from_value::<RaftId>(json!("")).expect("read"), RaftId::default());
     assert!(serde_json::from_value::<RaftId>(json!("not a name")).is_err());
 }
 
-async fn target(from: &Member, to: &Member) -> Target {
-    RaftNetworkFactory::<Loose>::new_client(&mut from.raft.network(), to.raft.id(), &None).await
+async fn target(from: &Member, to: &Member) -> Target<Loose, File> {
+    from.raft.network().new_client(to.raft.id(), &None).await
 }
 
 /// Sends a snapshot of this length, as a leader would.
 #[expect(clippy::result_large_err, reason = "openraft's own error")]
 async fn send(
-    (from, to): (&Member, &mut Target),
+    (from, to): (&Member, &mut Target<Loose, File>),
     len: usize,
     about: Option<Value>,
-) -> Result<Meta, StreamingError<Loose, Fatal<RaftId>>> {
-    let (leader, last) = (from.raft.id(), Some(log_id(1, from.raft.id(), 5)));
-    let membership = Membership::new(vec![BTreeSet::from([leader])], BTreeMap::from([(leader, about)]));
-    let meta =
-        Meta { last_log_id: last, last_membership: StoredMembership::new(last, membership), snapshot_id: "5".into() };
+) -> Result<Meta, StreamingError<Loose>> {
+    let (leader, last) = (from.raft.id(), Some(log_id::<Loose>(1, from.raft.id(), 5)));
+    let membership =
+        Membership::new(vec![BTreeSet::from([leader])], BTreeMap::from([(leader, about)])).expect("it has the voter");
+    let meta = Meta { last_log_id: last, last_membership: StoredMembership::new(last, membership) };
     let file = File { bytes: Cursor::new(vec![7; len]), ..File::default() };
-    let snapshot = Snapshot::<Loose> { meta: meta.clone(), snapshot: Box::new(file) };
+    let snapshot = Snapshot { meta: meta.clone(), snapshot: file };
     let sent =
         to.full_snapshot(Vote::new_committed(1, leader), snapshot, std::future::pending(), RPCOption::new(TIMEOUT));
     timeout(TIMEOUT, sent).await.expect("an end").map(|_installed| meta)
@@ -101,15 +102,15 @@ async fn send(
 
 #[tokio::test]
 async fn a_snapshot_with_any_data_about_members_is_installed() {
-    let (all, about) = (members(&["a", "b"], |builder| builder).await, Some(json!({"zone": "eu"})));
+    let (all, about) = (members::<2>(|builder| builder).await, Some(json!({"zone": "eu"})));
     let sent = send((&all[0], &mut target(&all[0], &all[1]).await), 100, about).await.expect("installed");
     assert_eq!(all[1].memory.state().installed.take().expect("installed").0, sent);
 }
 
-/// Openraft's own transport does so, and a writer may complete its work only then.
+/// A writer may complete its work only then.
 #[tokio::test]
 async fn received_data_is_shut_down_before_it_is_installed() {
-    let all = members(&["a", "b"], |builder| builder).await;
+    let all = members::<2>(|builder| builder).await;
     send((&all[0], &mut target(&all[0], &all[1]).await), 100, None).await.expect("installed");
     let (_meta, file) = all[1].memory.state().installed.take().expect("installed");
     assert_eq!((file.is_shut_down, file.bytes.position(), file.bytes.into_inner()), (true, 0, vec![7; 100]));
@@ -123,7 +124,7 @@ async fn a_full_disk_at_the_receiver_is_told_on_both_sides_and_not_tried_again_a
     let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(Arc::clone(&log));
     let _logging = tracing::subscriber::set_default(subscriber.finish());
-    let all = members(&["a", "b"], |builder| builder).await;
+    let all = members::<2>(|builder| builder).await;
     let mut b = target(&all[0], &all[1]).await;
     all[1].memory.state().room = Some(MIB as u64);
     let began = Instant::now();
@@ -137,26 +138,14 @@ async fn a_full_disk_at_the_receiver_is_told_on_both_sides_and_not_tried_again_a
     assert!(began.elapsed() >= Duration::from_secs(1));
 }
 
-/// Openraft sends none meanwhile, and the member would stand for election.
+/// No timeout is reached, so only an early election can bring a leader.
 #[tokio::test]
-async fn heartbeats_go_on_while_a_snapshot_waits_to_be_sent_again() {
-    let all = members(&["a", "b"], |builder| builder).await;
-    let mut b = target(&all[0], &all[1]).await;
-    all[1].memory.state().room = Some(0);
-    send((&all[0], &mut b), 100, None).await.expect_err("it does not fit");
-    assert_eq!((all[0].raft.traffic().appends, all[1].raft.current_leader().await), (0, None));
-    send((&all[0], &mut b), 100, None).await.expect_err("it still does not");
-    assert_eq!(all[1].raft.current_leader().await, Some(all[0].raft.id()), "only a heartbeat can have told it");
-    // One for each election timeout of the pause, at least.
-    assert!(all[0].raft.traffic().appends >= 1_000_u64.div_ceil(config().election_timeout_min));
-}
-
-/// Without ticks there is no timeout, so only an early election can bring a leader.
-#[tokio::test]
-async fn a_voter_without_ticks_stands_early_once_it_is_told_that_it_may() {
-    let all = voters(|builder| builder.config(Config { enable_tick: false, ..config() }), None).await;
+async fn a_voter_stands_early_once_it_is_told_that_it_may() {
+    let all = voters(|builder| builder.config(Config { enable_elect: false, ..patient() }), None).await;
     reaches_all(&all, Command::Plain(1)).await;
-    all[1..].iter().for_each(|member| member.raft.enable_elect(true));
+    for member in &all[1..] {
+        member.raft.enable_elect(true);
+    }
     all[0].cluster.shutdown(TIMEOUT).await;
     let leads = async |member: &Member| member.raft.current_leader().await == Some(member.raft.id());
     until("another one leads", async || leads(&all[1]).await || leads(&all[2]).await).await;
@@ -164,7 +153,7 @@ async fn a_voter_without_ticks_stands_early_once_it_is_told_that_it_may() {
 
 #[tokio::test]
 async fn a_heartbeat_gets_the_time_that_openraft_gives_it() {
-    let all = members(&["a", "b"], |builder| builder).await;
+    let all = members::<2>(|builder| builder).await;
     all[1].raft.stop().await;
     let tell_the_time = request_fn(|context: Context, _| async move {
         Err(HandlerError::rejected(format!("{} minutes", context.time_left().unwrap_or_default().as_secs() / 60)))
@@ -181,34 +170,30 @@ async fn a_heartbeat_gets_the_time_that_openraft_gives_it() {
 /// Openraft logs several lines for each attempt. But a member that returns must hear its leader before it stands.
 #[tokio::test]
 async fn an_unreachable_member_is_tried_soon_and_then_less_often() {
-    let all = members(&["a", "b"], |builder| builder).await;
-    let delays: Vec<Duration> = RaftNetwork::<Loose>::backoff(&target(&all[0], &all[1]).await).take(30).collect();
+    let all = members::<2>(|builder| builder).await;
+    let delays: Vec<Duration> = target(&all[0], &all[1]).await.backoff().expect("its own").take(30).collect();
     assert!(delays[0] <= Duration::from_millis(100) && delays.iter().sum::<Duration>().as_secs() >= 10, "{delays:?}");
     assert!(delays.iter().all(|delay| delay.as_millis() <= u128::from(config().election_timeout_min)), "{delays:?}");
 }
 
 #[tokio::test]
 async fn a_voter_that_must_not_stand_does_not_stand_early() {
-    fn slow() -> Config {
-        Config { election_timeout_min: 60_000, election_timeout_max: 61_000, ..config() }
-    }
-    let settings: [(Settings, bool); 4] = [
-        (|builder| builder.config(Config { enable_elect: false, ..slow() }), false),
-        (|builder| builder.config(Config { enable_tick: false, ..slow() }), false),
-        (|builder| builder.config(slow()).early_elections(false), false),
-        (|builder| builder.config(slow()), true),
+    let settings: [(Settings, bool); 3] = [
+        (|builder| builder.config(Config { enable_elect: false, ..patient() }), false),
+        (|builder| builder.config(patient()).early_elections(false), false),
+        (|builder| builder.config(patient()), true),
     ];
     for (row, (settings, at_run_time)) in settings.into_iter().enumerate() {
         let all = voters(settings, None).await;
         reaches_all(&all, Command::Plain(1)).await;
         all.iter().filter(|_| at_run_time).for_each(|member| member.raft.enable_elect(false));
         all[0].cluster.shutdown(TIMEOUT).await;
-        let (b, z) = (&all[1], &all[2]);
-        assert!(z.cluster.wait_until(|live| live.len() == 2).await);
-        // Both have heard the news by the time that "z" has answered.
+        let (b, c) = (&all[1], &all[2]);
+        assert!(c.cluster.wait_until(|live| live.len() == 2).await);
+        // Both have heard the news by the time that "c" has answered.
         let (vote, option) = (VoteRequest::new(Vote::new(0, b.raft.id()), None), RPCOption::new(TIMEOUT));
-        RaftNetwork::<Loose>::vote(&mut target(b, z).await, vote, option).await.expect("answered");
-        for member in [b, z] {
+        target(b, c).await.vote(vote, option).await.expect("answered");
+        for member in [b, c] {
             assert!(!member.memory.state().chosen.contains(&member.raft.id()), "row {row}");
         }
     }
@@ -221,24 +206,24 @@ async fn message_pack_can_be_chosen_for_types_that_postcard_misreads() {
     reaches_all(&all, Command::Sparse { first: None, second: Some(0) }).await;
 }
 
-/// A node of 0.2.0 refuses with these words, and knows only kind 0.
 #[tokio::test]
 async fn postcard_comes_first_and_a_member_that_reads_neither_format_is_named() {
-    let all = members(&["a", "b"], |builder| builder).await;
+    let all = members::<2>(|builder| builder).await;
     all[1].raft.stop().await;
     let (kinds, mut asked) = tokio::sync::mpsc::channel(8);
-    let old = request_fn(move |_context: Context, body: bytes::Bytes| {
+    let refusing = request_fn(move |_context: Context, body: bytes::Bytes| {
         kinds.try_send(body[0]).expect("there is room");
-        async { Err(HandlerError::rejected("its message cannot be decoded: unknown request kind 2")) }
+        async { Err(HandlerError::rejected("its message cannot be decoded: it is damaged")) }
     });
-    all[1].cluster.router().on_request(GROUP, old).expect("it is free");
+    all[1].cluster.router().on_request(GROUP, refusing).expect("it is free");
     let (a, mut b) = (all[0].raft.id(), target(&all[0], &all[1]).await);
-    for _ in 0..2 {
-        let entries = vec![Entry { log_id: log_id(1, a, 0), payload: EntryPayload::Normal(Command::Plain(1)) }];
+    for words in ["another format", "the types of the two nodes do not fit"].repeat(2) {
+        let entries =
+            vec![Entry { log_id: log_id::<Loose>(1, a, 0), payload: EntryPayload::Normal(Command::Plain(1)) }];
         let vote = Vote::new_committed(1, a);
         let append = AppendEntriesRequest::<Loose> { vote, prev_log_id: None, entries, leader_commit: None };
         let error = b.append_entries(append, RPCOption::new(TIMEOUT)).await.expect_err("refused").to_string();
-        assert!(error.contains("the types of the two nodes do not fit"), "{error}");
+        assert!(error.contains(words), "{error}");
     }
     assert_eq!(std::iter::from_fn(|| asked.try_recv().ok()).collect::<Vec<_>>(), [0, 2, 0, 2]);
 }

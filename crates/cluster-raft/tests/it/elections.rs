@@ -1,21 +1,23 @@
 //! How one leader follows another: by a handover, by an early election, and not because a member returns.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster_raft::v0_10::openraft::Config;
-use cluster_raft::v0_10::openraft::raft::VoteRequest;
-use cluster_raft::v0_10::openraft::{Vote, vote};
-use cluster_raft::v0_10::{RaftBuilder, config};
+use bytes::Bytes;
+use cluster_manager::{Context, HandlerError, request_fn};
+use cluster_raft::openraft::network::RPCOption;
+use cluster_raft::openraft::raft::VoteRequest;
+use cluster_raft::openraft::{Config, RaftNetworkFactory, RaftNetworkV2, Vote, vote};
+use cluster_raft::{RaftBuilder, config};
 use cluster_testkit::net::Latency;
 use cluster_testkit::{LinkModel, Nemesis, SimNode, Simulation};
 use outside_tools::first_of;
 use raft_kv::Failure;
-use raft_kv::change::LogTypes;
+use raft_kv::change::{LogTypes, Nothing};
 use raft_kv::node::Replica;
 use raft_kv::protocol::GROUP;
 
-use super::{clusters, found, has, id, patient, replica, store, write};
-use crate::{TIMEOUT, until};
+use crate::{TIMEOUT, clusters, found, has, id, patient, replica, store, until, write};
 
 const S: Duration = Duration::from_secs(1);
 
@@ -55,12 +57,56 @@ async fn a_leader_without_a_successor_goes_on_leading() {
 }
 
 #[tokio::test]
-async fn a_voter_without_ticks_may_stand_only_on_stable_openraft() {
+async fn a_voter_without_ticks_may_stand() {
     let all = clusters::<2>().await;
     let a = replica(&all[0], only_by_handover).await;
     let _b = replica(&all[1], |builder| builder.config(Config { enable_tick: false, ..patient() })).await;
     found(&a, &all).await;
-    assert_eq!(a.raft().hand_over().await, cfg!(openraft_stable).then(|| id("b")));
+    assert_eq!(a.raft().hand_over().await, Some(id("b")));
+}
+
+/// Answers as a member of 0.9.0 on openraft 0.9 does: it takes every append, and refuses the kinds 3 to 6.
+fn answer_as_openraft_0_9(cluster: &cluster_manager::Cluster) {
+    let answer = request_fn(|_context: Context, body: Bytes| async move {
+        match body[0] {
+            0 | 2 => Ok(Bytes::from_static(&[0, 0])),
+            kind => Err(HandlerError::rejected(format!(
+                "its message cannot be decoded: unknown request kind {kind}: the sender runs a newer version"
+            ))),
+        }
+    });
+    cluster.router().on_request(GROUP, answer).expect("it is free");
+}
+
+/// Otherwise a node could never stand while it needs such members for a majority.
+#[tokio::test]
+async fn a_member_without_pre_vote_counts_as_granting_it_but_a_missing_one_does_not() {
+    let [a, b] = clusters().await;
+    let node = replica(&a, only_by_handover).await;
+    answer_as_openraft_0_9(&b);
+    let granted = async |name| {
+        let mut target = node.raft().network().new_client(id(name), &Nothing::new()).await;
+        let reply = target.pre_vote(VoteRequest::new(Vote::new(1, id("a")), None), RPCOption::new(TIMEOUT)).await;
+        reply.is_ok_and(|reply| reply.vote_granted)
+    };
+    assert_eq!((granted("b").await, granted("gone").await), (true, false));
+}
+
+#[tokio::test]
+async fn a_leader_goes_on_leading_if_a_majority_knows_no_handover() {
+    let all = clusters::<4>().await;
+    let a = replica(&all[0], only_by_handover).await;
+    let _willing = replica(&all[1], only_by_handover).await;
+    answer_as_openraft_0_9(&all[2]);
+    answer_as_openraft_0_9(&all[3]);
+    found(&a, &all[..1]).await;
+    for name in ["b", "c", "d"] {
+        a.raft().add_learner(id(name), Nothing::new(), true).await.expect("it learns");
+    }
+    a.raft().change_membership(BTreeSet::from(["a", "b", "c", "d"].map(id)), false).await.expect("all vote");
+    // A handover that has begun would wait for its successor for minutes.
+    assert_eq!(tokio::time::timeout(TIMEOUT, a.raft().hand_over()).await, Ok(None));
+    write(&a, "k", vec![1]).await.expect("it still leads");
 }
 
 #[tokio::test]
@@ -136,7 +182,7 @@ async fn nobody_speaks_for_another_and_nonsense_is_refused() {
 }
 
 /// The test speaks for the leader "a", for its successor "c", and for "b", which may be elected in between. A successor
-/// on stable openraft names its leader, so the voter need not have heard of the handover.
+/// names its leader, so the voter need not have heard of the handover. One of 0.9.0 on the alpha of openraft does not.
 #[tokio::test]
 async fn a_late_handover_does_not_override_the_lease_of_a_later_leader() {
     type Ballot = Vote<vote::leader_id_adv::LeaderId<u64, cluster_raft::RaftId>>;

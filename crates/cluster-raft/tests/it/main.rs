@@ -1,23 +1,22 @@
 //! Groups of real nodes over loopback, and over slow networks in the simulated world.
 
-// These compile openraft 0.9 for types of their own, which takes long and is the same in both packages.
-#[cfg(not(openraft_stable))]
 mod contracts;
-#[cfg(not(openraft_stable))]
+mod elections;
 mod group;
-#[cfg(not(openraft_stable))]
 mod memory;
+mod pipeline;
 mod slow;
 mod snapshots;
-mod v0_10;
 
 use std::time::Duration;
 
 use cluster_manager::{Authority, Cluster, ClusterConfig};
-use cluster_raft::RaftBuilder;
+use cluster_raft::openraft::Config;
+use cluster_raft::{RaftBuilder, RaftId, config};
 use outside_tools::wait::{self, ensure};
 use raft_kv::change::{Batch, Change, Ticket, Write};
-use raft_kv::node::Node;
+use raft_kv::node::Replica;
+use raft_kv::protocol::{Asked, Operation};
 use raft_kv::store::Store;
 
 /// Time limit for anything that should happen at once, even on a busy machine.
@@ -40,38 +39,67 @@ type Settings = fn(RaftBuilder) -> RaftBuilder;
 
 /// For a test that writes at the founder. Its nodes share a thread, which a busy machine can hold up for longer than the
 /// election timeout; the others would then be right to elect another leader.
-#[cfg(not(openraft_stable))]
 fn founder_stays(builder: RaftBuilder) -> RaftBuilder {
-    builder.config(openraft::Config { enable_elect: false, ..cluster_raft::config() })
+    builder.config(Config { enable_elect: false, ..config() })
 }
 
-async fn start(name: &str, authority: &Authority, seed: Option<&Cluster>, settings: Settings) -> (Cluster, Node) {
-    let short = |config: &mut ClusterConfig| config.peers.message_len_max = MESSAGE_LEN_MAX;
-    let cluster = Cluster::local(name, authority).configure(short).start().await.expect("it starts");
-    if let Some(seed) = seed {
-        cluster.join([seed.local_addr()]).await.expect("it joins");
+fn id(name: &str) -> RaftId {
+    name.parse().expect("a name")
+}
+
+/// No test lasts until a timeout starts an election.
+fn patient() -> Config {
+    Config { election_timeout_min: 60_000, election_timeout_max: 61_000, ..config() }
+}
+
+fn store() -> Store {
+    Store::over(redb::backends::InMemoryBackend::new()).expect("a store")
+}
+
+/// The members of one cluster, named "a", "b" and so on.
+async fn clusters<const N: usize>() -> [Cluster; N] {
+    let authority: Authority = Cluster::local_authority("test").expect("an authority");
+    let mut all: Vec<Cluster> = Vec::new();
+    for name in ('a'..).take(N) {
+        let short = |config: &mut ClusterConfig| config.peers.message_len_max = MESSAGE_LEN_MAX;
+        let cluster = Cluster::local(&name.to_string(), &authority).configure(short).start().await.expect("it starts");
+        if let Some(first) = all.first() {
+            cluster.join([first.local_addr()]).await.expect("it joins");
+        }
+        all.push(cluster);
     }
-    let store = Store::over(redb::backends::InMemoryBackend::new()).expect("a store");
-    let node = Node::start_as(&cluster, &store, settings).await.expect("it takes part");
-    (cluster, node)
-}
-
-/// Starts the nodes of one group. The first node founds the group alone, and leads it.
-async fn group(names: &[&str], settings: Settings) -> Vec<(Cluster, Node)> {
-    let authority = Cluster::local_authority("test").expect("an authority");
-    let mut nodes: Vec<(Cluster, Node)> = Vec::new();
-    for name in names {
-        let node = start(name, &authority, nodes.first().map(|(cluster, _node)| cluster), settings).await;
-        nodes.push(node);
+    for cluster in &all {
+        assert!(cluster.wait_for(N).await);
     }
-    let (first, node) = &nodes[0];
-    node.found(std::slice::from_ref(first.node())).await.expect("founded");
-    until("it leads itself", async || node.raft().current_leader().await.is_some()).await;
-    nodes
+    all.try_into().expect("as many")
 }
 
-async fn stop(nodes: Vec<(Cluster, Node)>) {
-    for (cluster, _node) in nodes {
+async fn replica(cluster: &Cluster, settings: Settings) -> Replica {
+    Replica::start_as(cluster, &store(), settings).await.expect("it takes part")
+}
+
+/// Makes these members the voters. The node stands at once, and leads when this returns.
+async fn found(node: &Replica, voters: &[Cluster]) {
+    node.found(&voters.iter().map(|voter| voter.node().clone()).collect::<Vec<_>>()).await.expect("founded");
+    until("it leads", async || node.status().applied >= 1).await;
+}
+
+/// Writes at this node, which must lead.
+async fn write(node: &Replica, key: &str, value: Vec<u8>) -> Result<(), raft_kv::Failure> {
+    let write = Write { ticket: Ticket::default(), change: Change::Put(key.to_owned(), value.into()) };
+    node.answer(Asked { operation: Operation::Write(write), forwarded: true }).await?;
+    Ok(())
+}
+
+async fn has(node: &Replica, key: &str, value: &[u8]) {
+    until("it has the value", async || {
+        node.machine().value(key.to_owned()).await.expect("read").as_deref() == Some(value)
+    })
+    .await;
+}
+
+async fn stop(all: impl IntoIterator<Item = Cluster>) {
+    for cluster in all {
         let report = cluster.shutdown(TIMEOUT).await;
         assert!(report.is_clean(), "{}:\n{report}", cluster.node());
     }

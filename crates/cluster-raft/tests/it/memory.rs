@@ -1,25 +1,26 @@
 //! A store that keeps its entries in memory without encoding them, so that it takes any type that openraft takes.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 use std::io::{self, Cursor, SeekFrom};
 use std::ops::RangeBounds;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
-use cluster_manager::{Channel, Cluster, ClusterConfig};
-use cluster_raft::openraft::storage::{LogFlushed, RaftLogStorage, RaftStateMachine};
+use cluster_manager::{Channel, Cluster};
+use cluster_raft::openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf};
+use cluster_raft::openraft::storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMachine};
 use cluster_raft::openraft::{
-    Entry, EntryPayload, LogId, LogState, RaftLogReader, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageError,
-    StoredMembership, Vote,
+    Entry, EntryPayload, LogIdOptionExt, LogState, RaftLogReader, RaftSnapshotBuilder, Snapshot,
 };
-use cluster_raft::{RaftBuilder, RaftId, RaftNode};
+use cluster_raft::{RaftBuilder, RaftId, RaftNode, StartError};
+use futures_util::{Stream, TryStreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 
-use crate::{MESSAGE_LEN_MAX, Settings};
+use crate::{Settings, clusters};
 
 pub(crate) const GROUP: Channel = Channel(20);
 
@@ -50,6 +51,12 @@ pub(crate) enum Command {
     },
 }
 
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a command")
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Flag;
 
@@ -71,20 +78,18 @@ cluster_raft::openraft::declare_raft_types!(
         R = (),
         NodeId = RaftId,
         Node = Option<Value>,
-        SnapshotData = File,
         AsyncRuntime = cluster_raft::Runtime,
 );
 
-type Stored<T> = Result<T, StorageError<RaftId>>;
-type Members = StoredMembership<RaftId, Option<Value>>;
-pub(crate) type Meta = SnapshotMeta<RaftId, Option<Value>>;
+type Members = StoredMembershipOf<Loose>;
+pub(crate) type Meta = SnapshotMetaOf<Loose>;
 
 #[derive(Default)]
 pub(crate) struct State {
-    vote: Option<Vote<RaftId>>,
-    log: BTreeMap<u64, Entry<Loose>>,
-    purged: Option<LogId<RaftId>>,
-    applied: (Option<LogId<RaftId>>, Members),
+    vote: Option<VoteOf<Loose>>,
+    log: BTreeMap<u64, EntryOf<Loose>>,
+    purged: Option<LogIdOf<Loose>>,
+    applied: (Option<LogIdOf<Loose>>, Members),
     /// Whom this node has voted for.
     pub(crate) chosen: Vec<RaftId>,
     pub(crate) commands: Vec<Command>,
@@ -100,41 +105,48 @@ impl Memory {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().expect("nobody panics")
     }
+
+    pub(crate) async fn start(&self, builder: RaftBuilder) -> Result<RaftNode<Loose, Self>, StartError<Loose>> {
+        let receiving = self.clone();
+        let room = move || std::future::ready(Ok(File { room: receiving.state().room, ..File::default() }));
+        builder.start(self.clone(), self.clone(), room).await
+    }
 }
 
 pub(crate) struct Member {
     pub(crate) cluster: Cluster,
-    pub(crate) raft: RaftNode<Loose>,
+    pub(crate) raft: RaftNode<Loose, Memory>,
     pub(crate) memory: Memory,
 }
 
 /// Members of one cluster, whose group is not initialized yet.
-pub(crate) async fn members(names: &[&str], settings: Settings) -> Vec<Member> {
-    let (authority, mut members) = (Cluster::local_authority("test").expect("an authority"), Vec::<Member>::new());
-    for name in names {
-        let short = |config: &mut ClusterConfig| config.peers.message_len_max = MESSAGE_LEN_MAX;
-        let cluster = Cluster::local(name, &authority).configure(short).start().await.expect("it starts");
-        if let Some(first) = members.first() {
-            cluster.join([first.cluster.local_addr()]).await.expect("it joins");
-        }
+pub(crate) async fn members<const N: usize>(settings: Settings) -> Vec<Member> {
+    let mut members = Vec::new();
+    for cluster in clusters::<N>().await {
         let memory = Memory::default();
-        let raft = settings(RaftBuilder::new(&cluster, GROUP)).start(memory.clone(), memory.clone()).await;
-        members.push(Member { cluster, raft: raft.expect("it takes part"), memory });
+        let raft = memory.start(settings(RaftBuilder::new(&cluster, GROUP))).await.expect("it takes part");
+        members.push(Member { cluster, raft, memory });
     }
-    assert!(members[0].cluster.wait_for(names.len()).await);
     members
 }
 
 impl RaftLogReader<Loose> for Memory {
-    async fn try_get_log_entries<R: RangeBounds<u64> + Debug + Send>(&mut self, range: R) -> Stored<Vec<Entry<Loose>>> {
+    async fn try_get_log_entries<R: RangeBounds<u64> + Debug + Send>(
+        &mut self,
+        range: R,
+    ) -> io::Result<Vec<EntryOf<Loose>>> {
         Ok(self.state().log.range(range).map(|(_index, entry)| entry.clone()).collect())
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Loose>>> {
+        Ok(self.state().vote)
     }
 }
 
 impl RaftLogStorage<Loose> for Memory {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Stored<LogState<Loose>> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<Loose>> {
         let state = self.state();
         let last_log_id = state.log.values().next_back().map(|entry| entry.log_id).or(state.purged);
         Ok(LogState { last_purged_log_id: state.purged, last_log_id })
@@ -144,33 +156,29 @@ impl RaftLogStorage<Loose> for Memory {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<RaftId>) -> Stored<()> {
+    async fn save_vote(&mut self, vote: &VoteOf<Loose>) -> io::Result<()> {
         let mut state = self.state();
         state.vote = Some(*vote);
-        state.chosen.extend(vote.leader_id().voted_for());
+        state.chosen.push(vote.leader_id.node_id);
         Ok(())
     }
 
-    async fn read_vote(&mut self) -> Stored<Option<Vote<RaftId>>> {
-        Ok(self.state().vote)
-    }
-
-    async fn append<I: IntoIterator<Item = Entry<Loose>> + Send>(
+    async fn append<I: IntoIterator<Item = EntryOf<Loose>> + Send>(
         &mut self,
         new: I,
-        done: LogFlushed<Loose>,
-    ) -> Stored<()> {
+        done: IOFlushed<Loose>,
+    ) -> io::Result<()> {
         self.state().log.extend(new.into_iter().map(|entry| (entry.log_id.index, entry)));
-        done.log_io_completed(Ok(()));
+        done.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, since: LogId<RaftId>) -> Stored<()> {
-        self.state().log.retain(|index, _entry| *index < since.index);
+    async fn truncate_after(&mut self, last: Option<LogIdOf<Loose>>) -> io::Result<()> {
+        self.state().log.retain(|index, _entry| *index < last.next_index());
         Ok(())
     }
 
-    async fn purge(&mut self, upto: LogId<RaftId>) -> Stored<()> {
+    async fn purge(&mut self, upto: LogIdOf<Loose>) -> io::Result<()> {
         let mut state = self.state();
         state.log.retain(|index, _entry| *index > upto.index);
         state.purged = Some(upto);
@@ -179,46 +187,51 @@ impl RaftLogStorage<Loose> for Memory {
 }
 
 impl RaftSnapshotBuilder<Loose> for Memory {
-    async fn build_snapshot(&mut self) -> Stored<Snapshot<Loose>> {
+    type SnapshotData = File;
+
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Loose, File>> {
         unreachable!("no test writes enough for a snapshot: they send their own")
     }
 }
 
 impl RaftStateMachine<Loose> for Memory {
+    type SnapshotData = File;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Stored<(Option<LogId<RaftId>>, Members)> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<Loose>>, Members)> {
         Ok(self.state().applied.clone())
     }
 
-    async fn apply<I: IntoIterator<Item = Entry<Loose>> + Send>(&mut self, entries: I) -> Stored<Vec<()>> {
-        let mut state = self.state();
-        let apply = |Entry { log_id, payload }: Entry<Loose>| {
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Loose>>> + Unpin + Send,
+    {
+        while let Some((Entry { log_id, payload }, writer)) = entries.try_next().await? {
+            let mut state = self.state();
             state.applied.0 = Some(log_id);
             match payload {
                 EntryPayload::Blank => {}
                 EntryPayload::Normal(command) => state.commands.push(command),
                 EntryPayload::Membership(members) => state.applied.1 = Members::new(Some(log_id), members),
             }
-        };
-        Ok(entries.into_iter().map(apply).collect())
+            if let Some(writer) = writer {
+                writer.send(());
+            }
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Stored<Box<File>> {
-        Ok(Box::new(File { room: self.state().room, ..File::default() }))
-    }
-
-    async fn install_snapshot(&mut self, meta: &Meta, file: Box<File>) -> Stored<()> {
-        self.state().installed = Some((meta.clone(), *file));
+    async fn install_snapshot(&mut self, meta: &Meta, file: File) -> io::Result<()> {
+        self.state().installed = Some((meta.clone(), file));
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Stored<Option<Snapshot<Loose>>> {
-        Ok(self.state().installed.clone().map(|(meta, file)| Snapshot { meta, snapshot: Box::new(file) }))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Loose, File>>> {
+        Ok(self.state().installed.clone().map(|(meta, snapshot)| Snapshot { meta, snapshot }))
     }
 }
 

@@ -5,16 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::{Cluster, Context, HandlerError, request_fn};
-use cluster_raft::v0_10::Target;
-use cluster_raft::v0_10::openraft::alias::LogIdOf;
-use cluster_raft::v0_10::openraft::network::{RPCOption, RaftNetworkV2};
-use cluster_raft::v0_10::openraft::raft::AppendEntriesRequest;
-#[cfg(openraft_stable)]
-use cluster_raft::v0_10::openraft::raft::AppendError;
-#[cfg(not(openraft_stable))]
-use cluster_raft::v0_10::openraft::raft::{AppendEntriesResponse, StreamAppendError};
-use cluster_raft::v0_10::openraft::testing::log_id;
-use cluster_raft::v0_10::openraft::{Config, Entry, EntryPayload, RaftNetworkFactory, Vote};
+use cluster_raft::Target;
+use cluster_raft::openraft::alias::LogIdOf;
+use cluster_raft::openraft::network::{RPCOption, RaftNetworkV2};
+use cluster_raft::openraft::raft::{AppendEntriesRequest, AppendError};
+use cluster_raft::openraft::testing::log_id;
+use cluster_raft::openraft::{Config, Entry, EntryPayload, RaftNetworkFactory, Vote};
 use cluster_testkit::net::Latency;
 use cluster_testkit::{LinkModel, SimNode, Simulation};
 use futures_util::StreamExt;
@@ -26,8 +22,7 @@ use raft_kv::store::Scratch;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::{Settings, clusters, found, id, patient, replica, store, write};
-use crate::{TIMEOUT, put};
+use crate::{Settings, TIMEOUT, clusters, found, id, patient, put, replica, store, write};
 
 type Append = AppendEntriesRequest<LogTypes>;
 
@@ -95,10 +90,7 @@ impl Script {
         let outcomes = self.b.stream_append(futures_util::stream::iter(appends), RPCOption::new(TIMEOUT)).await;
         let told = outcomes.expect("it begins").map(|outcome| match outcome {
             Ok(Ok(last)) => last.expect("an entry").index.to_string(),
-            #[cfg(openraft_stable)]
             Ok(Err(AppendError::Conflict { log_id, .. })) => format!("conflict at {}", log_id.index),
-            #[cfg(not(openraft_stable))]
-            Ok(Err(StreamAppendError::Conflict(previous))) => format!("conflict at {}", previous.index),
             Ok(Err(other)) => other.to_string(),
             Err(error) => error.to_string(),
         });
@@ -138,33 +130,6 @@ async fn a_conflict_is_reported_unless_the_append_may_have_overtaken_another() {
     assert_eq!(script.run(singly(5..8), overtaken).await, ["5", "6"]);
 }
 
-#[tokio::test]
-#[cfg(not(openraft_stable))]
-async fn an_append_with_the_commit_of_a_later_leader_is_not_sent() {
-    let mut script = Script::new().await;
-    let own = Append { leader_commit: Some(at(4)), ..append(5..6, 0) };
-    let stale = Append { leader_commit: Some(log_id::<LogTypes>(2, id("c"), 6)), ..append(6..7, 0) };
-    assert_eq!(script.run(vec![own, stale], async |asked| asked.next(0).await(Ok(SUCCESS))).await, ["5"]);
-    assert!(script.asked.0.is_empty());
-}
-
-#[tokio::test]
-#[cfg(not(openraft_stable))]
-async fn a_leader_that_may_be_restored_sends_only_what_its_own_disk_has() {
-    let restoring: Settings = |builder| builder.config(Config { enable_leader_restore: Some(true), ..patient() });
-    let Script { mut b, mut asked, _running: (_all, a) } = Script::with(restoring).await;
-    let sent = a.raft().traffic().entries;
-    let member = async {
-        assert_eq!(a.raft().traffic().entries, sent, "its log does not go that far");
-        for _ in 0..10 {
-            write(&a, "k", Vec::new()).await.expect("written");
-        }
-        asked.next(0).await(Ok(SUCCESS));
-    };
-    let both = async { tokio::join!(biased; b.append_entries(append(50..51, 0), RPCOption::new(TIMEOUT)), member).0 };
-    assert_eq!(timeout(TIMEOUT, both).await.expect("an end").expect("answered"), AppendEntriesResponse::Success);
-}
-
 /// It ends without an outcome. The request's own timeout, which is later, would be reported as an error.
 #[tokio::test]
 async fn a_heartbeat_is_given_up_before_the_member_would_stand() {
@@ -174,7 +139,6 @@ async fn a_heartbeat_is_given_up_before_the_member_would_stand() {
 }
 
 #[tokio::test]
-#[cfg(openraft_stable)]
 async fn appends_to_a_silent_member_end_with_the_lead() {
     for stops in [true, false] {
         let mut script = Script::new().await;
@@ -254,10 +218,7 @@ async fn a_single_append_is_answered_when_all_its_parts_are() {
         asked.next(0).await(Ok(SUCCESS));
     };
     let (reply, ()) = tokio::join!(b.append_entries(append(6..10, 400_000), RPCOption::new(TIMEOUT)), member);
-    #[cfg(openraft_stable)]
     assert_eq!(reply.expect("answered"), Ok(Some(at(9))));
-    #[cfg(not(openraft_stable))]
-    assert_eq!(reply.expect("answered"), AppendEntriesResponse::Success);
 }
 
 #[tokio::test]

@@ -25,6 +25,7 @@ mod durable_service;
 mod durable_simulation;
 mod member_keys;
 mod placement;
+mod raft;
 mod recipe_databases;
 mod recipe_history;
 mod recipe_progress;

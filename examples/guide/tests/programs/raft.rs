@@ -1,20 +1,12 @@
 //! A key-value store that Raft replicates.
-#![allow(
-    dead_code,
-    unused_qualifications,
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "a user's program"
-)]
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
 use cluster_manager::{Authority, Channel, Cluster};
-use cluster_raft::RaftId;
-use cluster_raft::v0_10::{RaftBuilder, RaftNode};
-use openraft::ReadPolicy;
+use cluster_raft::openraft::ReadPolicy;
+use cluster_raft::{RaftBuilder, RaftId, RaftNode};
 use raft_kv::change::{Batch, Change, LogTypes, Nothing, Ticket, Write};
 use raft_kv::store::{Machine, Store};
 

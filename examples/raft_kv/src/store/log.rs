@@ -5,9 +5,9 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
-use cluster_raft::v0_10::openraft::alias::{EntryOf, LogIdOf, VoteOf};
-use cluster_raft::v0_10::openraft::storage::{IOFlushed, RaftLogStorage};
-use cluster_raft::v0_10::openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
+use cluster_raft::openraft::alias::{EntryOf, LogIdOf, VoteOf};
+use cluster_raft::openraft::storage::{IOFlushed, RaftLogStorage};
+use cluster_raft::openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
 use redb::{Durability, ReadTransaction, ReadableTable, WriteTransaction};
 
 use super::unsynced::ENTRIES;
@@ -49,19 +49,8 @@ impl Log {
     }
 
     /// Returns once all appended entries are on the disk. Whatever else reads or writes the log there comes after this.
-    pub(super) async fn sync(&self) -> io::Result<()> {
+    async fn sync(&self) -> io::Result<()> {
         self.0.sync().await
-    }
-
-    /// Removes the entries from this index on.
-    pub(super) async fn truncate_from(&self, since: u64) -> io::Result<()> {
-        self.sync().await?;
-        self.0.tail().clear();
-        let truncate = move |transaction: &WriteTransaction| {
-            transaction.open_table(ENTRIES)?.retain_in(since.., |_index, _entry| false)?;
-            Ok(())
-        };
-        self.0.write(Durability::Immediate, truncate).await
     }
 }
 
@@ -97,7 +86,6 @@ impl RaftLogReader<LogTypes> for Log {
 }
 
 /// The committed index is not saved. The last applied entry is, in the same file, and the leader provides the rest.
-/// So a leader that has restarted must be elected again before it reads: `enable_leader_restore` must stay off.
 impl RaftLogStorage<LogTypes> for Log {
     type LogReader = Self;
 
@@ -146,7 +134,13 @@ impl RaftLogStorage<LogTypes> for Log {
     }
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<LogTypes>>) -> io::Result<()> {
-        self.truncate_from(last.next_index()).await
+        self.sync().await?;
+        self.0.tail().clear();
+        let truncate = move |transaction: &WriteTransaction| {
+            transaction.open_table(ENTRIES)?.retain_in(last.next_index().., |_index, _entry| false)?;
+            Ok(())
+        };
+        self.0.write(Durability::Immediate, truncate).await
     }
 
     /// Needs no sync, because the file preserves the order of writes: after a power cut, it contains an older state and

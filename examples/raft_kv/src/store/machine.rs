@@ -4,9 +4,9 @@ use std::io::{self, Seek};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use cluster_raft::v0_10::openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
-use cluster_raft::v0_10::openraft::storage::{EntryResponder, RaftStateMachine};
-use cluster_raft::v0_10::openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use cluster_raft::openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
+use cluster_raft::openraft::storage::{EntryResponder, RaftStateMachine};
+use cluster_raft::openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use futures_util::{Stream, TryStreamExt};
 use redb::{Durability, ReadTransaction, WriteTransaction};
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ use crate::change::{LogTypes, Outcome};
 
 type Membership = StoredMembershipOf<LogTypes>;
 type Meta = SnapshotMetaOf<LogTypes>;
-pub(super) type Snapshot = SnapshotOf<LogTypes, Scratch>;
+type Snapshot = SnapshotOf<LogTypes, Scratch>;
 
 const APPLIED: &str = "applied";
 const MEMBERSHIP: &str = "membership";
@@ -81,7 +81,7 @@ impl Machine {
     }
 
     /// Applies the entries in one transaction, and returns the outcomes of each.
-    pub(super) async fn apply_all(&self, entries: Vec<Entry>) -> io::Result<Vec<Vec<Outcome>>> {
+    async fn apply_all(&self, entries: Vec<Entry>) -> io::Result<Vec<Vec<Outcome>>> {
         let apply = move |transaction: &WriteTransaction| {
             let (mut outcomes, mut seen, mut last) = (Vec::with_capacity(entries.len()), Vec::new(), None);
             let mut tables = state::Tables::open(transaction)?;

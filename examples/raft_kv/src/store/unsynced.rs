@@ -6,7 +6,7 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use cluster_raft::v0_10::openraft::storage::IOFlushed;
+use cluster_raft::openraft::storage::IOFlushed;
 use redb::{Database, TableDefinition, WriteTransaction};
 
 use super::Failure;

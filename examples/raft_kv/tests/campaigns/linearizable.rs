@@ -4,17 +4,14 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::Cluster;
 use cluster_manager::pool::ConnectionConfig;
-use cluster_raft::openraft::Raft;
-use cluster_raft::v0_10::config;
-use cluster_raft::v0_10::openraft::Config;
+use cluster_raft::config;
+use cluster_raft::openraft::{Config, SnapshotPolicy};
 use cluster_testkit::{Nemesis, SimClient, SimNode, Simulation};
 use raft_kv::Failure;
 use raft_kv::change::{Change, Outcome};
 use raft_kv::client::Client;
-use raft_kv::consensus::Consensus;
-use raft_kv::node::{Node, NodeOn, Replica};
+use raft_kv::node::Replica;
 use raft_kv::protocol::{Answer, Asked, Operation};
 use tokio::time::Instant;
 
@@ -29,7 +26,7 @@ const KEYS: u64 = 3;
 
 /// Bugs that are typical of such stores. Each must be found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Planted {
+enum Planted {
     Nothing,
     /// Every node answers reads from its own state.
     StaleReads,
@@ -37,8 +34,6 @@ pub(crate) enum Planted {
     DoubleApplies,
     /// Synced data is not really on the disk.
     LostSyncs,
-    /// A leader that has restarted goes on in its term, and relies on openraft's own check for its reads.
-    ReadsBeforeRecovery,
 }
 
 /// One clock for the history of all nodes and clients.
@@ -52,13 +47,13 @@ impl Clock {
 }
 
 /// A node of the store, restarted whenever its disk has failed.
-async fn serve(node: SimNode, planted: Planted) -> Result<(), Failure> {
+async fn serve(node: SimNode, config: Config, planted: Planted) -> Result<(), Failure> {
     let syncs = if planted == Planted::LostSyncs { Syncs::Forgotten } else { Syncs::Kept };
     let cluster = node.start(node.builder()).await?;
     loop {
         let started = async {
             let store = store_of(&node, syncs).await?;
-            let serving = Replica::start(&cluster, &store).await?;
+            let serving = Replica::start_as(&cluster, &store, |group| group.config(config.clone())).await?;
             serving.found(&node.names()).await?;
             Ok::<_, Failure>(serving)
         };
@@ -117,7 +112,7 @@ async fn use_it(client: SimClient, planted: Planted, until: Duration) -> Result<
 }
 
 /// Adds the clients, and the checks of what they have seen.
-pub(crate) fn used(world: Simulation, planted: Planted, until: Duration) -> Simulation {
+fn used(world: Simulation, planted: Planted, until: Duration) -> Simulation {
     let mut world = world
         .sharing(History::default)
         .sharing(Clock::default)
@@ -133,7 +128,7 @@ pub(crate) fn used(world: Simulation, planted: Planted, until: Duration) -> Simu
 }
 
 fn world(planted: Planted) -> Simulation {
-    used(Simulation::new(NODES).system(move |node| serve(node, planted)), planted, 60 * S)
+    used(Simulation::new(NODES).system(move |node| serve(node, config(), planted)), planted, 60 * S)
 }
 
 /// Random faults that affect some of the nodes at a time.
@@ -152,14 +147,9 @@ fn power_cuts(planted: Planted) -> Simulation {
     world.then_quiet(30 * S)
 }
 
-#[derive(Debug, Clone, Copy)]
-enum Openraft {
-    V0_9,
-    V0_10,
-}
-
-async fn read<R: Consensus>(serving: &NodeOn<R>, key: String) -> Option<Option<Bytes>> {
-    match serving.answer(Asked { operation: Operation::Get(key), forwarded: true }).await {
+async fn read(serving: &Replica, key: String, planted: Planted) -> Option<Option<Bytes>> {
+    let operation = if planted == Planted::StaleReads { Operation::Peek(key) } else { Operation::Get(key) };
+    match serving.answer(Asked { operation, forwarded: true }).await {
         Ok(Answer::Value(value)) => Some(value),
         _ => None,
     }
@@ -167,22 +157,25 @@ async fn read<R: Consensus>(serving: &NodeOn<R>, key: String) -> Option<Option<B
 
 /// Serves before the node has found the others, and reads every key as soon as it can, unless another node leads: a
 /// client would need longer to find the leader.
-async fn read_at_once<R: Consensus, F: Future<Output = Option<Option<Bytes>>>>(
-    (node, cluster): (&SimNode, &Cluster),
-    serving: &NodeOn<R>,
-    read: impl Fn(String) -> F,
-) -> Result<(), Failure> {
+async fn serve_and_read(node: SimNode, planted: Planted) -> Result<(), Failure> {
+    let node = &node;
+    let cluster = node.start_alone(node.builder())?;
+    let store = store_of(node, Syncs::Kept).await?;
+    // Left open, as in openraft's own defaults.
+    let config = Config { enable_leader_restore: None, ..config() };
+    let serving = &Replica::start_as(&cluster, &store, |group| group.config(config)).await?;
     serving.found(&node.names()).await?;
     let join = async {
         let seeds: Vec<_> = node.seeds().iter().cloned().chain(cluster.remembered()).collect();
         if seeds.is_empty() { Ok(()) } else { cluster.join_retrying(seeds).await.map(drop) }
     };
-    let (history, clock, read) = (&node.shared::<History>(), &node.shared::<Clock>(), &read);
+    let history = &node.shared::<History>();
+    let clock = &node.shared::<Clock>();
     let reads = (0..KEYS).map(|key| async move {
         let key = format!("key-{key}");
-        while serving.raft().leader().is_none_or(|leader| leader == serving.raft().id()) {
+        while serving.leader().is_none_or(|leader| leader == serving.raft().id()) {
             let called = clock.now();
-            if let Some(value) = read(key.clone()).await {
+            if let Some(value) = read(serving, key.clone(), planted).await {
                 return history.note(CLIENTS + node.index(), (called, Some(clock.now())), &key, Said::Read(value));
             }
             node.sleep(S / 100).await;
@@ -192,32 +185,8 @@ async fn read_at_once<R: Consensus, F: Future<Output = Option<Option<Bytes>>>>(
     Err(serving.failed().await.into())
 }
 
-async fn serve_and_read(node: SimNode, version: Openraft, planted: Planted) -> Result<(), Failure> {
-    let (cluster, is_planted) = (node.start_alone(node.builder())?, planted == Planted::ReadsBeforeRecovery);
-    let store = store_of(&node, Syncs::Kept).await?;
-    match version {
-        Openraft::V0_9 => {
-            let serving = &Node::start(&cluster, &store).await?;
-            let read = |key| async move {
-                if !is_planted {
-                    return read(serving, key).await;
-                }
-                Raft::ensure_linearizable(serving.raft()).await.ok()?;
-                serving.machine().get(key).await.ok()
-            };
-            read_at_once((&node, &cluster), serving, read).await
-        }
-        Openraft::V0_10 => {
-            // Left open, as in openraft's own defaults, it must be off.
-            let config = Config { enable_leader_restore: is_planted.then_some(true), ..config() };
-            let serving = Replica::start_as(&cluster, &store, |group| group.config(config)).await?;
-            read_at_once((&node, &cluster), &serving, |key| read(&serving, key)).await
-        }
-    }
-}
-
 /// All of three nodes lose power at once, three times, and come back in any order.
-fn reads_after_power_cuts(version: Openraft, planted: Planted) -> Simulation {
+fn reads_after_power_cuts(planted: Planted) -> Simulation {
     let cut = async |nemesis: Nemesis| {
         let mut draws = nemesis.rng("power");
         for _ in 0..3 {
@@ -233,34 +202,25 @@ fn reads_after_power_cuts(version: Openraft, planted: Planted) -> Simulation {
         }
         Ok::<_, Failure>(())
     };
-    let world = Simulation::new(3).system(move |node| serve_and_read(node, version, planted));
-    used(world.nemesis(S..13 * S, cut).then_quiet(10 * S), planted, 14 * S)
+    let world = Simulation::new(3).system(move |node| serve_and_read(node, planted));
+    // The mistake is planted only in the nodes' own reads.
+    used(world.nemesis(S..13 * S, cut).then_quiet(10 * S), Planted::Nothing, 14 * S)
 }
 
 #[test]
 fn reads_straight_after_a_power_cut_are_up_to_date() {
-    reads_after_power_cuts(Openraft::V0_10, Planted::Nothing).named("raft_kv at dawn").seeds(0..2).run();
+    reads_after_power_cuts(Planted::Nothing).named("raft_kv at dawn").seeds(0..2).run();
 }
 
 #[test]
-fn on_openraft_0_9_reads_are_up_to_date_too() {
-    reads_after_power_cuts(Openraft::V0_9, Planted::Nothing).named("raft_kv on 0.9 at dawn").seeds(0..2).run();
-}
-
-#[test]
-fn a_read_before_the_leader_has_recovered_is_found() {
-    // Stable openraft never lets a leader go on in its term, so there the mistake cannot be made.
-    let alpha = (env!("CARGO_PKG_NAME") == "raft_kv").then_some(Openraft::V0_10);
-    for version in [Openraft::V0_9].into_iter().chain(alpha) {
-        let world = reads_after_power_cuts(version, Planted::ReadsBeforeRecovery);
-        let how = found(&world.named(&format!("raft_kv too early on {version:?}")).seeds(0..2));
-        assert!(how.contains("it is one store"), "{how}");
-    }
+fn a_read_before_the_node_has_recovered_is_found() {
+    let how = found(&reads_after_power_cuts(Planted::StaleReads).named("raft_kv too early").seeds(0..2));
+    assert!(how.contains("it is one store"), "{how}");
 }
 
 #[test]
 fn a_seed_gives_the_same_run_again() {
-    let world = reads_after_power_cuts(Openraft::V0_10, Planted::Nothing).named("raft_kv twice").seeds(0..1);
+    let world = reads_after_power_cuts(Planted::Nothing).named("raft_kv twice").seeds(0..1);
     world.try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
@@ -270,6 +230,28 @@ fn it_is_one_store_whatever_happens_to_its_nodes() {
     // cleanly. Seed 418: two returning nodes declared a member failed after two seconds of silence, because they
     // ignored what the others had heard.
     storm(Planted::Nothing).named("raft_kv").seeds((0..4).chain([17, 418])).run();
+}
+
+/// It takes snapshots so often that a node that was away needs one.
+fn short_logs(nodes: usize) -> Simulation {
+    let snapshot_policy = SnapshotPolicy::LogsSinceLast(20);
+    let config = Config { snapshot_policy, max_in_snapshot_log_to_keep: 2, ..config() };
+    Simulation::new(nodes).system(move |node| serve(node, config.clone(), Planted::Nothing))
+}
+
+#[test]
+fn it_is_one_store_through_rolling_restarts_with_snapshots() {
+    let mut world = short_logs(3);
+    for (turn, node) in (1..).zip([0, 1, 2, 0, 1, 2]) {
+        world = world.restart(4 * turn * S..(4 * turn + 2) * S, node);
+    }
+    used(world.then_quiet(10 * S), Planted::Nothing, 30 * S).named("raft_kv restarted").seeds(0..1).run();
+}
+
+#[test]
+fn it_is_one_store_with_snapshots_whatever_happens() {
+    let world = short_logs(NODES).swarm(5 * S..35 * S).then_quiet(20 * S);
+    used(world, Planted::Nothing, 50 * S).named("raft_kv with snapshots").seeds(0..1).run();
 }
 
 #[test]

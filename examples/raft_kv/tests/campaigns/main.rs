@@ -4,7 +4,6 @@ mod disk;
 mod history;
 mod linearizable;
 mod scheduler;
-mod upgrade;
 
 /// Simulated worlds run faster with it.
 #[global_allocator]

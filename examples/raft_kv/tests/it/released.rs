@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use cluster_manager::Cluster;
 use cluster_manager::state_file::{Loaded, StateFile};
-use cluster_raft::v0_10::openraft::RaftLogReader;
+use cluster_raft::openraft::RaftLogReader;
 use raft_kv::node::Replica;
 use raft_kv::protocol::{Answer, Asked, Operation};
 use raft_kv::store::Store;
 
+/// It was written through openraft 0.9.
 #[tokio::test]
 async fn the_data_of_0_2_0_opens() {
     assert_opens("0.2.0").await;
@@ -30,8 +31,6 @@ async fn assert_opens(release: &str) {
     let members = StateFile::new(dir.path().join("members.json"), "prod".parse().unwrap(), "a".parse().unwrap());
     assert_eq!(members.load().expect("it is read"), Loaded::Peers(Vec::new()));
     let store = Store::open(dir.path()).expect("it opens");
-    let old = cluster_raft::openraft::RaftLogReader::try_get_log_entries(&mut store.halves().0, 0..).await;
-    assert_eq!(old.expect("openraft 0.9 reads the log too").len(), 9);
     // The members, the leader's first entry, and seven changes.
     assert_eq!(store.halves().0.try_get_log_entries(0..).await.expect("the log is read").len(), 9);
     let vote = store.halves().0.read_vote().await.expect("the vote is read");

@@ -1,60 +1,47 @@
-//! Runs openraft's own test suite on the log and the state machine. The tests on openraft 0.9 reach the same code,
-//! through `store/compat.rs`.
+//! Runs openraft's own test suite on the log and the state machine, and checks what that suite leaves open.
 
 use cluster_raft::RaftId;
-use cluster_raft::openraft::storage::{RaftLogStorageExt, RaftStateMachine};
-use cluster_raft::openraft::testing::{StoreBuilder, Suite, log_id};
+use cluster_raft::openraft::alias::{EntryOf, LogIdOf};
+use cluster_raft::openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
+use cluster_raft::openraft::testing::log::{StoreBuilder, Suite};
+use cluster_raft::openraft::testing::log_id;
+use cluster_raft::openraft::type_config::TypeConfigExt;
 use cluster_raft::openraft::{Entry, EntryPayload, RaftLogReader, RaftSnapshotBuilder, StorageError};
-use cluster_raft::v0_10::openraft as new;
-use futures_util::FutureExt;
-use raft_kv::change::{Batch, Change, LogTypes, Ticket, Types, Write};
+use futures_util::{FutureExt, stream};
+use raft_kv::change::{Batch, Change, LogTypes, Ticket, Write};
 use raft_kv::store::{Log, Machine, Store};
 use tempfile::TempDir;
 
-struct OnDisk;
+enum Place {
+    Disk,
+    Memory,
+}
 
-impl StoreBuilder<Types, Log, Machine, TempDir> for OnDisk {
-    async fn build(&self) -> Result<(TempDir, Log, Machine), StorageError<RaftId>> {
+impl StoreBuilder<LogTypes, Log, Machine, TempDir> for Place {
+    async fn build(&self) -> Result<(TempDir, Log, Machine), StorageError<LogTypes>> {
         let dir = tempfile::tempdir().expect("a directory");
-        let (log, machine) = Store::open(dir.path()).expect("a store").halves();
-        Ok((dir, log, machine))
-    }
-}
-
-struct InMemory;
-
-impl StoreBuilder<Types, Log, Machine> for InMemory {
-    async fn build(&self) -> Result<((), Log, Machine), StorageError<RaftId>> {
-        let (log, machine) = Store::over(redb::backends::InMemoryBackend::new()).expect("a store").halves();
-        Ok(((), log, machine))
-    }
-}
-
-struct Either {
-    on_disk: bool,
-}
-
-impl new::testing::log::StoreBuilder<LogTypes, Log, Machine, TempDir> for Either {
-    async fn build(&self) -> Result<(TempDir, Log, Machine), new::StorageError<LogTypes>> {
-        let dir = tempfile::tempdir().expect("a directory");
-        let store =
-            if self.on_disk { Store::open(dir.path()) } else { Store::over(redb::backends::InMemoryBackend::new()) };
+        let store = match self {
+            Self::Disk => Store::open(dir.path()),
+            Self::Memory => Store::over(redb::backends::InMemoryBackend::new()),
+        };
         let (log, machine) = store.expect("a store").halves();
         Ok((dir, log, machine))
     }
 }
 
-#[tokio::test]
-async fn the_store_is_what_openraft_0_10_needs() {
-    for on_disk in [true, false] {
-        Box::pin(new::testing::log::Suite::test_all(Either { on_disk })).await.expect("it keeps its promises");
-    }
+fn id(index: u64) -> LogIdOf<LogTypes> {
+    log_id::<LogTypes>(1, RaftId::from(1), index)
 }
 
-#[test]
-fn the_store_is_what_raft_needs() {
-    Suite::test_all(OnDisk).expect("kept on the disk");
-    Suite::test_all(InMemory).expect("kept in memory");
+fn blank(index: u64) -> EntryOf<LogTypes> {
+    Entry { log_id: id(index), payload: EntryPayload::Blank }
+}
+
+#[tokio::test]
+async fn the_store_is_what_raft_needs() {
+    for place in [Place::Disk, Place::Memory] {
+        Box::pin(Suite::test_all(place)).await.expect("it keeps its promises");
+    }
 }
 
 /// Without a limit, a new leader reads hundreds of megabytes for each append, and is replaced before it sends one.
@@ -63,7 +50,7 @@ async fn entries_for_one_append_are_read_up_to_a_mebibyte() {
     let (mut log, _machine) = Store::over(redb::backends::InMemoryBackend::new()).expect("a store").halves();
     let entry = |(index, len): (u64, usize)| {
         let write = Write { ticket: Ticket::default(), change: Change::Put("k".to_owned(), vec![7; len].into()) };
-        Entry { log_id: log_id(1, RaftId::from(1), index), payload: EntryPayload::Normal(Batch(vec![write])) }
+        Entry { log_id: id(index), payload: EntryPayload::Normal(Batch(vec![write])) }
     };
     log.blocking_append((0..).zip([2_000_000, 400_000, 400_000, 400_000, 10, 10]).map(entry)).await.expect("written");
     for (start, wanted) in [(0, &[0][..]), (1, &[1, 2, 3]), (3, &[3, 4, 5])] {
@@ -100,12 +87,12 @@ fn a_snapshot_that_took_long_to_build_does_not_replace_a_later_one() {
     // With one thread for the disk, its work is done in the order in which it was asked for.
     let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().expect("a runtime");
     runtime.block_on(async {
-        let blank = |index| Entry { log_id: log_id(1, RaftId::from(1), index), payload: EntryPayload::Blank };
-        let (_dir, _log, mut leader) = OnDisk.build().await.expect("a store");
-        leader.apply([blank(0), blank(1)]).await.expect("applied");
+        let blanks = |count| stream::iter((0..count).map(|index| Ok((blank(index), None))));
+        let (_dir, _log, mut leader) = Place::Disk.build().await.expect("a store");
+        leader.apply(blanks(2)).await.expect("applied");
         let later = leader.build_snapshot().await.expect("built");
-        let (_dir, _log, mut machine) = OnDisk.build().await.expect("a store");
-        machine.apply([blank(0)]).await.expect("applied");
+        let (_dir, _log, mut machine) = Place::Disk.build().await.expect("a store");
+        machine.apply(blanks(1)).await.expect("applied");
 
         let (open, gate) = std::sync::mpsc::sync_channel::<()>(0);
         let busy = tokio::task::spawn_blocking(move || gate.recv());
@@ -114,7 +101,7 @@ fn a_snapshot_that_took_long_to_build_does_not_replace_a_later_one() {
         assert!((&mut building).now_or_never().is_none());
         drop((open, busy));
         machine.install_snapshot(&later.meta, later.snapshot).await.expect("installed");
-        assert_eq!(building.await.expect("built").meta.last_log_id, Some(blank(0).log_id));
+        assert_eq!(building.await.expect("built").meta.last_log_id, Some(id(0)));
         assert_eq!(machine.get_current_snapshot().await.expect("read").expect("there is one").meta, later.meta);
     });
 }
@@ -122,20 +109,16 @@ fn a_snapshot_that_took_long_to_build_does_not_replace_a_later_one() {
 /// The only thread for the disk is kept busy, so no sync can have run. A copy of the file is what a kill would leave.
 #[test]
 fn appended_entries_are_read_at_once_and_reported_only_when_they_are_on_the_disk() {
-    use new::storage::{IOFlushed, RaftLogStorage};
-    use new::type_config::TypeConfigExt;
     let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().expect("a runtime");
     runtime.block_on(async {
         let [dir, copy] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
         let (mut log, _machine) = Store::open(dir.path()).expect("a store").halves();
-        let id = |index| new::testing::log_id::<LogTypes>(1, RaftId::from(1), index);
-        let blank = |index| new::Entry { log_id: id(index), payload: new::EntryPayload::Blank };
         let (open, gate) = std::sync::mpsc::sync_channel::<()>(0);
         let busy = tokio::task::spawn_blocking(move || gate.recv());
         let (tell, mut flushed) = LogTypes::oneshot();
         log.append([blank(0)], IOFlushed::noop()).await.expect("appended");
         log.append([blank(1), blank(2)], IOFlushed::signal(tell)).await.expect("appended");
-        assert_eq!(new::RaftLogReader::try_get_log_entries(&mut log, 0..3).await.expect("read").len(), 3);
+        assert_eq!(log.try_get_log_entries(0..3).await.expect("read").len(), 3);
         assert!((&mut flushed).now_or_never().is_none());
 
         drop((open, busy));

@@ -9,6 +9,7 @@
 
 #[path = "../campaigns/history.rs"]
 mod history;
+mod roll;
 mod store;
 mod users;
 

@@ -4,10 +4,14 @@ use std::fs::{DirEntry, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use cluster_manager::Pki;
+use cluster_manager::pool::identity::Role;
+use cluster_manager::pool::{ConnectionConfig, ConnectionManager};
 use cluster_testkit::lan::Lan;
+use raft_kv::client::Client;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
@@ -18,11 +22,16 @@ const DISK_KIB: u32 = 512 * 1024;
 /// How long a process may take to start or to stop.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The program of this version.
+pub(crate) const TODAY: &str = env!("CARGO_BIN_EXE_raft_kv");
+
 pub(crate) struct Store {
     pub(crate) lan: Lan,
     pub(crate) dir: tempfile::TempDir,
     /// The nodes by place, starting at 1.
     nodes: Vec<Option<Child>>,
+    /// The program that each place runs when it next starts.
+    pub(crate) programs: Vec<PathBuf>,
 }
 
 fn run(program: &str, args: &[&str]) {
@@ -33,10 +42,16 @@ fn run(program: &str, args: &[&str]) {
 impl Store {
     /// Starts a group of `size` nodes.
     pub(crate) async fn start(size: usize) -> Self {
+        Self::start_on(size, Path::new(TODAY)).await
+    }
+
+    /// Starts a group of `size` nodes that run this program.
+    pub(crate) async fn start_on(size: usize, program: &Path) -> Self {
         let (lan, dir) = (Lan::new(size), tempfile::tempdir().expect("a directory"));
         let now = UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
         Pki::new(dir.path().join("pki")).init("test".parse().expect("a name"), now).expect("an authority");
-        let mut store = Self { lan, dir, nodes: (0..=size).map(|_| None).collect() };
+        let programs = vec![program.to_owned(); size + 1];
+        let mut store = Self { lan, dir, nodes: (0..=size).map(|_| None).collect(), programs };
         for node in 1..=size {
             let disk = store.disk(node);
             std::fs::create_dir(&disk).expect("a directory");
@@ -67,7 +82,7 @@ impl Store {
         let others = others.collect::<Vec<_>>().join(",");
         let log = File::options().create(true).append(true).open(self.log(node)).expect("a log");
         let mut command = Command::from(Lan::on(node));
-        command.arg(env!("CARGO_BIN_EXE_raft_kv"));
+        command.arg(&self.programs[node]);
         command.args(["serve", "--name", &format!("n{node}"), "--bind", &Self::addr(node), "--voters", &names]);
         command.arg("--pki").arg(self.dir.path().join("pki")).arg("--data").arg(self.disk(node));
         if !others.is_empty() {
@@ -91,6 +106,26 @@ impl Store {
     pub(crate) fn kill(&mut self, node: usize) {
         self.signal(node, Signal::KILL);
         self.nodes[node] = None;
+    }
+
+    /// Ends a node with this signal, and waits until its store is closed.
+    pub(crate) async fn stop(&mut self, node: usize, signal: Signal) {
+        self.signal(node, signal);
+        let mut process = self.nodes[node].take().expect("it ran");
+        let status = tokio::time::timeout(TIMEOUT, process.wait()).await.expect("it ends").expect("it is a child");
+        assert!(status.success() || signal == Signal::KILL, "n{node}: {status}");
+    }
+
+    /// A client that knows only these nodes.
+    pub(crate) async fn client(&self, nodes: impl IntoIterator<Item = usize>) -> Client {
+        let role = Role::Client("users".parse().expect("a name"));
+        let now = UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
+        let credentials = Pki::new(self.dir.path().join("pki")).load_or_issue(role, now).expect("credentials");
+        let hosts = nodes.into_iter().map(Self::addr);
+        let connections = ConnectionManager::start(&credentials, ConnectionConfig::new(hosts)).await.expect("a client");
+        // Shared, so that no two clients have the same ticket.
+        static TICKETS: AtomicU64 = AtomicU64::new(1);
+        Client::new(connections, Duration::from_secs(10), || TICKETS.fetch_add(1, Ordering::Relaxed))
     }
 
     pub(crate) fn pause(&self, node: usize) {

@@ -2,12 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster_manager::Pki;
-use cluster_manager::pool::identity::Role;
-use cluster_manager::pool::{ConnectionConfig, ConnectionManager};
 use outside_tools::wait::{self, ensure};
 use raft_kv::change::{Change, Outcome};
 use raft_kv::client::Client;
@@ -43,13 +40,7 @@ pub(crate) struct Users {
 
 impl Users {
     pub(crate) async fn start(store: &Store) -> Self {
-        let role = Role::Client("users".parse().expect("a name"));
-        let now = UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
-        let credentials = Pki::new(store.dir.path().join("pki")).load_or_issue(role, now).expect("credentials");
-        let hosts = (1..=store.lan.size()).map(Store::addr);
-        let connections = ConnectionManager::start(&credentials, ConnectionConfig::new(hosts)).await.expect("a client");
-        let tickets = AtomicU64::new(1);
-        let client = Client::new(connections, Duration::from_secs(10), move || tickets.fetch_add(1, Ordering::Relaxed));
+        let client = store.client(1..=store.lan.size()).await;
         client.change(Change::Delete("nothing".to_owned())).await.expect("a leader is elected");
         let inner = Arc::new(Inner {
             store: client,

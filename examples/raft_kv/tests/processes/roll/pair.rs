@@ -1,82 +1,159 @@
-//! A member on the alpha in a group with one on stable openraft. No program can have both, so the alpha is a process of
-//! `raft_kv`, whose path is in `RAFT_KV_ALPHA`.
+//! A node of this version in the test's own process, and one of 0.9.0. Both vote, so every write and every election
+//! needs both. No timeout starts an election at the first one, so its lead moves only by a handover.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::net::SocketAddr;
 use std::time::UNIX_EPOCH;
 
+use bytes::Bytes;
 use cluster_manager::{Cluster, Pki, Profile};
+use cluster_raft::openraft::Config;
+use cluster_raft::openraft::async_runtime::WatchReceiver;
+use cluster_raft::{Encoding, RaftId};
+use cluster_testkit::lan::Lan;
+use futures_util::future::try_join_all;
+use outside_tools::stage::{TIMEOUT, checked, until};
+use outside_tools::wait::{self, bounded, ensure};
 use raft_kv::Failure;
-use raft_kv::change::{Change, Nothing, Ticket, Write};
+use raft_kv::change::{Batch, Change, Nothing, Ticket, Write};
 use raft_kv::node::Replica;
 use raft_kv::protocol::{Answer, Asked, Operation};
 use raft_kv::store::Store;
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::process::Command;
-use tokio::time::timeout;
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
 
-use super::mixed::purged;
-use super::{found, has, id, patient, replica, write};
-use crate::{TIMEOUT, until};
+use super::{LOOK, ON_OPENRAFT_0_9, ON_STABLE, ON_THE_ALPHA, released};
 
-fn now() -> u64 {
-    UNIX_EPOCH.elapsed().expect("after 1970").as_secs()
+const ENCODINGS: [Encoding; 2] = [Encoding::Auto, Encoding::MessagePack];
+
+fn id(name: &str) -> RaftId {
+    name.parse().expect("a name")
 }
 
-async fn member(pki: &Pki, name: &str) -> Result<Cluster, Failure> {
-    let credentials = pki.load_or_issue(&name.parse()?, now())?;
-    let addr: std::net::SocketAddr = "127.0.0.1:0".parse()?;
-    Ok(Cluster::builder(credentials, Profile::Lan).bind(addr).start().await?)
+fn put(key: &str, value: Vec<u8>) -> Write {
+    Write { ticket: Ticket::default(), change: Change::Put(key.to_owned(), value.into()) }
 }
 
-/// Runs "b" on the alpha. It follows, takes the lead, answers with its value of "k", writes `next`, and hands back.
-async fn visit_of_the_alpha(dir: &Path, a: &Replica, held: &[u8], next: u8) -> Result<(), Failure> {
-    let program = std::env::var_os("RAFT_KV_ALPHA").ok_or("RAFT_KV_ALPHA is not set: use `cargo xtask stable`")?;
-    let seed = a.raft().cluster().ok_or("no cluster")?.local_addr().to_string();
-    let args = ["serve", "--name", "b", "--pki", "pki", "--data", "b", "--bind", "127.0.0.1:0", "--join", &seed];
-    let mut b = Command::new(program).args(args).current_dir(dir).kill_on_drop(true).spawn()?;
-    a.raft().add_learner(id("b"), Nothing::new(), true).await?;
-    a.raft().change_membership(BTreeSet::from([id("a"), id("b")]), true).await?;
+fn large() -> Vec<u8> {
+    vec![7; 3_000_000]
+}
 
-    assert_eq!(a.raft().hand_over().await, Some(id("b")));
-    let ask = |operation| a.answer(Asked { operation, forwarded: false });
-    let held = Answer::Value(Some(held.to_vec().into()));
-    until("b has the value", async || ask(Operation::Get("k".into())).await.is_ok_and(|value| value == held)).await;
-    let put = Write { ticket: Ticket::default(), change: Change::Put("k".into(), vec![next].into()) };
-    until("b writes", async || ask(Operation::Write(put.clone())).await.is_ok()).await;
-    has(a, "k", &[next]).await;
+/// "a" runs this version and leads. "b" runs 0.9.0, and has got the large value of "k" in a snapshot.
+struct Pair {
+    a: Replica,
+    b: Child,
+    cluster: Cluster,
+    _dir: TempDir,
+}
 
-    let pid = b.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?)).ok_or("b has ended")?;
-    kill_process(pid, Signal::TERM)?;
-    assert!(b.wait().await?.success());
-    assert_eq!(a.status().leader, Some(id("a")));
+impl Pair {
+    async fn start(program: &str, encoding: Encoding) -> Result<Self, Failure> {
+        let dir = tempfile::tempdir()?;
+        let now = UNIX_EPOCH.elapsed()?.as_secs();
+        let pki = Pki::new(dir.path().join("pki"));
+        pki.init("test".parse()?, now)?;
+        let credentials = pki.load_or_issue(&"a".parse()?, now)?;
+        let addr: SocketAddr = "127.0.0.1:0".parse()?;
+        let cluster = Cluster::builder(credentials, Profile::Lan).bind(addr).start().await?;
+        let store = Store::over(redb::backends::InMemoryBackend::new())?;
+        let config = Config { election_timeout_min: 60_000, election_timeout_max: 61_000, ..cluster_raft::config() };
+        let a =
+            Replica::start_as(&cluster, &store, |group| group.config(config).early_elections(false).encoding(encoding))
+                .await?;
+        a.found(&[cluster.node().clone()]).await?;
+        until("it leads", || a.status().applied >= 1).await;
+
+        let raft = a.raft();
+        let last = raft.client_write(Batch(vec![put("k", large())])).await?.log_id.index;
+        until("it is applied", || a.status().applied == last).await;
+        raft.trigger().snapshot().await?;
+        until("there is a snapshot", || raft.metrics().borrow_watched().snapshot.is_some()).await;
+        raft.trigger().purge_log(last).await?;
+        until("the log is gone", || a.status().purged == last).await;
+
+        let seed = cluster.local_addr().to_string();
+        let args = ["serve", "--name", "b", "--pki", "pki", "--data", "b", "--bind", "127.0.0.1:0", "--join", &seed];
+        let b = Command::new(released(program)).args(args).current_dir(dir.path()).kill_on_drop(true).spawn()?;
+        bounded(TIMEOUT, "b learns", raft.add_learner(id("b"), Nothing::new(), true)).await?;
+        bounded(TIMEOUT, "b votes", raft.change_membership(BTreeSet::from([id("a"), id("b")]), true)).await?;
+        assert_eq!(raft.traffic().snapshots_sent, 1);
+        let pair = Self { a, b, cluster, _dir: dir };
+        pair.until_has("b", "k", large()).await;
+        Ok(pair)
+    }
+
+    async fn until_has(&self, node: &str, key: &str, value: Vec<u8>) {
+        let wanted = Some(Bytes::from(value));
+        let peek = Asked { operation: Operation::Peek(key.to_owned()), forwarded: true };
+        wait::until(TIMEOUT, LOOK, async || {
+            let answer = match node {
+                "a" => self.a.answer(peek.clone()).await,
+                _ => self.cluster.ask(&node.parse().expect("a name"), &peek, TIMEOUT).await.expect("it runs").outcome,
+            };
+            ensure(answer == Ok(Answer::Value(wanted.clone())), format!("{node} has the value of {key}"))
+        })
+        .await;
+    }
+
+    /// Writes through "a" at whichever node leads.
+    async fn write(&self, value: u8) {
+        let write = Asked { operation: Operation::Write(put("k", vec![value])), forwarded: false };
+        wait::until(TIMEOUT, LOOK, async || self.a.answer(write.clone()).await).await;
+        self.until_has("a", "k", vec![value]).await;
+        self.until_has("b", "k", vec![value]).await;
+    }
+
+    async fn stop_b(&mut self) -> Result<(), Failure> {
+        let pid = self.b.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?)).ok_or("b has ended")?;
+        kill_process(pid, Signal::TERM)?;
+        assert!(bounded(TIMEOUT, "b ends", self.b.wait()).await?.success());
+        Ok(())
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs the released programs: cargo xtask suite roll"]
+async fn the_lead_is_handed_to_0_9_0_and_back() -> Result<(), Failure> {
+    let _loopback = Lan::new(0);
+    for program in [ON_STABLE, ON_THE_ALPHA] {
+        for encoding in ENCODINGS {
+            let mut pair = Pair::start(program, encoding).await?;
+            assert_eq!(bounded(TIMEOUT, "a hands over", pair.a.raft().hand_over()).await, Some(id("b")), "{program}");
+            pair.write(1).await;
+            pair.stop_b().await?;
+            assert_eq!(pair.a.leader(), Some(id("a")), "{program}");
+        }
+    }
+    checked(
+        2,
+        "0.9.0 on stable openraft and on the alpha takes a snapshot in either encoding, and the lead, and hands back",
+    );
     Ok(())
 }
 
-/// Once "b" votes, every write and every election needs both members.
 #[tokio::test]
-async fn a_member_goes_from_the_alpha_to_stable_openraft_and_back() -> Result<(), Failure> {
-    let dir = tempfile::tempdir()?;
-    let pki = Pki::new(dir.path().join("pki"));
-    pki.init("test".parse()?, now())?;
-    let first = member(&pki, "a").await?;
-    let a = replica(&first, |builder| builder.config(patient()).early_elections(false)).await;
-    found(&a, std::slice::from_ref(&first)).await;
-    purged(&a).await;
-    timeout(2 * TIMEOUT, visit_of_the_alpha(dir.path(), &a, &vec![7; 3_000_000], 1)).await??;
-    assert!(a.raft().traffic().snapshots_sent > 0);
-
-    let data = dir.path().join("b");
-    let second = member(&pki, "b").await?;
-    second.join([first.local_addr()]).await?;
-    let b = Replica::start_as(&second, &Store::open(&data)?, |builder| builder.config(patient())).await?;
-    has(&b, "k", &[1]).await;
-    until("a writes", async || write(&a, "k", vec![2]).await.is_ok()).await;
-    has(&b, "k", &[2]).await;
-    b.stop().await;
-    second.shutdown(TIMEOUT).await;
-    drop((b, second));
-    until("the store is closed", async || Store::open(&data).is_ok()).await;
-
-    timeout(2 * TIMEOUT, visit_of_the_alpha(dir.path(), &a, &[2], 3)).await?
+#[ignore = "needs the released programs: cargo xtask suite roll"]
+async fn openraft_0_9_gets_appends_one_at_a_time_and_no_handover() -> Result<(), Failure> {
+    let _loopback = Lan::new(0);
+    for encoding in ENCODINGS {
+        let mut pair = Pair::start(ON_OPENRAFT_0_9, encoding).await?;
+        let raft = pair.a.raft();
+        let failures = raft.traffic().failures;
+        let writer = async |writer: u8| {
+            for round in 0..10 {
+                raft.client_write(Batch(vec![put(&writer.to_string(), vec![round])])).await?;
+            }
+            Ok::<_, Failure>(())
+        };
+        bounded(TIMEOUT, "eight clients write", try_join_all((0..8).map(writer))).await?;
+        pair.until_has("b", "7", vec![9]).await;
+        assert_eq!(raft.traffic().failures, failures);
+        assert_eq!(bounded(TIMEOUT, "a declines", raft.hand_over()).await, None);
+        pair.write(1).await;
+        assert_eq!(pair.a.leader(), Some(id("a")));
+        pair.stop_b().await?;
+    }
+    checked(2, "0.9.0 on openraft 0.9 takes a snapshot and appends in either encoding, and is not handed the lead");
+    Ok(())
 }
