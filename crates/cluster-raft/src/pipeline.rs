@@ -53,9 +53,6 @@ struct Flight<C: RaftTypeConfig> {
     len: usize,
     /// It was sent while entries were in flight.
     behind: bool,
-    /// Its success must not be passed on. The alpha matches replies by their last entry, so it would take this one for
-    /// the reply to the empty append that it made next, and believe that it still led then. A read could be stale.
-    unreported: bool,
 }
 
 pub(crate) struct Pipeline<'a, C: RaftTypeConfig> {
@@ -115,15 +112,13 @@ impl<'a, C: RaftTypeConfig<NodeId = RaftId>> Pipeline<'a, C> {
                 Some(Step::Taken(Some(request))) => self.hold(request),
                 Some(Step::Due) => self.send()?,
                 Some(Step::Replied(reply)) => {
-                    let Some(Flight { previous, last, behind, unreported, .. }) = self.flights.pop_front() else {
+                    let Some(Flight { previous, last, behind, .. }) = self.flights.pop_front() else {
                         return Ok(None);
                     };
                     match (reply?, previous) {
                         (Appended::Success, _) => {
                             self.answered = true;
-                            if !unreported {
-                                return Ok(Some(Ok(last)));
-                            }
+                            return Ok(Some(Ok(last)));
                         }
                         (Appended::HigherVote(vote), _) => {
                             return Ok(Some(Err(AppendError::HigherVote(vote))));
@@ -177,9 +172,6 @@ impl<'a, C: RaftTypeConfig<NodeId = RaftId>> Pipeline<'a, C> {
     fn hold(&mut self, request: AppendEntriesRequest<C>) {
         let lingers = self.held.take().and_then(|(_empty, until)| until);
         let is_news = self.answered && request.entries.is_empty();
-        if is_news && let Some(flight) = self.flights.back_mut() {
-            flight.unreported = true;
-        }
         self.held = Some((request, is_news.then(|| lingers.unwrap_or_else(|| Instant::now() + LINGER))));
     }
 
@@ -194,7 +186,7 @@ impl<'a, C: RaftTypeConfig<NodeId = RaftId>> Pipeline<'a, C> {
         let previous = request.prev_log_id.clone();
         let last =
             request.entries.drain(..entries).next_back().map(|entry| entry.log_id()).or_else(|| previous.clone());
-        self.flights.push_back(Flight { previous, last: last.clone(), len: body.len(), behind, unreported: false });
+        self.flights.push_back(Flight { previous, last: last.clone(), len: body.len(), behind });
         self.replies.push_back(if entries == 0 && !self.answered {
             // A heartbeat is given up early, but a late reply still shows that the member hears this node.
             let reply = self.to.send(body, self.timeout.max(in_flight::BEAT_TIMEOUT));

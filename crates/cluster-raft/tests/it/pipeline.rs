@@ -157,10 +157,9 @@ async fn appends_to_a_silent_member_end_with_the_lead() {
     }
 }
 
-/// The alpha would count the reply to entry 6 for the empty append, which it made later: perhaps after a read began, and
-/// after this member had chosen another leader.
+/// Openraft itself does not count the reply to entry 6 for the empty append, which it made later.
 #[tokio::test]
-async fn a_reply_does_not_confirm_the_lead_for_a_later_empty_append() {
+async fn an_entry_is_reported_although_the_empty_append_behind_it_fails() {
     let mut script = Script::new().await;
     let member = async |asked: &mut Asked| {
         asked.next(0).await(Ok(SUCCESS));
@@ -169,7 +168,8 @@ async fn a_reply_does_not_confirm_the_lead_for_a_later_empty_append() {
         empty(Err("it has gone"));
     };
     let told = script.run(vec![append(5..6, 0), append(6..7, 0), append(7..7, 0)], member).await;
-    assert!(matches!(&*told, [first, failure] if first == "5" && failure.contains("it has gone")), "{told:?}");
+    assert_eq!(told[..2], ["5", "6"]);
+    assert!(matches!(&told[2..], [failure] if failure.contains("it has gone")), "{told:?}");
 }
 
 #[tokio::test]
