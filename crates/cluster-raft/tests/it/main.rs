@@ -38,9 +38,9 @@ async fn until(what: &str, holds: impl AsyncFn() -> bool) {
 type Settings = fn(RaftBuilder) -> RaftBuilder;
 
 /// For a test that writes at the founder. Its nodes share a thread, which a busy machine can hold up for longer than the
-/// election timeout; the others would then be right to elect another leader.
+/// usual election timeout. The leader would then be right to refuse writes, and the others to elect another leader.
 fn founder_stays(builder: RaftBuilder) -> RaftBuilder {
-    builder.config(Config { enable_elect: false, ..config() })
+    builder.config(Config { enable_elect: false, ..patient() })
 }
 
 fn id(name: &str) -> RaftId {
