@@ -2,6 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cluster_manager::Channel;
+use cluster_manager::metrics::Recorder;
+
 /// The counters. They never decrease.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
@@ -31,7 +34,8 @@ pub(crate) struct Traffic {
 /// # let raft = replica.raft();
 /// let traffic: TrafficReport = raft.traffic();
 /// assert_eq!(traffic.appends, 0, "nobody else is in the group");
-/// traffic.record(Channel(20)); // to the recorder of the `metrics` crate, before each scrape
+/// let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+/// traffic.record(Channel(20), &recorder); // before each scrape
 /// # Ok(())
 /// # }
 /// ```
@@ -110,8 +114,14 @@ impl Traffic {
 }
 
 impl TrafficReport {
-    /// Passes the counters to the recorder of `metrics`, as `cluster_raft_*`, with the group's channel as a label.
-    pub fn record(&self, channel: cluster_manager::Channel) {
+    /// Passes the counters to your exporter's recorder, as `cluster_raft_*`, with the group's channel as a label. The
+    /// recorder need not be the global one. One of another version of `metrics` is refused, as it would get nothing:
+    ///
+    /// ```compile_fail,E0277
+    /// struct OfAnotherVersion;
+    /// cluster_raft::TrafficReport::default().record(cluster_manager::Channel(20), &OfAnotherVersion);
+    /// ```
+    pub fn record(&self, channel: Channel, recorder: &impl Recorder) {
         let counters = [
             ("cluster_raft_appends_total", self.appends, "Appends sent, heartbeats included."),
             ("cluster_raft_entries_total", self.entries, "Entries in the appends sent."),
@@ -123,9 +133,11 @@ impl TrafficReport {
             ("cluster_raft_snapshot_bytes_sent_total", self.snapshot_bytes_sent, "Snapshot bytes sent."),
             ("cluster_raft_snapshot_bytes_received_total", self.snapshot_bytes_received, "Snapshot bytes received."),
         ];
-        for (name, count, meaning) in counters {
-            metrics::describe_counter!(name, meaning);
-            metrics::counter!(name, "channel" => channel.0.to_string()).absolute(count);
-        }
+        metrics::with_local_recorder(recorder, || {
+            for (name, count, meaning) in counters {
+                metrics::describe_counter!(name, meaning);
+                metrics::counter!(name, "channel" => channel.0.to_string()).absolute(count);
+            }
+        });
     }
 }

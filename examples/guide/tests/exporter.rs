@@ -23,7 +23,7 @@ async fn the_exporter_serves_the_metrics() -> Result<(), Box<dyn Error>> {
     cluster.metrics().await.record(&recorder);
     let mut traffic = TrafficReport::default();
     traffic.appends = 7;
-    traffic.record(Channel(20));
+    traffic.record(Channel(20), &recorder);
     metrics::counter!("orders_total").increment(1);
 
     let scrape = async {

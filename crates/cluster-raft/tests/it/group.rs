@@ -76,10 +76,13 @@ async fn a_group_that_finds_its_streams_taken_leaves_no_handler_behind() {
 }
 
 #[test]
-fn every_metric_has_a_description() {
+fn the_given_recorder_gets_every_metric_with_a_description() {
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
-    metrics::with_local_recorder(&recorder, || cluster_raft::TrafficReport::default().record(GROUP));
+    let mut traffic = cluster_raft::TrafficReport::default();
+    traffic.appends = 7;
+    traffic.record(GROUP, &recorder);
     let page = recorder.handle().render();
+    assert!(page.contains("cluster_raft_appends_total{channel=\"20\"} 7\n"), "{page}");
     assert!(page.contains("# HELP cluster_raft_appends_total "), "{page}");
     assert_eq!(page.matches("# HELP ").count(), page.matches("# TYPE ").count(), "{page}");
 }
