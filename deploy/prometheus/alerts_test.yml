@@ -104,14 +104,14 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="ClusterNotSeen",alertstate="firing",severity="page"}', value: 1 }
 
-  - name: a long-lived certificate (a) and one of a day (b) are not renewed, another of a day is renewed late (c)
+  - name: a certificate of 90 days (a) and one of a day (b) are not renewed, another of a day is renewed late (c)
     interval: 1m
     input_series:
       - { series: 'cluster_live{job="db",node="a"}', values: 1x1440 }
       - { series: 'cluster_certificate_seconds{job="db",node="a"}', values: 626400-60x1440 }
       - { series: 'cluster_certificate_seconds{job="db",node="b"}', values: 86400-60x1440 }
       - { series: 'cluster_certificate_seconds{job="db",node="c"}', values: 86400-60x1320 86400-60x120 }
-      - { series: 'cluster_certificate_span_seconds{job="db",node="a"}', values: 31536000x1440 }
+      - { series: 'cluster_certificate_span_seconds{job="db",node="a"}', values: 7776000x1440 }
       - { series: 'cluster_certificate_span_seconds{job="db",node="b"}', values: 86400x1440 }
       - { series: 'cluster_certificate_span_seconds{job="db",node="c"}', values: 86400x1440 }
     promql_expr_test:
