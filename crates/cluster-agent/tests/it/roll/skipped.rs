@@ -37,6 +37,7 @@ fn a_node_of_0_8_0_is_a_member_only_while_one_of_0_9_0_runs_and_returns_when_upg
 
     let _between = restart(&mut site, between, &current());
     new.until_event("failed", "old");
+    until_said(&site, "new", "doctor", "upgrade old to 0.9.0 first");
     until_said(&site, "new", "lock job --timeout 20s -- echo held", "held\n");
     until_said(&site, "old", "health", "too old for the peer, and must be upgraded to 0.9.0 first");
     assert!(!run(&site, "old", "lock job --try -- true").0);
