@@ -203,11 +203,11 @@ impl Wallets {
         body.and_then(|body| serde_json::from_str(body).ok()).ok_or(answer)
     }
 
-    pub(crate) fn apply(&self, account: &str, id: &str, command: &Value) -> Value {
+    pub(super) fn apply(&self, account: &str, id: &str, command: &Value) -> Value {
         self.try_apply(account, id, command).unwrap()
     }
 
-    pub(super) fn try_apply(&self, account: &str, id: &str, command: &Value) -> Result<Value, String> {
+    pub(crate) fn try_apply(&self, account: &str, id: &str, command: &Value) -> Result<Value, String> {
         self.call(account, ("POST", id), &command.to_string())
     }
 

@@ -148,9 +148,9 @@ pub(super) async fn visit(transcript: &mut Transcript<'_>) {
 
 /// Gives `ann` seven timers and two payouts in doubt, and `damaged` a message that fails.
 fn fill(wallets: &Wallets) {
-    wallets.apply("ann", "deposit", &json!({ "deposit": { "amount": 100 } }));
+    apply(wallets, "deposit", &json!({ "deposit": { "amount": 100 } }));
     for hold in 0..7 {
-        wallets.apply("ann", &format!("hold {hold}"), &json!({ "hold": { "amount": 1, "seconds": 3_600 } }));
+        apply(wallets, &format!("hold {hold}"), &json!({ "hold": { "amount": 1, "seconds": 3_600 } }));
     }
     // Only what has failed can be retried. After a real failure, the next attempt might come before the retry.
     wallets.sqlite("UPDATE durable_messages SET failures = 1");
@@ -160,17 +160,23 @@ fn fill(wallets: &Wallets) {
         let row = format!("SELECT id, '{key}', x'{IN_DOUBT}' FROM durable_groups WHERE name = 'payouts'");
         wallets.sqlite(&format!("INSERT INTO durable_states {row}"));
     }
-    wallets.apply("ann", "transfer", &json!({ "transfer": { "to": "damaged", "amount": 1 } }));
+    apply(wallets, "transfer", &json!({ "transfer": { "to": "damaged", "amount": 1 } }));
     let failing = format!("{ROUTES}/messages?group=accounts&key=damaged&only=failing");
     within(TIMEOUT, || has(get(&wallets.admin("a"), &failing).1, r#""last_error":""#));
 }
 
 /// Rates, times and problems come late, so deposits go on until every field of the accounts has a value.
 fn groups(wallets: &Wallets, transcript: &mut Transcript<'_>) {
-    let mut id = 0;
+    let deposit = &json!({ "deposit": { "amount": 100 } });
+    let mut round = 0;
     let (answer, mut accounts) = wait::until_blocking(TIMEOUT, Duration::from_millis(50), || {
-        id += 1;
-        wallets.apply("ann", &id.to_string(), &json!({ "deposit": { "amount": 100 } }));
+        round += 1;
+        // A key is listed from two requests a second on, which a busy machine does not reach one at a time.
+        std::thread::scope(|scope| {
+            for caller in 0..16 {
+                scope.spawn(move || apply(wallets, &format!("{round}/{caller}"), deposit));
+            }
+        });
         let answer = get(&wallets.admin("a"), ROUTES);
         let servers: Value = serde_json::from_str(&answer.1).expect("JSON");
         let mut groups = servers[0]["groups"].as_array().into_iter().flatten();
@@ -183,6 +189,11 @@ fn groups(wallets: &Wallets, transcript: &mut Transcript<'_>) {
     }
     transcript.answer(&format!("GET {ROUTES}"), answer);
     transcript.value("each of its groups", &accounts);
+}
+
+/// The store of a busy machine can be late. A command that is repeated with its id is applied once.
+fn apply(wallets: &Wallets, id: &str, command: &Value) {
+    within(TIMEOUT, || wallets.try_apply("ann", id, command).map(drop));
 }
 
 fn is_filled(value: &Value) -> bool {
