@@ -7,7 +7,7 @@
 //! A *request* has a caller who waits for its reply. A *message* is a request that a handler has left in the store for
 //! later.
 
-// A new method of `Store` needs a default, so that users' stores still compile. Implement it in
+// No method of `Store` has a default, because a wrapper would inherit that in silence. Implement a new one in
 // `postgres.rs`, `sqlite.rs` and `simulated.rs` under `store/`, and check it in `conformance.rs`.
 
 pub(crate) mod calls;
@@ -43,7 +43,7 @@ pub use async_trait::async_trait;
 pub use bytes::Bytes;
 
 use crate::error::DurableError;
-pub use conformance::{check_arbitration, check_conformance, check_proofs, check_services};
+pub use conformance::check_conformance;
 pub use error::{StoreError, StoreErrorKind};
 pub use heartbeat::{Arbiter, Claim, Heartbeat, NodeRow, Ruling};
 pub use options::Options;
@@ -56,7 +56,15 @@ pub use selection::{Selected, Selection};
 pub use simulated::Tables;
 
 /// The bytes of a probe's question or answer, which are more than even a jumbo frame holds.
+#[cfg(any(feature = "postgres", feature = "sqlite", feature = "sim"))]
 const PROBE_LEN: usize = 16 * 1024;
+
+/// The probe of a store that has no separate ways for long answers and for commits.
+#[cfg(any(feature = "sqlite", feature = "sim"))]
+async fn look_up_long_keys(store: &impl Store, group: Group) -> io::Result<()> {
+    let lookups: Vec<_> = (0..PROBE_LEN / 1024).map(|number| Lookup::State(format!("{number:01024}"))).collect();
+    store.read(group, &[], &lookups, 0).await.map(drop)
+}
 
 /// Opens a database, and creates or migrates its tables. Several groups can share the result.
 ///
@@ -233,22 +241,11 @@ fn has_keywords(url: &str) -> bool {
 /// numbers are below 2<sup>63</sup>.
 ///
 /// A [`Head`] and the rows of its commit must become visible together, also after a call that has failed. Two-phase commit
-/// without a snapshot across servers does not ensure that, and a new owner would overwrite acknowledged changes. The checks
-/// inject no faults, so a store can pass them and still break this rule.
+/// without a snapshot across servers does not ensure that, and a new owner would overwrite acknowledged changes. The check
+/// injects no faults, so a store can pass it and still break this rule.
 ///
-/// Implement the provided methods too if you can, and test them with [`check_proofs`], [`check_arbitration`] and
-/// [`check_services`]. A store that wraps another should pass them on. Without them, its groups need voters, each answer is taken
-/// to be current although a replica or a former primary may have given it, and large states and backlogs delay other keys more.
-/// Messages for other groups, named timers, erasures, and lists of keys and messages then fail.
-///
-/// A store without the provided methods also has these limits:
-///
-/// - It records no `Entity::VERSION`.
-/// - Messages keep their order only while their owner keeps up with them.
-/// - A group that allows long messages reads as few as 32 messages in a call, however short they are. Its polls read
-///   one whole message from each shard that has one due.
-/// - Each group polls by itself.
-/// - A message whose sender's clock is ahead is delayed if its sender cannot reach the receiver's node.
+/// A read returns the heads of its shards as a [proof](Proven). By that, an owner tells the answer of a standby or a former
+/// primary from a current one. A store that wraps another must pass on each call and its whole answer.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
     /// Creates a group, with the default [`Head`] for each shard, unless it exists. Returns it as it is stored.
@@ -257,95 +254,59 @@ pub trait Store: Send + Sync + 'static {
     /// Raises a shard's token to at least `token`, and returns its head from just before.
     async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head>;
 
-    /// Returns what is stored for each look-up, in their order.
-    async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>>;
+    /// Returns what is stored for each look-up, in their order, and the heads of these shards. It may leave out bodies of
+    /// more than `len_max` bytes, and should, since a call can have hundreds of look-ups.
+    async fn read(&self, group: Group, shards: &[u32], lookups: &[Lookup], len_max: usize)
+    -> io::Result<Proven<Found>>;
 
     /// Applies, as a whole, each commit whose shard has its token and the expected sequence, and skips the others.
     /// Returns the heads afterwards. The commits are for different shards, in ascending order.
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>>;
 
-    /// For each position, returns the first `limit` messages after it in its shard that are due by `now`, in any order.
-    async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>>;
+    /// Returns a page of due messages and a head for each scan. The scans are of different shards until a page has been
+    /// [by key](Page::is_by_key). No head shows whether a message of another shard counts, so return one only if no
+    /// fail-over can lose it any more.
+    async fn due(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>>;
+
+    /// Says which shards have a message that is due, for all groups of a node in one call. No body is read, and no proof
+    /// is needed. The positions of a group follow each other, and are of different shards.
+    async fn poll(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled>;
 
     /// Deletes up to `limit` receipts of these shards that expire before their shard's clock, and returns how many.
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32>;
 
-    /// Like [`read`](Self::read), with the heads of these shards. It may leave out bodies of more than `len_max` bytes.
-    async fn read_proven(
-        &self,
-        group: Group,
-        _shards: &[u32],
-        lookups: &[Lookup],
-        _len_max: usize,
-    ) -> io::Result<Proven<Found>> {
-        let rows = self.read(group, lookups).await?.into_iter().map(|body| body.map_or(Found::Nothing, Found::Body));
-        Ok(Proven { rows: rows.collect(), heads: None })
-    }
-
-    /// Like [`due`](Self::due), with a page and a head for each scan. The scans are of different shards until a page has
-    /// been [by key](Page::is_by_key). No head shows whether a message of another shard counts, so return one only if no
-    /// fail-over can lose it any more.
-    async fn due_proven(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
-        Ok(Proven { rows: scans::scan_with_due(self, group, scans).await?, heads: None })
-    }
-
-    /// Says which shards have a message that is due, for all groups of a node in one call. No body is read, and no proof
-    /// is needed. The positions of a group follow each other, and are of different shards.
-    async fn poll(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
-        scans::poll_with_due(self, after, now).await
-    }
-
     /// Returns a group without creating it, and the highest [version](Commit::version) that it has, which is at least 1.
-    /// A store that implements this applies all fields of a [`Commit`].
     ///
     /// A server that may lack acknowledged commits should fail instead of returning `None`. A message whose handler
     /// sends to the group keeps its place after an error, and is postponed after `None`.
-    async fn find(&self, _name: &str) -> io::Result<Option<(Group, u32)>> {
-        Err(io::Error::new(io::ErrorKind::Unsupported, "implement `Store::find` or pass it on"))
-    }
+    async fn find(&self, name: &str) -> io::Result<Option<(Group, u32)>>;
 
     /// Returns the first `limit` keys with a state from `from` on, in the order of their bytes. They are of all shards, and the
     /// head is that of `shard`.
-    async fn list(&self, _group: Group, _shard: u32, _from: &str, _limit: u32) -> io::Result<Proven<String>> {
-        Err(io::Error::new(io::ErrorKind::Unsupported, "implement `Store::list` or pass it on"))
-    }
+    async fn list(&self, group: Group, shard: u32, from: &str, limit: u32) -> io::Result<Proven<String>>;
 
     /// Lists and counts messages for an operator, in all shards. It may scan them, and needs no proof.
-    async fn messages(&self, _group: Group, _selection: &Selection) -> io::Result<Selected> {
-        Err(io::Error::new(io::ErrorKind::Unsupported, "implement `Store::messages` or pass it on"))
-    }
+    async fn messages(&self, group: Group, selection: &Selection) -> io::Result<Selected>;
 
-    /// Whether the program `cluster-durable` has taken this very group out of service here. It keeps the group's row.
-    #[doc(hidden)]
-    async fn has_withdrawn_group(&self, _group: Group) -> io::Result<bool> {
-        Ok(false)
-    }
-
-    /// Whether the store keeps to [`Scan::bytes_max`] and [`Selection::bytes_max`]. If not, a group that allows
-    /// [long messages](crate::Entity::MESSAGE_LEN_MAX) asks for fewer rows in each call, however short they are.
-    fn limits_bytes(&self) -> bool {
-        false
-    }
+    /// Whether the program `cluster-durable` has taken this very group out of service here, as a restore does. That program
+    /// works only on PostgreSQL and SQLite, so a store of another kind returns `false`.
+    async fn has_withdrawn_group(&self, group: Group) -> io::Result<bool>;
 
     /// Tests whether this node's way to the database carries its reads and commits, and changes no row. A node calls it after
     /// a timeout, and leaves its shards to other nodes while only its own probe fails. So it must not depend on any one row.
     ///
-    /// The default looks up 16 KiB of keys. If you can, also get a large answer and make an empty commit, as the store
-    /// of PostgreSQL does. Otherwise a node keeps its shards while only those are lost.
-    async fn probe_reads_and_commits(&self, group: Group) -> io::Result<()> {
-        let lookups = (0..PROBE_LEN / 1024).map(|number| Lookup::State(format!("{number:01024}")));
-        self.read_proven(group, &[], &Vec::from_iter(lookups), 0).await.map(drop)
-    }
+    /// Send 16 KiB, get as much back, and make an empty commit, as the store of PostgreSQL does. A node keeps its shards
+    /// while it loses only what the probe leaves out.
+    async fn probe_reads_and_commits(&self, group: Group) -> io::Result<()>;
 
-    /// Says that an answer was out of date, so that later calls should use new connections.
-    fn reconnect(&self) {}
+    /// Says that an answer was out of date, so that later calls should use new connections. A store with only one server
+    /// has nothing to do.
+    fn reconnect(&self);
 
     /// Acts as the [arbiter](Arbiter::Store) of groups. Each node calls it about twice a second, one call at a time. It should
-    /// not wait behind the other calls, since a node whose heartbeats are late loses its shards.
-    async fn arbitrate(&self, _heartbeat: &Heartbeat) -> io::Result<Ruling> {
-        let advice = "it cannot be an arbiter: implement `Store::arbitrate` or pass it on, or let the group use voters";
-        Err(StoreErrorKind::Invalid.with(advice).into())
-    }
+    /// not wait behind the other calls, since a node whose heartbeats are late loses its shards. It is never called for a
+    /// group with voters.
+    async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling>;
 }
 
 /// The rows of a read, and the proof of how current they are. An owner discards those of a shard whose head lacks one of
@@ -355,15 +316,15 @@ pub trait Store: Send + Sync + 'static {
 pub struct Proven<T> {
     /// What was read.
     pub rows: Vec<T>,
-    /// The heads of the shards that were named, in their order. `None` if the store gives no proof.
-    pub heads: Option<Vec<Head>>,
+    /// The heads of the shards that were named, in their order.
+    pub heads: Vec<Head>,
 }
 
 impl<T> Proven<T> {
     /// Read the heads on the same server as the rows: in the same snapshot, or before them.
     #[must_use]
     pub const fn new(rows: Vec<T>, heads: Vec<Head>) -> Self {
-        Self { rows, heads: Some(heads) }
+        Self { rows, heads }
     }
 }
 
@@ -410,14 +371,13 @@ pub enum Found {
     Length(usize),
 }
 
-#[cfg(any(feature = "postgres", feature = "sqlite", feature = "sim"))]
 impl Found {
-    fn into_body(self) -> Option<Bytes> {
+    pub(crate) fn into_body(self) -> Option<Bytes> {
         if let Self::Body(body) = self { Some(body) } else { None }
     }
 }
 
-/// The changes of one shard. A store without [`Store::find`] may ignore the fields after `consumed`.
+/// The changes of one shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Commit {

@@ -28,13 +28,13 @@ use crate::entity::erased::ErasedEntity;
 use crate::error::DurableError;
 use crate::owner;
 use crate::owner::context::GroupContext;
-use crate::owner::database::{Database, Opened};
+use crate::owner::database::Database;
 use crate::owner::messages::poller::Poller;
 use crate::readiness::StoreReadiness;
 use crate::settings::Settings;
 use crate::store::calls::{TIMEOUT, bounded};
 use crate::store::closure::Closure;
-use crate::store::{Arbiter, Store, StoreError, StoreErrorKind};
+use crate::store::{Arbiter, Group, Store, StoreError, StoreErrorKind};
 
 /// Users' log filters name this target, so it does not follow the module's path.
 const LOG_TARGET: &str = "cluster_durable::owner::opening";
@@ -55,6 +55,14 @@ pub(crate) struct Opening {
     pub(crate) entity: Box<dyn ErasedEntity>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) settings: Settings,
+}
+
+/// A group as its store has it.
+#[derive(Clone, Copy)]
+struct Opened {
+    group: Group,
+    /// The highest `Entity::VERSION` that has written the group.
+    version: u32,
 }
 
 impl Opening {
@@ -146,11 +154,8 @@ impl Opening {
                 .with(format!("the group {name:?} is closed, because {reason}"))
                 .into());
         }
-        let version = match bounded(self.store.find(name)).await {
-            // A store need not implement `find`. Its group is then served without a check of the version.
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => None,
-            found => Some(found?.ok_or_else(|| io::Error::other("the group was opened, and then not found"))?.1),
-        };
+        let found = bounded(self.store.find(name)).await?;
+        let (_, version) = found.ok_or_else(|| io::Error::other("the group was opened, and then not found"))?;
         if self.settings.arbiter == Some(Arbiter::Store) {
             bounded(arbiter::check(&*self.store)).await?;
         }
@@ -159,7 +164,7 @@ impl Opening {
 
     /// The group's version, if this program cannot read it. A store reports 1 if it has recorded none.
     fn later_version(&self, opened: Opened) -> Option<u32> {
-        opened.version.filter(|version| *version > self.address.entity.version.max(1))
+        (opened.version > self.address.entity.version.max(1)).then_some(opened.version)
     }
 
     fn start(self, cluster: &Cluster, opened: Opened) -> Result<(), DurableError> {
@@ -181,7 +186,7 @@ impl Opening {
             node.usable_stores.require_one(cluster, settings.arbiter);
         }
         let poller = node.pollers.get_or_create(&store, |_| Poller::start(cluster, &store));
-        let database = Database::new(cluster, poller.clock(), name, opened, &settings);
+        let database = Database::new(cluster, poller.clock(), name, opened.group, &settings);
         let arbiter = (settings.arbiter == Some(Arbiter::Store)).then(|| {
             let host = ArbiterHost::replace_voters(host);
             let startup = node.startup.get().cloned().unwrap_or_default();

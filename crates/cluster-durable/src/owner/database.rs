@@ -16,7 +16,7 @@ pub(crate) mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ use crate::encoding::format::millis;
 use crate::planted::Bug;
 use crate::settings::Settings;
 use crate::store::calls::{TIMEOUT, bounded, check_count, is_timeout};
-use crate::store::{Arbiter, Commit, Found, Group, Head, Lookup, Now, Page, Position, Proven, Scans, Store};
+use crate::store::{Arbiter, Bytes, Commit, Found, Group, Head, Lookup, Now, Page, Position, Proven, Scans, Store};
 use crate::wire::Refusal;
 use clock_sync::ClockSync;
 use identity::StoreIdentity;
@@ -44,23 +44,12 @@ pub(crate) struct Database {
     pub(crate) identity: Arc<StoreIdentity>,
     /// Whether the cluster's voters grant the shards and their tokens. Otherwise the store does.
     has_voters: bool,
-    /// Whether the store implements `find`, and with it all fields of a commit.
-    has_services: bool,
     answers: AtomicU64,
     /// The duration of the last call.
     latency_ms: AtomicU64,
     responsiveness: Mutex<Responsiveness>,
-    gives_proofs: AtomicBool,
     clock: Arc<ClockSync>,
     monitor: Arc<Monitor>,
-}
-
-/// A group as its store has it.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Opened {
-    pub(crate) group: Group,
-    /// The highest `Entity::VERSION` that has written the group, or `None` if the store does not implement `find`.
-    pub(crate) version: Option<u32>,
 }
 
 /// A failed call, which health shows already as a problem of the store.
@@ -79,21 +68,14 @@ impl From<CallError> for String {
 /// The heads that came with an answer, by shard.
 type Heads = BTreeMap<u32, Head>;
 
-/// Pairs an answer's heads with the shards that were asked for. There are none if the store gives no proof.
+/// Pairs an answer's heads with the shards that were asked for.
 fn heads_of<T>(answer: &Proven<T>, shards: &[u32]) -> io::Result<Heads> {
-    let Some(heads) = &answer.heads else { return Ok(BTreeMap::new()) };
-    check_count(heads, shards.len())?;
-    Ok(shards.iter().copied().zip(heads.iter().copied()).collect())
+    check_count(&answer.heads, shards.len())?;
+    Ok(shards.iter().copied().zip(answer.heads.iter().copied()).collect())
 }
 
 impl Database {
-    pub(crate) fn new(
-        cluster: &Cluster,
-        clock: Arc<ClockSync>,
-        name: &str,
-        Opened { group, version }: Opened,
-        settings: &Settings,
-    ) -> Self {
+    pub(crate) fn new(cluster: &Cluster, clock: Arc<ClockSync>, name: &str, group: Group, settings: &Settings) -> Self {
         let host = cluster.shard_host(name).expect("the shards have checked the name");
         Self {
             store: Arc::clone(clock.store()),
@@ -101,11 +83,9 @@ impl Database {
             group,
             identity: Arc::new(StoreIdentity::announce(host, group.origin)),
             has_voters: settings.arbiter != Some(Arbiter::Store),
-            has_services: version.is_some(),
             answers: AtomicU64::new(0),
             latency_ms: AtomicU64::new(0),
             responsiveness: Mutex::new(Responsiveness::new(cluster.config().swim.budget.total())),
-            gives_proofs: AtomicBool::new(false),
             monitor: Arc::new(Monitor::new(cluster, name)),
         }
     }
@@ -123,10 +103,11 @@ impl Database {
         &*self.store
     }
 
-    /// Fails if the store lacks the optional methods that the feature `what` needs.
-    pub(crate) fn require_services(&self, what: &str) -> Result<(), String> {
-        let lack = || format!("this store has no {what}: implement `Store::find` and `Store::list`, or pass them on");
-        if self.has_services { Ok(()) } else { Err(lack()) }
+    /// Reads whole states for an operator. They have no proof, since this node need not own their shards.
+    pub(crate) async fn unproven_states(&self, keys: &[String]) -> io::Result<Vec<Option<Bytes>>> {
+        let lookups: Vec<_> = keys.iter().cloned().map(Lookup::State).collect();
+        let found = self.store.read(self.group, &[], &lookups, usize::MAX).await?;
+        Ok(found.rows.into_iter().map(Found::into_body).collect())
     }
 
     /// How many calls have succeeded. If the count rises between two failures, the store is not down.
@@ -136,11 +117,6 @@ impl Database {
 
     pub(crate) fn responsiveness(&self) -> MutexGuard<'_, Responsiveness> {
         self.responsiveness.lock()
-    }
-
-    /// A store that gives proofs implements `Store::read_proven`, which can also leave out long bodies.
-    pub(crate) fn leaves_out_long_bodies(&self) -> bool {
-        self.gives_proofs.load(Ordering::Relaxed)
     }
 
     /// Timers follow this node's wall clock. All other messages are *plain*, and follow the store's, which their
@@ -237,19 +213,19 @@ impl Database {
         Ok(found)
     }
 
-    /// The highest token of all shards, since a lower floor would leave some down, or 0 if the store does not tell.
+    /// The highest token of all shards, since a lower floor would leave some down, or 0 if the call fails.
     async fn highest_token(&self) -> u64 {
         let shards = Vec::from_iter(0..self.group.shards);
-        let answer = bounded(self.store.read_proven(self.group, &shards, &[], 0)).await;
-        answer.into_iter().filter_map(|answer| answer.heads).flatten().map(|head| head.token).max().unwrap_or(0)
+        let answer = bounded(self.store.read(self.group, &shards, &[], 0)).await;
+        answer.into_iter().flat_map(|answer| answer.heads).map(|head| head.token).max().unwrap_or(0)
     }
 
     /// Replaces each row whose shard's head is not current with `None`, and reconnects if the server is stale. `known`
-    /// has an entry for each row. Rows without a proof are trusted, and so are all if the bug `unless` is planted.
+    /// has an entry for each row, and `heads` one for each of their shards. The planted bug `unless` trusts all rows.
     fn keep_current<T>(&self, rows: Vec<T>, known: &[KnownHead], heads: &Heads, unless: Bug) -> Vec<Option<T>> {
-        let head = |known: &KnownHead| heads.get(&known.shard).copied().filter(|_| !unless.is_planted());
-        let all =
-            Vec::from_iter(known.iter().map(|known| head(known).map_or(Freshness::Current, |head| known.judge(head))));
+        let judge =
+            |known: &KnownHead| if unless.is_planted() { Freshness::Current } else { known.judge(heads[&known.shard]) };
+        let all: Vec<_> = known.iter().map(judge).collect();
         if all.contains(&Freshness::Stale) {
             let problem = "a read was answered by a server that lacks acknowledged commits, and is repeated: look for a former \
                            primary that still runs, unless you have restored a backup";
@@ -269,8 +245,7 @@ impl Database {
     ) -> Result<Vec<Option<Found>>, CallError> {
         let shards = Vec::from_iter(BTreeSet::from_iter(known.iter().map(|known| known.shard)));
         let read = async {
-            let answer = self.store.read_proven(self.group, &shards, lookups, len_max).await?;
-            self.gives_proofs.store(answer.heads.is_some(), Ordering::Relaxed);
+            let answer = self.store.read(self.group, &shards, lookups, len_max).await?;
             check_count(&answer.rows, lookups.len())?;
             Ok((heads_of(&answer, &shards)?, answer.rows))
         };
@@ -290,7 +265,7 @@ impl Database {
     /// Reads due messages. `known` has an entry for each scan. A page that is out of date is `None`.
     pub(crate) async fn due(&self, known: &[KnownHead], scans: &Scans) -> Result<Vec<Option<Page>>, CallError> {
         let read = async {
-            let answer = self.store.due_proven(self.group, scans).await?;
+            let answer = self.store.due(self.group, scans).await?;
             check_count(&answer.rows, known.len())?;
             Ok((heads_of(&answer, &Vec::from_iter(known.iter().map(|known| known.shard)))?, answer.rows))
         };

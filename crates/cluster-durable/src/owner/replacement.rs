@@ -29,9 +29,6 @@ const GONE: &str = "this node serves nothing, because the group has been moved o
 
 pub(super) async fn run(group: Arc<GroupContext>) {
     let GroupContext { database, monitor, shards, .. } = &*group;
-    if database.require_services("look-up of groups").is_err() {
-        return;
-    }
     let mut problem = None;
     loop {
         sleep(INTERVAL).await;

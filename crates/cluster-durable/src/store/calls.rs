@@ -18,7 +18,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF: Doubling = Doubling::new(Duration::from_millis(8), Duration::from_millis(250));
 
 tokio::task_local! {
-    /// What a call was waiting for when its time ended. Unlike a method of `Store`, this passes through users' wrappers.
+    /// What a call was waiting for when its time ended. The call is dropped then, so it can return nothing.
     static CAUSE: Cell<Option<String>>;
 }
 

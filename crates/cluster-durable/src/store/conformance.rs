@@ -1,11 +1,10 @@
 //! The contract tests of [`Store`], which the built-in stores pass and users run on their own.
 //!
-//! Each case works in a group of its own, and each assertion names its rule. A store that has passed a released check
-//! must go on passing it, so a new rule may concern only what a store opts into.
+//! Each case works in a group of its own, and each assertion names its rule.
 //!
 //! A shard's *head* has a fencing token, a sequence, and the clock by which receipts expire. A commit applies only if
 //! it matches the first two. A *proof* is the heads that a read returns, which show how current its rows are. A new
-//! case is a method of `Case` that a `check_` function calls.
+//! case is a method of `Case` that `check_conformance` calls.
 
 mod arbitration;
 mod services;
@@ -19,14 +18,18 @@ use super::{
     Bytes, Commit, Found, Group, Head, Lookup, Message, Now, Page, Position, Proven, Receipt, Scan, Scans, Store,
 };
 use crate::encoding::format::{KEY_LEN_MAX, VALUE_LEN_MAX};
-pub use arbitration::check_arbitration;
-pub use services::check_services;
 
 /// A token that a store would round if it kept numbers as floats.
 const TOKEN: u64 = (1 << 62) + 1;
 
-/// Tests a store against the rules of [`Store`]. Give it an empty database: it leaves groups there whose names begin
-/// with `conformance`. It cannot see whether commits outlast a crash, or whether a stopped process keeps a lock.
+/// The year 2020, in milliseconds.
+const CLOCK_MIN_MS: u64 = 1_577_836_800_000;
+
+/// Tests a store against the rules of [`Store`]. Give it an empty database that no node uses: it leaves groups there whose
+/// names begin with `conformance`.
+///
+/// It cannot see whether commits outlast a crash, or whether a stopped process keeps a lock. It sees only one server, and
+/// so not whether a message that is returned can still be lost.
 ///
 /// # Errors
 /// The store has returned one.
@@ -34,37 +37,28 @@ const TOKEN: u64 = (1 << 62) + 1;
 /// # Panics
 /// The store breaks a rule, which the message names.
 pub async fn check_conformance(store: &dyn Store) -> io::Result<()> {
+    let clock = store.poll(&[], Now::at(CLOCK_MIN_MS)).await?.clock;
+    assert!(clock.is_none_or(|clock| clock >= CLOCK_MIN_MS), "a store's clock counts milliseconds since 1970");
     let opened = try_join_all((1..=4).map(|shards| store.open("conformance '\"é", shards, shards.into()))).await?;
     assert!(opened.iter().all(|group| *group == opened[0]), "a group is created once, and stays as it is");
     // The cases use the same keys and ids, so groups that are not kept apart fail too.
-    Case::new(store, "fences").await?.fences().await?;
-    Case::new(store, "states").await?.states().await?;
-    Case::new(store, "receipts").await?.receipts().await?;
-    Case::new(store, "messages").await?.messages().await?;
-    Case::new(store, "races").await?.races().await
-}
-
-/// Tests the [provided methods](Store::read_proven) of a store that implements them, as [`check_conformance`] tests the
-/// others. It sees only one server, and so not whether a message that is returned can still be lost.
-///
-/// # Errors
-/// The store has returned one.
-///
-/// # Panics
-/// The store breaks a rule, which the message names.
-pub async fn check_proofs(store: &dyn Store) -> io::Result<()> {
     let proofs = Case::new(store, "proofs").await?;
     // The checks below also show that it has changed no head.
     store.probe_reads_and_commits(proofs.group).await?;
     proofs.proofs().await?;
+    Case::new(store, "fences").await?.fences().await?;
+    Case::new(store, "states").await?.states().await?;
+    Case::new(store, "receipts").await?.receipts().await?;
+    Case::new(store, "messages").await?.messages().await?;
+    Case::new(store, "races").await?.races().await?;
     let by_key = Case::new(store, "by key").await?;
     Case::new(store, "polls").await?.polls(&by_key).await?;
     by_key.by_key().await?;
     Case::new(store, "floors").await?.floors().await?;
-    if store.limits_bytes() {
-        Case::new(store, "bytes").await?.bytes().await?;
-    }
-    Case::new(store, "proofs in races").await?.proofs_in_races().await
+    Case::new(store, "bytes").await?.bytes().await?;
+    Case::new(store, "proofs in races").await?.proofs_in_races().await?;
+    services::check(store).await?;
+    arbitration::check(store).await
 }
 
 /// A new group of three shards, which are fenced with [`TOKEN`].
@@ -111,14 +105,19 @@ impl<'a> Case<'a> {
         self.store.commit(self.group, &commits).await
     }
 
+    async fn bodies(&self, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
+        let found = self.store.read(self.group, &[], lookups, usize::MAX).await?;
+        Ok(found.rows.into_iter().map(Found::into_body).collect())
+    }
+
     async fn state_and_receipt(&self, name: &'static str) -> io::Result<Vec<Option<Bytes>>> {
-        self.store.read(self.group, &[Lookup::State(name.into()), Lookup::Receipt(name.into())]).await
+        self.bodies(&[Lookup::State(name.into()), Lookup::Receipt(name.into())]).await
     }
 
     async fn due(&self, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
-        let mut messages = self.store.due(self.group, after, now, limit).await?;
-        messages.sort_by(|a, b| a.position.cmp(&b.position));
-        Ok(messages)
+        let wanted: Vec<_> = after.iter().map(|after| scan(after.clone(), limit)).collect();
+        let pages = self.store.due(self.group, &scans(&wanted, now)).await?.rows;
+        Ok(pages.into_iter().flat_map(|page| page.messages).collect())
     }
 
     async fn fences(&self) -> io::Result<()> {
@@ -155,13 +154,13 @@ impl<'a> Case<'a> {
         let mut first = commit(0, 0);
         first.states.extend(keys.map(String::from).into_iter().zip(expected.clone()));
         self.commit(&[&first]).await?;
-        assert_eq!(self.store.read(self.group, &lookups).await?, expected, "keys are compared byte by byte");
+        assert_eq!(self.bodies(&lookups).await?, expected, "keys are compared byte by byte");
         expected[0] = None;
         expected[1] = Some((0..=255).cycle().take(VALUE_LEN_MAX + 64).collect());
         let mut second = commit(0, 1);
         second.states.extend([("a".into(), None), ("A".into(), expected[1].clone()), ("absent".into(), None)]);
         self.commit(&[&second]).await?;
-        assert!(self.store.read(self.group, &lookups).await? == expected, "states are replaced and deleted");
+        assert!(self.bodies(&lookups).await? == expected, "states are replaced and deleted");
         Ok(())
     }
 
@@ -175,7 +174,7 @@ impl<'a> Case<'a> {
         for count in [2, 1, 0] {
             assert_eq!(self.store.expire(self.group, &[0, 1], 2).await?, count, "expiry keeps to its limit");
         }
-        let left = self.store.read(self.group, &rows.map(|(_, id, _)| Lookup::Receipt(id.into()))).await?;
+        let left = self.bodies(&rows.map(|(_, id, _)| Lookup::Receipt(id.into()))).await?;
         let rule = "only receipts of the given shards go, once the clock has passed them";
         assert_eq!(left, [None, None, Some("c".into()), None, Some("e".into())], "{rule}");
         Ok(())
@@ -209,20 +208,20 @@ impl<'a> Case<'a> {
 
         let lookups = [Lookup::Receipt("k".into()), Lookup::State("absent".into()), Lookup::State("k".into())];
         let mut rows = vec![Found::Body("receipt".into()), Found::Nothing, Found::Body("state".into())];
-        let read = store.read_proven(group, &[2, 0], &lookups, 7).await?;
+        let read = store.read(group, &[2, 0], &lookups, 7).await?;
         assert_eq!(read, Proven::new(rows.clone(), heads.clone()), "{rule}");
-        let limited = store.read_proven(group, &[], &lookups, 6).await?.rows;
+        let limited = store.read(group, &[], &lookups, 6).await?.rows;
         rows[0] = if limited[0] == Found::Length(7) { Found::Length(7) } else { rows[0].clone() };
         assert_eq!(limited, rows, "only a body that is too long is left out");
 
         store.reconnect();
-        let due = store.due_proven(group, &scans(&[scan(start_of(2), 1), scan(start_of(0), 2)], 9)).await?;
+        let due = store.due(group, &scans(&[scan(start_of(2), 1), scan(start_of(0), 2)], 9)).await?;
         let pages = Vec::from_iter(due.rows.iter().map(|page| (&page.messages[..], page.stop.as_ref())));
         let expected = [(&first.sent[1..2], Some(&first.sent[1].position)), (&first.sent[..1], None)];
         assert_eq!(pages, expected, "each scan has a page, which says where it has stopped");
-        assert_eq!(due.heads.as_ref(), Some(&heads), "{rule}");
-        let none = store.due_proven(group, &scans(&[2, 0].map(|shard| scan(start_of(shard), 9)), 4)).await?;
-        assert_eq!(none.heads, Some(heads), "{rule}, also if it finds nothing");
+        assert_eq!(due.heads, heads, "{rule}");
+        let none = store.due(group, &scans(&[2, 0].map(|shard| scan(start_of(shard), 9)), 4)).await?;
+        assert_eq!(none.heads, heads, "{rule}, also if it finds nothing");
         Ok(())
     }
 
@@ -248,7 +247,7 @@ impl<'a> Case<'a> {
             Scan { key: Some("b".into()), limit: 1, ..behind(0) },
             Scan { earlier_from: Some(2), ..behind(3) },
         ];
-        if !self.store.due_proven(self.group, &scans(&wanted[..1], 9)).await?.rows[0].is_by_key {
+        if !self.store.due(self.group, &scans(&wanted[..1], 9)).await?.rows[0].is_by_key {
             return Ok(());
         }
         let query = Scans { now: Now { timers: 5, plain: 7 }, skipped: ["b".into()].into(), scans: wanted.into() };
@@ -257,7 +256,7 @@ impl<'a> Case<'a> {
             is_by_key: true,
             ..Page::default()
         };
-        let pages = self.store.due_proven(self.group, &query).await?.rows;
+        let pages = self.store.due(self.group, &query).await?.rows;
         assert_eq!(pages[0], page(&[1, 3, 6]), "a scan finds its key's messages, each kind by its own clock");
         assert_eq!(pages[1], Page { stop: Some(all[2].position.clone()), ..page(&[2]) }, "it skips not its own key");
         let earlier = [("a".into(), vec![all[1].position.id.clone(), all[3].position.id.clone()])].into();
@@ -273,8 +272,7 @@ impl<'a> Case<'a> {
         let [late, first] = [message(0, 1, 1), message(0, 2, 1)];
         self.commit(&[&Commit { sent: vec![first.clone()], ..commit(0, 0) }]).await?;
         let of_key = Scan { key: Some(first.key.clone()), ..scan(start_of(0), 9) };
-        let read =
-            async |scan| self.store.due_proven(self.group, &scans(&[scan], 9)).await.map(|mut it| it.rows.remove(0));
+        let read = async |scan| self.store.due(self.group, &scans(&[scan], 9)).await.map(|mut it| it.rows.remove(0));
         let floor = read(Scan { renews_floor: true, ..of_key.clone() }).await?.floor;
         assert!(floor.is_none_or(|floor| floor.due <= first.position.due), "no message lies before a floor");
         self.commit(&[&Commit { sent: vec![late.clone()], ..commit(0, 1) }]).await?;
@@ -288,7 +286,7 @@ impl<'a> Case<'a> {
         self.commit(&[&Commit { sent: all.to_vec(), ..commit(0, 0) }]).await?;
         for (bytes_max, count) in [(1, 1), (2, 1), (3, 2), (6, 3)] {
             let wanted = [0, 1].map(|shard| Scan { bytes_max: Some(bytes_max), ..scan(start_of(shard), 9) });
-            let pages = self.store.due_proven(self.group, &scans(&wanted, 9)).await?.rows;
+            let pages = self.store.due(self.group, &scans(&wanted, 9)).await?.rows;
             assert_eq!(pages[0].messages, all[..count], "a page ends with the message that reaches its bytes");
             assert_eq!(pages[0].stop.as_ref(), Some(&all[count - 1].position), "a full page says where it has stopped");
             assert_eq!(pages[1].messages, all[3..], "each scan has its own bytes");
@@ -305,12 +303,12 @@ impl<'a> Case<'a> {
             let mut next = Commit { sent: vec![message(0, expected + 1, 1)], ..commit(0, expected) };
             next.consumed.extend((expected > 0).then(|| message(0, expected, 1).position));
             next.states.insert("k".into(), Some(vec![expected as u8 + 1].into()));
-            let reads = try_join(store.read_proven(group, &[0], &lookups, 9), store.due_proven(group, &starts));
+            let reads = try_join(store.read(group, &[0], &lookups, 9), store.due(group, &starts));
             let ((state, due), _) = try_join(reads, self.commit(&[&next])).await?;
             let written = if let Found::Body(state) = &state.rows[0] { state[0].into() } else { 0 };
             let sent = due.rows[0].messages.first().map_or(0, |it| it.position.due);
             for (row, heads) in [(written, state.heads), (sent, due.heads)] {
-                let head = heads.expect("a read returns heads")[0];
+                let head = *heads.first().expect("a read returns heads");
                 assert!(head.sequence >= expected, "a head has each commit that was acknowledged before the read");
                 assert!(row >= head.sequence, "rows are no older than their heads");
             }

@@ -49,8 +49,8 @@ use tokio_postgres::types::Type;
 
 use super::sql::{self, Dialect, Sql, Statement};
 use super::{
-    Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Options, PROBE_LEN, Page, Polled, Position,
-    Proven, Ruling, Scans, Selected, Selection, Store, StoreError, StoreErrorKind, async_trait,
+    Commit, Found, Group, Head, Heartbeat, Lookup, Now, Options, PROBE_LEN, Page, Polled, Position, Proven, Ruling,
+    Scans, Selected, Selection, Store, StoreError, StoreErrorKind, async_trait,
 };
 use answers::{column, heads};
 use arguments::Arguments;
@@ -301,11 +301,7 @@ impl Store for Postgres {
         heads(&row, "_head")?.pop().ok_or_else(|| io::Error::other("the shard has no row"))
     }
 
-    async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
-        Ok(self.read_proven(group, &[], lookups, usize::MAX).await?.rows.into_iter().map(Found::into_body).collect())
-    }
-
-    async fn read_proven(
+    async fn read(
         &self,
         group: Group,
         shards: &[u32],
@@ -323,12 +319,7 @@ impl Store for Postgres {
         Ok(if have_all_applied { commits.iter().map(|commit| commit.head).collect() } else { heads })
     }
 
-    async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
-        let pages = self.due_proven(group, &Scans::of(after, now, limit)).await?.rows;
-        Ok(pages.into_iter().flat_map(|page| page.messages).collect())
-    }
-
-    async fn due_proven(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
+    async fn due(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
         let row = self.call("durable_due_from_floors", arguments::of_scans(group, scans), 10).await?;
         Ok(Proven::new(answers::pages(&row, scans)?, heads(&row, "_heads")?))
     }
@@ -383,10 +374,6 @@ impl Store for Postgres {
 
     fn reconnect(&self) {
         self.pool.retire_connections();
-    }
-
-    fn limits_bytes(&self) -> bool {
-        true
     }
 
     async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {

@@ -2,17 +2,14 @@
 //!
 //! A *poll* asks which shards have work, and reads no body. A *scan* reads a *page* of one shard or one key. A page
 //! that ends before the last due message must say where it has stopped, or the owner takes the rest to be empty. This
-//! file also has the paging that SQLite and the simulated store share, and the fall-backs on [`Store::due`].
+//! file also has the paging that SQLite and the simulated store share.
 //!
 //! A [`Position`] is a message's shard, due time and id, and sorts in that order. A *plain* message is one that is no
 //! timer. PostgreSQL pages in its procedure `durable_due_from_floors`, which must follow the same rules.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 
-use futures_util::future::try_join_all;
-
-use super::{Bytes, Group, Message, Position, Store};
+use super::{Bytes, Message, Position};
 
 /// The times by which messages are due, in milliseconds since 1970.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -73,7 +70,6 @@ pub struct Scan {
     /// The most messages to return. It is at least 1.
     pub limit: u32,
     /// If this is set, the page ends with the message at which its bodies reach this many bytes, which is at least 1.
-    /// Only a store that [limits bytes](Store::limits_bytes) has to keep to it.
     pub bytes_max: Option<usize>,
     /// If this is set, only that key's messages are wanted.
     pub key: Option<String>,
@@ -128,13 +124,14 @@ impl Page {
     pub const EARLIER_MAX: usize = 128;
 }
 
-/// The answer to a [poll](Store::poll).
+/// The answer to a [poll](super::Store::poll).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Polled {
     /// For each position, the position and the key of the first message after it in its shard that is due.
     pub first: Vec<Option<(Position, String)>>,
-    /// The store's clock in milliseconds since 1970. Without it, each node dates its plain messages by its own.
+    /// The store's clock in milliseconds since 1970. Without it, each node dates its plain messages by its own, so one whose
+    /// clock is ahead delays those that it sends to a node which it cannot reach.
     pub clock: Option<u64>,
     /// What makes the store slow and an operator can fix, in words for health.
     pub hindrance: Option<String>,
@@ -142,12 +139,6 @@ pub struct Polled {
 
 #[cfg(any(feature = "postgres", feature = "sqlite", feature = "sim"))]
 impl Scans {
-    /// What [`Store::due`] asks for.
-    pub(super) fn of(after: &[Position], now: u64, limit: u32) -> Self {
-        let scans = after.iter().map(|after| Scan { after: after.clone(), limit, ..Scan::default() });
-        Self { scans: scans.filter(|_| limit > 0).collect(), now: Now::at(now), skipped: BTreeSet::new() }
-    }
-
     /// The most rows that a scan looks at, so that a call ends soon whatever it skips.
     pub(super) fn reach(&self, scan: &Scan) -> usize {
         // The scans of one call share this budget of rows, but each may reach its own limit.
@@ -200,47 +191,4 @@ impl Scans {
         let due = earlier.filter(|row| !row.as_ref().is_ok_and(|(at, _)| at.due > self.now.of(at)));
         due.take(Page::EARLIER_MAX).map(|row| Ok(row?.0.id)).collect()
     }
-}
-
-/// Sorts the answer of [`Store::due`], and returns the messages of each position. The positions are of different
-/// shards.
-async fn due_by_shard(
-    store: &(impl Store + ?Sized),
-    group: Group,
-    after: Vec<Position>,
-    now: Now,
-    limit: u32,
-) -> io::Result<Vec<Vec<Message>>> {
-    let mut messages = store.due(group, &after, now.latest(), limit).await?;
-    messages.sort_by(|a, b| a.position.cmp(&b.position));
-    let mut by_shard = BTreeMap::<u32, Vec<Message>>::new();
-    for message in messages {
-        by_shard.entry(message.position.shard).or_default().push(message);
-    }
-    Ok(after.iter().map(|at| by_shard.remove(&at.shard).unwrap_or_default()).collect())
-}
-
-/// Scans a store that has only the required methods.
-pub(super) async fn scan_with_due(store: &(impl Store + ?Sized), group: Group, scans: &Scans) -> io::Result<Vec<Page>> {
-    let limit = scans.scans.iter().map(|scan| scan.limit).max().unwrap_or(1);
-    let after = scans.scans.iter().map(|scan| scan.after.clone()).collect();
-    let page = |messages: Vec<Message>| {
-        let stop = messages.get(limit as usize - 1).map(|last| last.position.clone());
-        Page { messages, stop, ..Page::default() }
-    };
-    Ok(due_by_shard(store, group, after, scans.now, limit).await?.into_iter().map(page).collect())
-}
-
-/// Polls a store that has only the required methods.
-pub(super) async fn poll_with_due(
-    store: &(impl Store + ?Sized),
-    after: &[(Group, Position)],
-    now: Now,
-) -> io::Result<Polled> {
-    let calls = after.chunk_by(|a, b| a.0 == b.0).map(|of_group| {
-        due_by_shard(store, of_group[0].0, of_group.iter().map(|(_, at)| at.clone()).collect(), now, 1)
-    });
-    let found = try_join_all(calls).await?.into_iter().flatten();
-    let first = found.map(|messages| messages.into_iter().next().map(|first| (first.position, first.key)));
-    Ok(Polled { first: first.collect(), ..Polled::default() })
 }

@@ -26,7 +26,6 @@ pub struct Selection {
     /// The most messages to return.
     pub limit: u32,
     /// If this is set, the list ends with the message at which its bodies reach this many bytes, which is at least 1.
-    /// Only a store that [limits bytes](super::Store::limits_bytes) has to keep to it.
     pub bytes_max: Option<usize>,
     /// Whether to count the messages.
     pub wants_count: bool,

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::{
     Arbiter, Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Page, Polled, Position, Proven,
-    Receipt, Ruling, Scan, Scans, Selected, Selection, Store, async_trait,
+    Receipt, Ruling, Scan, Scans, Selected, Selection, Store, async_trait, look_up_long_keys,
 };
 use arbiter::{Nodes, Owner};
 use floors::Floors;
@@ -354,11 +354,7 @@ impl Store for SimStore<Tables> {
         self.query(fence).await?
     }
 
-    async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
-        Ok(self.read_proven(group, &[], lookups, usize::MAX).await?.rows.into_iter().map(Found::into_body).collect())
-    }
-
-    async fn read_proven(
+    async fn read(
         &self,
         group: Group,
         shards: &[u32],
@@ -382,12 +378,7 @@ impl Store for SimStore<Tables> {
         self.query_sized(written, move |tables| tables.commit(group, &commits)).await?
     }
 
-    async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
-        let pages = self.due_proven(group, &Scans::of(after, now, limit)).await?.rows;
-        Ok(pages.into_iter().flat_map(|page| page.messages).collect())
-    }
-
-    async fn due_proven(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
+    async fn due(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
         let scans = scans.clone();
         let find = move |tables: &Tables| {
             let rows = tables.rows(group)?;
@@ -456,9 +447,15 @@ impl Store for SimStore<Tables> {
         Ok(read(self, find).await?.0)
     }
 
-    fn limits_bytes(&self) -> bool {
-        true
+    async fn has_withdrawn_group(&self, _: Group) -> io::Result<bool> {
+        Ok(false)
     }
+
+    async fn probe_reads_and_commits(&self, group: Group) -> io::Result<()> {
+        look_up_long_keys(self, group).await
+    }
+
+    fn reconnect(&self) {}
 
     async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
         let heartbeat = heartbeat.clone();

@@ -32,8 +32,8 @@ use super::closure::HEAD_IS_GONE;
 use super::migrations::{Catalog, Migration};
 use super::sql::{self, Dialect, Sql, Statement};
 use super::{
-    Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Page, Polled, Position, Proven, Ruling, Scans,
-    Selected, Selection, Store, StoreError, StoreErrorKind, async_trait,
+    Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Now, Page, Polled, Position, Proven, Ruling, Scans, Selected,
+    Selection, Store, StoreError, StoreErrorKind, async_trait, look_up_long_keys,
 };
 use file::{Files, Url};
 
@@ -297,11 +297,7 @@ impl Store for Sqlite {
         self.writer.transact(fence).await
     }
 
-    async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
-        Ok(self.read_proven(group, &[], lookups, usize::MAX).await?.rows.into_iter().map(Found::into_body).collect())
-    }
-
-    async fn read_proven(
+    async fn read(
         &self,
         group: Group,
         shards: &[u32],
@@ -322,12 +318,7 @@ impl Store for Sqlite {
         self.writer.transact(move |db| commits.iter().map(|commit| commits::apply(db, group, commit)).collect()).await
     }
 
-    async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
-        let pages = self.due_proven(group, &Scans::of(after, now, limit)).await?.rows;
-        Ok(pages.into_iter().flat_map(|page| page.messages).collect())
-    }
-
-    async fn due_proven(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
+    async fn due(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
         let scans = scans.clone();
         let find = move |db: &Connection| {
             let pages =
@@ -372,9 +363,11 @@ impl Store for Sqlite {
         sql::has_withdrawn_group(self, group).await
     }
 
-    fn limits_bytes(&self) -> bool {
-        true
+    async fn probe_reads_and_commits(&self, group: Group) -> io::Result<()> {
+        look_up_long_keys(self, group).await
     }
+
+    fn reconnect(&self) {}
 
     async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
         let heartbeat = heartbeat.clone();

@@ -1,8 +1,9 @@
 //! A group has one arbiter at a time, and belongs to one cluster.
 
+use std::io;
 use std::sync::Arc;
 
-use cluster_durable::store::{Arbiter, Store, Tables};
+use cluster_durable::store::{Arbiter, Heartbeat, Ruling, Store, StoreErrorKind, Tables, async_trait};
 use cluster_durable::{Bug, Durable, DurableError, Settings};
 use cluster_manager::{Cluster, NodeId, Profile, Roster, Token, TokenSource};
 use cluster_testkit::SimStore;
@@ -11,7 +12,7 @@ use crate::fleet::{LATENCY, S};
 use crate::node::Log;
 use crate::postgres::until;
 use crate::replicas::{Marks, P, Replicas};
-use crate::wrapper::Methods;
+use crate::wrapper::{Intercept, Wrapper};
 
 /// It is its own voter.
 fn start_with_voters(replicas: &mut Replicas) -> usize {
@@ -90,14 +91,28 @@ fn a_voter_for_locks_finds_no_fault_with_a_group_of_the_store() {
     assert_eq!((replicas.health(0).shards[0].unowned, &replicas.health(0).shards[0].problems), (0, &vec![]));
 }
 
+struct OnlyForVoters(SimStore<Tables>);
+
+#[async_trait]
+impl Intercept for OnlyForVoters {
+    fn inner(&self) -> &dyn Store {
+        &self.0
+    }
+
+    async fn arbitrate(&self, _: &Heartbeat) -> io::Result<Ruling> {
+        Err(StoreErrorKind::Invalid.with("it needs voters").into())
+    }
+}
+
 #[test]
 fn a_store_that_cannot_be_an_arbiter_is_refused() {
     let mut replicas = Replicas::empty(None);
     replicas.world.start(0, &[]);
-    let (cluster, store) = (replicas.world.cluster(0).clone(), Methods::Required.of(replicas.store.clone()));
+    let cluster = replicas.world.cluster(0).clone();
+    let store = Arc::new(Wrapper(OnlyForVoters(replicas.store.clone())));
     let serve = async { Durable::new(&cluster, "marks", 4)?.serve(Marks(0), store, replicas.settings.clone()).await };
     let refusal: DurableError = replicas.world.block_on(serve).unwrap_err();
-    assert!(format!("{refusal:?}").contains("implement `Store::arbitrate`"), "{refusal:?}");
+    assert!(format!("{refusal:?}").contains("it needs voters"), "{refusal:?}");
 }
 
 /// A node on loopback, where P is 2 s. All have the same cluster name.

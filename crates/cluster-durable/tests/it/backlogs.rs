@@ -7,7 +7,7 @@ use outside_tools::{first_of, sized};
 
 use crate::fleet::{Fleet, LATENCY, MS, S, Step, append, tell};
 use crate::load::{offer, probe};
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 const HANG: Step = Step::Wait(Duration::from_secs(3_600));
 
@@ -37,7 +37,7 @@ fn a_request_waits_for_the_handler_of_one_message_at_most() {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_request_waits_for_one_message_also_on_a_far_store_without_a_cache() {
     for phase_ms in [0, 300, 1_800, 5_000] {
-        let mut fleet = Fleet::without_servers(4, 900 * MS, Methods::All);
+        let mut fleet = Fleet::without_servers(4, 900 * MS, Abilities::All);
         fleet.settings.cache_bytes = 0;
         let mut fleet = fleet.served();
         fleet.world.run_for(phase_ms * MS);
@@ -78,8 +78,8 @@ fn the_messages_of_a_key_go_on_while_its_requests_never_stop() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn long_messages_that_take_over_five_seconds_to_read_are_applied() {
-    for methods in Methods::BOTH {
-        let mut fleet = Fleet::without_servers(1, 2 * MS, methods).served();
+    for abilities in Abilities::BOTH {
+        let mut fleet = Fleet::without_servers(1, 2 * MS, abilities).served();
         // So that its reads have grown to their full size.
         fleet.send_all(timers(2_000, "small", S), 2_000);
         fleet.drain_to(0, 5 * S);
@@ -100,8 +100,8 @@ fn long_messages_that_take_over_five_seconds_to_read_are_applied() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn the_timers_of_long_states_fire_and_leave_other_keys_alone() {
-    for methods in Methods::BOTH {
-        let mut fleet = Fleet::without_servers(4, 2 * MS, methods);
+    for abilities in Abilities::BOTH {
+        let mut fleet = Fleet::without_servers(4, 2 * MS, abilities);
         fleet.settings.cache_bytes = 0;
         let mut fleet = fleet.served();
         let keys = sized(130, 300);
@@ -111,9 +111,8 @@ fn the_timers_of_long_states_fire_and_leave_other_keys_alone() {
         fleet.send_all((0..keys).map(|n| Step::Send(format!("long {n}"), Vec::new(), S)), 300);
         limit_bandwidth(&fleet, 8);
         let [requests, messages] = fleet.world.block_on(probe(fleet.caller.clone(), 10));
-        assert!(requests.slowest() < 100 * MS, "{methods:?}: {:?}", requests.slowest());
-        // Only a store with all methods can leave the long states out of a look-up.
-        assert!(methods == Methods::Required || messages.slowest() < S, "{:?}", messages.slowest());
+        assert!(requests.slowest() < 100 * MS, "{abilities:?}: {:?}", requests.slowest());
+        assert!(messages.slowest() < S, "{abilities:?}: {:?}", messages.slowest());
         fleet.drain_to(0, 20 * S);
     }
 }
@@ -140,8 +139,8 @@ fn an_unreadable_message_is_named_and_all_others_are_applied() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn an_unreadable_state_is_named_and_all_that_are_read_with_it_are_served() {
-    for methods in Methods::BOTH {
-        let mut fleet = Fleet::on(LATENCY, methods);
+    for abilities in Abilities::BOTH {
+        let mut fleet = Fleet::on(LATENCY, abilities);
         // They have been read by the time of the damage, and wait for their states.
         fleet.settings.cache_bytes = 0;
         fleet.start(2);
@@ -156,9 +155,9 @@ fn an_unreadable_state_is_named_and_all_that_are_read_with_it_are_served() {
         // Key 50 comes last, since a read that has waited for its first message would get the state from memory.
         let read = async |n| caller.read(&format!("key {}", (n + 51) % 100), None, 5 * S).await;
         let outcomes = fleet.world.block_on(offer(200, 5, read));
-        assert_eq!(outcomes.count(|_| true), 10, "{methods:?}");
-        assert_eq!(outcomes.count(|error| error.to_string().contains("\"key 50\" is unreadable")), 10, "{methods:?}");
-        assert_eq!(fleet.pending(), 1, "{methods:?}");
+        assert_eq!(outcomes.count(|_| true), 10, "{abilities:?}");
+        assert_eq!(outcomes.count(|error| error.to_string().contains("\"key 50\" is unreadable")), 10, "{abilities:?}");
+        assert_eq!(fleet.pending(), 1, "{abilities:?}");
         assert!(fleet.problem(2, "durable_key_fails").unwrap().contains("\"key 50\""));
     }
 }
@@ -166,21 +165,21 @@ fn an_unreadable_state_is_named_and_all_that_are_read_with_it_are_served() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn keys_whose_messages_hang_are_hardly_noticed_by_others() {
-    for methods in first_of(1, Methods::BOTH) {
-        let mut fleet = Fleet::without_servers(32, 2 * MS, methods).served();
+    for abilities in first_of(1, Abilities::BOTH) {
+        let mut fleet = Fleet::without_servers(32, 2 * MS, abilities).served();
         fleet.send_all((0..sized(9_000, 20_000)).map(|n| tell(n, &[HANG])), 1_000);
         fleet.world.run_for(100 * MS);
         let [requests, messages] = fleet.world.block_on(probe(fleet.caller.clone(), sized(12, 60) as u32));
         let times = [requests.slowest(), messages.median(), messages.slowest()];
-        assert!(times[0] < 50 * MS && times[1] < 50 * MS && times[2] < 1_500 * MS, "{methods:?}: {times:?}");
+        assert!(times[0] < 50 * MS && times[1] < 50 * MS && times[2] < 1_500 * MS, "{abilities:?}: {times:?}");
     }
 }
 
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_burst_of_timers_for_cold_keys_is_hardly_noticed_by_others() {
-    for methods in first_of(1, Methods::BOTH) {
-        let mut fleet = Fleet::without_servers(32, 40 * MS, methods).served();
+    for abilities in first_of(1, Abilities::BOTH) {
+        let mut fleet = Fleet::without_servers(32, 40 * MS, abilities).served();
         let rounds = sized(3, 10) as u32;
         for round in 0..rounds {
             fleet.begin("sender", &Vec::from_iter(timers(3_000, &format!("cold {round}"), 5 * S)));
@@ -188,7 +187,7 @@ fn a_burst_of_timers_for_cold_keys_is_hardly_noticed_by_others() {
         fleet.world.run_for(4 * S);
         let [requests, messages] = fleet.world.block_on(probe(fleet.caller.clone(), rounds + 2));
         let times = [requests.slowest(), messages.slowest()];
-        assert!(times[0] < 250 * MS && times[1] < 2 * S, "{methods:?}: {times:?}");
+        assert!(times[0] < 250 * MS && times[1] < 2 * S, "{abilities:?}: {times:?}");
         fleet.drain_to(0, 10 * S);
     }
 }

@@ -1,6 +1,6 @@
 //! A real PostgreSQL that is slow, grants one connection, keeps an old snapshot, or lacks an index.
 
-use cluster_durable::store::{self, check_proofs};
+use cluster_durable::store::{self, check_conformance};
 use cluster_durable::{DurableError, Settings};
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
@@ -105,7 +105,7 @@ async fn without_its_index_postgres_serves_all_the_same_and_health_has_the_state
     let timers = "INSERT INTO durable_messages SELECT 99, 0, n, '', '', 0, repeat('x', 1500)::bytea FROM generate_series(1, 24000) n";
     server.sql(timers).await.unwrap();
     let node = serve(&server.url()).await;
-    check_proofs(&*store::connect(&server.url()).await.unwrap()).await.unwrap();
+    check_conformance(&*store::connect(&server.url()).await.unwrap()).await.unwrap();
     node.ask("from", &vec![tell("to", &[append("x")]); 3_500]).await;
     until(async || node.text("to").await.len() == 3_500).await;
 

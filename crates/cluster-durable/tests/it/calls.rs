@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::fleet::{Fleet, MS, S, SHARDS, Step, Texts, append, tell};
 use crate::node::Log;
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 #[derive(Default)]
 struct Calls {
@@ -58,7 +58,7 @@ impl Entity for Mailer {
 
 impl Mailer {
     fn serve(change: impl FnOnce(&mut Settings)) -> (Fleet, Self) {
-        let mut fleet = Fleet::without_servers(SHARDS, 2 * MS, Methods::All);
+        let mut fleet = Fleet::without_servers(SHARDS, 2 * MS, Abilities::All);
         change(&mut fleet.settings);
         let mailer = Self::default();
         fleet.start_with(1, mailer.clone(), SHARDS).unwrap();
@@ -164,7 +164,7 @@ impl Entity for Patient {
 
 #[test]
 fn a_group_may_have_no_timeout() {
-    let mut fleet = Fleet::without_servers(SHARDS, 2 * MS, Methods::All);
+    let mut fleet = Fleet::without_servers(SHARDS, 2 * MS, Abilities::All);
     fleet.start_with(1, Patient, SHARDS).unwrap();
     let replies = [(); 3].map(|()| fleet.begin("k", &[Step::Delete]));
     assert!(replies.into_iter().all(|reply| fleet.world.block_on(reply).unwrap().is_ok()));

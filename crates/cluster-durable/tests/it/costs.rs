@@ -11,11 +11,11 @@ use outside_tools::{first_of, sized};
 use crate::fleet::{Fleet, MS, S, Step, append, tell};
 use crate::load::{offer, probe};
 use crate::order::pair;
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 #[test]
 fn a_request_with_its_own_id_for_a_cold_key_takes_two_calls() {
-    let mut fleet = Fleet::on(100 * MS, Methods::All);
+    let mut fleet = Fleet::on(100 * MS, Abilities::All);
     let caller = fleet.caller.clone();
     let ask = async |n: u32| caller.ask_with_id(&n.to_string(), Some("id"), vec![append("x")], 5 * S).await;
     assert_eq!(fleet.world.block_on(offer(1, 9, ask)).median().as_millis() / 100, 2);
@@ -23,7 +23,7 @@ fn a_request_with_its_own_id_for_a_cold_key_takes_two_calls() {
 
 #[test]
 fn a_message_on_an_idle_cluster_waits_for_no_poll() {
-    let (mut fleet, _) = pair(2 * MS, Methods::All);
+    let (mut fleet, _) = pair(2 * MS, Abilities::All);
     let [requests, messages] = fleet.world.block_on(probe(fleet.caller.clone(), 20));
     // The time of a message includes its request.
     assert!(messages.slowest() < 4 * requests.median(), "{:?} and {:?}", messages.slowest(), requests.median());
@@ -54,8 +54,8 @@ fn serve_idle<const NUMBER: u16>(fleet: &mut Fleet, store: &Arc<dyn Store>) {
 
 #[test]
 fn idle_groups_cost_their_store_no_more_than_one() {
-    let mut fleet = Fleet::without_servers(4, 40 * MS, Methods::All);
-    let store = Methods::All.of(fleet.store.pool(4));
+    let mut fleet = Fleet::without_servers(4, 40 * MS, Abilities::All);
+    let store = Abilities::All.of(fleet.store.pool(4));
     let calls_in_a_minute = |fleet: &mut Fleet| {
         fleet.world.run_for(20 * S);
         let before = fleet.store.usage().queries;
@@ -74,14 +74,14 @@ fn idle_groups_cost_their_store_no_more_than_one() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn each_row_of_a_slow_keys_backlog_is_read_three_times_at_most() {
-    for methods in first_of(1, Methods::BOTH) {
+    for abilities in first_of(1, Abilities::BOTH) {
         for keys in [1, 20] {
-            let mut fleet = Fleet::on(2 * MS, methods);
+            let mut fleet = Fleet::on(2 * MS, abilities);
             let count = sized(4_000, 10_000);
             fleet.send_all((0..count).map(|n| tell(n % keys, &[Step::Wait(20 * MS)])), 500);
             fleet.drain_to(0, 250 * S);
             let reads = fleet.store.usage().rows_read;
-            assert!(reads <= 3 * count as u64, "{methods:?}: {reads} reads of {count} rows for {keys} keys");
+            assert!(reads <= 3 * count as u64, "{abilities:?}: {reads} reads of {count} rows for {keys} keys");
         }
     }
 }

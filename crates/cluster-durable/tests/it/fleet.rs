@@ -12,7 +12,7 @@ use cluster_testkit::{SimStore, StackConfig, StackWorld};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 pub(crate) const MS: Duration = Duration::from_millis(1);
 pub(crate) const S: Duration = Duration::from_secs(1);
@@ -117,7 +117,7 @@ pub(crate) struct Fleet {
     pub(crate) caller: Durable<Texts>,
     pub(crate) settings: Settings,
     shards: u32,
-    methods: Methods,
+    abilities: Abilities,
 }
 
 impl Fleet {
@@ -131,13 +131,13 @@ impl Fleet {
     }
 
     pub(crate) fn with_shards(shards: u32, change: impl FnOnce(&mut Settings)) -> Self {
-        let mut fleet = Self::without_servers(shards, LATENCY, Methods::All);
+        let mut fleet = Self::without_servers(shards, LATENCY, Abilities::All);
         change(&mut fleet.settings);
         fleet.served()
     }
 
-    pub(crate) fn on(latency: Duration, methods: Methods) -> Self {
-        Self::without_servers(SHARDS, latency, methods).served()
+    pub(crate) fn on(latency: Duration, abilities: Abilities) -> Self {
+        Self::without_servers(SHARDS, latency, abilities).served()
     }
 
     pub(crate) fn served(mut self) -> Self {
@@ -146,7 +146,7 @@ impl Fleet {
         self
     }
 
-    pub(crate) fn without_servers(shards: u32, latency: Duration, methods: Methods) -> Self {
+    pub(crate) fn without_servers(shards: u32, latency: Duration, abilities: Abilities) -> Self {
         let configure =
             |i: usize, config: &mut ClusterConfig| config.roster = (i == 0).then(|| Roster::new([name_of(0)]).unwrap());
         let config = StackConfig { configure_one: Some(Arc::new(configure)), lifelines: true, ..Default::default() };
@@ -155,7 +155,7 @@ impl Fleet {
         let cluster = world.cluster(0).clone();
         let caller = world.block_on(async { Durable::new(&cluster, "texts", shards) }).unwrap();
         let store = SimStore::new(Tables::default(), latency, 16);
-        Self { world, store, caller, settings: Settings::default(), shards, methods }
+        Self { world, store, caller, settings: Settings::default(), shards, abilities }
     }
 
     pub(crate) fn start(&mut self, i: usize) {
@@ -163,7 +163,7 @@ impl Fleet {
     }
 
     pub(crate) fn start_with(&mut self, i: usize, entity: impl Entity, shards: u32) -> Result<(), DurableError> {
-        self.start_on(i, entity, shards, self.methods.of(self.store.pool(4)))
+        self.start_on(i, entity, shards, self.abilities.of(self.store.pool(4)))
     }
 
     pub(crate) fn start_on(

@@ -62,7 +62,7 @@ impl Reader {
         let mut scans = Scans::default();
         scans.now = Now::at(1 << 62);
         scans.scans.push(scan);
-        self.store.due_proven(self.group, &scans).await.unwrap().rows.remove(0)
+        self.store.due(self.group, &scans).await.unwrap().rows.remove(0)
     }
 
     async fn renew(&self, floor: Option<Floor>) -> Option<Floor> {

@@ -6,8 +6,7 @@ use cluster_durable::store::{Store, Tables};
 use cluster_durable::{Durable, DurableError};
 use cluster_testkit::{SimStore, StoreFault};
 
-use crate::fleet::{Copies, Fleet, LATENCY, MS, S, SHARDS, Step, Texts, append};
-use crate::wrapper::Methods;
+use crate::fleet::{Copies, Fleet, LATENCY, S, SHARDS, Step, Texts, append};
 
 /// Another number than that of the texts.
 const COPY_SHARDS: u32 = 3;
@@ -123,16 +122,4 @@ fn a_group_that_a_restore_has_removed_gets_no_message_under_its_old_number() {
     fleet.world.run_for(20 * S);
     assert!(fleet.ask("k", &[copy("c", &[append("x")])]).unwrap_err().to_string().contains("not in the store"));
     assert_eq!(fleet.pending(), 0);
-}
-
-#[test]
-fn a_store_with_only_the_required_methods_says_what_it_lacks() {
-    let mut fleet = Fleet::on(10 * MS, Methods::Required);
-    fleet.serve_copies(1, Arc::new(fleet.store.pool(4)));
-    assert!(fleet.failure_of_copy().contains("this store has no messages for other groups"));
-    for step in [Step::Erase, Step::Cancel("t".into()), Step::Timer("t".into(), vec![], S)] {
-        assert!(fleet.ask("k", &[step]).unwrap_err().to_string().contains("implement `Store::find`"));
-    }
-    let listed = fleet.world.block_on(fleet.caller.keys("", None, 9, 30 * S));
-    assert!(matches!(&listed, Err(DurableError::Failed(words)) if words.contains("no lists of keys")), "{listed:?}");
 }

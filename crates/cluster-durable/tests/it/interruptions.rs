@@ -9,7 +9,7 @@ use cluster_testkit::StoreFault;
 
 use crate::fleet::{Copies, Fleet, LATENCY, MS, S, Step, append, tell};
 use crate::groups::copy;
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 const LETTERS: &str = "abcdefghijklmnopqrst";
 
@@ -52,7 +52,7 @@ struct Trial {
 
 impl Trial {
     fn new(shards: u32, change: impl FnOnce(&mut cluster_durable::Settings)) -> Self {
-        let mut fleet = Fleet::without_servers(shards, LATENCY, Methods::All);
+        let mut fleet = Fleet::without_servers(shards, LATENCY, Abilities::All);
         change(&mut fleet.settings);
         let mut trial = Self { fleet, entity: Billed::default(), shards };
         trial.start(1);
@@ -278,7 +278,7 @@ fn an_orderly_stop_between_crashes_neither_counts_nor_clears_them() {
 fn a_call_whose_owners_lose_the_store_one_after_another_is_not_taken_for_a_crash() {
     let faults = [StoreFault::Down, StoreFault::LostReplies { one_in: 1 }, StoreFault::Slow(20 * S)];
     for fault in faults {
-        let mut fleet = Fleet::without_servers(1, LATENCY, Methods::All);
+        let mut fleet = Fleet::without_servers(1, LATENCY, Abilities::All);
         fleet.settings.message_drain_time = 105 * S;
         let entity = Billed::default();
         let pools = Vec::from_iter((1..=4).map(|node| {
@@ -356,7 +356,7 @@ fn a_shard_whose_successor_dies_during_a_long_call_runs_messages_again() {
 
 #[test]
 fn twenty_successive_timers_of_50_ms_wait_for_no_poll() {
-    let mut fleet = Fleet::on(2 * MS, Methods::All);
+    let mut fleet = Fleet::on(2 * MS, Abilities::All);
     fleet.world.run_for(3 * S);
     let chain = (0..20).fold(vec![append("x")], |rest, _| vec![Step::Timer("t".into(), rest, 50 * MS)]);
     fleet.ask("k", &chain).unwrap();

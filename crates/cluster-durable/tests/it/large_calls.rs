@@ -6,9 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
-use cluster_durable::store::{
-    self, Bytes, Commit, Group, Head, Heartbeat, Lookup, Message, Position, Ruling, Store, Tables, async_trait,
-};
+use cluster_durable::store::{self, Commit, Group, Head, Lookup, Store, Tables, async_trait};
 use cluster_manager::Profile;
 use cluster_testkit::SimStore;
 use futures_util::future::{join_all, try_join_all};
@@ -26,6 +24,7 @@ use crate::late_answers::replica_on;
 use crate::load::offer;
 use crate::postgres::{SOCKET, until};
 use crate::replicas::{P, Replicas};
+use crate::wrapper::{Intercept, Wrapper};
 
 /// What a packet holds of a call.
 const PACKET_LEN: usize = 1_450;
@@ -62,35 +61,19 @@ impl Way {
 }
 
 #[async_trait]
-impl Store for Way {
-    async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group> {
-        self.0.open(name, shards, origin).await
+impl Intercept for Way {
+    fn inner(&self) -> &dyn Store {
+        &self.0
     }
 
-    async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head> {
-        self.0.fence(group, shard, token).await
-    }
-
-    async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
+    async fn before_read(&self, lookups: &[Lookup]) -> io::Result<()> {
         let len = lookups.iter().map(|lookup| if let Lookup::State(key) = lookup { key.len() } else { 0 }).sum();
-        Store::read(self.pass(len, false).await?, group, lookups).await
+        self.pass(len, false).await.map(drop)
     }
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
         let len: usize = commits.iter().flat_map(|commit| commit.states.keys()).map(String::len).sum();
         self.pass(COMMIT_LEN + len, true).await?.commit(group, commits).await
-    }
-
-    async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
-        self.0.due(group, after, now, limit).await
-    }
-
-    async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {
-        self.0.expire(group, shards, limit).await
-    }
-
-    async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
-        self.0.arbitrate(heartbeat).await
     }
 }
 
@@ -101,7 +84,7 @@ fn three_replicas() -> (Replicas, [Arc<Mutex<Option<Fault>>>; 3]) {
     let faults = [0, 1, 2].map(|node| {
         let fault = Arc::default();
         replicas.world.start(node, &[]);
-        replicas.serve(node, |pool| Arc::new(Way(pool, Arc::clone(&fault))));
+        replicas.serve(node, |pool| Arc::new(Wrapper(Way(pool, Arc::clone(&fault)))));
         fault
     });
     replicas.settle();

@@ -20,7 +20,7 @@ use crate::load::offer;
 use crate::partitions::started_in_order;
 use crate::postgres::until;
 use crate::replicas::{Marks, P, Replicas};
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 /// The store takes each call, but the sender has given up by then.
 const TOO_LATE: StoreFault = StoreFault::Slow(std::time::Duration::from_millis(3_500));
@@ -100,7 +100,7 @@ fn a_replica_that_is_slow_but_keeps_its_shards_is_named_with_a_remedy_that_works
 
 /// Returns the fleet, and the number and the pool of a server that has shards.
 fn three_servers_with_voters(shards: u32) -> (Fleet, usize, SimStore<Tables>) {
-    let mut fleet = Fleet::without_servers(shards, LATENCY, Methods::All);
+    let mut fleet = Fleet::without_servers(shards, LATENCY, Abilities::All);
     // A call that hangs keeps its worker, and must not leave the other servers without one.
     fleet.store = SimStore::new(Tables::default(), LATENCY, 10_000);
     let pools = [1, 2, 3].map(|node| (node, fleet.store.pool(4)));

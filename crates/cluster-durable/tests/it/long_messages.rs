@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::UNIX_EPOCH;
 
 use cluster_durable::store::{
-    self, Bytes, Commit, Group, Head, Lookup, Message, Page, Position, Proven, Scans, Selected, Selection, Store,
-    Tables, async_trait,
+    self, Group, Message, Page, Proven, Scans, Selected, Selection, Store, Tables, async_trait,
 };
 use cluster_durable::{Durable, Entity, Settings, Turn, testing};
 use cluster_manager::layers::{LayerRequest, Layers};
@@ -19,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::fleet::{Fleet, LATENCY, S};
 use crate::postgres::until;
-use crate::wrapper::Methods;
+use crate::wrapper::{Abilities, Intercept, Wrapper};
 
 const MIB: usize = 1024 * 1024;
 
@@ -130,10 +129,9 @@ async fn postgres_carries_them() {
     long_and_short_messages_arrive_in_order(&server.url()).await;
 }
 
-/// Records the longest answer with messages. Unless it limits bytes, it knows nothing of them, like a store for 0.6.0.
+/// Records the longest answer with messages.
 struct Metered {
     inner: SimStore<Tables>,
-    limits_bytes: bool,
     longest: AtomicUsize,
 }
 
@@ -148,47 +146,19 @@ impl Metered {
 }
 
 #[async_trait]
-impl Store for Metered {
-    async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group> {
-        self.inner.open(name, shards, origin).await
+impl Intercept for Metered {
+    fn inner(&self) -> &dyn Store {
+        &self.inner
     }
 
-    async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head> {
-        self.inner.fence(group, shard, token).await
-    }
-
-    async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
-        Store::read(&self.inner, group, lookups).await
-    }
-
-    async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
-        self.inner.commit(group, commits).await
-    }
-
-    async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
-        self.inner.due(group, after, now, limit).await.inspect(|messages| self.record(messages.iter()))
-    }
-
-    async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {
-        self.inner.expire(group, shards, limit).await
-    }
-
-    async fn due_proven(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
-        let mut scans = scans.clone();
-        scans.scans.iter_mut().for_each(|scan| scan.bytes_max = scan.bytes_max.filter(|_| self.limits_bytes));
-        let pages = self.inner.due_proven(group, &scans).await?;
+    async fn due(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
+        let pages = self.inner.due(group, scans).await?;
         self.record(pages.rows.iter().flat_map(|page| &page.messages));
         Ok(pages)
     }
 
     async fn messages(&self, group: Group, selection: &Selection) -> io::Result<Selected> {
-        let mut selection = selection.clone();
-        selection.bytes_max = selection.bytes_max.filter(|_| self.limits_bytes);
-        self.inner.messages(group, &selection).await.inspect(|selected| self.record(selected.messages.iter()))
-    }
-
-    fn limits_bytes(&self) -> bool {
-        self.limits_bytes
+        self.inner.messages(group, selection).await.inspect(|selected| self.record(selected.messages.iter()))
     }
 }
 
@@ -210,32 +180,30 @@ async fn count_listed(cluster: &Cluster) -> usize {
 }
 
 #[test]
-fn a_backlog_is_listed_and_applied_in_bounded_pages_even_if_the_store_ignores_bytes() {
+fn a_backlog_is_listed_and_applied_in_bounded_pages() {
     const TIMERS: usize = 60;
-    for limits_bytes in [true, false] {
-        let mut fleet = Fleet::without_servers(1, LATENCY, Methods::All);
-        let store = Arc::new(Metered { inner: fleet.store.pool(4), limits_bytes, longest: AtomicUsize::new(0) });
-        let cluster = fleet.world.cluster(0).clone();
-        let lengths = || (0..TIMERS).map(|number| 1_000_000 + number);
-        let group = fleet.world.block_on(async {
-            let group = Durable::new(&cluster, "long", 1).unwrap();
-            group.serve(Long, store.clone(), Settings::default()).await.unwrap();
-            let at = Some(group.ask("clock", text(0), 30 * S).await.unwrap() + 20);
-            for len in lengths() {
-                group.ask("sender", Request::Send { to: (len % 3).to_string(), len, at }, 30 * S).await.unwrap();
-            }
-            assert_eq!(count_listed(&cluster).await, TIMERS);
-            group
-        });
-        let listed = store.take_longest_mib();
-        assert!(listed <= 8, "{limits_bytes}: a listing has read {listed} MiB");
-
-        fleet.drain_to(0, 60 * S);
-        let read = store.take_longest_mib();
-        assert!((1..=48).contains(&read), "{limits_bytes}: a scan has read {read} MiB");
-        for key in 0..3 {
-            let got = fleet.world.block_on(group.read(&key.to_string(), None, 30 * S)).unwrap().state;
-            assert_eq!(got, Vec::from_iter(lengths().filter(|len| len % 3 == key)), "{limits_bytes}");
+    let mut fleet = Fleet::without_servers(1, LATENCY, Abilities::All);
+    let store = Arc::new(Wrapper(Metered { inner: fleet.store.pool(4), longest: AtomicUsize::new(0) }));
+    let cluster = fleet.world.cluster(0).clone();
+    let lengths = || (0..TIMERS).map(|number| 1_000_000 + number);
+    let group = fleet.world.block_on(async {
+        let group = Durable::new(&cluster, "long", 1).unwrap();
+        group.serve(Long, store.clone(), Settings::default()).await.unwrap();
+        let at = Some(group.ask("clock", text(0), 30 * S).await.unwrap() + 20);
+        for len in lengths() {
+            group.ask("sender", Request::Send { to: (len % 3).to_string(), len, at }, 30 * S).await.unwrap();
         }
+        assert_eq!(count_listed(&cluster).await, TIMERS);
+        group
+    });
+    let listed = store.0.take_longest_mib();
+    assert!(listed <= 8, "a listing has read {listed} MiB");
+
+    fleet.drain_to(0, 60 * S);
+    let read = store.0.take_longest_mib();
+    assert!((1..=48).contains(&read), "a scan has read {read} MiB");
+    for key in 0..3 {
+        let got = fleet.world.block_on(group.read(&key.to_string(), None, 30 * S)).unwrap().state;
+        assert_eq!(got, Vec::from_iter(lengths().filter(|len| len % 3 == key)));
     }
 }

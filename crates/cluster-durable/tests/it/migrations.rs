@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cluster_durable::Settings;
-use cluster_durable::store::{self, Heartbeat, check_arbitration, check_conformance, check_proofs, check_services};
+use cluster_durable::store::{self, Heartbeat, check_conformance};
 use futures_util::future::try_join_all;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
@@ -11,7 +11,7 @@ use outside_tools::skip_without;
 use crate::fleet::{S, append};
 use crate::node::{Log, Node};
 use crate::postgres::until;
-use crate::stores::refusal;
+use crate::stores::{first_due, refusal};
 
 const OF_0_5_0: &str = include_str!("../../../../dev/stored/0.5.0/wallet.sql");
 
@@ -36,9 +36,7 @@ async fn nodes_that_start_together_migrate_a_database_of_0_5_0_and_leave_its_for
     let before = server.sql(versions).await.unwrap();
     let url = server.url();
     let store = try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap().remove(0);
-    check_proofs(&*store).await.unwrap();
-    check_arbitration(&*store).await.unwrap();
-    check_services(&*store).await.unwrap();
+    check_conformance(&*store).await.unwrap();
     let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres")).unwrap().count();
     let numbers = Vec::from_iter((1..=files).map(|number| number.to_string())).join("\n");
     assert_eq!(server.sql("SELECT number FROM durable_migrations ORDER BY 1").await.unwrap(), numbers);
@@ -86,7 +84,7 @@ async fn a_dump_without_procedures_or_without_rows_is_repaired() {
         let store = store::connect(&server.url()).await.unwrap();
         let group = store.open("accounts", 32, 7).await.unwrap();
         assert_eq!(group.origin != 7, origin_is_kept, "{options}");
-        store.due(group, &[store::Position::default()], 9, 9).await.unwrap();
+        first_due(&*store, group, 0).await.unwrap();
     }
 }
 
@@ -148,9 +146,6 @@ async fn the_manuals_migrations_and_grants_suffice_for_a_user_who_may_not_create
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let store = store::connect(&url).await.unwrap();
     check_conformance(&*store).await.unwrap();
-    check_proofs(&*store).await.unwrap();
-    check_arbitration(&*store).await.unwrap();
-    check_services(&*store).await.unwrap();
     // A node's first call does nothing, but finds a right that only a later eviction or claim would need.
     for right in
         ["DELETE ON durable.durable_nodes", "UPDATE ON durable.durable_owners", "INSERT ON durable.durable_revision"]
@@ -174,8 +169,12 @@ async fn a_user_with_the_rights_of_0_5_0_needs_no_grant_to_record_a_version() {
         server.sql(OF_0_5_0).await.unwrap();
         server.sql(&format!("CREATE USER \"my app\"; {rights}")).await.unwrap();
         store::connect(&server.url()).await.unwrap();
+        // The check also uses the store as an arbiter, which such a user's nodes do not.
+        let for_arbiter = r#"GRANT ALL ON durable_nodes, durable_revision TO "my app";
+            GRANT INSERT, UPDATE ON durable_owners TO "my app""#;
+        server.sql(for_arbiter).await.unwrap();
         let store = store::connect(&format!("{}&user=my%20app", server.url())).await.unwrap();
-        check_services(&*store).await.expect(&rights);
+        check_conformance(&*store).await.expect(&rights);
     }
 }
 
@@ -198,8 +197,7 @@ async fn a_user_of_0_6_0_who_may_not_migrate_is_told_the_file_and_then_needs_no_
     store::connect(&server.url()).await.unwrap();
     assert!(server.sql(routines).await.unwrap().starts_with(&before), "what 0.6.0 uses was written again");
     let store = store::connect(&url).await.unwrap();
-    check_proofs(&*store).await.unwrap();
-    check_services(&*store).await.unwrap();
+    check_conformance(&*store).await.unwrap();
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::fleet::{Fleet, MS, S, SHARDS};
 use crate::node::Log;
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 #[derive(Serialize, Deserialize)]
 enum Request {
@@ -67,7 +67,7 @@ impl Entity for Counts {
 }
 
 fn two_servers() -> Fleet {
-    let mut fleet = Fleet::without_servers(SHARDS, MS, Methods::All);
+    let mut fleet = Fleet::without_servers(SHARDS, MS, Abilities::All);
     for node in [1, 2] {
         fleet.start_with(node, Counts, SHARDS).unwrap();
     }

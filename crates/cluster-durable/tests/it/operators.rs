@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::fleet::{Fleet, MS, S, SHARDS, Step, Texts, append, tell};
 use crate::node::Log;
-use crate::wrapper::{Locked, Methods};
+use crate::wrapper::{Abilities, Locked, Wrapper};
 
 fn require(part: &str) -> Step {
     Step::Require(part.into())
@@ -189,7 +189,7 @@ fn keys_and_states_are_shown_while_their_shards_have_no_owner() {
 
 #[test]
 fn a_wrong_request_is_refused_with_what_is_allowed() {
-    let mut fleet = Fleet::on(MS, Methods::Required);
+    let mut fleet = Fleet::on(MS, Abilities::All);
     let long = "k".repeat(1_025);
     for (route, parameters, words) in [
         ("state", &[][..], "`key` is missing"),
@@ -199,7 +199,6 @@ fn a_wrong_request_is_refused_with_what_is_allowed() {
         ("messages", &[("only", "late")], "failing or due"),
         ("messages", &[("after", "-1.00")], "the `next` of the last page"),
         ("drop", &[("key", "k"), ("id", "xyz")], "hexadecimal"),
-        ("messages", &[], "implement `Store::messages`"),
         ("erase", &[], "GET keys, state and messages"),
     ] {
         let refused = format!("{:?}", fleet.call(1, route, parameters).unwrap_err());
@@ -315,9 +314,11 @@ fn the_layers_metrics_are_on_the_page_and_every_sample_is_still_in_the_table() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_locked_table_is_blamed_on_the_store_and_on_no_message_or_key() {
-    let mut fleet = Fleet::without_servers(SHARDS, MS, Methods::All);
+    let mut fleet = Fleet::without_servers(SHARDS, MS, Abilities::All);
     let is_locked = Arc::new(AtomicBool::new(false));
-    fleet.start_on(1, Texts::<1>, SHARDS, Arc::new(Locked(fleet.store.pool(4), Arc::clone(&is_locked)))).unwrap();
+    fleet
+        .start_on(1, Texts::<1>, SHARDS, Arc::new(Wrapper(Locked(fleet.store.pool(4), Arc::clone(&is_locked)))))
+        .unwrap();
     fleet.ask("cached", &[append("x")]).unwrap();
     is_locked.store(true, Ordering::Relaxed);
     fleet.ask("cached", &[tell("k", &[append("y")])]).unwrap();

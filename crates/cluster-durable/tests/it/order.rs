@@ -10,11 +10,11 @@ use cluster_manager::{Channel, HandlerError};
 use outside_tools::first_of;
 
 use crate::fleet::{Fleet, LATENCY, MS, S, SHARDS, Step, Texts, append, tell};
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 /// Two servers, and a key of each.
-pub(crate) fn pair(latency: Duration, methods: Methods) -> (Fleet, [String; 2]) {
-    let mut fleet = Fleet::on(latency, methods);
+pub(crate) fn pair(latency: Duration, abilities: Abilities) -> (Fleet, [String; 2]) {
+    let mut fleet = Fleet::on(latency, abilities);
     fleet.start(2);
     fleet.world.run_for(5 * S);
     let key_at =
@@ -26,14 +26,14 @@ pub(crate) fn pair(latency: Duration, methods: Methods) -> (Fleet, [String; 2]) 
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn no_clock_delays_a_plain_message() {
-    for methods in Methods::BOTH {
+    for abilities in Abilities::BOTH {
         for (node, step_ms) in [(1, 45_000), (1, -45_000), (2, 45_000), (2, -3_600_000)] {
-            let (mut fleet, [from, to]) = pair(LATENCY, methods);
+            let (mut fleet, [from, to]) = pair(LATENCY, abilities);
             fleet.world.step_wall_clock(node, step_ms);
             for round in 1..=3 {
                 fleet.ask(&from, &[tell(&to, &[append("x")])]).unwrap();
                 fleet.world.run_for(10 * LATENCY);
-                assert_eq!(fleet.text(&to).len(), round, "{methods:?}, {step_ms} ms on node {node}");
+                assert_eq!(fleet.text(&to).len(), round, "{abilities:?}, {step_ms} ms on node {node}");
             }
             assert_eq!(fleet.problem(2, "durable_messages_late"), None);
         }
@@ -43,7 +43,7 @@ fn no_clock_delays_a_plain_message() {
 #[test]
 fn no_clock_delays_a_message_whose_hint_is_lost_or_its_repeat() {
     for (node, step_ms) in [(1, 45_000), (1, -45_000), (2, 45_000), (2, -45_000)] {
-        let (mut fleet, [from, to]) = pair(LATENCY, Methods::All);
+        let (mut fleet, [from, to]) = pair(LATENCY, Abilities::All);
         fleet.world.step_wall_clock(node, step_ms);
         fleet.world.partition(&[1], &[2]);
         fleet.ask(&from, &[tell(&to, &[Step::Require("x".into()), append("y")]), tell(&to, &[append("x")])]).unwrap();
@@ -55,9 +55,9 @@ fn no_clock_delays_a_message_whose_hint_is_lost_or_its_repeat() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn the_messages_from_one_key_to_another_keep_their_order() {
-    for methods in Methods::BOTH {
+    for abilities in Abilities::BOTH {
         for (handler, apart) in [(150 * MS, 100 * MS), (20 * MS, MS), (Duration::ZERO, 3 * MS)] {
-            let (mut fleet, [from, to]) = pair(LATENCY, methods);
+            let (mut fleet, [from, to]) = pair(LATENCY, abilities);
             let letters = String::from_iter(('\u{100}'..).take(200));
             for letter in letters.chars() {
                 fleet.begin(
@@ -68,7 +68,7 @@ fn the_messages_from_one_key_to_another_keep_their_order() {
             }
             let sent = fleet.text(&from);
             fleet.drain_to(0, 30 * S);
-            assert_eq!((fleet.text(&to), sent.len()), (sent, letters.len()), "{methods:?}, {handler:?}");
+            assert_eq!((fleet.text(&to), sent.len()), (sent, letters.len()), "{abilities:?}, {handler:?}");
         }
     }
 }
@@ -115,7 +115,7 @@ impl Entity for Fragile {
 #[test]
 fn a_message_that_ends_its_process_backs_off_and_is_named() {
     for ahead in [0, 300] {
-        let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
+        let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Abilities::All);
         let dying = [(); 4].map(|()| Arc::new(AtomicBool::new(false)));
         let start = |fleet: &mut Fleet, i: usize| fleet.start_with(i, Fragile(Arc::clone(&dying[i])), SHARDS).unwrap();
         (1..4).for_each(|i| start(&mut fleet, i));
@@ -172,7 +172,7 @@ impl Entity for Counted {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_join_and_an_orderly_stop_let_running_messages_end_and_delay_no_request() {
     for (is_join, call) in first_of(2, [(true, S), (false, S), (false, 3 * S)]) {
-        let mut fleet = Fleet::without_servers(32, 2 * MS, Methods::All);
+        let mut fleet = Fleet::without_servers(32, 2 * MS, Abilities::All);
         let calls = Arc::default();
         let start = |fleet: &mut Fleet, i| fleet.start_with(i, Counted(Arc::clone(&calls)), 32).unwrap();
         (1..3).for_each(|i| start(&mut fleet, i));

@@ -8,7 +8,7 @@ use outside_tools::{first_of, sized};
 
 use crate::fleet::{Fleet, MS, S, SHARDS, Step, Texts, append};
 use crate::load::{Outcomes, offer, offer_writes};
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 /// Runs the load, with a fault from its fifth second on.
 fn disturbed(fleet: &mut Fleet, load: impl Future<Output = Outcomes>, fault: StoreFault, span: Duration) -> Outcomes {
@@ -27,11 +27,11 @@ fn disturbed(fleet: &mut Fleet, load: impl Future<Output = Outcomes>, fault: Sto
 fn look_ups_recover_from_a_stall_while_the_load_goes_on() {
     // That is 60 % of what 128 look-ups in a call allow.
     for (latency, rate) in first_of(1, [(200 * MS, 192), (50 * MS, 768)]) {
-        for methods in first_of(1, Methods::BOTH) {
-            let mut fleet = Fleet::on(latency, methods);
+        for abilities in first_of(1, Abilities::BOTH) {
+            let mut fleet = Fleet::on(latency, abilities);
             let load = offer_writes(fleet.caller.clone(), rate, 25, 20 * S);
             let outcomes = disturbed(&mut fleet, load, StoreFault::Slow(60 * S), S);
-            assert!(outcomes.goodput(20..25) >= rate * 95 / 100, "{methods:?}: {}", outcomes.goodput(20..25));
+            assert!(outcomes.goodput(20..25) >= rate * 95 / 100, "{abilities:?}: {}", outcomes.goodput(20..25));
         }
     }
 }
@@ -47,7 +47,7 @@ fn limit_writes(fleet: &Fleet, per_second: u32) {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_store_that_is_offered_too_much_answers_what_it_can_and_the_rest_is_overloaded() {
     for (latency, timeout) in first_of(2, [(2 * MS, 5 * S), (200 * MS, 20 * S), (40 * MS, 5 * S), (2 * MS, 2 * S)]) {
-        let mut fleet = Fleet::on(latency, Methods::All);
+        let mut fleet = Fleet::on(latency, Abilities::All);
         limit_writes(&fleet, 120);
         let outcomes = fleet.world.block_on(offer_writes(fleet.caller.clone(), 240, 15, timeout));
         // A commit works for about 300 ms more than it waits.
@@ -72,7 +72,7 @@ fn an_overloaded_store_has_its_goodput_back_within_ten_seconds_of_any_fault() {
         (StoreFault::LostReplies { one_in: 2 }, 8),
     ];
     for (fault, seconds) in first_of(2, faults) {
-        let mut fleet = Fleet::on(40 * MS, Methods::All);
+        let mut fleet = Fleet::on(40 * MS, Abilities::All);
         limit_writes(&fleet, 60);
         let load = offer_writes(fleet.caller.clone(), 120, seconds + 25, 5 * S);
         let outcomes = disturbed(&mut fleet, load, fault, seconds * S);
@@ -99,7 +99,7 @@ fn while_the_store_refuses_writes_no_shard_is_reloaded_and_new_requests_are_cert
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn while_the_store_is_down_look_ups_are_refused_with_its_error_and_not_as_overloaded() {
-    let mut fleet = Fleet::on(40 * MS, Methods::All);
+    let mut fleet = Fleet::on(40 * MS, Abilities::All);
     let load = offer_writes(fleet.caller.clone(), 100, 8, S);
     let outcomes = disturbed(&mut fleet, load, StoreFault::Down, 4 * S);
     assert_eq!(outcomes.count(|error| matches!(error, DurableError::Overloaded(_))), 0);
@@ -112,7 +112,7 @@ fn a_node_that_alone_has_lost_the_store_gives_its_shards_to_the_others() {
     for fault in [StoreFault::Down, StoreFault::ReadOnly, StoreFault::Slow(60 * S)] {
         let mut fleet = Fleet::new();
         let pool = fleet.store.pool(4);
-        fleet.start_on(2, Texts::<1>, SHARDS, Methods::All.of(pool.clone())).unwrap();
+        fleet.start_on(2, Texts::<1>, SHARDS, Abilities::All.of(pool.clone())).unwrap();
         fleet.world.run_for(5 * S);
         let cut_off = Some(fleet.world.name(2).clone());
         let key = (0..99).map(|n| n.to_string()).find(|key| fleet.caller.owner(key) == cut_off).unwrap();

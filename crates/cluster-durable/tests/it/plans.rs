@@ -53,7 +53,7 @@ async fn use_one_key(store: &dyn Store, group: Group) -> io::Result<()> {
     };
     commit(store, group, write).await?;
 
-    store.read_proven(group, &[0], &[Lookup::State("k".into()), Lookup::Receipt("r".into())], 9).await?;
+    store.read(group, &[0], &[Lookup::State("k".into()), Lookup::Receipt("r".into())], 9).await?;
     store.list(group, 0, "8", 3).await?;
     store.poll(&[(group, position(""))], Now::at(2_000_000)).await?;
     for (key, after) in [(Some("k"), Position::default()), (None, position(""))] {
@@ -65,7 +65,7 @@ async fn use_one_key(store: &dyn Store, group: Group) -> io::Result<()> {
         let mut scans = Scans::default();
         scans.now = Now::at(2_000_000);
         scans.scans.push(scan);
-        assert_eq!(store.due_proven(group, &scans).await?.rows[0].messages.len(), 3);
+        assert_eq!(store.due(group, &scans).await?.rows[0].messages.len(), 3);
 
         let mut selection = Selection::default();
         selection.key = key.map(String::from);

@@ -11,7 +11,7 @@ use outside_tools::first_of;
 
 use crate::fleet::{MS, S};
 use crate::replicas::{P, Replicas};
-use crate::wrapper::RefusesFences;
+use crate::wrapper::{RefusesFences, Wrapper};
 
 fn assert_no_failure(replicas: &mut Replicas) {
     replicas.audit();
@@ -66,7 +66,7 @@ fn a_rollout_that_starts_new_ones_first_fails_no_request() {
 fn a_release_that_cannot_load_stays_unready_and_fails_no_request() {
     let mut replicas = Replicas::of(3, None);
     replicas.world.start(3, &[]);
-    replicas.serve(3, |pool| Arc::new(RefusesFences(pool)));
+    replicas.serve(3, |pool| Arc::new(Wrapper(RefusesFences(pool))));
     for _ in 0..300 {
         replicas.world.run_for(100 * MS);
         assert!(!replicas.health(3).is_ready());

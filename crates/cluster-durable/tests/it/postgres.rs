@@ -5,10 +5,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::sync::Arc;
 
-use cluster_durable::store::{
-    self, Commit, Head, Heartbeat, Message, Position, Receipt, check_arbitration, check_conformance, check_proofs,
-    check_services,
-};
+use cluster_durable::store::{self, Commit, Head, Heartbeat, Message, Position, Receipt, check_conformance};
 use futures_util::future::try_join_all;
 use outside_tools::openssl::Openssl;
 use outside_tools::postgres::Postgres;
@@ -19,7 +16,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
 use crate::fleet::{MS, S};
-use crate::stores::refusal;
+use crate::stores::{first_due, refusal};
 
 pub(crate) const SOCKET: &str = ".s.PGSQL.5432";
 
@@ -36,9 +33,6 @@ async fn postgres_is_created_once_conforms_outlasts_a_crash_and_refuses_a_newer_
     let url = server.url();
     let store = try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap().remove(0);
     check_conformance(&*store).await.unwrap();
-    check_proofs(&*store).await.unwrap();
-    check_arbitration(&*store).await.unwrap();
-    check_services(&*store).await.unwrap();
     let group = store.open("crash", 1, 0).await.unwrap();
     store.fence(group, 0, 7).await.unwrap();
     server.restart().await.unwrap();
@@ -162,9 +156,6 @@ async fn it_conforms_behind_pgbouncer_in_transaction_mode() {
     for schema in ["", "&schema=staging"] {
         let store = store::connect(&format!("{}&port=6432{schema}", server.url())).await.unwrap();
         check_conformance(&*store).await.unwrap();
-        check_proofs(&*store).await.unwrap();
-        check_arbitration(&*store).await.unwrap();
-        check_services(&*store).await.unwrap();
     }
 }
 
@@ -227,7 +218,7 @@ async fn the_statements_of_the_manual_list_and_delete_failing_messages() {
     let listed = server.sql(statements.next().unwrap()).await.unwrap();
     assert_eq!(BTreeSet::from_iter(listed.lines()), ["accounts|other|4", "accounts|savings|3"].into());
     server.sql(statements.next().unwrap()).await.unwrap();
-    assert_eq!(store.due(group, &[Position::default()], 9, 9).await.unwrap(), commit.sent[..2]);
+    assert_eq!(first_due(&*store, group, 0).await.unwrap(), commit.sent[..2]);
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ use serde_json::Value;
 use crate::fleet::{Fleet, LATENCY, S, SHARDS, Texts, append};
 use crate::lists::statement_in;
 use crate::node::Node;
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 /// Calls an operator's route for the group `texts`, on a node that may serve other groups too.
 fn call(fleet: &mut Fleet, node: usize, route: &str, parameters: &[(&str, &str)]) -> Result<Value, LayerError> {
@@ -155,7 +155,7 @@ struct Rollout {
 
 impl Rollout {
     fn new() -> Self {
-        let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
+        let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Abilities::All);
         let cluster = fleet.world.cluster(0).clone();
         let orders = fleet.world.block_on(async { Durable::new(&cluster, "texts", SHARDS) }).unwrap();
         Self { fleet, orders, node: 0 }
@@ -175,7 +175,7 @@ impl Rollout {
     fn serve_beside(&mut self) {
         let mut settings = Settings::default();
         settings.weight = 0;
-        let store = Methods::All.of(self.fleet.store.pool(4));
+        let store = Abilities::All.of(self.fleet.store.pool(4));
         self.fleet.world.block_on(self.orders.serve(Orders(PhantomData), store, settings)).unwrap();
     }
 
@@ -246,8 +246,8 @@ fn an_older_owner_leaves_a_request_and_a_timer_that_use_a_new_field_to_a_newer_o
 
 #[test]
 fn a_field_that_a_program_writes_but_never_reads_holds_up_no_request_and_no_timer() {
-    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
-    let (cluster, store) = (fleet.world.cluster(0).clone(), Methods::All.of(fleet.store.pool(4)));
+    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Abilities::All);
+    let (cluster, store) = (fleet.world.cluster(0).clone(), Abilities::All.of(fleet.store.pool(4)));
     let orders = fleet.world.block_on(async { Durable::<Orders<WriteOnly>>::new(&cluster, "texts", SHARDS) }).unwrap();
     fleet.world.block_on(orders.serve(Orders(PhantomData), store, Settings::default())).unwrap();
     fleet.world.run_for(9 * S);
@@ -264,8 +264,8 @@ fn a_field_that_a_program_writes_but_never_reads_holds_up_no_request_and_no_time
 
 /// A server without a share asks the owner, which has the release `Old`. Only a request that fails may show in its health.
 fn ask_older_owner<Old: Added, New: Added, const VERSION: u32>(details: New) -> Result<u32, DurableError> {
-    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
-    let (cluster, store) = (fleet.world.cluster(0).clone(), Methods::All.of(fleet.store.pool(4)));
+    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Abilities::All);
+    let (cluster, store) = (fleet.world.cluster(0).clone(), Abilities::All.of(fleet.store.pool(4)));
     let newer = async { Durable::<Orders<New, VERSION>>::new(&cluster, "texts", SHARDS) };
     let (orders, mut settings) = (fleet.world.block_on(newer).unwrap(), Settings::default());
     settings.weight = 0;
@@ -344,7 +344,7 @@ fn a_raised_version_removes_a_field_from_states_and_timers() {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn an_older_newcomer_reports_its_groups_later_version_and_stays_unready_if_it_may_wait() {
     for waits_for_store in [true, false] {
-        let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
+        let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Abilities::All);
         fleet.settings.waits_for_store = waits_for_store;
         fleet.start_with(1, Texts::<2>, SHARDS).unwrap();
         fleet.ask("k", &[]).unwrap();
@@ -367,7 +367,7 @@ fn an_older_newcomer_reports_its_groups_later_version_and_stays_unready_if_it_ma
 
 #[test]
 fn a_single_row_of_a_later_version_keeps_no_newcomer_out() {
-    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
+    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Abilities::All);
     fleet.settings.waits_for_store = true;
     let mut commit = Commit::default();
     commit.head.sequence = 1;

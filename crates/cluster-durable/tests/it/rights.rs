@@ -1,6 +1,6 @@
 //! A replica whose user lacks a right on a real PostgreSQL.
 
-use cluster_durable::store::{self, Options, check_arbitration, check_conformance, check_proofs, check_services};
+use cluster_durable::store::{self, Options, check_conformance};
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 
@@ -115,9 +115,6 @@ async fn the_grants_that_health_names_suffice_without_a_restart() {
     server.sql("DELETE FROM shop.durable_nodes").await.unwrap();
     let store = store::connect(&url).await.unwrap();
     check_conformance(&*store).await.unwrap();
-    check_proofs(&*store).await.unwrap();
-    check_arbitration(&*store).await.unwrap();
-    check_services(&*store).await.unwrap();
 }
 
 #[tokio::test]

@@ -4,8 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use cluster_durable::store::{
-    self, Commit, Group, Heartbeat, Lookup, Message, Now, Position, Receipt, Selection, Store, check_arbitration,
-    check_conformance, check_proofs, check_services,
+    self, Commit, Group, Heartbeat, Lookup, Message, Now, Position, Receipt, Selection, Store, check_conformance,
 };
 use cluster_manager::pool::in_words;
 use outside_tools::postgres::Postgres;
@@ -14,6 +13,7 @@ use outside_tools::skip_without;
 use crate::fleet::{S, append};
 use crate::postgres::start_pgbouncer_as;
 use crate::rights::{manuals_grants, server, start_unready};
+use crate::stores::{bodies, first_due};
 
 /// Row security on a table, with a policy only for another role.
 fn close(table: &str) -> String {
@@ -68,11 +68,11 @@ async fn call(store: &dyn Store, group: Group, name: &str) -> io::Result<()> {
     let mut any = Selection::default();
     any.limit = 1;
     match name {
-        "read a state" => return store.read(group, &[Lookup::State("k".into())]).await.map(drop),
-        "read a receipt" => return store.read(group, &[Lookup::Receipt("k".into())]).await.map(drop),
+        "read a state" => return bodies(store, group, &[Lookup::State("k".into())]).await.map(drop),
+        "read a receipt" => return bodies(store, group, &[Lookup::Receipt("k".into())]).await.map(drop),
         "list" => return store.list(group, 0, "", 9).await.map(drop),
         "expire" => return store.expire(group, &[0], 9).await.map(drop),
-        "due" => return store.due(group, &[Position::default()], 9, 9).await.map(drop),
+        "due" => return first_due(store, group, 0).await.map(drop),
         "poll" => return store.poll(&[(group, Position::default())], Now::default()).await.map(drop),
         "messages" => return store.messages(group, &any).await.map(drop),
         "find" => return store.find("g").await.map(drop),
@@ -121,9 +121,6 @@ async fn a_start_needs_a_policy_for_each_of_the_manuals_grants_and_no_other() {
     }
     let store = store::connect(&url).await.unwrap();
     check_conformance(&*store).await.unwrap();
-    check_proofs(&*store).await.unwrap();
-    check_arbitration(&*store).await.unwrap();
-    check_services(&*store).await.unwrap();
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_durable::store::{self, Commit, Store, check_arbitration, check_conformance, check_proofs, check_services};
+use cluster_durable::store::{self, Commit, Store, check_conformance};
 use futures_util::future::join_all;
 use outside_tools::postgres::Postgres;
 use outside_tools::{skip_without, wait};
@@ -82,9 +82,6 @@ async fn calls_triggers_and_new_nodes_work_after_pg_dump_has_used_the_poolers_se
     let audited = server.sql("SELECT string_agg(encode(key, 'escape'), ' ' ORDER BY key) FROM audit").await;
     assert_eq!(audited.unwrap(), "after before new");
     check_conformance(&*running).await.unwrap();
-    check_proofs(&*running).await.unwrap();
-    check_arbitration(&*running).await.unwrap();
-    check_services(&*running).await.unwrap();
 }
 
 #[tokio::test]

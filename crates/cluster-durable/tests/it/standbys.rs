@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use crate::fleet::{S, Step, append};
 use crate::node::Node;
 use crate::postgres::{SOCKET, until};
+use crate::stores::first_due;
 
 /// A pooler that chooses a server for each statement. So a test decides which connection a read happens to get.
 struct Router {
@@ -214,9 +215,8 @@ async fn a_message_that_the_standby_lacks_is_not_handed_out() {
     former.restart().await.unwrap();
     assert_eq!(former.sql("SELECT count(*) FROM durable_messages").await.unwrap(), "1");
     let store = store::connect(&former.url()).await.unwrap();
-    let starts = [Position { shard: 1, ..Position::default() }];
     tokio::select! {
-        found = store.due(group, &starts, 9, 9) => panic!("it was handed out: {found:?}"),
+        found = first_due(&*store, group, 1) => panic!("it was handed out: {found:?}"),
         waiting = former.until(waits, "1") => waiting.unwrap(),
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::fleet::{Fleet, LATENCY, S, SHARDS};
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 #[derive(Default, Serialize, Deserialize)]
 enum Payout {
@@ -38,9 +38,9 @@ impl Entity for Payouts {
 
 #[test]
 fn a_value_that_is_no_state_is_named_as_a_misfit_and_still_found() {
-    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
+    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Abilities::All);
     fleet.world.start(1, &[0]);
-    let (cluster, store) = (fleet.world.cluster(1).clone(), Methods::All.of(fleet.store.pool(4)));
+    let (cluster, store) = (fleet.world.cluster(1).clone(), Abilities::All.of(fleet.store.pool(4)));
     fleet.world.block_on(async {
         let payouts = Durable::new(&cluster, "payouts", SHARDS).unwrap();
         payouts.serve(Payouts, store, fleet.settings.clone()).await.unwrap();

@@ -1,12 +1,11 @@
 //! The stores that need no server.
 
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fs, io};
 
 use cluster_durable::store::{
-    self, Commit, Message, Position, Store as _, Tables, check_arbitration, check_conformance, check_proofs,
-    check_services,
+    self, Bytes, Commit, Found, Group, Lookup, Message, Now, Position, Scan, Scans, Store, Tables, check_conformance,
 };
 use cluster_manager::pool::in_words;
 use cluster_testkit::{SimStore, StaleServer};
@@ -14,6 +13,24 @@ use futures_util::future::try_join_all;
 
 use crate::fleet::LATENCY;
 use crate::node::Log;
+use crate::wrapper::Abilities;
+
+/// The whole body for each look-up.
+pub(crate) async fn bodies(store: &dyn Store, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
+    let body = |found| if let Found::Body(body) = found { Some(body) } else { None };
+    Ok(store.read(group, &[], lookups, usize::MAX).await?.rows.into_iter().map(body).collect())
+}
+
+/// The first nine messages of a shard that are due by the time 9.
+pub(crate) async fn first_due(store: &dyn Store, group: Group, shard: u32) -> io::Result<Vec<Message>> {
+    let mut scan = Scan::default();
+    scan.after.shard = shard;
+    scan.limit = 9;
+    let mut scans = Scans::default();
+    scans.scans.push(scan);
+    scans.now = Now::at(9);
+    Ok(store.due(group, &scans).await?.rows.remove(0).messages)
+}
 
 pub(crate) async fn refusal(url: &str) -> String {
     in_words(&store::connect(url).await.err().unwrap_or_else(|| panic!("{url} was accepted")))
@@ -21,10 +38,9 @@ pub(crate) async fn refusal(url: &str) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn the_simulated_store_conforms() {
-    check_conformance(&SimStore::new(Tables::default(), LATENCY, 4)).await.unwrap();
-    check_proofs(&SimStore::new(Tables::default(), LATENCY, 4)).await.unwrap();
-    check_arbitration(&SimStore::new(Tables::default(), LATENCY, 4)).await.unwrap();
-    check_services(&SimStore::new(Tables::default(), LATENCY, 4)).await.unwrap();
+    for abilities in Abilities::BOTH {
+        check_conformance(&*abilities.of(SimStore::new(Tables::default(), LATENCY, 4))).await.unwrap();
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -33,7 +49,7 @@ async fn a_store_that_reads_from_a_replica_fails_the_check_of_proofs() {
     let store = SimStore::new(Tables::default(), LATENCY, 4);
     store.open("conformance: proofs", 3, (1 << 62) + 1).await.unwrap();
     store.set_stale(Some(StaleServer::Replica { one_in: 1 }));
-    check_proofs(&store).await.unwrap();
+    check_conformance(&store).await.unwrap();
 }
 
 #[tokio::test]
@@ -56,7 +72,7 @@ async fn sqlite_logs_its_file_and_a_creation_and_makes_none_with_mode_rw() {
 
 #[tokio::test]
 async fn a_sqlite_file_that_has_vanished_acknowledges_nothing() {
-    type Act = fn(&Path) -> std::io::Result<()>;
+    type Act = fn(&Path) -> io::Result<()>;
     let acts: [Act; 4] = [
         |dir| fs::remove_dir_all(dir),
         |dir| fs::remove_file(dir.join("a.db-wal")),
@@ -114,9 +130,6 @@ async fn sqlite_is_created_once_conforms_and_refuses_a_newer_format() {
     rusqlite::Connection::open(&path).unwrap().execute("CREATE TABLE groups (name)", []).unwrap();
     let stores = try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap();
     check_conformance(&*stores[0]).await.unwrap();
-    check_proofs(&*stores[0]).await.unwrap();
-    check_arbitration(&*stores[0]).await.unwrap();
-    check_services(&*stores[0]).await.unwrap();
     rusqlite::Connection::open(&path).unwrap().execute("UPDATE durable_format SET version = 2", []).unwrap();
     assert!(refusal(&url).await.contains("format 2"));
 }
@@ -141,7 +154,7 @@ async fn the_statements_of_the_manual_list_and_delete_failing_messages_on_sqlite
     assert_eq!(listed, ("accounts".into(), "savings".into(), 3));
     let deleted: String = db.query_row(&statements[1].replace("durable_json", "hex"), [], |row| row.get(0)).unwrap();
     assert_eq!(deleted, "62");
-    assert_eq!(store.due(group, &[Position::default()], 9, 9).await.unwrap(), commit.sent[..1]);
+    assert_eq!(first_due(&*store, group, 0).await.unwrap(), commit.sent[..1]);
 }
 
 #[tokio::test]

@@ -26,6 +26,7 @@ use tempfile::TempDir;
 
 use crate::fleet::{S, SHARDS, Step, append};
 use crate::node::Node;
+use crate::stores::bodies;
 
 /// More than one page.
 const ROWS: u32 = 2_500;
@@ -90,7 +91,7 @@ async fn contents(url: &str, name: &str) -> Option<(u32, Vec<Option<store::Bytes
             cluster_manager::shards::shard_of(message.key.as_bytes(), group.shards)
         );
     }
-    Some((version, store.read(group, &lookups).await.unwrap(), messages))
+    Some((version, bodies(&*store, group, &lookups).await.unwrap(), messages))
 }
 
 #[tokio::test]

@@ -9,6 +9,7 @@ use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 
 use crate::fleet::{Fleet, LATENCY, MS, S, Step, append, tell};
+use crate::stores::bodies;
 
 fn timer(name: &str, text: &str, delay: Duration) -> Step {
     Step::Timer(name.into(), vec![append(text)], delay)
@@ -186,7 +187,7 @@ async fn postgres_withdraws_messages_without_its_index_too_and_gets_a_dropped_vi
     let server = Postgres::new().await.unwrap();
     store::connect(&server.url()).await.unwrap();
     server.sql("DROP INDEX durable_messages_by_key; DROP VIEW durable_json_states").await.unwrap();
-    store::check_services(&*store::connect(&server.url()).await.unwrap()).await.unwrap();
+    store::check_conformance(&*store::connect(&server.url()).await.unwrap()).await.unwrap();
     let repaired = "SELECT to_regclass('durable_json_states') IS NOT NULL AND NOT durable_has_index()";
     assert_eq!(server.sql(repaired).await.unwrap(), "t");
 }
@@ -216,5 +217,5 @@ async fn on_postgres_the_sweep_finishes_a_large_erasure_and_spares_later_replies
     while store.expire(group, &[0], 1_000).await.unwrap() > 0 {}
     assert_eq!(server.sql(replies).await.unwrap(), "2");
     assert_eq!(server.sql("SELECT count(*) FROM durable_receipts").await.unwrap(), "5004", "two pointers are left");
-    assert_eq!(store.read(group, &[Lookup::Receipt("4999".into())]).await.unwrap(), [Some("".into())]);
+    assert_eq!(bodies(&*store, group, &[Lookup::Receipt("4999".into())]).await.unwrap(), [Some("".into())]);
 }

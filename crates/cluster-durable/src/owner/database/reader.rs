@@ -29,10 +29,9 @@ use crate::store::{Found, Lookup};
 use crate::sync::requeue;
 use crate::wire::Refusal;
 
-/// The rows in a batch if the store cannot leave out long bodies, so that each row may take 1 MiB.
-const ROWS_MAX: usize = 128;
-/// The rows in a batch if the store keeps to `BYTES_MAX`.
-const ROWS_WITH_BOUND_MAX: usize = 512;
+/// The first and the highest limit on the rows in a batch of short bodies.
+const ROWS_FIRST: usize = 128;
+const ROWS_MAX: usize = 512;
 
 /// The bytes in one answer. A body that is longer than its share of them is left to the reader of long bodies.
 const BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -140,7 +139,7 @@ impl Drop for Queued<'_> {
 impl Reader {
     fn new(database: Arc<Database>, bodies: Bodies) -> Arc<Self> {
         let sizer = match bodies {
-            Bodies::Short => BatchSizer::new(ROWS_MAX, ROWS_WITH_BOUND_MAX),
+            Bodies::Short => BatchSizer::new(ROWS_FIRST, ROWS_MAX),
             Bodies::Long => BatchSizer::new(LONG_KIB_FIRST, LONG_KIB_MAX),
         };
         let quarantined = LruCache::new(QUARANTINED_MAX);
@@ -195,7 +194,7 @@ impl Reader {
     async fn work(&self, lane: Lane) {
         let mut failures = 0;
         loop {
-            let limit = self.limit();
+            let limit = self.state.lock().sizer.limit();
             let next = if lane == Lane::New { self.next_new(limit) } else { self.next_retry(limit) };
             let Some(batch) = next else {
                 self.wake[lane as usize].notified().await;
@@ -224,12 +223,6 @@ impl Reader {
                 sleep(pause).await;
             }
         }
-    }
-
-    fn limit(&self) -> usize {
-        let limit = self.state.lock().sizer.limit();
-        let has_bound = self.bodies == Bodies::Long || self.database.leaves_out_long_bodies();
-        if has_bound { limit } else { limit.min(ROWS_MAX) }
     }
 
     /// Returns nothing during an outage, when only the retries probe the store.

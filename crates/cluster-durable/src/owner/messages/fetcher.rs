@@ -80,12 +80,11 @@ pub(crate) async fn run(group: Arc<GroupContext>) {
     }
 }
 
-/// Asks for fewer rows if the group allows long messages, so that those add at most 32 MiB to a call. A store that limits
-/// bytes exceeds them by at most one message in each page. With any other store, every row may be long.
+/// Asks for fewer rows if the group allows long messages, so that those add at most 32 MiB to a call. A page exceeds its
+/// bytes by at most one message.
 fn call_sizer(group: &GroupContext) -> BatchSizer {
     // The scheduler gives each scan at least `ROWS_MIN` rows, unless the whole call has fewer.
-    let rows_per_long_message = if group.database.store().limits_bytes() { ROWS_MIN } else { 1 };
-    let divisor = group.address.entity.message_len_max.div_ceil(rows_per_long_message * DEFAULT_MESSAGE_LEN_MAX).max(1);
+    let divisor = group.address.entity.message_len_max.div_ceil(ROWS_MIN * DEFAULT_MESSAGE_LEN_MAX).max(1);
     BatchSizer::new(ROWS_FIRST / divisor, ROWS_MAX / divisor)
 }
 

@@ -30,7 +30,6 @@ use crate::caller::Caller;
 use crate::encoding::json;
 use crate::encoding::record::Record;
 use crate::owner::context::GroupContext;
-use crate::store::Lookup;
 use crate::store::calls::bounded;
 use crate::wire::extension::{KeyRange, Remedy};
 use parameters::Parameters;
@@ -81,11 +80,9 @@ fn change_timeout(handler_time: Duration) -> Duration {
 
 /// Calls the store with a timeout. A failure goes to the operator, and not to the group's health.
 async fn from_store<T>(call: impl Future<Output = io::Result<T>>) -> Result<T, LayerError> {
-    bounded(call).await.map_err(|error| {
-        let reason = format!("the store cannot be read: {}", in_words(&error));
-        let is_permanent = error.kind() == io::ErrorKind::Unsupported;
-        if is_permanent { LayerError::Conflict(reason) } else { LayerError::Unavailable(reason) }
-    })
+    bounded(call)
+        .await
+        .map_err(|error| LayerError::Unavailable(format!("the store cannot be read: {}", in_words(&error))))
 }
 
 /// Adds a record's value to an object under this name, or its bytes if it is damaged.
@@ -137,8 +134,7 @@ impl Inspector {
         let key = parameters.key()?;
         parameters.finish()?;
         let GroupContext { database, address, .. } = &*self.group;
-        let record =
-            from_store(database.store().read(database.group(), &[Lookup::State(key.clone())])).await?.pop().flatten();
+        let record = from_store(database.unproven_states(std::slice::from_ref(&key))).await?.pop().flatten();
         let mut shown = json!({
             "key": key,
             "shard": address.shards.shard_of(&key),

@@ -46,9 +46,6 @@ pub(super) async fn run(group: &GroupContext, input: Input<'_>) -> Result<(Effec
         _ if actions.cancelled.is_empty() => Vec::new(),
         _ => vec![Withdrawal::Timers(actions.cancelled.iter().map(|name| message_id::timer_name(key, name)).collect())],
     };
-    if !withdrawn.is_empty() {
-        group.database.require_services("named timers and erasures").map_err(RunError::Failed)?;
-    }
     let mut effects = Effects { version: group.address.entity.version, state, withdrawn, ..Effects::default() };
     if !actions.outbox.is_empty() {
         effects.trace = Trace::current();
@@ -113,7 +110,6 @@ async fn address_messages(
         receivers.push(if to.id == group.address.entity.id {
             (group.address.shards.shard_of(key), None)
         } else {
-            group.database.require_services("messages for other groups").map_err(RunError::Failed)?;
             let route = group.routes.to(*to, cause).await?;
             let forward = Forward { from: group.database.group().id, to: route.group, version: to.version };
             (route.address.shards.shard_of(key), Some(forward))

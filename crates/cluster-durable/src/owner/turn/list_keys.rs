@@ -18,7 +18,6 @@ use crate::wire::extension::KeyRange;
 /// cannot list keys, and asks another.
 pub(crate) async fn answer(group: &GroupContext, shard: &Arc<LoadedShard>, range: &KeyRange) -> Result<Bytes, Refusal> {
     range.check().map_err(Refusal::Rejected)?;
-    group.database.require_services("lists of keys").map_err(Refusal::Rejected)?;
     let read = shard.stopping.run_until_cancelled(read(group, shard, range));
     let mut keys = read.await.ok_or_else(Refusal::shard_moved)??;
     // The store lists keys in order from `range.first()` on, and knows nothing of the prefix.

@@ -11,18 +11,10 @@ use futures_util::future::try_join_all;
 
 use crate::store::{Arbiter, Bytes, Claim, Group, Heartbeat, Ruling, Store};
 
-/// The year 2020, in microseconds.
-const CLOCK_MIN: u64 = 1_577_836_800_000_000;
+/// In microseconds.
+const CLOCK_MIN: u64 = super::CLOCK_MIN_MS * 1_000;
 
-/// Tests [`Store::arbitrate`], as [`check_conformance`](super::check_conformance) tests the required methods. No node
-/// may use the database.
-///
-/// # Errors
-/// The store has returned one.
-///
-/// # Panics
-/// The store breaks a rule, which the message names.
-pub async fn check_arbitration(store: &dyn Store) -> io::Result<()> {
+pub(super) async fn check(store: &dyn Store) -> io::Result<()> {
     let group = store.open("conformance: arbiter", 2, 0).await?;
     let mut nodes = [1, 2, 3].map(|id| Node { store, group, id, beat: 0 });
     rows(&mut nodes).await?;

@@ -1,4 +1,4 @@
-//! What a store must do if it implements [`Store::find`], [`Store::list`] and [`Store::messages`].
+//! What a store must do for lists, versions, messages between groups, named timers and erasures.
 //!
 //! A `Case` is a new group of three shards, whose origin is `TOKEN`. `commit(shard, expected)` applies only if the
 //! shard has had `expected` commits, so a wrong number tests a commit that is skipped. `message(shard, due, id)` always
@@ -10,15 +10,7 @@ use super::{Case, TOKEN, commit, message, start_of};
 use crate::encoding::message_id::{named, timer_name};
 use crate::store::{Bytes, Commit, Group, Lookup, Message, Receipt, Selection, Store};
 
-/// Tests [`Store::find`], [`Store::list`], [`Store::messages`] and the fields of a [`Commit`] that they stand for, as
-/// [`check_conformance`](super::check_conformance) tests the required methods.
-///
-/// # Errors
-/// The store has returned one.
-///
-/// # Panics
-/// The store breaks a rule, which the message names.
-pub async fn check_services(store: &dyn Store) -> io::Result<()> {
+pub(super) async fn check(store: &dyn Store) -> io::Result<()> {
     let one = Case::new(store, "services").await?;
     let other = Case::new(store, "other services").await?;
     lists(&one, &other).await?;
@@ -39,7 +31,7 @@ async fn lists(case: &Case<'_>, other: &Case<'_>) -> io::Result<()> {
     other.commit(&[&with(&["a!", "z"])]).await?;
     let page = case.store.list(case.group, 2, "", 100).await?;
     assert_eq!(page.rows, keys, "a list has the keys of one group, in the order of their bytes");
-    assert_eq!(page.heads, Some(vec![commit(2, 0).head]), "a list has the head of the shard that it names");
+    assert_eq!(page.heads, [commit(2, 0).head], "a list has the head of the shard that it names");
     assert_eq!(
         case.store.list(case.group, 0, "a\0", 3).await?.rows,
         keys[3..6],
@@ -64,9 +56,6 @@ async fn selections(case: &Case<'_>) -> io::Result<()> {
         (Selection { bytes_max: Some(1), ..any() }, &[0], Some(4)),
         (Selection { bytes_max: Some(4), key: Some(all[0].key.clone()), ..any() }, &[0, 1], Some(3)),
     ] {
-        if selection.bytes_max.is_some() && !case.store.limits_bytes() {
-            continue;
-        }
         let found = case.store.messages(case.group, &selection).await?;
         let meant = Vec::from_iter(indexes.iter().map(|index| all[*index].clone()));
         assert_eq!((found.messages, found.count), (meant, count), "a group's messages are listed as by {selection:?}");
@@ -80,6 +69,7 @@ async fn versions(case: &Case<'_>) -> io::Result<()> {
     }
     let find = || case.store.find("conformance: versions");
     assert_eq!(find().await?, Some((case.group, 1)), "a new group has version 1");
+    assert!(!case.store.has_withdrawn_group(case.group).await?, "a group that is found is not withdrawn");
     for (shard, expected, version) in [(0, 0, 3), (1, 0, 2), (2, 7, 4)] {
         case.commit(&[&Commit { version, ..commit(shard, expected) }]).await?;
     }
@@ -170,9 +160,9 @@ async fn withdrawals(case: &Case<'_>, other: &Case<'_>) -> io::Result<()> {
 
     let lookups = ["1", "2", "3"].map(|id| Lookup::Receipt(id.into()));
     let [empty, kept] = ["", "reply"].map(|body| Some(Bytes::from(body)));
-    let bodies = case.store.read(case.group, &lookups).await?;
+    let bodies = case.bodies(&lookups).await?;
     assert_eq!(bodies, [empty, kept.clone(), kept.clone()], "an erasure empties the earlier receipts of its key");
-    let untouched = (ids(other).await?.len(), other.store.read(other.group, &lookups[..1]).await?);
+    let untouched = (ids(other).await?.len(), other.bodies(&lookups[..1]).await?);
     assert_eq!(untouched, (4, vec![kept]), "groups are kept apart");
     Ok(())
 }

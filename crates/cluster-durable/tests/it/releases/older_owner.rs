@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::{Added, Coupon, Nothing, Rollout, ask_older_owner, assert_waits_for, call};
 use crate::fleet::{Fleet, LATENCY, S, SHARDS, Texts};
 use crate::node::Log;
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 #[derive(Serialize, Deserialize)]
 enum Command<Show> {
@@ -123,7 +123,7 @@ fn after_rollback(stored: &Show, command: Command<Show>) -> (Show, Option<String
 /// The same with a command for each key. It reads the key `k`.
 fn after_rollback_of(stored: &Show, commands: Vec<(&str, Command<Show>)>) -> (Show, Option<String>) {
     const TIMEOUT: Duration = Duration::from_secs(30);
-    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
+    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Abilities::All);
     let cluster = fleet.world.cluster(0).clone();
     let shows = fleet.world.block_on(async { Durable::<newer::Shows>::new(&cluster, "texts", SHARDS) }).unwrap();
     fleet.start_with(1, newer::Shows, SHARDS).unwrap();

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Coupon, Nothing, Order, Orders, Rollout, WriteOnly, call, unread};
 use crate::fleet::{Fleet, LATENCY, S, SHARDS};
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 const FAILED: u8 = 1;
 const TRY_AGAIN: u8 = 6;
@@ -81,7 +81,7 @@ impl Service for Owners {
 }
 
 fn ask(owners: &'static [Owner], details: WriteOnly) -> Result<u32, DurableError> {
-    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
+    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Abilities::All);
     fleet.world.start(1, &[0]);
     let [caller, server] = [0, 1].map(|node| fleet.world.cluster(node).clone());
     let orders = fleet.world.block_on(async {

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Added, Coupon, ask_older_owner, assert_waits_for, call};
 use crate::fleet::{Copies, Fleet, LATENCY, MS, S, SHARDS, Texts, append};
-use crate::wrapper::Methods;
+use crate::wrapper::Abilities;
 
 const ROOMS: [&str; 5] = ["a", "b", "c", "d", "e"];
 const SERVERS: usize = 2;
@@ -79,7 +79,7 @@ struct Service {
 
 impl Service {
     fn new<P: Post>() -> Self {
-        let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Methods::All);
+        let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Abilities::All);
         let cluster = fleet.world.cluster(0).clone();
         let rooms = fleet.world.block_on(async { Durable::new(&cluster, "texts", SHARDS) }).unwrap();
         let copies = fleet.world.block_on(async { Durable::new(&cluster, "copies", SHARDS) }).unwrap();
@@ -94,7 +94,7 @@ impl Service {
         let Fleet { world, store, .. } = &mut self.fleet;
         world.start(self.last_node, &[0]);
         let cluster = world.cluster(self.last_node).clone();
-        let store = Methods::All.of(store.pool(4));
+        let store = Abilities::All.of(store.pool(4));
         let served = world.block_on(async {
             if P::SERVES_COPIES {
                 Durable::new(&cluster, "copies", SHARDS)?.serve(Copies, store.clone(), Settings::default()).await?;

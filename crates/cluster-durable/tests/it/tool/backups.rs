@@ -9,6 +9,7 @@ use outside_tools::skip_without;
 use super::rig::{KINDS, Kind, Paused, Replica, Stores, fail, is_open, succeed};
 use super::{ROWS, command, contents, fill, key, run};
 use crate::fleet::{SHARDS, append};
+use crate::stores::bodies;
 
 #[tokio::test]
 async fn a_backup_has_all_groups_as_they_were_at_one_moment() {
@@ -170,7 +171,7 @@ async fn an_erasure_that_postgres_has_not_finished_is_finished_in_a_backup_and_b
     for copy in [restored, moved] {
         let store = store::connect(&copy).await.unwrap();
         let lookups = Vec::from_iter((0..ROWS).map(|number| Lookup::Receipt(id(number))));
-        let bodies = store.read(store.find("g").await.unwrap().unwrap().0, &lookups).await.unwrap();
+        let bodies = bodies(&*store, store.find("g").await.unwrap().unwrap().0, &lookups).await.unwrap();
         assert_eq!(bodies[0], Some("secret".into()));
         assert!(bodies[1..].iter().all(|body| *body == Some(Bytes::new())));
         assert!(succeed(&copy, &["groups"]).await.contains(&format!(" {} rows", ROWS + 1)), "one pointer is left");

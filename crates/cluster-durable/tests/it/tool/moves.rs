@@ -10,6 +10,7 @@ use super::rig::{COPIED, FENCED, KINDS, Kind, PLANNED, PUBLISHED, Paused, Replic
 use super::{contents, fill};
 use crate::fleet::{SHARDS, append};
 use crate::postgres::until;
+use crate::stores::bodies;
 
 const NEW_SHARDS: u32 = 7;
 const RESHARD: &str = "--shards=texts=7";
@@ -209,7 +210,7 @@ async fn a_commit_before_the_fence_moves_along_and_none_after_it_applies() {
 
         let store = store::connect(&target).await.unwrap();
         let (group, _) = store.find("texts").await.unwrap().unwrap();
-        assert_eq!(store.read(group, &[Lookup::State("late".into())]).await.unwrap()[0], in_time.states["late"]);
+        assert_eq!(bodies(&*store, group, &[Lookup::State("late".into())]).await.unwrap()[0], in_time.states["late"]);
         send_from_new_group(&*store, group).await.unwrap();
         fail(&source, &["undo-move", "--to", &target], "served or changed").await;
     }

@@ -53,9 +53,6 @@ pub(super) async fn list(group: &GroupContext, mut parameters: Parameters) -> Re
     let after = parameters.cursor()?;
     let limit = parameters.limit(LIMIT_BY_DEFAULT, LIMIT_MAX)?;
     parameters.finish()?;
-    // A store that ignores `bytes_max` is asked only for as many messages as fit at their longest.
-    let fitting = (BYTES_MAX / group.address.entity.message_len_max.max(1)) as u32;
-    let limit = if group.database.store().limits_bytes() { limit } else { limit.min(fitting) };
     let selection = Selection {
         shards: Vec::from_iter(key.iter().map(|key| group.address.shards.shard_of(key))),
         due_by: (only == Some("due")).then(|| group.database.now().latest()),

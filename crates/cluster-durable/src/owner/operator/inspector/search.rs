@@ -15,7 +15,6 @@ use crate::encoding::json;
 use crate::encoding::record::Record;
 use crate::entity::erased::truncated;
 use crate::owner::context::GroupContext;
-use crate::store::Lookup;
 
 /// This many are read in one call. Each may have 1 MiB.
 const STATES_AT_ONCE: usize = 50;
@@ -30,8 +29,7 @@ pub(super) async fn with_state(
     let is_wanted = |record: &[u8]| json::of_record(record).is_ok_and(|(_, state)| state == *wanted);
     let mut found = Vec::new();
     for keys in keys.chunks(STATES_AT_ONCE) {
-        let lookups = Vec::from_iter(keys.iter().cloned().map(Lookup::State));
-        let records = from_store(database.store().read(database.group(), &lookups)).await?;
+        let records = from_store(database.unproven_states(keys)).await?;
         let matching = keys.iter().zip(records).filter(|(_, record)| record.as_deref().is_some_and(is_wanted));
         found.extend(matching.map(|(key, _)| key.clone()));
     }

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use cluster_durable::store::{
-    Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Message, Now, Page, Polled, Position, Proven, Ruling, Scans,
-    Store, async_trait,
+    Commit, Found, Group, Head, Heartbeat, Lookup, Now, Page, Polled, Position, Proven, Ruling, Scans, Selected,
+    Selection, Store, async_trait,
 };
 use cluster_testkit::SimNode;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -134,30 +134,22 @@ impl Store for Connection {
         self.pass(self.store.fence(group, shard, token)).await
     }
 
-    async fn read(&self, group: Group, lookups: &[Lookup]) -> io::Result<Vec<Option<Bytes>>> {
-        self.pass(self.store.read(group, lookups)).await
-    }
-
-    async fn due(&self, group: Group, after: &[Position], now: u64, limit: u32) -> io::Result<Vec<Message>> {
-        self.pass(self.store.due(group, after, now, limit)).await
-    }
-
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {
         self.pass(self.store.expire(group, shards, limit)).await
     }
 
-    async fn read_proven(
+    async fn read(
         &self,
         group: Group,
         shards: &[u32],
         lookups: &[Lookup],
         len_max: usize,
     ) -> io::Result<Proven<Found>> {
-        self.pass(self.store.read_proven(group, shards, lookups, len_max)).await
+        self.pass(self.store.read(group, shards, lookups, len_max)).await
     }
 
-    async fn due_proven(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
-        self.pass(self.store.due_proven(group, scans)).await
+    async fn due(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
+        self.pass(self.store.due(group, scans)).await
     }
 
     async fn poll(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
@@ -168,7 +160,19 @@ impl Store for Connection {
         self.pass(self.store.find(name)).await
     }
 
-    fn limits_bytes(&self) -> bool {
-        self.store.limits_bytes()
+    async fn list(&self, group: Group, shard: u32, from: &str, limit: u32) -> io::Result<Proven<String>> {
+        self.pass(self.store.list(group, shard, from, limit)).await
+    }
+
+    async fn messages(&self, group: Group, selection: &Selection) -> io::Result<Selected> {
+        self.pass(self.store.messages(group, selection)).await
+    }
+
+    async fn has_withdrawn_group(&self, group: Group) -> io::Result<bool> {
+        self.pass(self.store.has_withdrawn_group(group)).await
+    }
+
+    async fn probe_reads_and_commits(&self, group: Group) -> io::Result<()> {
+        self.pass(self.store.probe_reads_and_commits(group)).await
     }
 }
