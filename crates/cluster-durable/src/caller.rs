@@ -6,8 +6,7 @@
 //! retried.
 //!
 //! A *record* is a key's stored state, and its *revision* rises with each change. A read with `unless` is a long poll,
-//! which waits while the key has that revision. An `Extension` is a newer kind of call, sent with an empty key. An
-//! older owner refuses it, and `retry` then falls back to the plain call.
+//! which waits while the key has that revision. An `Extension` is a further kind of call, sent with an empty key.
 
 pub(crate) mod address;
 pub(crate) mod affinity;
@@ -126,7 +125,6 @@ impl Caller {
                 let reason = match answer.map_err(Miss::from) {
                     Ok(Ok(keys)) => return Ok(keys),
                     Ok(Err(Refusal::Rejected(reason))) => return Err(DurableError::Failed(reason)),
-                    Ok(Err(Refusal::Failed(_))) => "a node of 0.5.0 was asked, which cannot list keys".to_owned(),
                     Ok(Err(refusal)) => refusal.into_reason(),
                     Err(Miss::Final(error)) => return Err(error),
                     Err(Miss::NotApplied(reason) | Miss::MaybeApplied(reason)) => reason,
@@ -156,11 +154,10 @@ impl Caller {
         let began = Instant::now();
         let deadline = deadline_after(began, timeout);
         let last_attempt = last_attempt(began, deadline);
-        let mut poll_ends = if poll.is_revalidation { began } else { last_attempt };
+        let poll_ends = if poll.is_revalidation { began } else { last_attempt };
         let has_automatic_id = matches!(operation, Operation::Ask(Ask { attempt: Some(_), .. }));
         let mut may_be_applied = false;
         let mut pause = Duration::ZERO;
-        let mut owner_knows_extensions = true;
         let error = loop {
             if let Operation::Ask(Ask { attempt: Some(attempt), .. }) = &mut operation {
                 // Once an attempt may be applied, its expiry must stay, or a repeat could outlive the stored reply.
@@ -174,7 +171,7 @@ impl Caller {
             // Only the last answer of a long poll needs to carry an unchanged state.
             let needs_record = is_read && wait <= timeout / 2 && poll.copy.is_none();
             // The owner may wait for half of the attempt's time, which leaves the rest for its work and its answer.
-            let call = call_for(key, &operation, wait.min(timeout / 2), owner_knows_extensions && !needs_record);
+            let call = call_for(key, &operation, wait.min(timeout / 2), needs_record);
             let is_extension = call.key.is_empty();
             let answer = self.address.shards.ask_shard(shard, call, timeout).await;
             let now = Instant::now();
@@ -188,18 +185,6 @@ impl Caller {
                     }
                 }
                 Ok(Ok(answer)) => return Ok(answer),
-                Ok(Err(refusal)) if is_extension && Extension::is_unknown_to_owner(&refusal) => {
-                    owner_knows_extensions = false;
-                    // Such an owner would send the state anyway, and needs the call's wait for its look-up.
-                    if poll.is_revalidation {
-                        operation = Operation::Read { unless: None };
-                        poll_ends = last_attempt;
-                    }
-                    if now < last_attempt || !can_apply(&operation) {
-                        continue;
-                    }
-                    Miss::NotApplied("the key's owner has 0.5.0, and no time is left to ask it again".into())
-                }
                 Ok(Err(refusal)) => Miss::of(refusal, deadline - now >= self.attempt_timeout()),
                 Err(error) => error.into(),
             };
@@ -217,8 +202,6 @@ impl Caller {
             if now + pause >= last_attempt {
                 break DurableError::Unavailable(reason);
             }
-            // The key may have moved to a newer owner.
-            owner_knows_extensions = true;
             if !pause.is_zero() {
                 sleep(pause).await;
             }
@@ -246,14 +229,14 @@ fn last_attempt(began: Instant, deadline: Instant) -> Instant {
 }
 
 /// The owner may keep the call waiting for `wait`, for its key's turn or for a change.
-fn call_for(key: &str, operation: &Operation, wait: Duration, may_extend: bool) -> Call {
+fn call_for(key: &str, operation: &Operation, wait: Duration, needs_record: bool) -> Call {
     let key = key.to_owned();
     let patience_ms = millis(wait);
     match operation.clone() {
-        Operation::Read { unless: Some(unless) } if may_extend => {
+        Operation::Read { unless: Some(unless) } if !needs_record => {
             Extension::Watch { key, unless }.into_call(patience_ms)
         }
-        Operation::Ask(Ask { id, attempt, version, request, unread }) if may_extend && !unread.is_empty() => {
+        Operation::Ask(Ask { id, attempt, version, request, unread }) if !unread.is_empty() => {
             Extension::Ask { key, id, attempt, version, request, unread }.into_call(patience_ms)
         }
         operation => Call { key, patience_ms, operation },

@@ -1,6 +1,6 @@
 //! How values and ids become the bytes that are stored and sent. Nothing here does I/O.
 //!
-//! Released programs read these bytes, so a layout never changes. `docs/dev/durable.md` lists the layouts.
+//! Stores hold these bytes, so a layout never changes. `docs/dev/durable.md` lists the layouts.
 #![deny(clippy::cast_possible_truncation)]
 
 pub(crate) mod format;

@@ -86,9 +86,6 @@ pub trait Entity: Send + Sync + Sized + 'static {
     /// How many bytes a message or a timer for this group may take: 64 KiB by default, and at most 1 MiB, like a request.
     /// A higher value does not compile. A run that leaves a longer message fails, in whichever group it is.
     /// The sending program checks against the value that it was compiled with, also in unit tests with `testing`.
-    ///
-    /// Raise it only for a group that no node of 0.6.0 or earlier will serve. Such a node reads hundreds of messages at a
-    /// time whatever their length, and may run out of memory.
     const MESSAGE_LEN_MAX: usize = DEFAULT_MESSAGE_LEN_MAX;
 
     /// The state of one key. A key that has never been changed has the default, and nothing is stored for it. So the default

@@ -111,7 +111,7 @@ impl Owner {
     async fn answer(&self, shard: &Arc<LoadedShard>, mut call: Call) -> Result<Bytes, Refusal> {
         let group = &*self.group;
         let mut if_unchanged = IfUnchanged::Record;
-        // The bytes of a `Call` cannot change, so each newer kind of call travels inside one, as an `Extension`.
+        // The bytes of a `Call` cannot change, so each further kind of call travels inside one, as an `Extension`.
         match Extension::of(&call) {
             None => {}
             Some(Extension::Watch { key, unless }) => {

@@ -1,6 +1,6 @@
 //! The settings with which a node serves a group. All but `arbiter` may differ between the nodes.
 //!
-//! A new setting needs a default that keeps the released behaviour, and a rule in `Settings::check` if some values are
+//! A new setting needs a default that keeps today's behaviour, and a rule in `Settings::check` if some values are
 //! invalid.
 //!
 //! `node/opening.rs` applies `arbiter`, `readiness` and `waits_for_store`, and passes the settings on as

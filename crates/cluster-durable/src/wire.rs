@@ -1,10 +1,11 @@
 //! The protocol between a caller and a shard's owner: one `Call` gets one `Answer`. `docs/dev/wire.md` has the bytes.
 //!
-//! These types are encoded with postcard, which goes by position. Released nodes read them, so no field or variant can
+//! These types are encoded with postcard, which goes by position. Nodes of 0.9.0 read them, so no field or variant can
 //! be added, removed or moved. A new kind of call becomes an `extension`.
 //!
 //! To add a field to a call, follow `Ask::unread`: mark it `#[serde(skip)]`, add a variant of `Extension` that has it,
-//! send that from `caller::call_for`, and unpack it in `Owner::answer`. An older owner gets the plain call without it.
+//! send that from `caller::call_for`, and unpack it in `Owner::answer`. The last release will refuse that variant, so
+//! the caller must then fall back to the plain call.
 //!
 //! A shard's *token* is its owner's fencing token, which rises with each new owner. A shard's *clock* counts the
 //! milliseconds for which it has been served. An *automatic* id is one that the user has not chosen.

@@ -65,7 +65,7 @@ impl<'a> View<'a> {
         if !apart.is_empty() {
             return Admission::Apart(apart);
         }
-        let can_dial = |peer: &&Peer| peer.description.dials_back && peer.description.life != self.own.life;
+        let can_dial = |peer: &&Peer| peer.description.life != self.own.life;
         let diallers = Vec::from_iter(self.live_servers().filter(can_dial));
         if self.dialability != Dialability::Settled && !diallers.is_empty() {
             return Admission::Undialled(diallers);

@@ -26,7 +26,7 @@ pub(super) struct Description {
     pub(super) addresses: Vec<String>,
     /// Equal for two processes only if they cannot run at once, because they bind one port. Empty if that is unknown.
     pub(super) socket: String,
-    /// Whether the process answers the request of `dial_back`.
+    /// Set by every process, and read only by 0.9.0, which asks no other server to dial it.
     pub(super) dials_back: bool,
     /// The process that is about to start, if this row only reserves its name. The row itself belongs to no cluster.
     pub(super) reserved_for: Option<Box<Self>>,
@@ -41,7 +41,7 @@ pub(super) struct Description {
     pub(super) groups: BTreeSet<u32>,
     /// The lives of the processes that this process cannot reach.
     pub(super) unreached: BTreeSet<u64>,
-    /// Whether the process can spare a group's last server in the choice of `sides`. One of 0.6.0 cannot.
+    /// Set by every process, and read only by 0.9.0, which would otherwise choose other `sides` than this version.
     pub(super) spares_last_servers: bool,
     /// The lives of failed members whose rows have gone, for the processes that came too late to see that.
     pub(super) departed: BTreeSet<u64>,

@@ -4,7 +4,7 @@
 //! shards.
 //!
 //! Each server's row lists the processes that it cannot reach. The choice must depend on nothing but the rows, so that
-//! every node, of any release, computes the same. So a newer rule applies only if all rows say that they know it.
+//! every node, of any release, computes the same. So a new rule may apply only if all rows say that they know it.
 
 use std::time::Duration;
 
@@ -51,11 +51,10 @@ pub(super) fn choose(servers: &[&Description]) -> Vec<bool> {
     let apart_from = |a: usize| Vec::from_iter((0..count).filter(|b| a != *b && are_apart(servers[a], servers[*b])));
     let apart = Vec::from_iter((0..count).map(apart_from));
     let mut broken = Vec::from_iter(apart.iter().map(Vec::len));
-    let spares_last_servers = servers.iter().all(|server| server.spares_last_servers);
     let is_last = |server: usize, stays: &[bool]| {
         let others = (0..count).filter(|other| *other != server && stays[*other]);
         let has_other_server = |group| others.clone().any(|other| servers[other].groups.contains(group));
-        spares_last_servers && !servers[server].groups.iter().all(has_other_server)
+        !servers[server].groups.iter().all(has_other_server)
     };
     while let Some(worst) =
         (0..count).filter(|it| stays[*it] && broken[*it] > 0).max_by_key(|it| (broken[*it], !is_last(*it, &stays)))
@@ -103,19 +102,11 @@ mod tests {
         }
     }
 
-    /// Otherwise each end of the path would wait for the other to give way.
     #[test]
-    fn the_last_server_of_a_group_is_spared_only_if_all_know_that_rule() {
-        let server = |life, group| Description {
-            life,
-            groups: [group].into(),
-            spares_last_servers: true,
-            ..Description::default()
-        };
-        let mut all = [server(0, 7), server(1, 7), Description { unreached: [1].into(), ..server(2, 8) }];
+    fn the_last_server_of_a_group_is_spared() {
+        let server = |life, group| Description { life, groups: [group].into(), ..Description::default() };
+        let all = [server(0, 7), server(1, 7), Description { unreached: [1].into(), ..server(2, 8) }];
         assert_eq!(choose(&all.each_ref()), [true, false, true]);
-        all[1].spares_last_servers = false;
-        assert_eq!(choose(&all.each_ref()), [true, true, false]);
     }
 
     #[test]

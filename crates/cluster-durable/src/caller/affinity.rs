@@ -5,7 +5,7 @@
 //! member. It never moves on to a side that its own has called *strangers*. If it has to choose, it calls nobody.
 //! Once those sides have called each other strangers, that lasts until a restart, since the copy may be the one to stay.
 //!
-//! Servers with voters, and those of 0.6.0, vouch for nobody. They get requests unless they are called strangers.
+//! Servers with voters vouch for nobody. They get requests unless they are called strangers.
 //! A *life* is the id of one run of a process.
 
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use cluster_manager::{Cluster, KeyEntry, NodeId, ProblemKind, ProblemSlot, Sever
 use cluster_shards::ServerFilter;
 
 use crate::planted::Bug;
-use crate::wire::appendix::{AFTER_0_6_0, Appendix};
+use crate::wire::appendix::Appendix;
 
 pub(crate) const OTHER_DATABASE: ProblemKind = ProblemKind::new("durable_other_database");
 
@@ -106,16 +106,12 @@ impl ServerFilter for Affinity {
         }
         let servers = Vec::from_iter(host.stores().into_iter().map(Server::of));
         self.follow_sides(&servers);
-        // The side of an older server is unknown, so beside one a caller without a side excludes only strangers.
-        let mut allows_all_sides = false;
         let may_choose = is_caught_up || self.expects_members;
         if may_choose && !self.has_side(&servers) {
-            let is_old = |server: &Server| host.strict_version(&server.name) < AFTER_0_6_0;
             let others = servers.iter().filter(|server| !self.strangers.contains(&server.life));
-            let candidates = Vec::from_iter(others.filter(|server| server.vouches() || is_old(server)));
+            let candidates = Vec::from_iter(others.filter(|server| server.vouches()));
             self.join_only_side(&candidates, &servers);
-            allows_all_sides = candidates.iter().any(|server| !server.vouches());
-            if !allows_all_sides && !self.has_side(&servers) && has_rivals(&candidates) {
+            if !self.has_side(&servers) && has_rivals(&candidates) {
                 self.has_met_rivals = true;
                 self.show_rivals(&candidates);
                 return Some(BTreeSet::new());
@@ -123,7 +119,7 @@ impl ServerFilter for Affinity {
         }
         let is_allowed = |server: &&Server| {
             let is_on_other_side = server.vouches() && !self.own.contains(&server.life);
-            !self.strangers.contains(&server.life) && (allows_all_sides || !is_on_other_side)
+            !self.strangers.contains(&server.life) && !is_on_other_side
         };
         let (allowed, excluded): (Vec<_>, Vec<_>) = servers.iter().partition(is_allowed);
         if may_choose {

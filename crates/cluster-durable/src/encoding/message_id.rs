@@ -1,5 +1,4 @@
-//! The layout of a message's id, which also carries what release 0.5.0 of this crate must not find in a body: a timer's
-//! name, and the trace.
+//! The layout of a message's id, which also carries what has no place in its body: a timer's name, and the trace.
 //!
 //! The *token* is the sender's fencing token, and the *turn* numbers the handler's run within its shard.
 //!
@@ -15,7 +14,7 @@ use super::hash_within;
 
 use super::trace::Trace;
 
-/// The kind of every message that 0.5.0 has sent. The kinds 0 and 1 are taken by the ids of requests.
+/// The kind of every message that 0.5.0 has stored. The kinds 0 and 1 are taken by the ids of requests.
 pub(crate) const OF_0_5_0: u8 = 2;
 /// A message that is to run at once.
 pub(crate) const PLAIN_MESSAGE: u8 = 3;

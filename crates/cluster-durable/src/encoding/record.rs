@@ -1,5 +1,5 @@
 //! A *record* is the stored form of a state or a message: a version (4 bytes), a revision (8), and the value in
-//! MessagePack. Numbers are big-endian. Released programs read records, so this layout cannot change.
+//! MessagePack. Numbers are big-endian. Stores hold records, so this layout cannot change.
 
 use bytes::{Buf as _, Bytes};
 

@@ -53,8 +53,8 @@ pub(crate) struct Entry {
     /// The entries of all maps are numbered from 0, in the order of their bytes. Unlike a name, such a number means one
     /// field to every program, and `docs/dev/wire.md` defines it.
     pub(crate) number: u32,
-    /// Whether the round trip changes the entry's key, or removes an entry around it. Release 0.6.0 of this crate looks
-    /// for no fields there. So as a sender, it neither lists nor leaves out the ones that its program never reads.
+    /// Whether the round trip changes the entry's key, or removes an entry around it. A message that 0.6.0 has stored
+    /// can have fields there that its sender never read.
     pub(crate) is_hidden: bool,
 }
 

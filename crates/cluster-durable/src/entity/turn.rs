@@ -130,7 +130,7 @@ impl<E: Entity> Turn<E> {
     }
 
     /// Counts the runs for a message from 1, so that its handler can give up. A run that a crash or a move has cut short may
-    /// go uncounted, and the tries of a node that cannot read the message do not count, unless it has 0.5.0. For a request it is always 1.
+    /// go uncounted, and the tries of a node that cannot read the message do not count. For a request it is always 1.
     ///
     /// An outage of the store uses no attempts. The messages that had run without being committed can then run again, so
     /// attempt 1 need not be the first run. If the store does not return a key's state, that key's messages wait in order.

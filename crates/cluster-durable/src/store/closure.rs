@@ -1,7 +1,7 @@
 //! Why the name of a group is *closed*, which keeps every node from serving the group and from creating it anew.
 //!
 //! The program `cluster-durable` closes a name with a group that has no shards. No program can ask for that number, so
-//! nodes of every release refuse it. The group's origin holds the reason, which only nodes after 0.6.0 read.
+//! every node refuses it. The group's origin holds the reason.
 
 use std::fmt;
 

@@ -4,8 +4,8 @@
 //! passes a pooler in transaction mode, and a pooler that balances reads sends it to the primary. Each procedure
 //! commits by itself, so a client that is stopped holds no lock.
 //!
-//! [`Store`] has each method's contract. To change a call's parameters, add a procedure in a new migration, since older
-//! nodes still call the old one. List that in `schema.rs`, and adapt `arguments.rs`, `answers.rs` and the count of
+//! [`Store`] has each method's contract. To change a call's parameters, add a procedure in a new migration, since the
+//! last release still calls the old one. List that in `schema.rs`, and adapt `arguments.rs`, `answers.rs` and the count of
 //! outputs here, and `row_security.rs`. `packed.rs` has both directions of polls and heartbeats.
 
 mod answers;
@@ -218,8 +218,8 @@ impl Postgres {
             tokio::join!(biased; self.call_read(group, &[], &lookups, 0), self.call_commit(group, &[]));
         read?;
         match commit {
-            // The way has carried the commit, and the lock stops all nodes. Those of 0.8.0 do not notice it, because their
-            // probe only reads, so a failure here would give them this node's shards.
+            // The way has carried the commit, and the lock stops all nodes. The probe of 0.9.0 passes then, so a failure
+            // here would give such a node this one's shards.
             Err(error) if errors::has_waited_too_long(&error) => Ok(()),
             commit => commit.map(drop),
         }

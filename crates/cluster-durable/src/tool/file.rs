@@ -28,7 +28,7 @@ const FORMAT: &[u8] = b"1\n";
 const FRAME_LEN_MAX: usize = 16 * 1024 * 1024;
 const CHECK_LEN: usize = 8;
 
-/// The program of 0.6.0 inserts a page with one statement, whose number of values is limited.
+/// A page ends at either of these.
 const PAGE_ROWS_MAX: usize = 2_000;
 const PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 

@@ -1,8 +1,7 @@
 //! What each row of `durable_groups` stands for. This file does no I/O.
 //!
 //! A *hidden* row has a name that no node accepts, which spells out its role. So one short transaction hides or
-//! publishes a group of any size, and the record of a move needs no table that older releases lack. These names are
-//! stored, and 0.6.0 knows those of imports and removals.
+//! publishes a group of any size, and the record of a move needs no table of its own. These names are stored.
 
 use std::io;
 

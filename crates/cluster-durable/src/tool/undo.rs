@@ -70,7 +70,7 @@ async fn last_move(source: &Archive) -> io::Result<(MoveId, SourcePhase)> {
 async fn mark(change: &Change<'_>, id: MoveId, phase: SourcePhase) -> io::Result<Vec<GroupRow>> {
     let groups = change.groups().await?;
     let marked = change.advance(Role::Source(id, phase), Role::Source(id, SourcePhase::Undoing)).await?;
-    // The program of 0.6.0 can remove a closed name, which a node then takes. That must show before the target is gone.
+    // A closed name may have been removed, and then taken by a node. That must show before the target is gone.
     let is_within_store = groups.incoming(id).is_some();
     match marked.iter().find(|group| !is_within_store && groups.has(&group.name, Role::Open)) {
         Some(group) => Err(taken(&group.name)),

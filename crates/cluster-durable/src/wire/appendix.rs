@@ -1,4 +1,4 @@
-//! What a server later than 0.6.0 adds to the announcement of its store. Other servers and callers both read it.
+//! What a server adds to the announcement of its store. Other servers and callers both read it.
 //!
 //! The announcement begins with a flag and the group's origin, which `owner/database/identity.rs` explains.
 
@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 
 /// The length of the flag and the origin.
 pub(crate) const HEADER_LEN: usize = 9;
-
-/// The value of the `strict` key of a server that is later than 0.6.0, which leaves it empty.
-pub(crate) const AFTER_0_6_0: u8 = 1;
 
 /// What a member knows about the store that the store itself cannot show. It is in postcard, and left out if empty.
 #[derive(Default, PartialEq, Serialize, Deserialize)]

@@ -1,8 +1,8 @@
-//! The calls that were added after 0.5.0, tunnelled through that version's protocol. `docs/dev/wire.md` has the bytes.
+//! The calls for which the positional `Call` has no room, tunnelled through it. `docs/dev/wire.md` has the bytes.
 //!
 //! An extension travels as the request of an ask for the empty key. An owner that does not know the extension refuses
-//! that key and changes nothing, and every sender must cope with that. Extensions are MessagePack with names, so a
-//! variant can be added, but no released variant or field can be renamed.
+//! that key and changes nothing, which the sender of a new variant must cope with. Extensions are MessagePack with names,
+//! so a variant can be added, but none that 0.9.0 knows can be renamed, nor can its fields.
 //!
 //! A new variant needs a sender (`Address::ask` or `caller::call_for`), an arm in `Owner::answer`, and its bytes in the
 //! test below and in `docs/dev/wire.md`.
@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize};
 use super::{Ask, Attempt, Call, Operation, Refusal};
 use crate::encoding::format::{self, KEY_LEN_MAX};
 
-/// A call that 0.5.0 does not know.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Extension {
     /// A read that gets a record without a value if the key still has the revision.
@@ -50,7 +49,7 @@ pub(crate) struct Mend {
     pub(crate) due: u64,
     pub(crate) id: Bytes,
     pub(crate) remedy: Remedy,
-    /// Who wants it, for the log. A node of 0.6.0 neither sends nor reads this.
+    /// Who wants it, for the log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) operator: Option<String>,
 }
@@ -61,8 +60,7 @@ pub(crate) enum Remedy {
     Retry,
     /// Deletes the message without running it.
     Drop,
-    /// Runs the handler even if the message uses fields of a later release. An owner of 0.6.0 cannot decode this
-    /// remedy, and refuses the call like any unknown extension.
+    /// Runs the handler even if the message uses fields of a later release.
     RetryIgnoringUnknownFields,
 }
 
@@ -120,11 +118,6 @@ impl Extension {
         let request = format::encode("it", &self, usize::MAX).expect("it is made of text and numbers");
         let operation = Operation::Ask(Ask { request, ..Ask::default() });
         Call { key: String::new(), patience_ms, operation }
-    }
-
-    /// Whether the refusal of an extension means that the owner does not know it. Released owners say so only in text.
-    pub(crate) fn is_unknown_to_owner(refusal: &Refusal) -> bool {
-        matches!(refusal, Refusal::Failed(reason) if reason.starts_with("the key has 0 bytes"))
     }
 
     /// Returns `None` for an ordinary call, and for an unknown extension, which is then refused for its empty key.

@@ -87,7 +87,7 @@ async fn behind_a_long_transaction_polls_pass_the_deleted_messages_and_health_na
     })
     .await;
 
-    // Health takes 20 s. In that time 0.5.0 has passed over them 20 times, and each poll would make it 80.
+    // Health takes 20 s. If each poll passed over them, that would be 80 times.
     let entries =
         server.sql("SELECT idx_tup_read FROM pg_stat_user_indexes WHERE indexrelname = 'durable_messages_pkey'");
     let passes = entries.await.unwrap().parse::<u32>().unwrap() / 110_000;

@@ -305,7 +305,7 @@ async fn store_with_group(server: &Postgres) -> (Arc<dyn Store>, Group) {
     (store, group)
 }
 
-/// The probe of 0.8.0 only reads. A node would yield to such a node if a lock failed only its own probe.
+/// The probe of 0.9.0 does the same. A node would yield to such a node if a lock failed only its own probe.
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 async fn on_postgres_a_lock_fails_the_probe_only_if_it_fails_reads() {

@@ -2,8 +2,8 @@
 
 mod hidden_fields;
 mod older_owner;
-mod rollback;
 mod under_load;
+mod unread_lists;
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -358,7 +358,7 @@ fn an_older_newcomer_reports_its_groups_later_version_and_stays_unready_if_it_ma
         fleet.world.run_for(30 * S);
         let problem = fleet.problem(3, "durable_program_outdated").unwrap();
         assert!(problem.contains("version 2, and this program has version 1"), "{problem}");
-        assert_eq!(fleet.health(3).is_ready(), !waits_for_store, "a program of 0.5.0 can still be rolled back");
+        assert_eq!(fleet.health(3).is_ready(), !waits_for_store, "only a node that waits for its store stays unready");
         let serves =
             (0..50).any(|key| fleet.caller.owner(&key.to_string()).as_ref() == Some(fleet.world.cluster(3).node()));
         assert_eq!(serves, !waits_for_store);

@@ -32,7 +32,7 @@ fn copy_of(replicas: &Replicas) -> SimStore<Tables> {
     SimStore::new(replicas.store.inspect(Tables::clone), 2 * MS, 64)
 }
 
-/// The preview has a seed, so it becomes a member as one of 0.6.0 does. Returns its database.
+/// The preview has a seed, so it becomes a member. Returns its database.
 fn start_preview(replicas: &mut Replicas) -> SimStore<Tables> {
     let copy = copy_of(replicas);
     replicas.world.start(PREVIEW, &[0]);

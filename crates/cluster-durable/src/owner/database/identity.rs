@@ -2,9 +2,9 @@
 //! store would show every key as new.
 //!
 //! A group's *origin* tells its copies in different databases apart. Each member announces one byte that says whether
-//! it has served, and then its origin in eight big-endian bytes. Released nodes read these bytes and must pick the same
-//! winner, so neither these bytes nor the rule in `check` can change. An `Appendix` may follow, which they skip.
-//! A member whose own store has replaced the group announces no bytes, so no release counts it.
+//! it has served, and then its origin in eight big-endian bytes. Nodes of 0.9.0 must pick the same winner, so
+//! neither these bytes nor the rule in `check` can change. An `Appendix` may follow. A member whose own store has replaced
+//! the group announces no bytes, so nobody counts it.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +13,7 @@ use cluster_manager::NodeId;
 use cluster_manager::shards::ShardHost;
 use cluster_manager::types::sync::Mutex;
 
-use crate::wire::appendix::{AFTER_0_6_0, Answers, Appendix, HEADER_LEN};
+use crate::wire::appendix::{Answers, Appendix, HEADER_LEN};
 
 /// Each takes about ten bytes of gossip.
 const SURVIVED_MAX: usize = 256;
@@ -47,12 +47,6 @@ impl StoreIdentity {
             Self { host, origin, has_served: false.into(), is_replaced: false.into(), appendix: Mutex::default() };
         own.publish();
         own
-    }
-
-    /// Whether a member has a later release of this crate than 0.6.0. Only such a caller lists the fields that it never
-    /// reads in every part of a request.
-    pub(crate) fn is_after_0_6_0(&self, member: &NodeId) -> bool {
-        self.host.strict_version(member) >= AFTER_0_6_0
     }
 
     /// Announces that the processes with these lives use this node's database. The origin cannot show that, because a

@@ -44,7 +44,7 @@ pub(crate) fn last_errors(
 
 pub(crate) async fn answer(group: &GroupContext, shard: &Arc<LoadedShard>, mend: &Mend) -> Result<Bytes, Refusal> {
     let outcome = match shard.stopping.run_until_cancelled(take_turn(group, shard, mend)).await {
-        // To the caller, `Refusal::Failed` stands for an owner that does not know the call.
+        // A refusal tells the operator to try again, which would not help.
         Some(Err(Refusal::Failed(reason))) => Mended::Failed(reason),
         Some(outcome) => outcome?,
         None => return Err(Refusal::Unknown(Refusal::shard_moved().into_reason())),

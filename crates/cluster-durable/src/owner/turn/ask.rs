@@ -85,10 +85,8 @@ async fn apply(access: &mut KeyAccess<'_>, ask: &Ask, state: StoredState) -> Res
     let address = &group.address;
     let (state, mut memory) = access.with_memory(state).await?;
     // Only a server's request waits for an owner that knows its fields. A node that only calls may have fields that no
-    // server will ever know, and a server with release 0.5.0 of this crate does not say which of them it never reads.
+    // server will ever know.
     let is_strict = LazyLock::new(|| Context::current().is_some_and(|from| address.host.is_strict(from.node())));
-    let lists_hidden =
-        LazyLock::new(|| Context::current().is_some_and(|from| group.database.identity.is_after_0_6_0(from.node())));
     let input = Input {
         group: &address.name,
         key,
@@ -96,12 +94,9 @@ async fn apply(access: &mut KeyAccess<'_>, ask: &Ask, state: StoredState) -> Res
         state,
         request: &ask.request,
         // An unknown field for which this is true refuses the request. `unread` lists those that the caller never
-        // reads. The list of 0.6.0 lacks the hidden ones.
+        // reads.
         may_be_newer: &|field| {
-            ask.version >= address.entity.version
-                && (!field.is_hidden || *lists_hidden)
-                && !ask.unread.contains(&field.number)
-                && *is_strict
+            ask.version >= address.entity.version && !ask.unread.contains(&field.number) && *is_strict
         },
         now: UNIX_EPOCH + Duration::from_millis(address.host.wall_clock_ms()),
         cause: Cause::Request,

@@ -14,8 +14,7 @@ use crate::owner::shard::loaded::LoadedShard;
 use crate::wire::Refusal;
 use crate::wire::extension::KeyRange;
 
-/// Final errors are `Rejected`, because the caller takes `Failed` for an owner with release 0.5.0 of this crate, which
-/// cannot list keys, and asks another.
+/// Final errors are `Rejected`, because the caller asks another owner after any other refusal.
 pub(crate) async fn answer(group: &GroupContext, shard: &Arc<LoadedShard>, range: &KeyRange) -> Result<Bytes, Refusal> {
     range.check().map_err(Refusal::Rejected)?;
     let read = shard.stopping.run_until_cancelled(read(group, shard, range));

@@ -2,7 +2,7 @@
 //! the outcome of the first.
 //!
 //! Its body has the first 8 bytes of the request's BLAKE3 hash, a tag, and the reply or the reason. Erasing the key
-//! empties the body. Released programs read receipts, so this layout cannot change.
+//! empties the body. Stores hold receipts, so this layout cannot change.
 
 use bytes::Bytes;
 

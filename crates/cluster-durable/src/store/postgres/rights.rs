@@ -20,7 +20,8 @@ const TABLES: [(&str, &str); 7] = [
     ("durable_messages", "SELECT, INSERT, DELETE"),
 ];
 
-/// The routines that serve only older nodes, a trigger or reports.
+/// The routines that serve only a trigger or reports, and those that later migrations have superseded. The latter stay,
+/// because a node of 0.9.0 does not start without them unless it may create them.
 const NEVER_CALLED: [&str; 16] = [
     "durable_check_fence",
     "durable_commit",

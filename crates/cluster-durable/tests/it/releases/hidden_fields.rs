@@ -1,6 +1,7 @@
-//! Fields where release 0.6.0 of this crate does not look: in a map's key, and below a field that is not written back.
+//! Fields that are hidden: in a map's key, and below a field that is not written back.
 //!
-//! A sender of 0.6.0 sends a write-only field there as if it read the field. So a type that reads it stands in for one.
+//! A timer that 0.6.0 has stored has a write-only field there as if its sender read it. So a type that reads the field
+//! stands in for that sender.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use cluster_durable::Durable;
 use cluster_durable::store::{Commit, Message, Position, Selection, Store as _};
 use serde::{Deserialize, Serialize};
 
-use super::{Added, Coupon, Nothing, Order, Orders, Rollout, ask_older_owner, assert_waits_for};
+use super::{Added, Order, Orders, Rollout, ask_older_owner, assert_waits_for};
 use crate::fleet::{S, SHARDS};
 
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -45,32 +46,10 @@ fn places([skipped, key, value]: [u32; 3]) -> Places<Sent> {
 const CASES: [[u32; 3]; 3] = [[1, 0, 0], [0, 1, 0], [0, 1, 1]];
 
 #[test]
-fn a_write_only_field_that_0_6_0_does_not_list_holds_up_no_request() {
-    let mut rollout = Rollout::new();
-    rollout.release::<(Places<Unread>, Nothing), 1>();
-    let world = &mut rollout.fleet.world;
-    let cluster = world.cluster(0).clone();
-    let orders = world.block_on(async {
-        // With this announcement, the caller looks like a server of 0.6.0.
-        cluster.shard_host("texts").unwrap().announce_strict();
-        Durable::<Orders<(Places<Sent>, Coupon)>>::new(&cluster, "texts", SHARDS).unwrap()
-    });
-    world.run_for(3 * S);
-    let mut add = |case, coupon: &str| {
-        let details = (places(case), Coupon { coupon: coupon.into() });
-        world.block_on(orders.ask("k", Order { count: 1, delay: None, details }, S))
-    };
-    for (count, case) in (1..).zip(CASES) {
-        assert_eq!(add(case, "").unwrap(), count);
-        assert_waits_for("coupon", &add(case, "spring"));
+fn a_hidden_field_holds_up_a_request_only_if_its_sender_reads_it() {
+    for case in CASES.into_iter().chain([[0, 0, 1]]) {
+        assert_waits_for("note", &ask_older_owner::<Places<Unread>, _, 1>(places(case)));
     }
-    // 0.6.0 lists a write-only field below an unchanged key, so this field is a new one.
-    assert_waits_for("note", &add([0, 0, 1], ""));
-}
-
-#[test]
-fn a_hidden_field_holds_up_the_request_of_a_later_sender_only_if_that_reads_it() {
-    assert_waits_for("note", &ask_older_owner::<Places<Unread>, _, 1>(places([0, 1, 0])));
     let unread = Places { skipped: Unread { note: 1 }, map: [(Unread { note: 1 }, Unread { note: 1 })].into() };
     assert_eq!(ask_older_owner::<Places<Unread>, _, 1>(unread).unwrap(), 1);
 }

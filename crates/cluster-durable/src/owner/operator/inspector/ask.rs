@@ -29,11 +29,7 @@ pub(super) async fn send(
     let key = parameters.key()?;
     let id = parameters.required("id")?;
     let json = parameters.required("request")?;
-    let operator = parameters.operator().ok_or_else(|| {
-        LayerError::Conflict(
-            "the member that you have asked has 0.6.0, which names no operator: ask a newer one".into(),
-        )
-    })?;
+    let operator = parameters.operator().ok_or_else(|| LayerError::Conflict("the request names no operator".into()))?;
     parameters.finish()?;
     let Some(OperatorRequest { bytes, unread }) = entity.operator_request(&json).map_err(LayerError::Invalid)? else {
         return Err(LayerError::Conflict(format!(

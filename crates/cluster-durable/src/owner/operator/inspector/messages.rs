@@ -160,11 +160,6 @@ async fn ask_owner(
         |reason| LayerError::Unavailable(format!("it may have been done, so list the key's messages: {reason}"));
     match group.address.ask(position.shard, Extension::Mend(mend), timeout).await {
         Ok(Ok(outcome)) => format::decode("the outcome", &outcome).map_err(unknown),
-        // `Refusal::Failed` means that the owner does not know the call. A handler's failure is `Mended::Failed`.
-        Ok(Err(Refusal::Failed(_))) if remedy == Remedy::RetryIgnoringUnknownFields => Err(LayerError::Conflict(
-            "the key's owner has 0.6.0 or older, which cannot ignore unknown fields: upgrade it".into(),
-        )),
-        Ok(Err(Refusal::Failed(_))) => Err(LayerError::Conflict("the key's owner has 0.5.0: upgrade it".into())),
         Ok(Err(Refusal::Unknown(reason))) => Err(unknown(reason)),
         Ok(Err(refusal)) => Err(unchanged(refusal.into_reason())),
         Err(error) if error.fate() == Fate::NotSent => Err(unchanged(in_words(&error))),
