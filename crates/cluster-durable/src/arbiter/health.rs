@@ -167,8 +167,7 @@ impl HealthReport {
         let shown = self.obstacle.get_or_insert_with(new);
         shown.slot.set(self.severity, &*text);
         if shown.since.elapsed() >= self.log_after && shown.logged.as_ref() != Some(&text) {
-            // Users' log filters name this target, so it does not follow the module's path.
-            tracing::warn!(target: "cluster_durable::arbiter::notice", node = %self.node, kind = kind.as_str(), problem = text, "this node serves no durable state");
+            tracing::warn!(node = %self.node, kind = kind.as_str(), problem = text, "this node serves no durable state");
             shown.logged = Some(text);
         }
     }
@@ -194,7 +193,7 @@ impl HealthReport {
         );
         self.stranger.set(Severity::Warning, &*text);
         if text != self.logged_stranger {
-            tracing::warn!(target: "cluster_durable::arbiter::notice", node = %self.node, problem = text, "a member may use another database");
+            tracing::warn!(node = %self.node, problem = text, "a member may use another database");
             self.logged_stranger = text;
         }
     }

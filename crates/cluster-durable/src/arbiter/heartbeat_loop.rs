@@ -37,9 +37,6 @@ use crate::planted::Bug;
 use crate::store::calls::{bounded_by, check_count};
 use crate::store::{Heartbeat, Ruling, Store};
 
-/// Users' log filters name this target, so it does not follow the module's path.
-const LOG_TARGET: &str = "cluster_durable::arbiter::heart";
-
 /// A shutdown waits this long for the store. If the row stays, the others evict it on hearing that the node has left.
 const DEREGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -96,7 +93,7 @@ impl HeartbeatLoop {
         self.context.state().session.end();
         let last = self.context.state().registration.deregistration();
         if let Err(error) = bounded_by(DEREGISTRATION_TIMEOUT, self.store.arbitrate(&last)).await {
-            tracing::warn!(target: LOG_TARGET, node = %self.context.node, problem = in_words(&error), "this node's row stays in the store");
+            tracing::warn!(node = %self.context.node, problem = in_words(&error), "this node's row stays in the store");
         }
     }
 
@@ -221,7 +218,7 @@ impl HeartbeatLoop {
         match state.registration.handle_ruling(now, sent, ruling, grant) {
             Ok(gone) => {
                 for description in gone {
-                    tracing::info!(target: LOG_TARGET, node = %self.context.node, member = description.name, "a node has left the store's rows");
+                    tracing::info!(node = %self.context.node, member = description.name, "a node has left the store's rows");
                     self.departures.add(now, description.life);
                 }
             }
@@ -236,7 +233,7 @@ impl HeartbeatLoop {
         self.retry = Some(Retry { at: Instant::now() + pause, pause });
         let problem = in_words(error);
         if state.store_failure.replace(problem.clone()).is_none() {
-            tracing::warn!(target: LOG_TARGET, node = %self.context.node, problem, "a heartbeat has failed");
+            tracing::warn!(node = %self.context.node, problem, "a heartbeat has failed");
         }
     }
 
@@ -247,7 +244,7 @@ impl HeartbeatLoop {
             Loss::Partition => "it does not reach all other servers, and they go on without it",
             Loss::GroupTaken => "one of its groups has gone to voters or to another cluster",
         };
-        tracing::warn!(target: LOG_TARGET, node = %self.context.node, cause, "this node gives up all its shards, and applies again");
+        tracing::warn!(node = %self.context.node, cause, "this node gives up all its shards, and applies again");
         std::mem::replace(&mut state.session, Arc::new(self.context.host.session())).end();
         state.registration.replace_row(Instant::now());
     }

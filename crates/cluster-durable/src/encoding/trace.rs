@@ -31,7 +31,7 @@ impl Trace {
         let parent = u64::from_be_bytes(*self.0[16..].first_chunk().expect("9 are left"));
         let sender = SpanContext::new(trace.into(), parent.into(), TraceFlags::new(self.0[24]), true, TraceState::NONE);
         let sender = opentelemetry::Context::new().with_remote_span_context(sender);
-        let span = tracing::info_span!(target: "cluster_durable::trace", parent: None, "message", group, attempt);
+        let span = tracing::info_span!(parent: None, "message", group, attempt);
         // Setting the parent fails if a filter hides the span. The handler's spans then become children of the
         // sender's.
         let _ = span.set_parent(sender.clone());

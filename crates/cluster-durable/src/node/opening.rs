@@ -36,9 +36,6 @@ use crate::store::calls::{TIMEOUT, bounded};
 use crate::store::closure::Closure;
 use crate::store::{Arbiter, Group, Store, StoreError, StoreErrorKind};
 
-/// Users' log filters name this target, so it does not follow the module's path.
-const LOG_TARGET: &str = "cluster_durable::owner::opening";
-
 const AWAITED: ProblemKind = ProblemKind::new("durable_store_awaited");
 const OUTDATED: ProblemKind = ProblemKind::new("durable_program_outdated");
 
@@ -179,7 +176,7 @@ impl Opening {
         }
         if opened.group.origin == cluster.life().get() {
             // This is a warning because on an old cluster it means a wrong URL.
-            tracing::warn!(target: LOG_TARGET, node = %cluster.node(), group = &**name, shards = count, "created an empty group in the store");
+            tracing::warn!(node = %cluster.node(), group = &**name, shards = count, "created an empty group in the store");
         }
         let node = NodeState::of(cluster);
         if settings.readiness == StoreReadiness::Any {
@@ -266,7 +263,7 @@ impl HealthReport {
         let problem = in_words(error);
         self.awaited.set(severity, format!("the group {:?} waits for its store: {problem}", self.group));
         if problem != self.logged {
-            tracing::warn!(target: LOG_TARGET, group = &*self.group, problem, "durable state waits for its store");
+            tracing::warn!(group = &*self.group, problem, "durable state waits for its store");
             self.logged = problem;
         }
     }
@@ -280,7 +277,7 @@ impl HealthReport {
         self.outdated.set(severity, &*problem);
         self.awaited.clear();
         if problem != self.logged {
-            tracing::warn!(target: LOG_TARGET, group = &*self.group, problem, "this program is older than its data");
+            tracing::warn!(group = &*self.group, problem, "this program is older than its data");
             self.logged = problem;
         }
     }

@@ -6,6 +6,3 @@
 pub(crate) mod backlog;
 pub(crate) mod inspector;
 pub(crate) mod retry_or_drop;
-
-/// The target of the lines that say what operators have changed. Users' log filters name it, so it follows no module.
-const LOG_TARGET: &str = "cluster_durable::owner::mender";

@@ -180,7 +180,7 @@ impl CommitWriter {
         let group = &self.group.monitor.group;
         for Pending { commit, .. } in &batch.shards {
             let Commit { shard, head: Head { token, sequence, .. }, .. } = **commit;
-            tracing::debug!(target: "cluster_durable::owner::commits", group, shard, token, sequence, failures = batch.failures, problem, "a commit is repeated");
+            tracing::debug!(group, shard, token, sequence, failures = batch.failures, problem, "a commit is repeated");
         }
         // A quick first failure may be a broken connection.
         if batch.failures == 1 && took < TIMEOUT {

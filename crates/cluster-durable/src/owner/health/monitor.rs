@@ -15,9 +15,6 @@ use tokio::time::{Instant, sleep};
 
 use super::activity::Activity;
 
-/// Users' log filters name this target, so it does not follow the module's path.
-const LOG_TARGET: &str = "cluster_durable::owner::monitor";
-
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The length of the windows over which rates are measured.
@@ -127,7 +124,7 @@ impl Monitor {
     }
 
     pub(crate) fn log_cut_messages(&self, shard: u32, count: usize) {
-        tracing::warn!(target: LOG_TARGET, node = %self.node, group = self.group, shard, count, "running messages are cut short, and run again");
+        tracing::warn!(node = %self.node, group = self.group, shard, count, "running messages are cut short, and run again");
     }
 
     pub(crate) fn activity(&self) -> MutexGuard<'_, Activity> {
@@ -211,7 +208,7 @@ impl Monitor {
         // A dropped field does not recur, and only the log tells an operator which keys to repair.
         if now >= shown.log_from || which == Problem::FieldDropped {
             shown.log_from = now + LOG_INTERVAL;
-            tracing::warn!(target: LOG_TARGET, node = %self.node, group = self.group, kind, problem, "durable state has a problem");
+            tracing::warn!(node = %self.node, group = self.group, kind, problem, "durable state has a problem");
         }
     }
 
@@ -250,7 +247,7 @@ impl Monitor {
                 let lasts = Instant::now() < shown.until;
                 if !lasts {
                     shown.slot.clear();
-                    tracing::info!(target: LOG_TARGET, node = %self.node, group = self.group, kind, "a problem has not recurred");
+                    tracing::info!(node = %self.node, group = self.group, kind, "a problem has not recurred");
                 }
                 lasts
             });

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
-use super::LOG_TARGET;
 use crate::encoding::format::{self, millis};
 use crate::encoding::record::StoredState;
 use crate::owner::admission::deadlines::{Deadlines, Priority};
@@ -138,5 +137,5 @@ fn log(
 ) {
     let id = hex::encode(&position.id);
     let operator = mend.operator.as_deref();
-    tracing::warn!(target: LOG_TARGET, node = %monitor.node, group = monitor.group, key, id, failures, operator, "{what}");
+    tracing::warn!(node = %monitor.node, group = monitor.group, key, id, failures, operator, "{what}");
 }

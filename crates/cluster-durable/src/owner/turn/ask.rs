@@ -58,7 +58,6 @@ pub(super) async fn run(mut request: Request<'_>, ask: &Ask) -> Result<StagedAns
     let (_key_guard, state) = match status {
         IdStatus::Applied { receipt } => {
             tracing::debug!(
-                target: "cluster_durable::owner::requests",
                 group = &*group.address.name,
                 shard = shard.index(),
                 token = shard.token(),

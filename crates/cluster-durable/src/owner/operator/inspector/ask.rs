@@ -18,7 +18,6 @@ use crate::encoding::record::Record;
 use crate::entity::erased::OperatorRequest;
 use crate::error::DurableError;
 use crate::owner::context::GroupContext;
-use crate::owner::operator::LOG_TARGET;
 
 pub(super) async fn send(
     group: &GroupContext,
@@ -40,7 +39,7 @@ pub(super) async fn send(
     let ask = caller.identify(&key, Some(&id), bytes, unread).map_err(LayerError::Invalid)?;
     // The content is users' data, and stays out of the log.
     let log = |what: &str| {
-        tracing::warn!(target: LOG_TARGET, node = %monitor.node, group = monitor.group, key, id, operator, "{what}");
+        tracing::warn!(node = %monitor.node, group = monitor.group, key, id, operator, "{what}");
     };
     // The first line comes before the call, which may be applied even if this process ends.
     log("an operator sends a request");
