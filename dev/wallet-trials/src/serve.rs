@@ -1,4 +1,4 @@
-//! `wallet serve`: the service, or the same with voters, as it ran in 0.5.0.
+//! `wallet serve`: the service, or the same with voters.
 
 use std::path::{Path, absolute};
 
@@ -35,7 +35,7 @@ enum Arbiter {
 pub(crate) async fn run(Options { service, arbiter }: Options) -> Result<(), Failure> {
     let has_sign = SIGNS_OF_VOTERS.iter().any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
     let other_url = other_database_url().filter(|_| service.store.is_none());
-    // Up to 0.6.0, voters ignored DATABASE_URL, so a file that exists may have the accounts.
+    // A file that exists may have the accounts.
     let uses_other_url = other_url.is_some() && !Path::new(VOTERS_FILE).exists();
     if !arbiter.map_or(has_sign && !uses_other_url, |arbiter| arbiter == Arbiter::Voters) {
         return server::run(service).await;

@@ -20,7 +20,7 @@ use std::time::{Duration, SystemTime};
 use cluster_durable::{Channel, Entity, HandlerError, Turn};
 use serde::{Deserialize, Serialize};
 
-use payouts::{Pay, Payouts};
+use payouts::{Pay, Payouts, Step};
 
 /// The name of the group.
 pub const GROUP: &str = "accounts";
@@ -162,7 +162,7 @@ impl Entity for Wallet {
                 account.balance -= u64::from(amount);
                 account.payouts.insert(reference.clone(), amount);
                 let pay = Pay { account: turn.key().to_owned(), reference, amount };
-                turn.send_to::<Payouts>(pay.key(), pay);
+                turn.send_to::<Payouts>(pay.key(), Step::Pay(pay));
             }
             Command::Settle { reference, is_paid } => {
                 let Some(amount) = account.payouts.remove(&reference) else { return Ok(Outcome::NoSuchPayout) };

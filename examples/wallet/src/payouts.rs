@@ -54,7 +54,7 @@ pub enum Step {
     },
     /// Fails until the payout is settled, so that health, the alerts and the list of failing messages show it.
     Remind(Pay),
-    /// It has no tag, so that it is also the message of [`Payouts`], which lets the other steps wait.
+    /// An account asks for a payment. Stores hold this message without a tag.
     #[serde(untagged)]
     Pay(Pay),
 }
@@ -76,16 +76,16 @@ impl Pay {
     }
 }
 
-/// The handler of payments alone, and the type to which accounts send them. It tells nobody of a payout in doubt, so the
-/// service runs it inside [`SupervisedPayouts`].
+/// The handler. It pays, reports a payout in doubt, and lets an operator settle that.
 pub struct Payouts(pub Box<dyn Provider>);
 
 impl Payouts {
-    async fn pay<E: Entity>(&self, turn: &mut Turn<E>, phase: &mut Phase, pay: Pay) -> Result<(), HandlerError> {
+    async fn pay(&self, turn: &mut Turn<Self>, phase: &mut Phase, pay: Pay) -> Result<(), HandlerError> {
         let is_paid = match phase {
             // From here on the provider gets no call, so what it tells an operator stays true.
             Phase::Open if turn.attempt() > ATTEMPTS_MAX => {
                 *phase = Phase::InDoubt;
+                turn.set_timer(REMINDER, Step::Remind(pay), turn.now());
                 return Ok(());
             }
             Phase::Open => {
@@ -105,33 +105,12 @@ impl Entity for Payouts {
     const CHANNEL: Channel = Channel(11);
     const MESSAGE_TIMEOUT: Duration = Duration::from_secs(8);
     type State = Phase;
-    type Request = Pay;
-    type Reply = ();
-
-    async fn handle(&self, turn: &mut Turn<Self>, phase: &mut Phase, pay: Pay) -> Result<(), HandlerError> {
-        self.pay(turn, phase, pay).await
-    }
-}
-
-/// Serves the same group as [`Payouts`]. It also reports a payout in doubt, and lets an operator settle it.
-pub struct SupervisedPayouts(pub Payouts);
-
-impl Entity for SupervisedPayouts {
-    const CHANNEL: Channel = Payouts::CHANNEL;
-    const MESSAGE_TIMEOUT: Duration = Payouts::MESSAGE_TIMEOUT;
-    type State = Phase;
     type Request = Step;
     type Reply = Phase;
 
     async fn handle(&self, turn: &mut Turn<Self>, phase: &mut Phase, step: Step) -> Result<Phase, HandlerError> {
         match (*phase, step) {
-            (before, Step::Pay(pay)) => {
-                self.0.pay(turn, phase, pay.clone()).await?;
-                let has_given_up = (before, *phase) == (Phase::Open, Phase::InDoubt);
-                if has_given_up {
-                    turn.set_timer(REMINDER, Step::Remind(pay), turn.now());
-                }
-            }
+            (_, Step::Pay(pay)) => self.pay(turn, phase, pay).await?,
             (_, Step::Remind(_)) => {
                 return Err(HandlerError::failed("the payout is in doubt: ask the provider, and settle it"));
             }
@@ -150,7 +129,7 @@ impl Entity for SupervisedPayouts {
     }
 }
 
-fn tell_account(turn: &mut Turn<SupervisedPayouts>, is_paid: bool) -> Result<(), HandlerError> {
+fn tell_account(turn: &mut Turn<Payouts>, is_paid: bool) -> Result<(), HandlerError> {
     let key = turn.key().to_owned();
     // An account's name may have a slash, but a reference has none.
     let (account, reference) = key.rsplit_once('/').ok_or_else(|| HandlerError::failed("the key names no account"))?;

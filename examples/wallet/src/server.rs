@@ -12,7 +12,7 @@ use cluster_durable::store::{self, Store};
 use cluster_durable::{Durable, Settings};
 use tokio::net::TcpListener;
 
-use crate::payouts::{self, Payouts, SupervisedPayouts};
+use crate::payouts::{self, Payouts};
 use crate::provider::HttpProvider;
 use crate::routes::{self, Service};
 use crate::{GROUP, SHARDS, Wallet};
@@ -32,7 +32,7 @@ pub struct Options {
     /// Where to listen for HTTP
     #[arg(long, env = "WALLET_HTTP", default_value = "127.0.0.1:8080")]
     http: SocketAddr,
-    /// Where payouts are posted, as http://HOST/PATH. Give it to all nodes, and only once none will run an older wallet again
+    /// Where payouts are posted, as http://HOST/PATH. Give it to all nodes
     #[arg(long = "provider", value_name = "URL", env = "WALLET_PROVIDER", value_parser = http_url)]
     pub provider_url: Option<Uri>,
     /// The number of the accounts' shards. Give another only after `cluster-durable move --shards`
@@ -81,14 +81,11 @@ pub async fn serve(
 ) -> Result<(), Failure> {
     let accounts = Durable::new(node.cluster(), GROUP, shards)?;
     let has_provider = provider.is_some();
-    // Accounts find the group of their payments through this handle, for as long as it lives.
-    let _payments =
-        has_provider.then(|| Durable::<Payouts>::new(node.cluster(), payouts::GROUP, payouts::SHARDS)).transpose()?;
     if let Some(url) = provider {
         let mut settings = settings.clone();
         settings.messages_at_once = PAYOUTS_AT_ONCE;
         let payouts = Durable::new(node.cluster(), payouts::GROUP, payouts::SHARDS)?;
-        let handler = SupervisedPayouts(Payouts(Box::new(HttpProvider::new(url))));
+        let handler = Payouts(Box::new(HttpProvider::new(url)));
         payouts.serve(handler, Arc::clone(&store), settings).await?;
     }
     accounts.serve(Wallet, store, settings).await?;

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use cluster_durable::testing::{self, Handled};
-use wallet::payouts::{ATTEMPTS_MAX, Answer, Pay, Payouts, Phase, Provider, Step, SupervisedPayouts};
+use wallet::payouts::{ATTEMPTS_MAX, Answer, Pay, Payouts, Phase, Provider, Step};
 use wallet::{Account, Command, Outcome, Wallet};
 
 const NOW: SystemTime = UNIX_EPOCH;
@@ -67,7 +67,7 @@ async fn only_an_answer_of_the_provider_or_a_used_reference_settles_a_payout() {
         (Phase::Paid, Ok(true), 1, Some((Phase::Paid, vec![settle(false)]))),
     ] {
         let payouts = Payouts(Box::new(Answers(answer)));
-        let handled = testing::deliver(&payouts, &pay.key(), NOW, before, pay.clone(), attempt).await.ok();
+        let handled = testing::deliver(&payouts, &pay.key(), NOW, before, Step::Pay(pay.clone()), attempt).await.ok();
         let sent = handled.iter().flat_map(Handled::messages::<Wallet>).map(|sent| sent.request).collect();
         assert_eq!(handled.map(|handled| (handled.state, sent)), expected);
     }
@@ -76,7 +76,7 @@ async fn only_an_answer_of_the_provider_or_a_used_reference_settles_a_payout() {
 #[tokio::test]
 async fn only_the_payment_that_is_given_up_leaves_a_reminder() {
     let pay = Pay { account: "ann".into(), reference: "rent".into(), amount: 30 };
-    let payouts = SupervisedPayouts(Payouts(Box::new(Answers(Ok(true)))));
+    let payouts = Payouts(Box::new(Answers(Ok(true))));
     for (before, attempt, after, reminders, settlements) in [
         (Phase::Open, ATTEMPTS_MAX, Phase::Paid, 0, 1),
         (Phase::Open, ATTEMPTS_MAX + 1, Phase::InDoubt, 1, 0),
@@ -84,14 +84,14 @@ async fn only_the_payment_that_is_given_up_leaves_a_reminder() {
     ] {
         let handled =
             testing::deliver(&payouts, &pay.key(), NOW, before, Step::Pay(pay.clone()), attempt).await.unwrap();
-        let sent = (handled.messages::<SupervisedPayouts>().len(), handled.messages::<Wallet>().len());
+        let sent = (handled.messages::<Payouts>().len(), handled.messages::<Wallet>().len());
         assert_eq!((handled.state, sent), (after, (reminders, settlements)));
     }
 }
 
 #[tokio::test]
 async fn an_operator_settles_only_a_payout_in_doubt() {
-    let payouts = SupervisedPayouts(Payouts(Box::new(Answers(Err("down")))));
+    let payouts = Payouts(Box::new(Answers(Err("down"))));
     let ask = |phase, is_paid| testing::ask(&payouts, "shop/ann/rent", NOW, phase, Step::Settle { is_paid });
     for (is_paid, phase) in [(true, Phase::Paid), (false, Phase::Declined)] {
         let settled = ask(Phase::InDoubt, is_paid).await.unwrap();
@@ -103,11 +103,10 @@ async fn an_operator_settles_only_a_payout_in_doubt() {
     }
 }
 
-/// An older wallet reads every step as a `Pay`, and would refund one for a payout in doubt.
 #[test]
-fn an_older_wallet_reads_a_payment_and_no_other_step() {
-    let pay = Pay { account: "ann".into(), reference: "rent".into(), amount: 30 };
-    let steps = [Step::Pay(pay.clone()), Step::Remind(pay.clone()), Step::Settle { is_paid: true }];
-    let read = steps.map(|step| serde_json::from_value(serde_json::json!(step)).ok());
-    assert_eq!(read, [Some(pay), None, None]);
+fn a_payment_is_stored_without_a_tag() {
+    let pay = Step::Pay(Pay { account: "ann".into(), reference: "rent".into(), amount: 30 });
+    let stored = serde_json::json!({ "account": "ann", "reference": "rent", "amount": 30 });
+    assert_eq!(serde_json::to_value(&pay).unwrap(), stored);
+    assert_eq!(serde_json::from_value::<Step>(stored).unwrap(), pay);
 }

@@ -14,7 +14,7 @@ use cluster_durable::store::{self, Arbiter, Selection, Store};
 use cluster_durable::{Durable, Settings};
 use cluster_manager::Cluster;
 use tokio::time::{sleep, timeout};
-use wallet::payouts::{self, Answer, Payouts, Phase, Provider, Step, SupervisedPayouts};
+use wallet::payouts::{self, Answer, Payouts, Phase, Provider, Step};
 use wallet::{Command, GROUP, Outcome, SHARDS, Wallet};
 
 use crate::TIMEOUT;
@@ -35,7 +35,7 @@ impl Provider for Ledger {
 struct Replica {
     cluster: Cluster,
     accounts: Durable<Wallet>,
-    payouts: Durable<SupervisedPayouts>,
+    payouts: Durable<Payouts>,
     ledger: Ledger,
 }
 
@@ -49,7 +49,7 @@ impl Replica {
         settings.arbiter = Some(Arbiter::Store);
         settings.waits_for_store = true;
         accounts.serve(Wallet, Arc::clone(store), settings.clone()).await.unwrap();
-        let handler = SupervisedPayouts(Payouts(Box::new(ledger.clone())));
+        let handler = Payouts(Box::new(ledger.clone()));
         payouts.serve(handler, Arc::clone(store), settings).await.unwrap();
         Self { cluster, accounts, payouts, ledger }
     }
