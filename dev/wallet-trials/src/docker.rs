@@ -1,4 +1,4 @@
-//! The shipped images and Compose files on this machine's Docker Engine. `cargo xtask docker` builds the images.
+//! The shipped images and Compose files on this machine's Docker Engine. `cargo xtask suite docker` builds the images.
 //!
 //! Each scenario has a Compose project of its own. Times are printed but not judged, so the machine may be busy.
 
@@ -70,7 +70,11 @@ pub(crate) async fn run(scenarios: &[Scenario]) -> Result<(), Failure> {
     if failed.is_empty() {
         return Ok(());
     }
-    Err(format!("scenarios have failed; repeat them with `cargo xtask docker --no-build {}`", failed.join(" ")).into())
+    Err(format!(
+        "scenarios have failed; repeat them with `cargo xtask suite docker -- --no-build {}`",
+        failed.join(" ")
+    )
+    .into())
 }
 
 async fn check_engine() -> Result<(), Failure> {
@@ -80,7 +84,7 @@ async fn check_engine() -> Result<(), Failure> {
     // Compose would pull a missing image from whoever has that name at Docker Hub.
     for image in IMAGES {
         let found = docker(&["image", "inspect", &format!("cluster-suite/{image}")]).await;
-        found.map_err(|error| format!("this needs the images that `cargo xtask docker` builds: {error}"))?;
+        found.map_err(|error| format!("this needs the images that `cargo xtask suite docker` builds: {error}"))?;
     }
     Ok(())
 }

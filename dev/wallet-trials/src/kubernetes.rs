@@ -1,4 +1,4 @@
-//! The shipped manifests and their manual on a real kubelet. `cargo xtask kubernetes` starts the node, and runs this on it.
+//! The shipped manifests and their manual on a real kubelet. `cargo xtask suite kubernetes` starts the node, and runs this on it.
 //!
 //! Each scenario has a namespace of its own, and a copy of `deploy` in which it follows the manual.
 
@@ -85,7 +85,10 @@ pub(crate) async fn run(Options { scenarios, deploy, keep }: Options) -> Result<
     let runs = stream::iter(scenarios).map(|scenario| scenario.run_apart(&deploy));
     let failed: Vec<Option<String>> = runs.buffer_unordered(SIDE_BY_SIDE).try_collect().await?;
     let failed = Vec::from_iter(failed.into_iter().flatten()).join(" ");
-    require(failed.is_empty(), format!("scenarios have failed; repeat them with `cargo xtask kubernetes {failed}`"))?;
+    require(
+        failed.is_empty(),
+        format!("scenarios have failed; repeat them with `cargo xtask suite kubernetes -- {failed}`"),
+    )?;
     println!("\nall {} scenarios have passed in {:.0?}", scenarios.len(), began.elapsed());
     Ok(())
 }

@@ -60,12 +60,12 @@ enum Trial {
     },
     /// Rehearses what platforms and databases do to replicas, on a temporary PostgreSQL, and audits the accounts
     Platform(platform::Options),
-    /// Runs the shipped Compose files under load and faults, and audits the accounts. Needs the images of `cargo xtask docker`
+    /// Runs the shipped Compose files under load and faults, and audits the accounts. Needs the images of `cargo xtask suite docker`
     Docker {
         /// What to run [default: all]
         scenarios: Vec<docker::Scenario>,
     },
-    /// Follows the manual for Kubernetes under load and faults, and audits the accounts. Needs the node of `cargo xtask kubernetes`
+    /// Follows the manual for Kubernetes under load and faults, and audits the accounts. Needs the node of `cargo xtask suite kubernetes`
     Kubernetes(kubernetes::Options),
     /// Lets Patroni switch over and fail over three temporary servers, and audits the accounts. Needs patroni and etcd
     Patroni {

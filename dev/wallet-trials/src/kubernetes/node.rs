@@ -30,7 +30,7 @@ pub(super) struct Node {
 impl Node {
     pub(super) fn find() -> Result<Self, Failure> {
         let address = std::env::var("NODE_ADDRESS").ok().filter(|_| Path::new(KUBECONFIG).exists());
-        let address = address.ok_or("this needs a node of its own: run `cargo xtask kubernetes`")?;
+        let address = address.ok_or("this needs a node of its own: run `cargo xtask suite kubernetes`")?;
         Ok(Self { address: address.parse()? })
     }
 
