@@ -1,4 +1,4 @@
-//! What released wallets have stored still opens, and their processes work beside this version's.
+//! What released wallets have stored still opens, and the processes of 0.9.0 work beside this version's.
 //!
 //! The wallet of 0.5.0 deposited 500 under the id `first`, held 200 and then 100, and was killed. In the files, the tokens and the
 //! time of the first timer were then set to 1, and that of the second to the year 5138, so that the tests do not depend on the date.
@@ -58,103 +58,52 @@ mod stored {
     mod replicas;
 }
 
-/// `cargo xtask compat` chooses tests by their names, so a name must have each release whose programs the test runs.
-mod old_wallets {
+/// This version beside the released programs.
+mod roll {
     mod moves;
+    mod refusal;
+    mod wallets;
 
     use std::path::{Path, PathBuf};
 
     use super::Postgres;
 
     fn wallet_of(release: &str) -> PathBuf {
-        let releases = std::env::var_os("INTEGRATION_RELEASES").expect("run this through `cargo xtask compat`");
+        let releases = std::env::var_os("INTEGRATION_RELEASES").expect("run this through `cargo xtask suite roll`");
         Path::new(&releases).join(release).join("wallet")
     }
 
-    async fn roll(release: &str, flags: &[&str], url: Option<String>) {
+    async fn roll(flags: &[&str], url: Option<String>) {
         let store = if url.is_some() { "PostgreSQL" } else { "SQLite" };
         let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_wallet"));
-        command.arg("roll").arg(wallet_of(release)).args(url).args(flags);
+        command.arg("roll").arg(wallet_of("0.9.0")).args(url).args(flags);
         let output = command.output().await.unwrap();
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         let audit = text.lines().find(|line| line.starts_with("audit passed"));
         assert!(output.status.success() && audit.is_some(), "{text}");
-        #[expect(clippy::print_stdout, reason = "for the table of `cargo xtask compat`")]
+        #[expect(clippy::print_stdout, reason = "for the table of `cargo xtask suite roll`")]
         {
             println!("{text}\nchecked: 4 | on {store}, 6 stops and 2 kills; {}", audit.unwrap());
         }
     }
 
     #[tokio::test]
-    #[ignore = "needs the released wallet: cargo xtask compat"]
-    async fn wallets_of_0_5_0_roll_forward_and_back_on_sqlite() {
-        roll("0.5.0", &[], None).await;
-    }
-
-    #[tokio::test]
-    #[ignore = "needs the released wallet: cargo xtask compat"]
-    async fn wallets_of_0_5_0_roll_forward_and_back_on_postgres() {
+    #[ignore = "needs the released programs: cargo xtask suite roll"]
+    async fn wallets_of_0_9_0_with_voters_roll_forward_and_back_on_postgres() {
         let server = Postgres::new().await.unwrap();
-        roll("0.5.0", &[], Some(server.url())).await;
+        roll(&[], Some(server.url())).await;
     }
 
     #[tokio::test]
-    #[ignore = "needs the released wallet: cargo xtask compat"]
-    async fn wallets_of_0_6_0_with_voters_roll_forward_and_back_on_postgres() {
+    #[ignore = "needs the released programs: cargo xtask suite roll"]
+    async fn replicas_of_0_9_0_roll_forward_and_back_on_sqlite() {
+        roll(&["--replicas"], None).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the released programs: cargo xtask suite roll"]
+    async fn replicas_of_0_9_0_roll_forward_and_back_on_postgres() {
         let server = Postgres::new().await.unwrap();
-        roll("0.6.0", &[], Some(server.url())).await;
-    }
-
-    #[tokio::test]
-    #[ignore = "needs the released wallet: cargo xtask compat"]
-    async fn replicas_of_0_6_0_roll_forward_and_back_on_sqlite() {
-        roll("0.6.0", &["--replicas"], None).await;
-    }
-
-    #[tokio::test]
-    #[ignore = "needs the released wallet: cargo xtask compat"]
-    async fn replicas_of_0_6_0_roll_forward_and_back_on_postgres() {
-        let server = Postgres::new().await.unwrap();
-        roll("0.6.0", &["--replicas"], Some(server.url())).await;
-    }
-
-    #[tokio::test]
-    #[ignore = "needs the released wallet: cargo xtask compat"]
-    async fn wallets_of_0_7_0_with_voters_roll_forward_and_back_on_postgres() {
-        let server = Postgres::new().await.unwrap();
-        roll("0.7.0", &[], Some(server.url())).await;
-    }
-
-    #[tokio::test]
-    #[ignore = "needs the released wallet: cargo xtask compat"]
-    async fn replicas_of_0_7_0_roll_forward_and_back_on_sqlite() {
-        roll("0.7.0", &["--replicas"], None).await;
-    }
-
-    #[tokio::test]
-    #[ignore = "needs the released wallet: cargo xtask compat"]
-    async fn replicas_of_0_7_0_roll_forward_and_back_on_postgres() {
-        let server = Postgres::new().await.unwrap();
-        roll("0.7.0", &["--replicas"], Some(server.url())).await;
-    }
-
-    #[tokio::test]
-    #[ignore = "needs the released wallet: cargo xtask compat"]
-    async fn wallets_of_0_8_0_with_voters_roll_forward_and_back_on_postgres() {
-        let server = Postgres::new().await.unwrap();
-        roll("0.8.0", &[], Some(server.url())).await;
-    }
-
-    #[tokio::test]
-    #[ignore = "needs the released wallet: cargo xtask compat"]
-    async fn replicas_of_0_8_0_roll_forward_and_back_on_sqlite() {
-        roll("0.8.0", &["--replicas"], None).await;
-    }
-
-    #[tokio::test]
-    #[ignore = "needs the released wallet: cargo xtask compat"]
-    async fn replicas_of_0_8_0_roll_forward_and_back_on_postgres() {
-        let server = Postgres::new().await.unwrap();
-        roll("0.8.0", &["--replicas"], Some(server.url())).await;
+        roll(&["--replicas"], Some(server.url())).await;
     }
 }
