@@ -13,7 +13,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::{Cluster, MemberInfo, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
+use cluster_manager::types::JoinFailure;
+use cluster_manager::{Cluster, MemberInfo, NodeId, ProblemKind, ProblemSlot, SeedFailure, Severity, WeakCluster};
 use tokio::time::Instant;
 
 use super::description::Description;
@@ -59,13 +60,17 @@ impl Cause {
         Self { kind: STORE_LOST, text: why_silent(failure) }
     }
 
-    pub(super) fn of(obstacle: &Obstacle<'_>, group: &str, join_failure: Option<&str>) -> Self {
+    pub(super) fn of(obstacle: &Obstacle<'_>, group: &str, join_failure: Option<&SeedFailure>) -> Self {
         let (kind, text) = match obstacle {
             Obstacle::Starting => return Self::starting(group),
             Obstacle::Orphaned(peer) => {
                 let server = name_and_address(peer);
                 (AWAITED, format!("this node waits until the heartbeat of {server} has stood still for long enough"))
             }
+            Obstacle::Apart(_) if let Some(SeedFailure { failure: JoinFailure::Version, reason }) = join_failure => (
+                APART,
+                format!("this node stays out, because a running server's version cannot work beside its own: {reason}"),
+            ),
             Obstacle::Apart(servers) => {
                 let more = if servers.len() > 1 { format!(" and {} more", servers.len() - 1) } else { String::new() };
                 let unreached = name_and_address(&servers[0].description) + &more;
