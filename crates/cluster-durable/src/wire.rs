@@ -13,6 +13,8 @@
 
 pub(crate) mod appendix;
 pub(crate) mod extension;
+#[cfg(test)]
+pub(crate) mod of_0_9_0;
 
 use std::collections::BTreeSet;
 
@@ -20,7 +22,7 @@ use bytes::Bytes;
 use cluster_manager::{Channel, TypedRequest};
 use serde::{Deserialize, Serialize};
 
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Call {
     pub(crate) key: String,
     /// How long the owner may keep the call waiting for its turn, or for a change.
@@ -38,7 +40,7 @@ impl TypedRequest for Call {
     }
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Operation {
     Ask(Ask),
     /// Waits while the key has the revision `unless`.
@@ -48,7 +50,7 @@ pub(crate) enum Operation {
 }
 
 /// A request for a key's handler.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ask {
     /// The idempotency key, under which the owner stores the reply.
     pub(crate) id: Bytes,
@@ -75,7 +77,7 @@ pub(crate) struct Attempt {
 }
 
 /// An outcome, with the shard's token and clock, from which the caller makes its next `Attempt`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Answer {
     pub(crate) token: u64,
     pub(crate) clock: u64,
@@ -121,41 +123,6 @@ impl Refusal {
             | Self::Again(reason)
             | Self::Unknown(reason) => reason,
             other => format!("{other:?}"),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The values follow from `docs/dev/wire.md`: 300 is the varint `ac 02`.
-    #[test]
-    fn calls_and_answers_keep_their_bytes() {
-        let attempt = Some(Attempt { token: 5, expires: 6, is_repeat: true });
-        for (operation, bytes) in [
-            (
-                Operation::Ask(Ask { id: "i".into(), attempt, version: 2, request: "r".into(), unread: [1].into() }),
-                &b"\x00\x01i\x01\x05\x06\x01\x02\x01r"[..],
-            ),
-            (Operation::Read { unless: Some(7) }, b"\x01\x01\x07"),
-        ] {
-            let call = Call { key: "k".into(), patience_ms: 300, operation };
-            assert_eq!(postcard::to_vec(&call).unwrap(), [b"\x01k\xac\x02", bytes].concat());
-        }
-        for (outcome, bytes) in [
-            (Ok("r".into()), &b"\x00\x01r"[..]),
-            (Err(Refusal::Rejected("w".into())), b"\x01\x00\x01w"),
-            (Err(Refusal::Failed("w".into())), b"\x01\x01\x01w"),
-            (Err(Refusal::IdReused), b"\x01\x02"),
-            (Err(Refusal::Expired), b"\x01\x03"),
-            (Err(Refusal::Busy), b"\x01\x04"),
-            (Err(Refusal::Full("w".into())), b"\x01\x05\x01w"),
-            (Err(Refusal::Again("w".into())), b"\x01\x06\x01w"),
-            (Err(Refusal::Unknown("w".into())), b"\x01\x07\x01w"),
-        ] {
-            let answer = Answer { token: 5, clock: 6, outcome };
-            assert_eq!(postcard::to_vec(&answer).unwrap(), [b"\x05\x06", bytes].concat());
         }
     }
 }

@@ -73,3 +73,20 @@ impl Description {
         self.addresses.iter().filter_map(|address| address.parse().ok())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::of_0_9_0::{RESERVATION_ROW, SERVER_ROW};
+
+    /// A field that is renamed or dropped would get its default in silence, and so be missing when it is encoded again.
+    #[test]
+    fn the_rows_of_0_9_0_are_read_whole_and_written_alike() {
+        let server = Description::decode(SERVER_ROW);
+        assert_eq!((&*server.name, server.is_server, &server.groups), ("killed", true, &[1, 2].into()));
+        assert_eq!(server.encode(), SERVER_ROW);
+        let reservation = Description::decode(RESERVATION_ROW);
+        assert_eq!(reservation.encode(), RESERVATION_ROW);
+        assert!(!reservation.is_same_cluster(&server) && reservation.reserved_for.unwrap().is_same_cluster(&server));
+    }
+}

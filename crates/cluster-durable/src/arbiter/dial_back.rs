@@ -124,6 +124,11 @@ mod tests {
         request_dials(&SlowMessenger::new(messenger, delay), &servers).collect().await
     }
 
+    #[test]
+    fn the_request_and_its_replies_are_those_of_0_9_0() {
+        assert_eq!((PROBE.0, [REQUEST, REACHED, UNREACHED]), crate::wire::of_0_9_0::DIAL_BACK);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_call_that_fails_is_no_failed_dial() {
         assert_eq!(dials(&["silent", "misses"]).await, [false]);

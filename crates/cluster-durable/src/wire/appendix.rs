@@ -1,6 +1,7 @@
-//! What a server adds to the announcement of its store. Other servers and callers both read it.
+//! A server's announcement of its store. Other servers and callers both read it.
 //!
-//! The announcement begins with a flag and the group's origin, which `owner/database/identity.rs` explains.
+//! The announcement begins with a flag and the group's origin, which `owner/database/identity.rs` explains. An
+//! `Appendix` may follow.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) const HEADER_LEN: usize = 9;
 
 /// What a member knows about the store that the store itself cannot show. It is in postcard, and left out if empty.
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Appendix {
     /// This comes first, so that it can be read without the rest.
     pub(crate) answers: Answers,
@@ -30,6 +31,20 @@ pub(crate) enum Answers {
     /// They come late, are errors, or do not come at all.
     Poor,
     Prompt,
+}
+
+pub(crate) fn announcement(has_served: bool, origin: u64, appendix: &Appendix) -> Vec<u8> {
+    let mut announcement = [&[has_served.into()][..], &origin.to_be_bytes()].concat();
+    if *appendix != Appendix::default() {
+        announcement.extend(postcard::to_vec(appendix).expect("it has only numbers"));
+    }
+    announcement
+}
+
+/// Whether the member has served, and its origin.
+pub(crate) fn header_of(announcement: &[u8]) -> Option<(bool, u64)> {
+    let [flag, origin @ ..] = announcement.first_chunk::<HEADER_LEN>()?;
+    Some((*flag != 0, u64::from_be_bytes(*origin)))
 }
 
 impl Appendix {

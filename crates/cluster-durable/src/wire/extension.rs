@@ -4,8 +4,8 @@
 //! that key and changes nothing, which the sender of a new variant must cope with. Extensions are MessagePack with names,
 //! so a variant can be added, but none that 0.9.0 knows can be renamed, nor can its fields.
 //!
-//! A new variant needs a sender (`Address::ask` or `caller::call_for`), an arm in `Owner::answer`, and its bytes in the
-//! test below and in `docs/dev/wire.md`.
+//! A new variant needs a sender (`Address::ask` or `caller::call_for`), an arm in `Owner::answer`, a test of its bytes,
+//! and a row in `docs/dev/wire.md`.
 //!
 //! A *message* is a stored request that a handler has left. A *timer* is one for a given time, and a *plain* message
 //! runs at once. Due times are milliseconds since 1970.
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Ask, Attempt, Call, Operation, Refusal};
+use super::{Ask, Attempt, Call, Operation};
 use crate::encoding::format::{self, KEY_LEN_MAX};
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,60 +125,6 @@ impl Extension {
         match &call.operation {
             Operation::Ask(Ask { request, .. }) if call.key.is_empty() => format::decode("it", request).ok(),
             _ => None,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// In MessagePack, `81` and `82` begin maps of one and two entries, `91` a list of one, `a0` plus its length a
-    /// text, and `c4` bytes.
-    #[test]
-    fn extensions_keep_their_bytes() {
-        for (extension, bytes) in [
-            (Extension::Watch { key: "k".into(), unless: 7 }, &b"\x81\xa5Watch\x82\xa3key\xa1k\xa6unless\x07"[..]),
-            (
-                Extension::Hints(vec![Hint { shard: 1, earliest: 2, latest: 3 }]),
-                b"\x81\xa5Hints\x91\x83\xa5shard\x01\xa8earliest\x02\xa6latest\x03",
-            ),
-            (
-                Extension::Keys(KeyRange { prefix: "p".into(), after: None, limit: 9 }),
-                b"\x81\xa4Keys\x83\xa6prefix\xa1p\xa5after\xc0\xa5limit\x09",
-            ),
-            (Extension::Errors(vec![("k".into(), "i".into())]), b"\x81\xa6Errors\x91\x92\xa1k\xc4\x01i"),
-            (
-                Extension::Mend(Mend { key: "k".into(), due: 7, id: "i".into(), remedy: Remedy::Drop, operator: None }),
-                b"\x81\xa4Mend\x84\xa3key\xa1k\xa3due\x07\xa2id\xc4\x01i\xa6remedy\xa4Drop",
-            ),
-            (
-                Extension::Mend(Mend {
-                    key: "k".into(),
-                    due: 7,
-                    id: "i".into(),
-                    remedy: Remedy::RetryIgnoringUnknownFields,
-operator: Some("o".into()),
-                }),
-                b"\x81\xa4Mend\x85\xa3key\xa1k\xa3due\x07\xa2id\xc4\x01i\xa6remedy\xbaRetryIgnoringUnknownFields\
-                  \xa8operator\xa1o",
-            ),
-            (
-                Extension::Ask {
-                    key: "k".into(),
-                    id: "i".into(),
-                    attempt: Some(Attempt { token: 5, expires: 6, is_repeat: true }),
-                    version: 2,
-                    request: "r".into(),
-                    unread: [3].into(),
-                },
-                b"\x81\xa3Ask\x86\xa3key\xa1k\xa2id\xc4\x01i\xa7attempt\x83\xa5token\x05\xa7expires\x06\xa9is_repeat\xc3\
-                  \xa7version\x02\xa7request\xc4\x01r\xa6unread\x91\x03",
-            ),
-        ] {
-            let sent = postcard::to_vec(&extension.into_call(5)).unwrap();
-            assert_eq!(sent, [&[0, 5, 0, 0, 0, 0, bytes.len().try_into().unwrap()], bytes].concat());
-            assert!(Extension::of(&postcard::from_bytes::<Call>(&sent).unwrap()).is_some());
         }
     }
 }

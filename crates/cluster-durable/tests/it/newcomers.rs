@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use cluster_durable::store::{Heartbeat, Store as _};
 use cluster_manager::ClusterConfig;
 use cluster_testkit::{StackConfig, StackWorld, StoreFault};
 
@@ -116,4 +117,22 @@ fn a_successor_with_the_same_name_and_address_on_another_machine_waits_for_three
     start_namesake(&mut replicas);
     let took = replicas.time_to_serve_all(1, Duration::ZERO);
     assert!((P / 4..P / 4 + S).contains(&took), "{took:?}");
+}
+
+/// Without these, 0.9.0 would take the replica for an old one. It would not ask it to dial back, would choose other
+/// sides in a partition, and would ignore some unknown fields in its requests.
+#[test]
+fn a_replica_sends_the_signals_that_0_9_0_reads() {
+    let mut replicas = Replicas::of(1, None);
+    let mut observer = Heartbeat::default();
+    observer.id = 1;
+    observer.beat = 1;
+    observer.is_new = true;
+    observer.body = Some("".into());
+    let rows = replicas.world.block_on(replicas.store.arbitrate(&observer)).unwrap().rows.unwrap();
+    let body = &rows.iter().find(|(id, _)| **id != observer.id).unwrap().1.body;
+    let row = rmpv::decode::read_value(&mut &body[..]).unwrap();
+    assert_eq!(["dials_back", "spares_last_servers"].map(|field| row[field].as_bool()), [Some(true); 2]);
+    let cluster = replicas.world.cluster(0);
+    assert!(cluster.shard_host("marks").unwrap().is_strict(cluster.node()));
 }

@@ -13,7 +13,7 @@ use cluster_manager::NodeId;
 use cluster_manager::shards::ShardHost;
 use cluster_manager::types::sync::Mutex;
 
-use crate::wire::appendix::{Answers, Appendix, HEADER_LEN};
+use crate::wire::appendix::{Answers, Appendix, HEADER_LEN, announcement, header_of};
 
 /// Each takes about ten bytes of gossip.
 const SURVIVED_MAX: usize = 256;
@@ -28,15 +28,9 @@ pub(crate) struct StoreIdentity {
     appendix: Mutex<Appendix>,
 }
 
-/// Whether the member has served, and its origin.
-fn parse(announcement: &[u8]) -> Option<(bool, u64)> {
-    let [flag, origin @ ..] = announcement.first_chunk::<HEADER_LEN>()?;
-    Some((*flag != 0, u64::from_be_bytes(*origin)))
-}
-
 /// The origins of all members that serve a group, or are about to.
 pub(crate) fn announced_origins(host: &ShardHost) -> Vec<u64> {
-    host.stores().iter().filter_map(|entry| Some(parse(&entry.value)?.1)).collect()
+    host.stores().iter().filter_map(|entry| Some(header_of(&entry.value)?.1)).collect()
 }
 
 impl StoreIdentity {
@@ -102,7 +96,7 @@ impl StoreIdentity {
     /// What the members with this node's origin have announced, including this node.
     pub(crate) fn announced_answers(&self) -> Vec<(NodeId, Answers)> {
         let entries = self.host.stores().into_iter();
-        let alike = entries.filter(|entry| parse(&entry.value).is_some_and(|(_, origin)| origin == self.origin));
+        let alike = entries.filter(|entry| header_of(&entry.value).is_some_and(|(_, origin)| origin == self.origin));
         alike.map(|entry| (entry.node, postcard::from_bytes(&entry.value[HEADER_LEN..]).unwrap_or_default())).collect()
     }
 
@@ -129,11 +123,7 @@ impl StoreIdentity {
             return self.host.announce_store(Vec::new());
         }
         let has_served = self.has_served.load(Ordering::Relaxed);
-        let mut announcement = [&[has_served.into()][..], &self.origin.to_be_bytes()].concat();
-        if *appendix != Appendix::default() {
-            announcement.extend(postcard::to_vec(&*appendix).expect("it has only numbers"));
-        }
-        self.host.announce_store(announcement);
+        self.host.announce_store(announcement(has_served, self.origin, &appendix));
     }
 
     /// Fails if another member's store wins. A store in use wins over an unused one, and otherwise the older wins,
@@ -144,7 +134,7 @@ impl StoreIdentity {
         }
         let has_served = self.has_served.load(Ordering::Relaxed);
         for entry in self.host.stores() {
-            let Some((is_in_use, origin)) = parse(&entry.value) else { continue };
+            let Some((is_in_use, origin)) = header_of(&entry.value) else { continue };
             let other_wins = if is_in_use == has_served { origin < self.origin } else { is_in_use };
             if origin != self.origin && other_wins {
                 let node = entry.node;
