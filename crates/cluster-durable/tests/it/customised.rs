@@ -23,9 +23,13 @@ const OF_0_8_0: &str = concat!(
     include_str!("../../../../dev/stored/0.8.0/schema.sql"),
     include_str!("../../../../dev/stored/0.8.0/replicas.sql")
 );
+const OF_0_9_0: &str = concat!(
+    include_str!("../../../../dev/stored/0.9.0/schema.sql"),
+    include_str!("../../../../dev/stored/0.9.0/replicas.sql")
+);
 
 /// The dump of each release, and the number of migrations that it has had.
-const RELEASES: [(&str, usize); 4] = [(OF_0_5_0, 1), (OF_0_6_0, 5), (OF_0_7_0, 6), (OF_0_8_0, 7)];
+const RELEASES: [(&str, usize); 5] = [(OF_0_5_0, 1), (OF_0_6_0, 5), (OF_0_7_0, 6), (OF_0_8_0, 7), (OF_0_9_0, 8)];
 
 /// What an owner might add to the tables of the first release.
 const ON_TABLES: &str = "

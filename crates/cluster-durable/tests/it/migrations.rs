@@ -88,6 +88,21 @@ async fn a_dump_without_procedures_or_without_rows_is_repaired() {
     }
 }
 
+/// A node of 0.9.0 does not start without them, unless it may create them.
+#[tokio::test]
+async fn a_new_database_has_every_routine_of_0_9_0_and_its_format() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    server.sql(include_str!("../../../../dev/stored/0.9.0/schema.sql")).await.unwrap();
+    store::connect(&format!("{}&schema=new", server.url())).await.unwrap();
+    let routines = |schema| {
+        format!("SELECT proname, proargtypes::text FROM pg_proc WHERE pronamespace = '{schema}'::regnamespace")
+    };
+    let missing = server.sql(&format!("{} EXCEPT {}", routines("public"), routines("new"))).await.unwrap();
+    assert_eq!(missing, "");
+    assert_eq!(server.sql("SELECT version FROM new.durable_format").await.unwrap(), "1");
+}
+
 const DAMAGES: [(&str, &str); 7] = [
     ("DROP TABLE durable_states", "lacks durable_states"),
     ("DROP TABLE durable_receipts", "lacks durable_receipts"),

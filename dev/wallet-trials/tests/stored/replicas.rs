@@ -5,6 +5,8 @@
 //!
 //! With 0.8.0, the first replica was paused until the second had registered under its name, and both were then killed. In PostgreSQL,
 //! it had raised the horizon of the floors, and a message had been inserted before that horizon.
+//!
+//! The stores of 0.9.0 were left like those of 0.7.0. They have the index of named timers, which holds the reminder.
 
 use outside_tools::skip_without;
 
@@ -22,6 +24,13 @@ async fn a_replica_takes_over_a_sqlite_file_of_0_7_0() {
 #[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_replica_takes_over_a_sqlite_file_of_0_8_0() {
     let stores = Stores::of("0.8.0");
+    assert_whole(&stores.load("replicas.db").await).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_replica_takes_over_a_sqlite_file_of_0_9_0() {
+    let stores = Stores::of("0.9.0");
     assert_whole(&stores.load("replicas.db").await).await;
 }
 
@@ -51,6 +60,15 @@ async fn a_replica_takes_over_a_postgres_database_of_0_8_0_and_raises_its_horizo
     let has_floors =
         "SELECT durable_floor_epoch() IS NOT NULL AND to_timestamp(last_value) > '2025-01-01' FROM durable_horizon";
     assert_eq!(stores.sql("replicas.sql", has_floors).await, "t");
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn a_replica_takes_over_a_postgres_database_of_0_9_0_and_finds_its_index_of_named_timers() {
+    skip_without!(POSTGRES);
+    let stores = Stores::of("0.9.0");
+    take_over_postgres(&stores, "8").await;
+    assert_eq!(stores.sql("replicas.sql", "SELECT durable_has_name_index()").await, "t");
 }
 
 #[tokio::test]
