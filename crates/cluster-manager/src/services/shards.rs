@@ -153,15 +153,6 @@ impl ShardHost {
         self.leading.directory.keys().scan(&self.strict_key()).iter().any(|entry| entry.node == *member)
     }
 
-    /// The version that a member has announced, or 0.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn strict_version(&self, member: &NodeId) -> u8 {
-        let entries = self.leading.directory.keys().scan(&self.strict_key());
-        let entry = entries.iter().find(|entry| entry.node == *member);
-        entry.and_then(|entry| entry.value.first().copied()).unwrap_or(0)
-    }
-
     fn strict_key(&self) -> String {
         format!("strict/{}\0", self.group)
     }
