@@ -200,7 +200,10 @@ fn large_cluster(size: usize) -> Router {
     let states: Value = names().map(|node| (node, "alive")).collect();
     let findings = json!([{ "level": "problem", "nodes": ["n3"], "what": "failed at n2, but it answers here" }]);
     let doctor = json!({ "asked": size, "answered": size, "states": states, "agents": agents, "findings": findings });
-    let health = json!({ "node": "n1", "cluster": "prod", "live": true, "ready": true, "problems": [], "lost": 0 });
+    let health = json!({
+        "node": "n1", "cluster": "prod", "live": true, "ready": true, "problems": [], "diagnosis": [], "lost": 0,
+        "shards": [],
+    });
     Router::new()
         .route("/", get(Html(PAGE)))
         .route("/healthz", get(Json(health)))
