@@ -173,6 +173,13 @@ impl Cluster {
         links.filter(|link| link.remote().node == *node).inspect(|link| link.close(CloseCode::DONE)).count() > 0
     }
 
+    /// The nodes whose links were lately refused, because their version is older than 0.9.0.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn too_old_nodes(&self) -> Vec<NodeId> {
+        self.0.pool.too_old_peers().nodes
+    }
+
     /// Dials an address, and returns the life of the process that answers there, without making it a member.
     ///
     /// # Cancel safety

@@ -16,7 +16,7 @@ use std::sync::{Arc, MutexGuard};
 
 use cluster_manager::shards::{ArbiterHost, Session};
 use cluster_manager::types::sync::Mutex;
-use cluster_manager::{Cluster, NodeId, SeedFailure, WeakCluster};
+use cluster_manager::{Cluster, NodeId, WeakCluster};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -64,7 +64,7 @@ pub(super) struct State {
     /// The servers that this node should ask to dial it.
     pub(super) diallers: Vec<NodeId>,
     /// Why the last attempt to join has failed.
-    pub(super) join_failure: Option<SeedFailure>,
+    pub(super) join_failure: Option<String>,
     /// Why the last heartbeat has failed.
     pub(super) store_failure: Option<String>,
     pub(super) health: HealthReport,

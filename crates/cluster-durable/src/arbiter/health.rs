@@ -13,11 +13,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::types::JoinFailure;
-use cluster_manager::{Cluster, MemberInfo, NodeId, ProblemKind, ProblemSlot, SeedFailure, Severity, WeakCluster};
+use cluster_manager::{Cluster, MemberInfo, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
 use tokio::time::Instant;
 
 use super::description::Description;
+use super::peers::Peer;
 use super::registration::Obstacle;
 use super::timing::Timing;
 use crate::caller::affinity::OTHER_DATABASE;
@@ -51,6 +51,13 @@ fn how_to_connect(description: &Description) -> String {
     format!("let the nodes reach each other on UDP and TCP port {port}, and check the addresses that they advertise")
 }
 
+/// A row does not show its process's version, but a link's hello does.
+fn first_too_old<'a>(servers: &[&'a Peer], cluster: &Cluster) -> Option<&'a Description> {
+    let too_old = cluster.too_old_nodes();
+    let mut described = servers.iter().map(|server| &server.description);
+    described.find(|server| too_old.iter().any(|node| node.as_str() == server.name))
+}
+
 impl Cause {
     pub(super) fn starting(group: &str) -> Self {
         Self { kind: AWAITED, text: format!("the store has not admitted this node to the group {group:?} yet") }
@@ -60,16 +67,19 @@ impl Cause {
         Self { kind: STORE_LOST, text: why_silent(failure) }
     }
 
-    pub(super) fn of(obstacle: &Obstacle<'_>, group: &str, join_failure: Option<&SeedFailure>) -> Self {
+    pub(super) fn of(obstacle: &Obstacle<'_>, group: &str, join_failure: Option<&str>, cluster: &Cluster) -> Self {
         let (kind, text) = match obstacle {
             Obstacle::Starting => return Self::starting(group),
             Obstacle::Orphaned(peer) => {
                 let server = name_and_address(peer);
                 (AWAITED, format!("this node waits until the heartbeat of {server} has stood still for long enough"))
             }
-            Obstacle::Apart(_) if let Some(SeedFailure { failure: JoinFailure::Version, reason }) = join_failure => (
+            Obstacle::Apart(servers) if let Some(server) = first_too_old(servers, cluster) => (
                 APART,
-                format!("this node stays out, because a running server's version cannot work beside its own: {reason}"),
+                format!(
+                    "this node stays out, because {} runs a version older than 0.9.0: upgrade all nodes to 0.9.0 first",
+                    name_and_address(server)
+                ),
             ),
             Obstacle::Apart(servers) => {
                 let more = if servers.len() > 1 { format!(" and {} more", servers.len() - 1) } else { String::new() };

@@ -262,7 +262,8 @@ impl HeartbeatLoop {
         let mut cause = (is_silent && !state.session.is_valid()).then(|| Cause::silent(state.store_failure.as_deref()));
         for (id, group) in &mut state.groups {
             let obstacle = state.registration.obstacle(*id, &paths);
-            let refusal = obstacle.map(|obstacle| Cause::of(&obstacle, &group.name, state.join_failure.as_ref()));
+            let refusal =
+                obstacle.map(|obstacle| Cause::of(&obstacle, &group.name, state.join_failure.as_deref(), cluster));
             let has_access_changed = group.refusal.is_some() != refusal.is_some();
             group.refusal = refusal.as_ref().map(|cause| cause.text.clone());
             cause = cause.or(refusal);

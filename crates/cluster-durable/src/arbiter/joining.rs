@@ -10,8 +10,7 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
-use cluster_manager::types::JoinFailure;
-use cluster_manager::{JoinError, SeedFailure, SeedOutcome};
+use cluster_manager::{JoinError, SeedOutcome};
 use tokio::time::sleep;
 
 use super::context::ArbiterContext;
@@ -45,8 +44,8 @@ pub(super) async fn run(context: &ArbiterContext) {
     }
 }
 
-/// Makes one attempt, and returns a seed's failure if all have failed. A wrong version comes first, since no wait mends it.
-async fn join(context: &ArbiterContext, seeds: &[Seed]) -> Option<SeedFailure> {
+/// Makes one attempt, and returns the reason if all seeds have failed.
+async fn join(context: &ArbiterContext, seeds: &[Seed]) -> Option<String> {
     // A row that may have come with a copy of the database is not dialled, since it leads into the original's cluster.
     let addresses = Vec::from_iter(seeds.iter().filter(|seed| seed.may_dial).map(|seed| seed.address));
     if addresses.is_empty() {
@@ -54,11 +53,10 @@ async fn join(context: &ArbiterContext, seeds: &[Seed]) -> Option<SeedFailure> {
     }
     let joined = context.cluster.upgrade()?.join(addresses).await;
     let Err(JoinError::AllFailed { report }) = joined else { return None };
-    let failures = report.seeds.into_iter().filter_map(|(seed, outcome)| match outcome {
-        SeedOutcome::Failed(failure) => Some(SeedFailure { reason: format!("{seed}: {failure}"), ..failure }),
+    report.seeds.into_iter().find_map(|(seed, outcome)| match outcome {
+        SeedOutcome::Failed(failure) => Some(format!("{seed}: {}", failure.reason)),
         _ => None,
-    });
-    failures.min_by_key(|seed| seed.failure != JoinFailure::Version)
+    })
 }
 
 /// Marks the servers on loopback whose ports are free as ended, and returns whether there was one. A process that was
