@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::releases::RELEASES;
+use crate::releases::LAST;
 use crate::shell::{run as run_visibly, text_of};
 use crate::{Outcome, sim, target};
 
@@ -111,14 +111,13 @@ fn manager(root: &Path, part: Option<&str>) -> Outcome {
 
 /// Runs the program in bench/wire, with the same program on the last release's crates as a further side.
 fn wire(root: &Path, part: Option<&str>) -> Outcome {
-    let [.., last] = &RELEASES;
-    let (own, source) = (root.join("bench/wire"), target(root).join("releases/wire").join(last.name));
+    let (own, source) = (root.join("bench/wire"), target(root).join("releases/wire").join(LAST.name));
     let cargo = ["run", "--release", "--quiet", "--"];
     // What it needs is said before the second build.
     run_visibly(&own, "cargo", &[&cargo[..], &["check"]].concat())?;
     let copy = source.join("bench/wire");
     if !copy.exists() {
-        last.extract(root, &source)?;
+        LAST.extract(root, &source)?;
         std::fs::create_dir_all(&copy).map_err(|error| format!("{}: {error}", copy.display()))?;
     }
     run_visibly(&own, "cp", &["-Rp", "Cargo.toml", "Cargo.lock", "src", text_of(&copy)?])?;

@@ -13,7 +13,15 @@ const READ_BY: &[(&str, &[&str])] = &[
     ("README.md", &["cluster-agent", "guide"]),
     (
         "dev/stored/",
-        &["cluster-agent", "cluster-durable", "cluster-manager", "cluster-pool", "guide", "raft_kv", "wallet", "xtask"],
+        &[
+            "cluster-agent",
+            "cluster-durable",
+            "cluster-manager",
+            "cluster-testkit",
+            "raft_kv",
+            "testkit-tests",
+            "wallet",
+        ],
     ),
     ("crates/cluster-grpc/tests/it/waits.rs", &["services"]),
     ("deploy/", &["cluster-agent", "wallet"]),

@@ -15,12 +15,10 @@ use clap::ValueEnum;
 
 use crate::build::{self, Built};
 use crate::changes::Changes;
-use crate::cli::{CiArgs, CompatArgs, Step};
+use crate::cli::{CiArgs, Step};
 use crate::shell::{self, has_cargo_command};
 use crate::suites::Suite;
-use crate::{
-    Outcome, api, book, campaigns, compat, docker, integration, interrupt, kubernetes, stable, tests, tidy, tiers,
-};
+use crate::{Outcome, api, book, campaigns, docker, integration, interrupt, kubernetes, roll, tests, tidy, tiers};
 use background::Background;
 use test_runs::Builds;
 
@@ -55,7 +53,6 @@ pub(crate) struct Scope<'a> {
     suites: &'a [Suite],
     /// If set, the gate tests only what these can affect. The steps that compile need no choice, since cargo makes it.
     changes: Option<Changes>,
-    has_all_releases: bool,
     /// Kept, since asking cargo again would wait for the lock that the steps in the background hold.
     builds: OnceCell<Builds>,
 }
@@ -84,7 +81,7 @@ fn run_step(root: &Path, step: Step, scope: &Scope<'_>) -> Outcome {
         Step::Lints => lints(root, &build::selection(), true),
         Step::Docs => book::rustdoc(root),
         Step::Guide => book::check(root),
-        Step::Api => api::run(root, None),
+        Step::Api => api::run(root),
         Step::Defaults => defaults(root),
         Step::Tests => {
             let builds = scope.builds(root)?;
@@ -109,17 +106,16 @@ fn run_step(root: &Path, step: Step, scope: &Scope<'_>) -> Outcome {
         Step::Scenarios => simulate(root, &["scenarios", "--each", SCENARIO_SEEDS]),
         Step::Docker => docker::run(root, &docker::Options::default()),
         Step::Kubernetes => kubernetes::run(root, &[]),
-        Step::Stable => stable::run(root, &[]),
         Step::Bench => benchmarks(root),
         Step::Fuzz => type_check(root, "fuzz"),
         Step::Restate => type_check(root, "bench/restate"),
         Step::Dbos => type_check(root, "bench/dbos"),
-        Step::Compat => compat::run(root, CompatArgs { all: scope.has_all_releases, ..CompatArgs::default() }),
+        Step::Roll => roll::run(root, roll::Options::default()),
     }
 }
 
 /// Fails with every error, so that the first does not hide the others.
-fn all(outcomes: impl IntoIterator<Item = Outcome>) -> Outcome {
+pub(crate) fn all(outcomes: impl IntoIterator<Item = Outcome>) -> Outcome {
     let errors = Vec::from_iter(outcomes.into_iter().filter_map(Result::err));
     if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
 }
@@ -135,20 +131,17 @@ pub(crate) fn gate(root: &Path, args: &CiArgs) -> Outcome {
     if let Some(changes) = &changes {
         println!("the changes can affect these packages: {}", Vec::from_iter(changes.affected()).join(", "));
     }
-    run(
-        root,
-        &selection::of_args(args),
-        &Scope { suites: Suite::value_variants(), changes, has_all_releases: args.all, ..Scope::default() },
-    )
+    run(root, &selection::of_args(args), &Scope { suites: Suite::value_variants(), changes, ..Scope::default() })
 }
 
+/// Runs the steps of these suites. A suite on request has none.
 pub(crate) fn suites(root: &Path, suites: &[Suite]) -> Outcome {
-    set_variables()?;
-    run(root, &selection::of_suites(suites), &Scope { suites, ..Scope::default() })
+    let steps = selection::of_suites(suites);
+    if steps.is_empty() { Ok(()) } else { run(root, &steps, &Scope { suites, ..Scope::default() }) }
 }
 
 /// A program cannot safely set a variable of its own, so this one replaces itself.
-fn set_variables() -> Outcome {
+pub(crate) fn set_variables() -> Outcome {
     if VARIABLES.iter().all(|(name, value)| env::var(name).is_ok_and(|set| set == *value)) {
         return Ok(());
     }

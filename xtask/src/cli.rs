@@ -34,43 +34,8 @@ pub(crate) enum Task {
         #[arg(long, value_name = "COMMIT")]
         since: Option<String>,
     },
-    /// Roll released agents and wallets forward and back, and run the last release's tests on these crates
-    Compat(CompatArgs),
-    /// Run the wallet under load through Patroni, Pgpool-II, and the oldest and newest PostgreSQL; not part of the gate
-    Databases { parts: Vec<crate::databases::Part> },
-    /// Run the simulations and the tests with seeds that no run has tried; the gate uses fixed ones
-    Fresh,
-    /// Compare the agent's answers with its OpenAPI description; needs schemathesis, and is not part of the gate
-    Openapi,
-    /// Call the agent with generated Python, Go and TypeScript clients; docs/dev/tasks.md lists the tools
-    Clients,
-    /// Run the manual's programs in a new project, with the newest dependencies; needs the network, and is not part of
-    /// the gate
-    Drift,
-    /// Check and test the Raft adapter and its example on stable openraft
-    Stable {
-        /// Arguments for `cargo test`
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        args: Vec<String>,
-    },
-    /// Run the tests of links, nodes and agents with another cryptography library than ring
-    Crypto {
-        /// The library; the FIPS build needs CMake, Go and a C compiler
-        #[arg(value_parser = ["aws-lc-rs", "fips"], default_value = "aws-lc-rs")]
-        library: String,
-    },
     /// Test clusters of many real processes on real networks with real faults
     Integration(IntegrationArgs),
-    /// Leave agents, recipes, watches and held locks nearly idle, and check that nothing is lost or grows; needs Linux,
-    /// Python 3.11, HAProxy, curl and jq, and is not part of the gate
-    Idle {
-        /// How long to run, in whole minutes and at least four
-        #[arg(long, value_name = "TIME", default_value = "2h", value_parser = humantime::parse_duration)]
-        duration: Duration,
-        /// The binary `cluster` [default: that of the tests]
-        #[arg(long, value_name = "FILE")]
-        agent: Option<PathBuf>,
-    },
     /// Run benchmarks, each next to a baseline
     Bench {
         /// layer1 (the default), links, keys, manager, client, membership, raft, sim, or peers (other people's crates),
@@ -85,22 +50,8 @@ pub(crate) enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Run every example of every crate to its end
-    Examples,
-    /// Measure line coverage with cargo-llvm-cov: it must exceed 90 % for the links, and 85 % in total
-    Coverage {
-        /// Only identity, transport and pool, with the tests that are about links
-        #[arg(long)]
-        links: bool,
-    },
     /// Find code changes that no test notices, and list them; fails if a part is below its threshold
     Mutants(MutantsArgs),
-    /// Build each crate with only its own dependencies, and count them
-    Crates {
-        /// Also build the agent from scratch, and report how long it took
-        #[arg(long)]
-        cold: bool,
-    },
     /// Check the dependency rule, file headers, snapshots, and the links, paths and excerpts of pages
     Tidy {
         /// Also report the sizes of files and functions, as the gate does
@@ -109,20 +60,6 @@ pub(crate) enum Task {
     },
     /// Build the manual and the API reference into target/book, and check the links between them; needs mdbook
     Book,
-    /// Check that the public API of every release still holds, and that rustdoc hides nothing that users need
-    Api {
-        /// Write what this tree adds to DIR instead, for a release: compat/VERSION/api
-        #[arg(long, value_name = "DIR")]
-        freeze: Option<PathBuf>,
-    },
-    /// Build the shipped images, and run them under load and faults; needs Docker Engine and mmdebstrap
-    Docker(crate::docker::Options),
-    /// Start a Kubernetes node, and follow the manual on it under load and faults; needs root and Kubernetes' programs
-    Kubernetes {
-        /// Scenarios, `--keep` or `--deploy DIR`, as `cargo run -p wallet -- kubernetes --help` explains
-        #[arg(allow_hyphen_values = true)]
-        args: Vec<String>,
-    },
     /// Run the checks before a release; all of them by default
     Release { checks: Vec<crate::release::Check> },
     /// Run the gate, as CI does: plain `cargo test`, the lints, the other tests, and samples of the suites
@@ -132,22 +69,10 @@ pub(crate) enum Task {
     Suite {
         #[arg(required = true)]
         suites: Vec<Suite>,
+        /// Options for a single suite; `-- --help` lists them, if it has any
+        #[arg(last = true)]
+        options: Vec<String>,
     },
-}
-
-#[derive(Debug, Default, Args)]
-pub(crate) struct CompatArgs {
-    /// Run only tests whose name contains one of these; `released_tests` selects the last release's
-    pub(crate) filter: Vec<String>,
-    /// Roll every release, and run every test of the last one [default: roll 0.2.0 and the last release, and run those
-    /// of its tests that differ from today's]
-    #[arg(long)]
-    pub(crate) all: bool,
-    /// Keep the output of every node, even if the test passes
-    #[arg(long)]
-    pub(crate) keep: bool,
-    #[command(flatten)]
-    pub(crate) random: RandomArgs,
 }
 
 #[derive(Debug, Args)]
@@ -155,7 +80,7 @@ pub(crate) struct CiArgs {
     /// Run the gate's tests only for the packages that the changes since this commit can affect
     #[arg(long, value_name = "COMMIT", conflicts_with = "all")]
     pub(crate) since: Option<String>,
-    /// Also run every suite, and the whole of `compat`
+    /// Also run every suite, except those on request
     #[arg(long, conflicts_with = "only")]
     pub(crate) all: bool,
     /// Run only these steps, of the gate or of the suites
@@ -187,7 +112,7 @@ pub(crate) enum Step {
     Docs,
     /// The manual's links to rustdoc lead somewhere; mdbook builds the book, if it is installed
     Guide,
-    /// `cargo xtask api`
+    /// Each library's public API equals its snapshot, and rustdoc hides nothing that users need
     Api,
     /// The agent and durable state type-check with their default features
     Defaults,
@@ -203,18 +128,16 @@ pub(crate) enum Step {
     Integration,
     /// `cargo xtask campaigns`
     Campaigns,
-    /// `cargo xtask examples`
+    /// Every example of every crate runs to its end
     Examples,
     /// The simulator finds every planted bug
     Planted,
     /// Ten seeds of each simulated scenario
     Scenarios,
-    /// `cargo xtask docker`
+    /// The suite `docker`
     Docker,
-    /// `cargo xtask kubernetes`
+    /// The suite `kubernetes`
     Kubernetes,
-    /// `cargo xtask stable`
-    Stable,
     /// `bench/peers`, `bench/wire` and `counter bench` type-check
     Bench,
     /// The targets in `fuzz` type-check
@@ -223,8 +146,8 @@ pub(crate) enum Step {
     Restate,
     /// `bench/dbos` type-checks
     Dbos,
-    /// `cargo xtask compat`
-    Compat,
+    /// The suite `roll`
+    Roll,
 }
 
 #[derive(Debug, Default, Args)]
@@ -257,18 +180,9 @@ pub(crate) struct IntegrationArgs {
     /// If not empty, runs only the tests of these suites.
     #[arg(skip)]
     pub(crate) suites: Vec<Suite>,
-    /// Runs the stage that needs released programs, and no other.
+    /// The folder of the released programs. With it, only the stage that needs them runs.
     #[arg(skip)]
-    pub(crate) releases: Option<BuiltReleases>,
-}
-
-/// The released programs that a run has.
-#[derive(Debug)]
-pub(crate) struct BuiltReleases {
-    /// Has a folder for each of `names`.
-    pub(crate) dir: PathBuf,
-    pub(crate) names: Vec<&'static str>,
-    pub(crate) left_out: Vec<&'static str>,
+    pub(crate) releases: Option<PathBuf>,
 }
 
 #[derive(Debug, Default, Args)]

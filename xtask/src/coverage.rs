@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
+use clap::Parser;
+
 use crate::Outcome;
 use crate::build::{self, CAMPAIGNS, FULL_SIZE, OPTIMISED};
-use crate::shell::{has_cargo_command, run, run_with};
+use crate::shell::{self, has_cargo_command, run_with};
 
 /// cargo-llvm-cov may replace the wrapper that turns the long tests on.
 const LONG_TESTS: (&str, &str) = ("RUSTFLAGS", "--cfg=long_tests");
@@ -23,21 +25,28 @@ const OF_LINKS: [&str; 5] = [
     "--filterset=package(/^cluster-(identity|transport|pool)$/) | binary(loopback) | test(/^breaker::/)",
 ];
 
-pub(crate) fn run_all(root: &Path, only_links: bool) -> Outcome {
+#[derive(Debug, Parser)]
+pub(crate) struct Options {
+    /// Only identity, transport and pool, with the tests that are about links
+    #[arg(long = "links")]
+    only_links: bool,
+}
+
+pub(crate) fn run(root: &Path, &Options { only_links }: &Options) -> Outcome {
     if !has_cargo_command("llvm-cov") || !has_cargo_command("nextest") {
         return Err("this needs `cargo install cargo-llvm-cov cargo-nextest --locked` and \
              `rustup component add llvm-tools-preview`"
             .into());
     }
     // Removes the data of earlier runs.
-    run(root, "cargo", &["llvm-cov", "clean", "--profraw-only"])?;
+    shell::run(root, "cargo", &["llvm-cov", "clean", "--profraw-only"])?;
     let selection = if only_links { OF_LINKS.to_vec() } else { build::selection() };
     let tests = [&["llvm-cov", "nextest", "--no-report", OPTIMISED], &selection[..]].concat();
     run_with(root, &[FULL_SIZE, LONG_TESTS], "cargo", &tests)?;
     if !only_links {
         run_with(root, &[LONG_TESTS], "cargo", &[&tests[..], &[CAMPAIGNS]].concat())?;
     }
-    let report = |args: &[&str]| run(root, "cargo", &[&["llvm-cov", "report", "--summary-only"], args].concat());
+    let report = |args: &[&str]| shell::run(root, "cargo", &[&["llvm-cov", "report", "--summary-only"], args].concat());
     report(&[&LINKS[..], &["--ignore-filename-regex", NOT_LINKS, "--fail-under-lines", "90"]].concat())?;
     if only_links { Ok(()) } else { report(&["--fail-under-lines", "85"]) }
 }

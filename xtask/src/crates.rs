@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::Instant;
 
 use crate::Outcome;
 use crate::shell::{output, run};
 
 /// The crates and arguments to build with. Crates that support another cryptography library are built with all features
-/// except that one: the validated library needs CMake and Go, and `cargo xtask crypto` tests it.
-const ALONE: [(&str, &[&str]); 28] = [
+/// except that one: the validated library needs CMake and Go, and the suite `fips` tests it.
+const ALONE: [(&str, &[&str]); 27] = [
     ("cluster-sites", &["--all-features"]),
     ("cluster-types", &[]),
     ("cluster-failure", &[]),
@@ -35,12 +34,11 @@ const ALONE: [(&str, &[&str]); 28] = [
     ("cluster-durable", &["--features", "node,opentelemetry"]),
     ("cluster-durable", &["--features", "tool"]),
     ("cluster-raft", &[]),
-    ("cluster-raft", &["--features", "openraft-0-10"]),
     ("cluster-testkit", &[]),
     ("cluster-testkit", &["--features", "mocks,planted"]),
 ];
 
-pub(crate) fn run_all(root: &Path, cold: bool) -> Outcome {
+pub(crate) fn run_all(root: &Path) -> Outcome {
     let mut table = format!("{:<17} {:<15} {:>6}\n", "CRATE", "FEATURES", "CRATES");
     for (package, features) in ALONE {
         let of = ["--quiet", "--package", package];
@@ -50,17 +48,6 @@ pub(crate) fn run_all(root: &Path, cold: bool) -> Outcome {
         table += &format!("{package:<17} {features:<15} {count:>6}\n");
     }
     print!("\n{table}");
-    if cold {
-        for package in ["cluster-manager", "cluster-agent"] {
-            let dir = crate::target(root).join("cold");
-            let _is_made_anew = std::fs::remove_dir_all(&dir);
-            let started = Instant::now();
-            let dir_text = crate::shell::text_of(&dir)?;
-            run(root, "cargo", &["build", "--quiet", "--package", package, "--target-dir", dir_text])?;
-            println!("{package} from scratch: {:.0} s", started.elapsed().as_secs_f64());
-            let _is_only_space = std::fs::remove_dir_all(&dir);
-        }
-    }
     Ok(())
 }
 

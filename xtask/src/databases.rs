@@ -1,17 +1,23 @@
-//! `cargo xtask databases`: the wallet under load on the servers, poolers and fail-over tools that the gate does not have.
+//! The suite `databases`: the wallet under load on the servers, poolers and fail-over tools that the gate does not have.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use clap::ValueEnum;
+use clap::{Parser, ValueEnum};
 
 use crate::shell::{self, text_of};
 use crate::tests::{self, Doctests};
 use crate::{Outcome, build};
 
+#[derive(Debug, Parser)]
+pub(crate) struct Options {
+    /// What to run [default: all]
+    parts: Vec<Part>,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Part {
+enum Part {
     /// Thirty switch-overs and fail-overs; needs patroni and etcd
     Patroni,
     /// Reads go to a lagging standby; needs pgpool
@@ -22,7 +28,7 @@ pub(crate) enum Part {
     Newest,
 }
 
-pub(crate) fn run(root: &Path, parts: &[Part]) -> Outcome {
+pub(crate) fn run(root: &Path, Options { parts }: &Options) -> Outcome {
     let wallet = &build::program(root, "wallet")?;
     let parts = if parts.is_empty() { Part::value_variants() } else { parts };
     parts.iter().try_for_each(|part| match part {

@@ -1,10 +1,10 @@
-//! `cargo xtask docker`: builds the shipped Dockerfile without a registry, and runs the wallet's trials in containers.
+//! The suite `docker`: builds the shipped Dockerfile without a registry, and runs the wallet's trials in containers.
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::Path;
 
-use clap::Args;
+use clap::Parser;
 use tempfile::TempDir;
 
 use crate::shell::{self, text_of};
@@ -15,7 +15,7 @@ const DEFAULT_PROFILE: &str = "dev";
 const STAND_INS: &str = "deploy/suite/Dockerfile";
 const DEBIAN: &str = "cluster-suite/debian:bookworm";
 
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Default, Parser)]
 pub(crate) struct Options {
     /// The scenarios, which `cargo run -p wallet -- docker --help` lists [default: all]
     scenarios: Vec<String>,

@@ -27,9 +27,8 @@ const WITH_SQLITE: [&str; 3] = [
 const USED_ALONE: [&str; 6] =
     ["cluster-types", "cluster-failure", "cluster-gossip", "cluster-pool", "cluster-manager", "cluster-testkit"];
 
-/// The test programs that hold what the pages show excerpts of, and their folders in the new project.
-const PROGRAMS: [(&str, &str); 2] =
-    [("examples/guide/tests/programs", "tests/programs"), ("stable/guide-stable/tests/programs", "tests/stable")];
+/// The test program that holds what the pages show excerpts of.
+const PROGRAMS: &str = "examples/guide/tests/programs";
 
 const QUINN_REPRODUCER: &str = "crates/cluster-transport/tests/it/quinn_bug.rs";
 
@@ -64,9 +63,7 @@ fn follow(root: &Path, project: &Path, pages: &[Page]) -> Outcome {
     use_working_tree(root, project)?;
     write_programs(project, pages)?;
     fs::create_dir(project.join("tests")).map_err(|e| format!("tests: {e}"))?;
-    for (from, to) in PROGRAMS {
-        shell::run(project, "cp", &["-R", text_of(&root.join(from))?, to])?;
-    }
+    shell::run(project, "cp", &["-R", text_of(&root.join(PROGRAMS))?, "tests/programs"])?;
     shell::run(project, "cargo", &["tree", "--depth=1"])?;
     let target = crate::target(root).join("drift");
     let test = ["test", "--no-fail-fast", "--config=profile.dev.debug=false", "--target-dir", text_of(&target)?];
@@ -188,7 +185,7 @@ fn use_working_tree(root: &Path, project: &Path) -> Outcome {
     for dependency in packages.iter().filter_map(|package| package["dependencies"].as_array()).flatten() {
         if let Some(url) = dependency["source"].as_str().and_then(|source| source.strip_prefix("git+")) {
             let name = dependency["name"].as_str().unwrap_or_default();
-            let places = ["crates", "stable", "examples"].map(|folder| root.join(folder).join(name));
+            let places = ["crates", "examples"].map(|folder| root.join(folder).join(name));
             let path = places.into_iter().find(|path| path.exists()).ok_or_else(|| format!("{name} has no folder"))?;
             patches.insert(format!("\n[patch.{url:?}.{name}]\npath = {:?}\n", text_of(&path)?));
         }

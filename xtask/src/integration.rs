@@ -71,7 +71,7 @@ pub(crate) fn run(root: &Path, args: &IntegrationArgs) -> Outcome {
     }
     if stages.iter().all(|stage| stage.tests.is_empty()) {
         let advice = match args.releases {
-            Some(_) => "with `--all`, the tests of every release count",
+            Some(_) => "the tests are those of the modules `roll`",
             None => "`cargo xtask integration --list` names them",
         };
         return Err(format!("no test matches {:?}: {advice}", args.filter));

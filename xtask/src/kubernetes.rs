@@ -1,4 +1,4 @@
-//! `cargo xtask kubernetes`: starts a Kubernetes node in namespaces of its own, and runs the wallet's trials on it.
+//! The suite `kubernetes`: starts a Kubernetes node in namespaces of its own, and runs the wallet's trials on it.
 
 use std::path::Path;
 

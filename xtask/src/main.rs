@@ -11,7 +11,6 @@ mod changes;
 mod check;
 mod ci;
 mod cli;
-mod compat;
 mod coverage;
 mod crates;
 mod databases;
@@ -31,10 +30,10 @@ mod mutants;
 mod process_group;
 mod release;
 mod releases;
+mod roll;
 mod shell;
 mod sim;
 mod slowest_tests;
-mod stable;
 mod suites;
 mod tests;
 mod tidy;
@@ -56,30 +55,15 @@ fn main() -> ExitCode {
     let outcome = match Cli::parse().task {
         Task::Test { args } => tests::test(&root, &args),
         Task::Campaigns { args } => campaigns::run(&root, &args),
-        Task::Crypto { library } => tests::crypto(&root, &library),
         Task::Integration(args) => integration::run(&root, &args),
-        Task::Idle { duration, agent } => idle::run(&root, duration, agent),
         Task::Bench { what } => bench::run(&root, &what),
         Task::Sim { args } => sim::run(&root, &args),
-        Task::Examples => tests::examples(&root),
-        Task::Coverage { links } => coverage::run_all(&root, links),
         Task::Mutants(args) => mutants::run(&root, &args),
-        Task::Crates { cold } => crates::run_all(&root, cold),
-        Task::Api { freeze } => api::run(&root, freeze.as_deref()),
         Task::Tidy { table } => tidy::run(&root, table),
         Task::Book => book::run(&root),
         Task::Release { checks } => release::run_all(&root, &checks),
         Task::Check { since } => check::run(&root, since.as_deref()),
-        Task::Compat(args) => compat::run(&root, args),
-        Task::Databases { parts } => databases::run(&root, &parts),
-        Task::Docker(options) => docker::run(&root, &options),
-        Task::Kubernetes { args } => kubernetes::run(&root, &args),
-        Task::Fresh => campaigns::fresh(&root),
-        Task::Clients => tests::clients(&root),
-        Task::Openapi => tests::openapi(&root),
-        Task::Drift => drift::run(&root),
-        Task::Stable { args } => stable::run(&root, &args),
-        Task::Suite { suites } => ci::suites(&root, &suites),
+        Task::Suite { suites, options } => suites::run(&root, &suites, &options),
         Task::Ci(args) => ci::gate(&root, &args),
     };
     match outcome {

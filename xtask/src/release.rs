@@ -33,26 +33,14 @@ pub(crate) fn run_all(root: &Path, checks: &[Check]) -> Outcome {
     let outcomes = checks.iter().map(|check| match check {
         Check::Advisories => run(root, "cargo", &["deny", "check", "advisories"]),
         Check::Arm64 => arm64(root),
-        Check::Crates => crate::crates::run_all(root, false),
+        Check::Crates => crate::crates::run_all(root),
         Check::Msrv => msrv(root),
-        Check::Package => package(root),
+        Check::Package => run(root, "cargo", &["package", "--package", "cluster-*"]),
         Check::Systems => systems(root),
         Check::Symbols => symbols(root),
     });
     let failures: Vec<String> = outcomes.filter_map(Result::err).collect();
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
-}
-
-fn package(root: &Path) -> Outcome {
-    run(root, "cargo", &["package", "--package", "cluster-*"])?;
-
-    // The other workspace would look for our crates in the registry, where this version is not yet.
-    let mut args = vec!["package".to_owned(), "--package=cluster-raft-stable".to_owned()];
-    args.push(format!("--target-dir={}", text_of(&crate::target(root))?));
-    for name in ["cluster-manager", "cluster-testkit"] {
-        args.push(format!("--config=patch.crates-io.{name}.path={:?}", text_of(&root.join("crates").join(name))?));
-    }
-    run(&root.join("stable"), "cargo", &Vec::from_iter(args.iter().map(String::as_str)))
 }
 
 fn msrv(root: &Path) -> Outcome {

@@ -12,7 +12,6 @@ mod files;
 mod guarantees;
 mod imports;
 mod links;
-mod logs;
 mod paths;
 mod selects;
 mod snapshots;
@@ -74,7 +73,6 @@ fn check(root: &Path) -> Result<Vec<String>, String> {
     findings.extend(selects::check(&sources));
     findings.extend(watches::check(&sources));
     findings.extend(causes::check(&sources));
-    findings.extend(logs::check(&sources));
     findings.extend(snapshots::check(root, &sources)?);
     let texts = texts::read(root)?;
     findings.extend(links::check(root, &texts));

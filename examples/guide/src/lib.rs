@@ -1,5 +1,4 @@
-//! Compiles and runs the programs that the manual shows whole, and those of earlier releases. `tests/programs` has
-//! those that it shows excerpts of.
+//! Compiles and runs the programs that the manual shows whole. `tests/programs` has those that it shows excerpts of.
 
 #[cfg(doctest)]
 #[doc = include_str!("../../../README.md")]
@@ -170,10 +169,6 @@ struct ReferenceLimits;
 struct ReferenceGlossary;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/reference/older-versions.md")]
-struct ReferenceOlderVersions;
-
-#[cfg(doctest)]
 #[doc = include_str!("../../../docs/evaluation/guarantees.md")]
 struct EvaluationGuarantees;
 
@@ -188,35 +183,3 @@ struct EvaluationPerformance;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/evaluation/comparison.md")]
 struct EvaluationComparison;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../../compat/0.1/programs.md")]
-struct Released01;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../../compat/0.2.0/programs.md")]
-struct Released020;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../../compat/0.3.0/programs.md")]
-struct Released030;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../../compat/0.4.0/programs.md")]
-struct Released040;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../../compat/0.5.0/programs.md")]
-struct Released050;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../../compat/0.6.0/programs.md")]
-struct Released060;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../../compat/0.7.0/programs.md")]
-struct Released070;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../../compat/0.8.0/programs.md")]
-struct Released080;

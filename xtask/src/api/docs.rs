@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{Hash, Hasher};
 use std::path::Path;
 
-use public_api::PublicItem;
-use public_api::tokens::Token;
 use serde_json::Value;
 
 /// The crates, by name.
@@ -13,8 +11,6 @@ pub(super) struct Docs(BTreeMap<String, Crate>);
 
 struct Crate {
     json: Value,
-    /// The declaration of each item by its id, once for each name under which it is exported.
-    declarations: HashMap<u64, Vec<String>>,
     /// The id of each of its own items, by [`definition`].
     ids: HashMap<String, Value>,
 }
@@ -53,19 +49,6 @@ impl Docs {
         self.0.keys().filter_map(|name| self.root(name))
     }
 
-    pub(super) fn items(&self) -> impl Iterator<Item = Item<'_>> {
-        self.0.values().flat_map(|within| {
-            within.json["index"].as_object().into_iter().flatten().map(move |(_, json)| Item { within, json })
-        })
-    }
-
-    /// What a path leads to. A module and a function may share a name.
-    pub(super) fn at(&self, path: &str) -> Vec<Item<'_>> {
-        let Some((above, name)) = path.rsplit_once("::") else { return Vec::from_iter(self.root(path)) };
-        let exports = self.at(above).into_iter().flat_map(|module| self.exports(module));
-        exports.filter(|export| export.name == name).filter_map(|export| export.item).collect()
-    }
-
     /// What a module exports, or the variants of an enum that a module imports with `*`.
     pub(super) fn exports<'a>(&'a self, module: Item<'a>) -> Vec<Export<'a>> {
         let inner = module.inner();
@@ -102,14 +85,10 @@ fn definition(entry: &Value) -> String {
 
 impl Crate {
     fn read(path: &Path) -> Result<Self, Box<dyn std::error::Error>> {
-        let mut declarations: HashMap<u64, Vec<String>> = HashMap::new();
-        for item in public_api::Builder::from_rustdoc_json(path).omit_blanket_impls(true).build()?.items() {
-            declarations.entry(item.id().0.into()).or_default().push(without_paths(item));
-        }
         let json: Value = serde_json::from_slice(&std::fs::read(path)?)?;
         let own = json["paths"].as_object().into_iter().flatten().filter(|(_, entry)| entry["crate_id"] == 0);
         let ids = own.filter_map(|(id, entry)| Some((definition(entry), id.parse().ok()?))).collect();
-        Ok(Self { json, declarations, ids })
+        Ok(Self { json, ids })
     }
 
     fn item(&self, id: &Value) -> Option<Item<'_>> {
@@ -117,25 +96,8 @@ impl Crate {
     }
 }
 
-/// The declaration with each type by its last name alone, so that a type may move to another module or crate.
-fn without_paths(item: &PublicItem) -> String {
-    let mut kept: Vec<&Token> = Vec::new();
-    for token in item.tokens().filter(|token| !matches!(token, Token::Annotation(_))) {
-        match (kept.last(), token.text()) {
-            (Some(Token::Identifier(_) | Token::Type(_)), "::") => drop(kept.pop()),
-            _ => kept.push(token),
-        }
-    }
-    // `Infallible` is an alias of `!`, and rustdoc resolves it in some places.
-    let is_never = |token: &Token| matches!(token, Token::Primitive(name) if name == "never");
-    let text: String =
-        kept.into_iter().map(|token| if is_never(token) { "Infallible" } else { token.text() }).collect();
-    // The number of private fields of a tuple struct is no promise.
-    let mut text = text.trim_start().trim_start_matches("pub ").to_owned();
-    while text.contains("(_, _") {
-        text = text.replace("(_, _", "(_");
-    }
-    text
+pub(super) fn is_hidden(item: &Value) -> bool {
+    item["attrs"].as_array().into_iter().flatten().any(|attribute| attribute["other"] == "#[doc(hidden)]")
 }
 
 impl PartialEq for Item<'_> {
@@ -165,10 +127,6 @@ impl<'a> Item<'a> {
     /// What is particular to its kind.
     pub(super) fn inner(self) -> &'a Value {
         &self.json["inner"][self.kind()]
-    }
-
-    pub(super) fn declarations(self) -> &'a [String] {
-        self.json["id"].as_u64().and_then(|id| self.within.declarations.get(&id)).map_or(&[], Vec::as_slice)
     }
 
     /// The items with these ids in the same crate.
@@ -206,14 +164,6 @@ impl<'a> Item<'a> {
     }
 
     pub(super) fn is_hidden(self) -> bool {
-        self.attributes().any(|attribute| attribute["other"] == "#[doc(hidden)]")
-    }
-
-    pub(super) fn is_exhaustive(self) -> bool {
-        !self.attributes().any(|attribute| attribute == "non_exhaustive")
-    }
-
-    fn attributes(self) -> impl Iterator<Item = &'a Value> {
-        self.json["attrs"].as_array().into_iter().flatten()
+        is_hidden(self.json)
     }
 }

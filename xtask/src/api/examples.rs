@@ -9,13 +9,12 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use crate::{markdown, shell};
 
 /// The examples outside rustdoc, as git's pathspecs.
-const FILES: [&str; 7] = [
+const FILES: [&str; 6] = [
     "README.md",
     "docs/*.md",
     "crates/*/examples/*.rs",
     "examples/*/src/*.rs",
     "examples/guide/tests/programs/*.rs",
-    "stable/guide-stable/tests/programs/*.rs",
     "dev/wallet-trials/src/*.rs",
 ];
 

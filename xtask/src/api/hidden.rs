@@ -11,34 +11,22 @@ use super::docs::{Docs, Item};
 use super::examples::{self, Example, Names};
 use crate::Outcome;
 
-/// The hidden items that are named.
-#[derive(Default)]
-pub(super) struct Named<'a> {
-    /// A line for each place and item.
-    pub(super) findings: BTreeSet<String>,
-    /// The items, with those that their own signatures name, and so on.
-    pub(super) items: HashSet<Item<'a>>,
-}
-
-pub(super) fn named<'a>(docs: &'a Docs, programs: &[Example]) -> Result<Named<'a>, String> {
+/// A line for each place and each hidden item that it names.
+pub(super) fn findings(docs: &Docs, programs: &[Example]) -> Result<BTreeSet<String>, String> {
     let shown: BTreeMap<&str, _> = docs.roots().map(|root| (root.name(), shown_by(docs, root))).collect();
     let hidden_members = hidden_members(shown.values().flat_map(HashMap::keys).copied());
-    let mut search = Search { docs, hidden_members, waiting: Vec::new(), named: Named::default() };
-    let mut known: BTreeMap<&str, HashSet<Item<'_>>> = BTreeMap::new();
+    let mut search = Search { docs, hidden_members, findings: BTreeSet::new() };
     for root in docs.roots() {
         let at_hand = root.dependencies().chain([root.name()]).filter_map(|name| shown.get(name));
-        known.insert(root.name(), at_hand.flat_map(HashMap::keys).copied().collect());
+        let known = at_hand.flat_map(HashMap::keys).copied().collect();
         for (item, path) in &shown[root.name()] {
-            search.page(path, *item, &known[root.name()])?;
+            search.page(path, *item, &known)?;
         }
     }
-    programs.iter().try_for_each(|program| search.example(program))?;
-    // Whoever needs a hidden item also needs what that one names.
-    while let Some(item) = search.waiting.pop() {
-        let with_itself = known[item.crate_name()].iter().copied().chain([item]).collect();
-        search.page(&format!("the hidden {}", item.name()), item, &with_itself)?;
+    for program in programs {
+        search.example(program)?;
     }
-    Ok(search.named)
+    Ok(search.findings)
 }
 
 /// The items that have a page in a crate's docs, each with its shortest path.
@@ -79,16 +67,14 @@ fn members(item: Item<'_>) -> Vec<(Item<'_>, bool)> {
 struct Search<'a> {
     docs: &'a Docs,
     hidden_members: Vec<Item<'a>>,
-    /// Named items whose own pages are still to be read.
-    waiting: Vec<Item<'a>>,
-    named: Named<'a>,
+    findings: BTreeSet<String>,
 }
 
 impl<'a> Search<'a> {
     /// Reads the page of an item, with all its visible parts.
     fn page(&mut self, place: &str, item: Item<'a>, known: &HashSet<Item<'a>>) -> Outcome {
-        for (name, named) in self.unknown(item, item.inner(), known) {
-            self.report(format!("{place} names {name}"), named);
+        for (name, _) in self.unknown(item, item.inner(), known) {
+            self.report(&format!("{place} names {name}"));
         }
         for example in examples::in_docs(place, item.docs()) {
             self.example(&example)?;
@@ -130,15 +116,15 @@ impl<'a> Search<'a> {
         let names = Names::of(example)?;
         let mut hidden = Vec::from_iter(names.paths().iter().flat_map(|path| self.hidden_on(path)));
         let members = self.hidden_members.iter().filter(|member| names.members.contains(member.name()));
-        hidden.extend(members.map(|member| (format!(".{}", member.name()), *member)));
-        for (name, item) in hidden {
-            self.report(format!("an example in {} names {name}", example.place), Some(item));
+        hidden.extend(members.map(|member| format!(".{}", member.name())));
+        for name in hidden {
+            self.report(&format!("an example in {} names {name}", example.place));
         }
         Ok(())
     }
 
     /// The steps of a path, from the first hidden one on.
-    fn hidden_on(&self, path: &[String]) -> Vec<(String, Item<'a>)> {
+    fn hidden_on(&self, path: &[String]) -> Vec<String> {
         let mut hidden = Vec::new();
         let Some(mut item) = self.docs.root(&path[0]) else { return hidden };
         for (step, name) in path.iter().enumerate().skip(1) {
@@ -150,16 +136,15 @@ impl<'a> Search<'a> {
             let best = found.min_by_key(|(item, is_hidden)| (!is_last && item.kind() != "module", *is_hidden));
             let Some((next, is_hidden)) = best else { break };
             if is_hidden || (!hidden.is_empty() && item.kind() == "module") {
-                hidden.push((path[..=step].join("::"), next));
+                hidden.push(path[..=step].join("::"));
             }
             item = next;
         }
         hidden
     }
 
-    fn report(&mut self, finding: String, item: Option<Item<'a>>) {
-        self.named.findings.insert(format!("{finding}, which rustdoc does not show"));
-        self.waiting.extend(item.filter(|item| self.named.items.insert(*item)));
+    fn report(&mut self, finding: &str) {
+        self.findings.insert(format!("{finding}, which rustdoc does not show"));
     }
 }
 

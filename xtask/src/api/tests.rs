@@ -1,10 +1,13 @@
-//! Changes to a small crate: those that break a program lose a line, the others lose none.
+//! Changes to a small crate: each that users can see changes its snapshot, and no other does.
 
+use std::fs;
 use std::process::Command;
+
+use tempfile::TempDir;
 
 use super::*;
 
-const RELEASED: &str = "
+const CRATE: &str = "
     pub use inner::Node;
     mod inner {
         #[derive(Clone)] pub struct Node { name: String }
@@ -19,6 +22,11 @@ const RELEASED: &str = "
 
 /// The docs of the crate `fabric`, which may use the crate `below`.
 pub(super) fn documented(fabric: &str, below: Option<&str>) -> Docs {
+    let names = below.map(|_| "below").into_iter().chain(["fabric"]).map(str::to_owned);
+    Docs::read(&run_rustdoc(fabric, below).path().join("doc"), names).unwrap()
+}
+
+fn run_rustdoc(fabric: &str, below: Option<&str>) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let rustdoc = crate::root().join("xtask/rustdoc-json");
     let run = |program: &Path, name: &str, args: &[&str]| {
@@ -28,107 +36,55 @@ pub(super) fn documented(fabric: &str, below: Option<&str>) -> Docs {
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     };
     fs::write(dir.path().join("fabric.rs"), fabric).unwrap();
-    let mut names = vec!["fabric".to_owned()];
     if let Some(below) = below {
         fs::write(dir.path().join("below.rs"), below).unwrap();
         run(Path::new("rustc"), "below", &["--emit", "metadata"]);
         run(&rustdoc, "below", &[]);
-        names.push("below".to_owned());
     }
     run(&rustdoc, "fabric", &["--extern", "below=libbelow.rmeta"]);
-    Docs::read(&dir.path().join("doc"), names.into_iter()).unwrap()
+    dir
 }
 
-fn listed(fabric: &str, below: Option<&str>) -> BTreeSet<String> {
-    listing::of(&documented(fabric, below), "fabric", Scope::Everything).unwrap()
+fn listing(fabric: &str) -> String {
+    snapshot::listing(&run_rustdoc(fabric, None).path().join("doc/fabric.json"), ["fast"].into_iter()).unwrap()
 }
 
-fn promised(fabric: &str) -> BTreeSet<String> {
-    let docs = documented(fabric, None);
-    let named = hidden::named(&docs, &[]).unwrap();
-    listing::of(&docs, "fabric", Scope::Promised(&named.items)).unwrap()
-}
-
-fn lost(released: &BTreeSet<String>, from: &str, to: &str) -> Vec<String> {
-    assert!(RELEASED.contains(from), "{from}");
-    released.difference(&listed(&RELEASED.replace(from, to), None)).cloned().collect()
+fn listing_with(from: &str, to: &str) -> String {
+    assert!(CRATE.contains(from), "{from}");
+    listing(&CRATE.replace(from, to))
 }
 
 #[test]
-fn what_breaks_a_program_loses_a_line() {
-    let released = promised(RELEASED);
-    for (from, to, line) in [
-        ("fn join", "fn enter", "fabric::Node: fn join(&self, u16) -> bool"),
-        ("port: u16)", "port: u32)", "fabric::Node: fn join(&self, u16) -> bool"),
-        ("#[derive(Clone)]", "", "fabric::Node: impl Clone for Node"),
-        ("name: String", "name: std::sync::mpsc::Receiver<u8>", "fabric::Node: impl Sync for Node"),
-        ("Came,", "Came, Moved,", "fabric::Change: has exactly the variants {Came, Went}"),
-        ("why: u8", "why: u8, at: u8", "fabric::Change::Went: has exactly the fields {why}"),
-        ("pub port: u16", "pub port: u16, secret: u8", "fabric::Config: has exactly the fields {port}"),
-        ("pub struct Port", "#[non_exhaustive] pub struct Port", "fabric::Port: can be constructed"),
-        ("fn step(&self) {}", "fn step(&self);", "fabric::Clock: requires exactly {now}"),
-        ("fn step(&self) {}", "fn step(&self) {} fn any<T>(&self) {}", "fabric::Clock: can be `dyn`"),
-    ] {
-        let lost = lost(&released, from, to);
-        assert!(lost.iter().any(|lost| lost == line), "{from} -> {to}: {lost:?}");
-    }
-}
-
-#[test]
-fn additions_hiding_and_moves_lose_nothing() {
-    let released = promised(RELEASED);
+fn a_change_that_can_break_a_program_changes_the_listing() {
+    let before = listing(CRATE);
+    assert!(before.starts_with("feature fast\n"), "{before}");
     for (from, to) in [
-        ("{ Joined }", "{ Joined, Left }"),
-        ("pub fn join(&self, port", "pub fn leave(&self) {} #[deprecated] pub const fn join(&self, at"),
+        ("fn join", "fn enter"),
+        ("port: u16)", "port: u32)"),
+        ("#[derive(Clone)]", ""),
+        ("name: String", "name: std::cell::Cell<u8>"),
+        ("Came,", "Came, Moved,"),
+        ("why: u8", "why: u8, at: u8"),
+        ("pub port: u16", "pub port: u16, secret: u8"),
+        ("fn step(&self) {}", "fn step(&self);"),
+        ("pub struct Port", "#[non_exhaustive] pub struct Port"),
+        ("fn step(&self) {}", "fn step(&self) {} fn any<T>(&self) {}"),
         ("pub use inner::Node;", "#[doc(hidden)] pub use inner::Node;"),
-        ("pub trait", "#[doc(hidden)] pub trait"),
+        ("pub fn join", "#[doc(hidden)] pub fn join"),
+    ] {
+        assert_ne!(listing_with(from, to), before, "{from} -> {to}");
+    }
+}
+
+#[test]
+fn private_and_hidden_items_leave_the_listing_as_it_is() {
+    let before = listing(CRATE);
+    for (from, to) in [
         ("inner", "elsewhere"),
+        ("name: String", "name: std::sync::Arc<dyn Fn() + Send + Sync>"),
+        ("pub fn join", "#[doc(hidden)] pub fn peek(&self) {} fn own(&self) {} pub fn join"),
+        ("pub trait", "#[doc(hidden)] pub mod internal { pub struct Driver; } pub trait"),
     ] {
-        assert_eq!(lost(&released, from, to), [""; 0], "{from} -> {to}");
+        assert_eq!(listing_with(from, to), before, "{from} -> {to}");
     }
-    for moved in ["pub use below::*;", "pub use below::{Change, Clock, Config, Event, Node, Port};"] {
-        assert_eq!(released.difference(&listed(moved, Some(RELEASED))).next(), None, "{moved}");
-    }
-}
-
-#[test]
-fn the_never_type_has_the_name_under_which_releases_have_listed_it() {
-    for name in ["std::convert::Infallible", "!"] {
-        let lines = promised(&format!(
-            "pub struct Empty; impl Iterator for Empty {{ type Item = {name}; fn next(&mut self) -> Option<{name}> {{ None }} }}"
-        ));
-        assert!(lines.contains("fabric::Empty: type Item = Infallible"), "{name}: {lines:?}");
-    }
-}
-
-#[test]
-fn a_lost_line_fails_and_so_does_having_no_listing() {
-    let listing = [(PathBuf::from("a.txt"), "a: one\na: two\n".to_owned())];
-    let now = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect();
-    assert_eq!(compare(&listing, &now(&["a: one", "a: three", "a: two"])), Ok(()));
-    assert!(compare(&listing, &now(&["a: one"])).is_err_and(|why| why.starts_with("1 lines")));
-    assert!(compare(&[], &now(&["a: one"])).is_err());
-}
-
-#[test]
-fn a_release_promises_the_hidden_items_that_users_are_led_to() {
-    let lines = promised(
-        "/// ```\n/// fabric::inner::tick();\n/// ```
-        pub fn start() -> inner::Driver { inner::Driver }
-        #[doc(hidden)] pub mod inner {
-            pub struct Driver;
-            impl Driver { pub fn poll(&self) -> Output { Output::Idle } #[doc(hidden)] pub fn internal(&self) {} }
-            pub enum Output { Idle }
-            pub fn tick() {}
-            pub fn internal() {}
-        }",
-    );
-    for line in [
-        "fabric::inner::Driver: fn poll(&self) -> Output",
-        "fabric::inner::Output: has exactly the variants {Idle}",
-        "fabric::inner::tick: fn tick()",
-    ] {
-        assert!(lines.contains(line), "{line}: {lines:#?}");
-    }
-    assert_eq!(lines.iter().find(|line| line.contains("internal")), None);
 }

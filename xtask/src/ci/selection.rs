@@ -14,11 +14,20 @@ const fn of_suite(suite: Suite) -> &'static [Step] {
         Suite::Links => &[Step::Examples, Step::Integration, Step::Campaigns],
         Suite::Durable => &[Step::Campaigns],
         Suite::Processes => &[Step::Integration],
-        Suite::Raft => &[Step::Integration, Step::Campaigns, Step::Stable],
+        Suite::Raft => &[Step::Integration, Step::Campaigns],
         Suite::Rivals => &[Step::Bench, Step::Fuzz, Step::Restate, Step::Dbos],
-        Suite::Compat => &[Step::Compat],
+        Suite::Roll => &[Step::Roll],
         Suite::Docker => &[Step::Docker],
         Suite::Kubernetes => &[Step::Kubernetes],
+        Suite::Databases
+        | Suite::Openapi
+        | Suite::Clients
+        | Suite::Drift
+        | Suite::Fresh
+        | Suite::Idle
+        | Suite::AwsLcRs
+        | Suite::Fips
+        | Suite::Coverage => &[],
     }
 }
 
@@ -48,7 +57,7 @@ mod tests {
     fn steps(words: &str) -> Result<Vec<Step>, clap::Error> {
         match Cli::try_parse_from(format!("xtask {words}").split_whitespace())?.task {
             Task::Ci(args) => Ok(of_args(&args)),
-            Task::Suite { suites } => Ok(of_suites(&suites)),
+            Task::Suite { suites, .. } => Ok(of_suites(&suites)),
             other => panic!("{other:?}"),
         }
     }
@@ -57,7 +66,7 @@ mod tests {
     fn steps_are_chosen_by_name_and_keep_their_order() {
         assert_eq!(steps("ci --only fuzz,format --only api").unwrap(), [Step::Format, Step::Api, Step::Fuzz]);
         assert_eq!(steps("ci --from deploy").unwrap(), [Step::Deploy, Step::Samples]);
-        assert_eq!(steps("ci --from restate").unwrap(), [Step::Restate, Step::Dbos, Step::Compat]);
+        assert_eq!(steps("ci --from restate").unwrap(), [Step::Restate, Step::Dbos, Step::Roll]);
         assert_eq!(steps("suite durable processes").unwrap(), [Step::Integration, Step::Campaigns]);
         assert!(steps("ci --only test").unwrap_err().to_string().contains("possible values: format, tidy"));
         assert!(steps("ci --from tests --only format").is_err());

@@ -62,11 +62,7 @@ impl Running {
             .stderr(log.try_clone().map_err(told)?)
             .stdout(log)
             .process_group(0);
-        if let Some(releases) = &args.releases {
-            command
-                .env("INTEGRATION_RELEASES", &releases.dir)
-                .env("INTEGRATION_RELEASE_NAMES", releases.names.join(","));
-        }
+        command.envs(args.releases.as_ref().map(|dir| ("INTEGRATION_RELEASES", dir)));
         command.envs(args.random.seed.map(|seed| ("INTEGRATION_SEED", seed.to_string())));
         if args.no_udp {
             command.env("INTEGRATION_NO_UDP", "1");

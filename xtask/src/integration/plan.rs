@@ -25,29 +25,39 @@ struct Place {
     networks: bool,
 }
 
-/// The stage of `cargo xtask compat`.
-const COMPAT: &str = "compat";
+/// The stage that needs released programs. A test belongs to the first place that has it, so this stage comes first.
+const ROLL: &str = "roll";
 
-const PLACES: [Place; 9] = [
+const PLACES: [Place; 10] = [
     Place {
-        stage: COMPAT,
-        suite: Suite::Compat,
+        stage: ROLL,
+        suite: Suite::Roll,
         package: "cluster-agent",
         within: "crates",
         target: "it",
-        modules: &["old_agents"],
+        modules: &["roll"],
         at_once: 1,
         networks: true,
     },
     Place {
-        stage: COMPAT,
-        suite: Suite::Compat,
+        stage: ROLL,
+        suite: Suite::Roll,
         package: "wallet-trials",
         within: "dev",
         target: "released",
-        modules: &["old_wallets"],
+        modules: &["roll"],
         at_once: 1,
         networks: false,
+    },
+    Place {
+        stage: ROLL,
+        suite: Suite::Roll,
+        package: "raft_kv",
+        within: "examples",
+        target: "processes",
+        modules: &["roll"],
+        at_once: 1,
+        networks: true,
     },
     Place {
         stage: "links",
@@ -187,7 +197,7 @@ fn place_of(package: &str, target: &str, test: &str) -> Option<Place> {
 pub(super) fn build(root: &Path, args: &IntegrationArgs) -> Result<Vec<Stage>, String> {
     let is_for_suites = !args.suites.is_empty();
     let has_measurements = !args.quick && !is_for_suites;
-    let places = Vec::from_iter(PLACES.into_iter().filter(|place| (place.stage == COMPAT) == args.releases.is_some()));
+    let places = Vec::from_iter(PLACES.into_iter().filter(|place| (place.stage == ROLL) == args.releases.is_some()));
     let builds = if args.debug { vec![Built::workspace(root)?] } else { build_release(root, &places)? };
     let mut stages = Vec::new();
     for place in places {
@@ -200,7 +210,8 @@ pub(super) fn build(root: &Path, args: &IntegrationArgs) -> Result<Vec<Stage>, S
             ignored.contains(name)
                 && suite_of(place.package, place.target, name).is_some_and(|it| args.suites.contains(&it))
         };
-        let tests = all.into_iter().filter(|name| place.has(name) && wanted(place.stage, name, &ignored, args));
+        let is_here = |name: &str| stage_of(place.package, place.target, name) == Some(place.stage);
+        let tests = all.into_iter().filter(|name| is_here(name) && wanted(place.stage, name, &ignored, args));
         let tests = tests.filter(|name| !is_for_suites || is_in_suites(name));
         let (alone, together) = tests.map(|name| Test { name }).partition(|test| test.name == RUNS_ALONE);
         let at_once = if !has_measurements && place.stage == "processes" { 2 } else { place.at_once };
@@ -244,32 +255,12 @@ fn wanted(stage: &str, test: &str, ignored: &[String], args: &IntegrationArgs) -
     let is_long = test.split("::").any(|part| LONG.contains(&part));
     let in_share = !args.quick || ignored.iter().any(|name| name == test) && !is_long;
     let full = format!("{stage}::{test}");
-    let has_programs = !args.releases.iter().flat_map(|it| &it.left_out).any(|release| needs(test, release));
-    in_share && has_programs && (args.filter.is_empty() || args.filter.iter().any(|part| full.contains(part.as_str())))
-}
-
-/// A test has in its name each release that it runs, as in `voters_of_0_3_0_grant_no_shards`.
-fn needs(test: &str, release: &str) -> bool {
-    format!("_{}_", test.replace("::", "_")).contains(&format!("_{}_", release.replace('.', "_")))
+    in_share && (args.filter.is_empty() || args.filter.iter().any(|part| full.contains(part.as_str())))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::BuiltReleases;
-
-    #[test]
-    fn a_test_runs_unless_a_release_in_its_name_is_left_out() {
-        let releases =
-            BuiltReleases { dir: PathBuf::new(), names: vec!["0.2.0", "0.10.0"], left_out: vec!["0.1", "0.3.0"] };
-        let args = IntegrationArgs { releases: Some(releases), ..Default::default() };
-        for test in ["old::voters_of_0_10_0_roll", "old::back_to_0_2_0", "old::what_an_agent_wrote_opens"] {
-            assert!(wanted(COMPAT, test, &[], &args), "{test}");
-        }
-        for test in ["old::a_seed_of_0_1_is_reported", "old::voters_of_0_2_0_and_0_3_0", "of_0_3_0::shards"] {
-            assert!(!wanted(COMPAT, test, &[], &args), "{test}");
-        }
-    }
 
     #[test]
     fn the_quick_share_is_what_the_tests_leave_out_and_is_not_long() {
@@ -291,6 +282,8 @@ mod tests {
         assert_eq!(stage_of("cluster-agent", "it", "life::meet"), Some("processes"));
         assert_eq!(stage_of("cluster-agent", "it", "commands::help"), None);
         assert_eq!(stage_of("cluster-pool", "loopback", "many::meet"), Some("links"));
+        assert_eq!(stage_of("raft_kv", "processes", "roll::forward"), Some("roll"));
+        assert_eq!(stage_of("raft_kv", "processes", "killed"), Some("raft"));
         assert_eq!(stage_of("cluster-testkit", "it", "many::meet"), None);
     }
 

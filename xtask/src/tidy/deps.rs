@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Which crates of the workspace each crate may use.
-const EDGES: [(&str, &[&str]); 34] = [
+const EDGES: [(&str, &[&str]); 35] = [
     ("cluster-sites", &[]),
     ("cluster-types", &[]),
     ("cluster-failure", &["cluster-types"]),
@@ -74,6 +74,7 @@ const EDGES: [(&str, &[&str]); 34] = [
     ("core-benchmarks", &[]),
     ("durable-campaigns", &[]),
     ("outside-tools", &[]),
+    ("released-programs", &[]),
     ("same-features", &[]),
     ("testkit-tests", &[]),
     ("xtask", &[]),

@@ -43,7 +43,7 @@ fn fault_of_excerpt(block: &Block<'_>, source: &str, texts: &Texts) -> Option<St
 }
 
 fn fault_of_other(block: &Block<'_>) -> Option<&'static str> {
-    // `cargo xtask drift` compiles the build script.
+    // The suite `drift` compiles the build script.
     if block.has_tag("ignore") && !block.lead.contains("`build.rs`") {
         return Some("is not compiled: name its file in `<!-- from: PATH -->` on the line before");
     }

@@ -8,19 +8,12 @@ use crate::markdown;
 /// The changelog describes earlier trees, and the tests of these checks make paths up.
 const EXEMPT: [&str; 2] = ["CHANGELOG.md", "xtask/src/tidy"];
 
-/// The first column of a table on this page has the former paths that released programs print.
-const INDEX: &str = "docs/README.md";
-
 pub(super) fn check(root: &Path, texts: &Texts) -> Vec<String> {
-    let index = texts.get(Path::new(INDEX)).map_or("", String::as_str);
-    let is_former = |path: &str| index.contains(&format!("\n| `{path}` |"));
     let mut findings = Vec::new();
     for (file, text) in texts.iter().filter(|(file, _)| !EXEMPT.iter().any(|exempt| file.starts_with(exempt))) {
         let mut found = |line: usize, what: String| findings.push(format!("{}:{line} names {what}", file.display()));
         for mention in mentions(text) {
-            // A relative path is one that a program opens.
-            let is_excused = is_former(mention.page) && !mention.before.ends_with("../");
-            if let Some(fault) = mention.fault(texts).filter(|_| !is_excused) {
+            if let Some(fault) = mention.fault(texts) {
                 found(mention.before.matches('\n').count() + 1, fault);
             }
         }
@@ -80,7 +73,7 @@ impl Mention<'_> {
     }
 }
 
-/// What stands in backticks and can only be a path. A word in capitals, as in `compat/VERSION`, is a placeholder.
+/// What stands in backticks and can only be a path. A word in capitals, as in `dev/stored/RELEASE`, is a placeholder.
 fn quoted_paths(page: &str) -> impl Iterator<Item = (usize, &str)> {
     let is_placeholder = |word: &str| word.len() > 1 && word != "README" && word.chars().all(char::is_uppercase);
     let quoted =
@@ -99,15 +92,14 @@ mod tests {
     fn found(file: &str, text: &str) -> Vec<String> {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(root.path().join("deploy/helm")).unwrap();
-        let index = "# Index\n| `docs/old.md` | [A](a.md) |";
-        check(root.path(), &texts::of(&[(INDEX, index), ("docs/a.md", "# A\n## Going back"), (file, text)]))
+        check(root.path(), &texts::of(&[("docs/a.md", "# A\n## Going back"), (file, text)]))
     }
 
     #[test]
     fn a_page_that_code_names_must_have_the_heading() {
         for good in [
             "See docs/a.md.",
-            "`docs/a.md#going-back`, docs/old.md, docs/{b,c}.md and https://example.org/docs/b.md",
+            "`docs/a.md#going-back`, docs/{b,c}.md and https://example.org/docs/b.md",
             "\"see \\\"Going back\\\" \\\n    in docs/a.md\"",
             "/// \"Going\n/// back\" in `docs/a.md`",
         ] {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::check;
 
 /// Everything that the checks read.
-const COPIED: [&str; 17] = [
+const COPIED: [&str; 16] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -24,7 +24,6 @@ const COPIED: [&str; 17] = [
     "docs",
     "examples",
     "fuzz",
-    "stable",
     "xtask",
 ];
 

@@ -6,8 +6,8 @@ use std::{fs, io};
 
 const ENDINGS: [&str; 10] = ["html", "json", "md", "py", "rs", "service", "sh", "toml", "yaml", "yml"];
 
-/// What `mdbook serve` writes, and the frozen files of releases.
-const SKIPPED: [&str; 2] = ["docs/book", "compat"];
+/// What `mdbook serve` writes, and the files that releases wrote or showed.
+const SKIPPED: [&str; 3] = ["docs/book", "dev/released-programs", "dev/stored"];
 
 /// The text of each file, by its path from the root.
 pub(super) type Texts = BTreeMap<PathBuf, String>;

@@ -75,7 +75,7 @@ fn runs() {
     main();
 }
 
-/// The manual shows the report of this failure, and some lines of its trace. `cargo xtask drift` compiles this test
+/// The manual shows the report of this failure, and some lines of its trace. The suite `drift` compiles this test
 /// in a user's project, which has only the manual's dependencies and no page, and skips it there.
 #[test]
 fn the_manual_shows_a_real_report() {

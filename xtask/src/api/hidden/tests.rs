@@ -19,7 +19,7 @@ const HIDING: &str = "
 #[track_caller]
 fn check(docs: &Docs, expected: &[&str]) {
     let expected = expected.iter().map(|finding| format!("{finding}, which rustdoc does not show"));
-    assert_eq!(named(docs, &[]).unwrap().findings, expected.collect());
+    assert_eq!(findings(docs, &[]).unwrap(), expected.collect());
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn names_in_examples_are_followed_through_imports() {
         ("open.peek(open.bug);", &[".peek", ".bug"]),
         ("use fabric::below as b; b::Deep;", &["fabric::below::Deep"]),
     ] {
-        let findings = named(&docs, &[Example { place: "a.rs".into(), code: code.into() }]).unwrap().findings;
+        let findings = findings(&docs, &[Example { place: "a.rs".into(), code: code.into() }]).unwrap();
         let found =
             findings.iter().filter_map(|line| line.strip_prefix("an example in a.rs names ")?.split(',').next());
         assert_eq!(BTreeSet::from_iter(found), hidden.iter().copied().collect(), "{code}");
