@@ -115,6 +115,7 @@ metrics! { |m|
     events_total Counter "event" "membership events published, by kind" => m.by_event();
     events_dropped_total Counter "" "events that subscribers missed because they were more than 1,024 behind" => m.events_dropped;
     handshakes_refused_total Counter "" "incoming handshakes refused because too many were in flight (handshakes_max)" => m.handshakes_refused;
+    old_peers_refused_total Counter "" "connections refused, in either direction, because the peer runs a version older than 0.9.0" => m.health.too_old.refusals;
     limits_reached_total Counter "limit" "times that something was dropped or refused because a limit was reached, by limit" => limits_reached(m);
     links Gauge "class" "open connections, by class: control for membership, and data for the application" => m.links.map(|(class, count)| (class.as_str(), count));
     links_wanted Gauge "" "control connections that membership needs" => m.of_loop()?.links_wanted;

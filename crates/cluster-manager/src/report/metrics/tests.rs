@@ -186,6 +186,7 @@ fn each_drop_with_a_number_of_its_own_is_read_from_it() {
     (stats.forged, stats.unproven, stats.muted) = (43, 47, 53);
     (stats.lifelines_ended, stats.deaths_refuted) = (59, 61);
     from.pool.total.evictions = 19;
+    from.health.too_old.refusals = 67;
     (from.peers.dropped, from.peers.expired, from.peers.rejected) = (23, 29, 31);
     (from.router.violations, from.router.refused) = (37, 41);
     let metrics = Metrics::from_sources(from);
@@ -193,6 +194,7 @@ fn each_drop_with_a_number_of_its_own_is_read_from_it() {
         ("cluster_events_dropped_total", "", 3.0),
         ("cluster_datagrams_dropped_total", "", 5.0),
         ("cluster_handshakes_refused_total", "", 7.0),
+        ("cluster_old_peers_refused_total", "", 67.0),
         ("cluster_members_over_limit_total", "", 11.0),
         ("cluster_gossip_malformed_total", "", 13.0),
         ("cluster_claims_implausible_total", "", 17.0),
