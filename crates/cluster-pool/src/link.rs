@@ -122,7 +122,7 @@ struct Inner {
     /// Locked for one read or write.
     lifeline: Mutex<LifelineState>,
     bug: Option<Bug>,
-    /// Whether the bug `Loss::WritesStopHandlers` is planted.
+    /// Whether the bug `Bug::WritesStopHandlers` is planted.
     writes_stop_handlers: bool,
 }
 

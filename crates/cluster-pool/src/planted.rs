@@ -2,17 +2,14 @@
 //! the feature `planted`.
 //!
 //! The code asks for a bug at the place where it would act, as in `config.has(Bug::KeepLoser)`, and takes the wrong
-//! branch if it is planted. A new bug becomes a variant of `Loss`.
+//! branch if it is planted. A variant thus describes a wrong behaviour, and never what the pool does.
 //!
-//! A variant of either enum thus describes a wrong behaviour, and never what the pool does. `Loss` is asked for with
-//! `has_loss`. A test plants one bug through the pool's settings, and expects its checks to fail.
-//!
-//! The settings are `PoolConfig::bug` and `PoolConfig::loss`, which exist only with the feature. The tests are in
-//! `cluster-testkit`, under `tests/campaigns/`. They try each variant in [`Bug::ALL`], [`Loss::ALL`] and
-//! [`Loss::OF_CLIENTS`]; any other needs a test of its own in `applications.rs`. The code of clients sees only the
+//! A test plants one bug through `PoolConfig::bug`, which exists only with the feature, and expects its checks to fail.
+//! The tests are in `cluster-testkit`, under `tests/campaigns/`. They try each variant in [`Bug::IN_SCENARIOS`] and
+//! [`Bug::OF_CLIENTS`]; any other needs a test of its own in `applications.rs`. The code of clients sees only the
 //! variants in `OF_CLIENTS`.
 
-/// A bug in the pool.
+/// A bug in the pool or in a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
     /// A link that lost against another one is never closed.
@@ -32,31 +29,6 @@ pub enum Bug {
     CancelLooksComplete,
     /// A message that is rejected because the queue is full is not counted.
     RejectedUncounted,
-}
-
-impl Bug {
-    /// All bugs.
-    pub const ALL: [Self; 8] = [
-        Self::KeepLoser,
-        Self::DropLoserStreams,
-        Self::EndHitsSuccessor,
-        Self::CallerCancelsDial,
-        Self::PermitLeak,
-        Self::ReorderAfterReconnect,
-        Self::CancelLooksComplete,
-        Self::RejectedUncounted,
-    ];
-
-    /// Whether this is the planted bug. Never true without the feature.
-    pub(crate) fn is(self, planted: Option<Self>) -> bool {
-        cfg!(feature = "planted") && planted == Some(self) && take_effect()
-    }
-}
-
-/// A further bug in the pool or in a client. Despite the name, not every one loses something.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Loss {
     /// The link to a process stays in use after another process has replaced it.
     KeepsLinkToDeadLife,
     /// All streams of a link share a limited credit, which those that wait can use up.
@@ -85,10 +57,21 @@ pub enum Loss {
     ClientTrustsFormerAddress,
 }
 
-impl Loss {
+impl Bug {
     /// Those that one of the testkit's fixed scenarios finds. The others need its randomly drawn applications, or
     /// clients.
-    pub const ALL: &[Self] = &[Self::KeepsLinkToDeadLife, Self::StreamsShareCredit];
+    pub const IN_SCENARIOS: [Self; 10] = [
+        Self::KeepLoser,
+        Self::DropLoserStreams,
+        Self::EndHitsSuccessor,
+        Self::CallerCancelsDial,
+        Self::PermitLeak,
+        Self::ReorderAfterReconnect,
+        Self::CancelLooksComplete,
+        Self::RejectedUncounted,
+        Self::KeepsLinkToDeadLife,
+        Self::StreamsShareCredit,
+    ];
 
     /// Those that the campaign of clients finds.
     pub const OF_CLIENTS: &[Self] = &[

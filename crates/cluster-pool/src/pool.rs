@@ -231,10 +231,6 @@ impl ConnectionPool {
         self.0.config.has(bug)
     }
 
-    pub(crate) fn has_loss(&self, loss: crate::planted::Loss) -> bool {
-        self.0.config.has_loss(loss)
-    }
-
     /// Waits until there is a link of a shared class (control or data) to a peer, whichever side dials it. For any
     /// other class, this never returns.
     ///
@@ -292,7 +288,7 @@ impl ConnectionPool {
 
     /// The data, private and bulk links to one life of a member.
     fn links_of(&self, node: &NodeId, life: Life) -> Vec<Link> {
-        if self.has_loss(crate::planted::Loss::KeepsLinkToDeadLife) {
+        if self.has(crate::planted::Bug::KeepsLinkToDeadLife) {
             return Vec::new();
         }
         let is_its = |link: &Link| link.node() == node && link.life() == life && !link.remote().client;

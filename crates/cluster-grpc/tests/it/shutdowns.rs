@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::ClusterConfig;
-use cluster_manager::pool::planted::Loss;
+use cluster_manager::pool::planted::Bug;
 use cluster_manager::types::Seed;
 use cluster_manager::types::seed::Draws;
 use cluster_testkit::net::{Bandwidth, Latency};
@@ -66,8 +66,8 @@ impl Application {
     }
 
     /// Returns how much was promised if the report is clean, or else what is missing.
-    fn run(&self, seed: u64, loss: Option<Loss>) -> Result<usize, String> {
-        let configure = move |config: &mut ClusterConfig| config.pool.loss = loss;
+    fn run(&self, seed: u64, bug: Option<Bug>) -> Result<usize, String> {
+        let configure = move |config: &mut ClusterConfig| config.pool.bug = bug;
         let config = StackConfig { configure: Some(Arc::new(configure)), lifelines: true, ..Default::default() };
         let mut world = StackWorld::new(config, seed);
         world.start_cluster(2);
@@ -116,7 +116,7 @@ fn drawn_shutdowns_are_clean_only_if_all_that_was_finished_has_arrived() {
 
 #[test]
 fn a_shutdown_that_cuts_finished_streams_is_found() {
-    let is_found = |seed: &u64| Application::draw(*seed).run(*seed, Some(Loss::CutsFinishedStreams)).is_err();
+    let is_found = |seed: &u64| Application::draw(*seed).run(*seed, Some(Bug::CutsFinishedStreams)).is_err();
     let seed = (0..100).find(is_found).expect("no seed loses anything");
     Application::draw(seed).run(seed, None).unwrap();
 }

@@ -11,7 +11,7 @@ use cluster_types::Seed;
 
 use super::error::ClientError;
 use super::retry_budget::RetryBudget;
-use crate::planted::Loss;
+use crate::planted::Bug;
 use crate::pool::PoolConfig;
 
 /// How the next host is chosen.
@@ -84,13 +84,13 @@ pub(super) struct Rules {
     /// The table makes no retries. It reads this to give a call's last attempt a host that the call has not tried.
     pub(super) max_retries: u32,
     /// The bug that a test has planted in the client, if any.
-    planted: Option<Loss>,
+    planted: Option<Bug>,
 }
 
 impl Rules {
     /// Whether a test has planted this bug. Always `false` in production.
-    pub(super) fn has(&self, loss: Loss) -> bool {
-        loss.is(self.planted)
+    pub(super) fn has(&self, bug: Bug) -> bool {
+        bug.is(self.planted)
     }
 }
 
@@ -169,7 +169,7 @@ impl ConnectionConfig {
             // Even if no connection is allowed, a dial must still be begun, so that it fails.
             connections_max: self.pool.max_total.max(1),
             max_retries: self.max_retries,
-            planted: Loss::OF_CLIENTS.iter().copied().find(|loss| self.pool.has_loss(*loss)),
+            planted: Bug::OF_CLIENTS.iter().copied().find(|bug| self.pool.has(*bug)),
         }
     }
 

@@ -34,7 +34,7 @@ pub(super) struct Admission {
     bytes_max: usize,
     /// By channel, and whether a request handler asks. `bytes` creates each on first use, and none is ever removed.
     budgets: Mutex<BTreeMap<(Channel, bool), Arc<Limiter>>>,
-    /// Only for the planted bug `Loss::RequestsSharePermits`.
+    /// Only for the planted bug `Bug::RequestsSharePermits`.
     shared_permits: Option<Arc<Semaphore>>,
 }
 

@@ -35,7 +35,7 @@ use crate::flow::read_budget::STALL_TIMEOUT;
 use crate::flow::stalls::{REPORT_AFTER, StallKind};
 use crate::handler::context::{self, Work};
 use crate::message::{Message, NotSent, Outcome, Priority, Ticket, compression};
-use crate::planted::{Bug, Loss};
+use crate::planted::{Bug};
 use crate::sync::any_executor::anywhere;
 
 impl Peer {
@@ -164,7 +164,7 @@ impl Peer {
     /// node's messages is stalled too. Either stops without that wait if the flow already has a bypass that covers it.
     async fn bypass_needed(&self, flow: Flow) -> Bypass {
         let shared = self.shared();
-        if shared.pool.has_loss(Loss::HandlersWaitToSend) {
+        if shared.pool.has(Bug::HandlersWaitToSend) {
             return std::future::pending().await;
         }
         let (bypass, timeout) = match context::current_work() {

@@ -102,7 +102,7 @@ impl ConnectionPool {
             return Err(PoolError::Closing);
         }
         let shared = &self.0;
-        let ignores_life = shared.config.has_loss(crate::planted::Loss::ClientTrustsFormerAddress);
+        let ignores_life = shared.config.has(crate::planted::Bug::ClientTrustsFormerAddress);
         let lease_or_dial =
             || shared.addresses.lease_or_dial(addr, &shared.data, &shared.limits, &shared.limit_counters, ignores_life);
         let dial = match shared.evicting(lease_or_dial).inspect_err(|_| self.note_full())? {

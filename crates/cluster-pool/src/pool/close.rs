@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::ConnectionPool;
 use super::shared::Shared;
 use crate::link::Link;
-use crate::planted::Loss;
+use crate::planted::Bug;
 
 /// How long peers have to confirm that they have received everything, in addition to four round trips.
 const FLUSH_GRACE: Duration = Duration::from_millis(20);
@@ -131,7 +131,7 @@ impl Shared {
     async fn flush(&self) {
         self.streams_ended().await;
         let links = self.open.of_users();
-        for link in links.iter().filter(|_| !self.config.has_loss(Loss::CutsFinishedStreams)) {
+        for link in links.iter().filter(|_| !self.config.has(Bug::CutsFinishedStreams)) {
             link.acknowledged().await;
         }
         let Some(rtt) = links.iter().map(Link::rtt).max() else { return };

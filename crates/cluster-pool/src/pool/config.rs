@@ -74,10 +74,6 @@ pub struct PoolConfig {
     #[cfg(feature = "planted")]
     #[doc(hidden)]
     pub bug: Option<crate::planted::Bug>,
-    /// Another bug to plant.
-    #[cfg(feature = "planted")]
-    #[doc(hidden)]
-    pub loss: Option<crate::planted::Loss>,
 }
 
 /// More than any process can have of anything. The comments of the fields and the texts in `check` repeat this number.
@@ -105,8 +101,6 @@ impl Default for PoolConfig {
             certificate_grace: Duration::from_secs(3_600),
             #[cfg(feature = "planted")]
             bug: None,
-            #[cfg(feature = "planted")]
-            loss: None,
         }
     }
 }
@@ -201,14 +195,6 @@ impl PoolConfig {
     #[cfg(feature = "planted")]
     pub(crate) fn has(&self, bug: crate::planted::Bug) -> bool {
         bug.is(self.bug)
-    }
-
-    /// Whether this bug is planted.
-    pub(crate) fn has_loss(&self, loss: crate::planted::Loss) -> bool {
-        #[cfg(feature = "planted")]
-        return loss.is(self.loss);
-        #[cfg(not(feature = "planted"))]
-        loss.is(None)
     }
 
     /// The planted bug, if any.

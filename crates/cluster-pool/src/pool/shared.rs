@@ -33,7 +33,7 @@ use super::too_old::TooOldLog;
 use crate::link::credit::{Credit, Requester};
 use crate::link::{Link, LinkId, LinkOptions};
 use crate::message::compression;
-use crate::planted::Loss;
+use crate::planted::Bug;
 use crate::sites;
 use crate::sync::latest::Latest;
 use crate::sync::rate_limited_log::RateLimitedLog;
@@ -121,7 +121,7 @@ impl Shared {
     /// Adds the cut streams of a link that has ended to the pool's, and its reuses: how often a caller got it without a
     /// dial. A second call would count the cut streams again. `Counters::note_end` alone may be repeated.
     pub(super) fn note_end(&self, link: &Link) {
-        if !self.config.has_loss(Loss::CutsFinishedStreams) {
+        if !self.config.has(Bug::CutsFinishedStreams) {
             self.cut_streams.fetch_add(link.cut_streams() as u64, Ordering::Relaxed);
         }
         self.counters.note_end(link);
@@ -204,7 +204,7 @@ impl Shared {
             winding_down: self.shutdown.token_for_link(outbound),
             credit,
             bug: self.config.planted(),
-            writes_stop_handlers: self.config.has_loss(Loss::WritesStopHandlers),
+            writes_stop_handlers: self.config.has(Bug::WritesStopHandlers),
         }
     }
 
@@ -213,7 +213,7 @@ impl Shared {
         // The planted bug gives data links the settings of bulk links, whose streams share one flow-control window
         // unless the transport has its own credit. It has none if the link is dialled as a control link.
         match class {
-            LinkClass::Data if self.config.has_loss(Loss::StreamsShareCredit) => {
+            LinkClass::Data if self.config.has(Bug::StreamsShareCredit) => {
                 if is_outbound {
                     LinkClass::Control
                 } else {

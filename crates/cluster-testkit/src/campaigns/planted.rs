@@ -4,7 +4,6 @@
 use std::fmt::Debug;
 
 use cluster_manager::ClusterConfig;
-use cluster_pool::planted::Loss;
 
 use crate::scenario::Level;
 
@@ -81,7 +80,7 @@ pub const FOR_STANDINGS: &[&str] = &["ForgetsTheMissing"];
 #[must_use]
 pub fn names() -> Vec<String> {
     let core = cluster_gossip::planted::Bug::ALL.iter().map(name);
-    let pool = cluster_pool::planted::Bug::ALL.iter().map(name).chain(Loss::ALL.iter().map(name));
+    let pool = cluster_pool::planted::Bug::IN_SCENARIOS.iter().map(name);
     let of_loop = cluster_manager::planted::Bug::ALL.iter().map(name);
     core.chain(pool).chain(of_loop).collect()
 }
@@ -94,8 +93,7 @@ fn name(bug: &impl Debug) -> String {
 pub fn plant(named: &str, config: &mut ClusterConfig) {
     let is_it = |bug: &dyn Debug| format!("{bug:?}") == named;
     config.swim.bug = cluster_gossip::planted::Bug::ALL.into_iter().find(|bug| is_it(bug));
-    config.pool.bug = cluster_pool::planted::Bug::ALL.into_iter().find(|bug| is_it(bug));
-    config.pool.loss = Loss::ALL.iter().copied().find(|bug| is_it(bug));
+    config.pool.bug = cluster_pool::planted::Bug::IN_SCENARIOS.into_iter().find(|bug| is_it(bug));
     config.bug = cluster_manager::planted::Bug::ALL.into_iter().find(|bug| is_it(bug));
 }
 
@@ -112,10 +110,7 @@ mod tests {
         let planted = |name: &str| {
             let mut config = ClusterConfig::new(Profile::Lan);
             plant(name, &mut config);
-            [config.swim.bug.is_some(), config.pool.bug.is_some(), config.pool.loss.is_some(), config.bug.is_some()]
-                .iter()
-                .filter(|x| **x)
-                .count()
+            [config.swim.bug.is_some(), config.pool.bug.is_some(), config.bug.is_some()].iter().filter(|x| **x).count()
         };
         assert!(names().len() >= 24, "{:?}", names());
         assert!(names().iter().all(|name| planted(name) == 1));

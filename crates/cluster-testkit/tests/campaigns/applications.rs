@@ -11,7 +11,7 @@ mod stalls;
 
 use std::sync::Arc;
 
-use cluster_pool::planted::Loss;
+use cluster_pool::planted::Bug;
 use cluster_testkit::Simulation;
 
 use ledger::Ledger;
@@ -54,9 +54,8 @@ fn drawn_applications_leave_a_light_flow_its_latency() {
 }
 
 /// Asserts that some seed breaks this invariant with the bug, and passes without it.
-fn assert_found(simulation: fn(u64) -> Simulation, loss: Loss, invariant: &str) {
-    let planted =
-        Simulation::drawn(move |seed| simulation(seed).configure(move |config| config.pool.loss = Some(loss)));
+fn assert_found(simulation: fn(u64) -> Simulation, bug: Bug, invariant: &str) {
+    let planted = Simulation::drawn(move |seed| simulation(seed).configure(move |config| config.pool.bug = Some(bug)));
     let mut failures = SEARCH.filter_map(|seed| planted.clone().seeds([seed]).try_run().err());
     let jam = failures.find(|failure| failure.to_string().contains(invariant));
     let failure = jam.expect("no seed jams");
@@ -65,25 +64,25 @@ fn assert_found(simulation: fn(u64) -> Simulation, loss: Loss, invariant: &str) 
 
 #[test]
 fn requests_that_share_permits_are_found() {
-    assert_found(simulation, Loss::RequestsSharePermits, "goodput recovers");
+    assert_found(simulation, Bug::RequestsSharePermits, "goodput recovers");
 }
 
 #[test]
 fn an_inbox_that_waits_for_ever_is_found() {
-    assert_found(simulation, Loss::InboxWaitsForEver, ledger::OUTCOME);
+    assert_found(simulation, Bug::InboxWaitsForEver, ledger::OUTCOME);
 }
 
 #[test]
 fn handlers_that_wait_to_send_are_found() {
-    assert_found(simulation, Loss::HandlersWaitToSend, ledger::OUTCOME);
+    assert_found(simulation, Bug::HandlersWaitToSend, ledger::OUTCOME);
 }
 
 #[test]
 fn lanes_that_share_their_room_are_found() {
-    assert_found(crowded, Loss::LanesShareRoom, isolation::ISOLATION);
+    assert_found(crowded, Bug::LanesShareRoom, isolation::ISOLATION);
 }
 
 #[test]
 fn writes_that_stop_handlers_are_found() {
-    assert_found(crowded, Loss::WritesStopHandlers, isolation::ISOLATION);
+    assert_found(crowded, Bug::WritesStopHandlers, isolation::ISOLATION);
 }

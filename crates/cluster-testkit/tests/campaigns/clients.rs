@@ -6,7 +6,7 @@ mod ledger;
 mod plan;
 mod programs;
 
-use cluster_pool::planted::Loss;
+use cluster_pool::planted::Bug;
 use cluster_testkit::Simulation;
 
 use ledger::{AVOIDANCE, GOODPUT, INVARIANTS, Ledger, NAMES, SHARE, UPKEEP};
@@ -15,7 +15,7 @@ use plan::{CALL_MAX, Plan};
 /// The seeds within which a planted bug must be found.
 const SEARCH: std::ops::Range<u64> = 0..40;
 
-fn simulation(seed: u64, loss: Option<Loss>) -> Simulation {
+fn simulation(seed: u64, bug: Option<Bug>) -> Simulation {
     let plan = Plan::draw(seed);
     let mut simulation = Simulation::new(plan.servers).at_least(plan.servers).system(programs::serve);
     let mut last_act = std::time::Duration::ZERO;
@@ -24,7 +24,7 @@ fn simulation(seed: u64, loss: Option<Loss>) -> Simulation {
         last_act = at;
     }
     for _ in &plan.clients {
-        simulation = simulation.client(move |client| programs::drive(client, loss));
+        simulation = simulation.client(move |client| programs::drive(client, bug));
     }
     for (name, check) in INVARIANTS {
         simulation = simulation.at_the_end(name, move |end| end.shared::<Ledger>().check(check));
@@ -47,17 +47,17 @@ fn a_seed_of_clients_repeats() {
 
 #[test]
 fn each_mistake_of_a_client_is_found() {
-    for &loss in Loss::OF_CLIENTS {
-        let invariant = match loss {
-            Loss::ClientLoadsOneHost => GOODPUT,
-            Loss::ClientAwaitsDeadHost => UPKEEP,
-            Loss::ClientAvoidsRestartedHost => SHARE,
-            Loss::ClientOverlooksPartialFaults => AVOIDANCE,
-            Loss::ClientTrustsFormerAddress => NAMES,
-            _ => panic!("no invariant is named for {loss:?}"),
+    for &bug in Bug::OF_CLIENTS {
+        let invariant = match bug {
+            Bug::ClientLoadsOneHost => GOODPUT,
+            Bug::ClientAwaitsDeadHost => UPKEEP,
+            Bug::ClientAvoidsRestartedHost => SHARE,
+            Bug::ClientOverlooksPartialFaults => AVOIDANCE,
+            Bug::ClientTrustsFormerAddress => NAMES,
+            _ => panic!("no invariant is named for {bug:?}"),
         };
-        let planted = Simulation::drawn(move |seed| simulation(seed, Some(loss)));
+        let planted = Simulation::drawn(move |seed| simulation(seed, Some(bug)));
         let mut failures = SEARCH.filter_map(|seed| planted.clone().seeds([seed]).try_run().err());
-        assert!(failures.any(|failure| failure.to_string().contains(invariant)), "{loss:?} is not found");
+        assert!(failures.any(|failure| failure.to_string().contains(invariant)), "{bug:?} is not found");
     }
 }

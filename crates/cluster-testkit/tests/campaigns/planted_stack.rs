@@ -52,14 +52,17 @@ fn without_a_mistake_nothing_is_found() {
     }
 }
 
+const LOSSES: [PoolBug; 2] = [PoolBug::KeepsLinkToDeadLife, PoolBug::StreamsShareCredit];
+
 #[test]
 fn every_mistake_in_the_pool_is_found_within_three_seeds() {
-    assert_found(&names(&PoolBug::ALL));
+    let others: Vec<PoolBug> = PoolBug::IN_SCENARIOS.into_iter().filter(|bug| !LOSSES.contains(bug)).collect();
+    assert_found(&names(&others));
 }
 
 #[test]
 fn every_loss_between_living_processes_is_found_within_three_seeds() {
-    assert_found(&names(cluster_pool::planted::Loss::ALL));
+    assert_found(&names(&LOSSES));
 }
 
 #[test]

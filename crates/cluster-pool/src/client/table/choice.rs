@@ -21,7 +21,7 @@ use super::sources::LookUp;
 use super::{HostTable, Output};
 use crate::client::config::{AVOID_MAX, Policy, Rules};
 use crate::message::Channel;
-use crate::planted::Loss;
+use crate::planted::Bug;
 
 /// How long a call waits for a dial or a look-up if it could use another host's link. It also waits for at most a
 /// quarter of the time until its deadline.
@@ -187,7 +187,7 @@ impl HostTable {
                 host.forget_old_dial_error(now);
             }
         }
-        let waits_long = preferred.is_some() || self.rules.has(Loss::ClientAwaitsDeadHost);
+        let waits_long = preferred.is_some() || self.rules.has(Bug::ClientAwaitsDeadHost);
         let time_left = time_left.unwrap_or(Duration::MAX);
         let short_wait = WAIT_MAX.min(time_left / 4);
         let awaits_look_up = has_begun_look_up && !has_look_up_failed && self.members.is_none();
@@ -267,7 +267,7 @@ impl HostTable {
         // A call that passes over a full host has had its turn. A second one would skew round robin.
         self.choices += u64::from(search.full.is_empty());
         let nth = |number: u64| best[(number % count) as usize];
-        if rank.is_avoided && self.rules.has(Loss::ClientLoadsOneHost) {
+        if rank.is_avoided && self.rules.has(Bug::ClientLoadsOneHost) {
             return best.iter().copied().min_by_key(|index| hosts[*index].health.avoided_for(now));
         }
         if count == 1 || self.rules.policy == Policy::RoundRobin {
