@@ -35,7 +35,7 @@ use crate::flow::read_budget::STALL_TIMEOUT;
 use crate::flow::stalls::{REPORT_AFTER, StallKind};
 use crate::handler::context::{self, Work};
 use crate::message::{Message, NotSent, Outcome, Priority, Ticket, compression};
-use crate::planted::{Bug};
+use crate::planted::Bug;
 use crate::sync::any_executor::anywhere;
 
 impl Peer {
