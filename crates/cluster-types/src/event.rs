@@ -207,14 +207,7 @@ pub enum EventKind {
 
 impl EventKind {
     /// The names of all kinds.
-    pub const NAMES: &[&str] = &{
-        let mut names = ["isolated"; Self::WORDS.len() + 1];
-        names.split_at_mut(Self::WORDS.len()).0.copy_from_slice(&Self::WORDS);
-        names
-    };
-
-    /// The names of the first twenty kinds. [`NAMES`](Self::NAMES) has all.
-    pub const WORDS: [&str; 20] = [
+    pub const NAMES: &[&str] = &[
         "joined",
         "alive",
         "suspected",
@@ -235,6 +228,7 @@ impl EventKind {
         "feature_on",
         "feature_off",
         "join_failed",
+        "isolated",
     ];
 
     /// The name used in JSON lines, logs and metrics.
