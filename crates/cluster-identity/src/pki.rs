@@ -170,7 +170,7 @@ impl Pki {
     pub fn load_or_issue(&self, holder: impl Into<Role>, unix_s: u64) -> Result<Credentials, PkiError> {
         let (credentials, obstacle) = self.load_or_try_to_issue(&holder.into(), unix_s)?;
         if let Some(error) = obstacle.map(|error| crate::in_words(&error)) {
-            tracing::warn!(target: "cluster_pool::identity::pki", %error, "cannot issue a new certificate: using the existing one");
+            tracing::warn!(%error, "cannot issue a new certificate: using the existing one");
         }
         Ok(credentials)
     }

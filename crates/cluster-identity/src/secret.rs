@@ -65,7 +65,7 @@ impl NodeSecret {
     pub fn kept_in_or_new(path: &Path) -> Result<Self, PkiError> {
         match Self::kept_in(path) {
             Err(PkiError::File { source, .. }) if !path.exists() => {
-                tracing::debug!(target: "cluster_pool::identity::secret", path = %path.display(), reason = %source, "the secret cannot be stored: peers will take longer to notice a restart");
+                tracing::debug!(path = %path.display(), reason = %source, "the secret cannot be stored: peers will take longer to notice a restart");
                 Self::generate()
             }
             other => other,

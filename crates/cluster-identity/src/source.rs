@@ -70,7 +70,7 @@ impl CredentialsSource for PkiSource {
         let obstacle = obstacle.map(|error| in_words(&error));
         let mut last_warning = self.last_warning.lock();
         if let Some(reason) = obstacle.as_ref().filter(|reason| last_warning.as_ref() != Some(reason)) {
-            tracing::warn!(target: "cluster_pool::identity::source", %reason, "the authority's key is present, but issuing a new certificate failed: using the existing one");
+            tracing::warn!(%reason, "the authority's key is present, but issuing a new certificate failed: using the existing one");
         }
         *last_warning = obstacle;
         Ok(credentials)

@@ -232,7 +232,7 @@ impl QuicTransport {
         self.tasks.spawn(Box::pin(async move {
             let Ok((stream, from)) = tunnels::greet(stream).await else { return };
             let Some(mut tunnel) = tunnels.open_for(own, from) else {
-                return tracing::warn!(target: "cluster_pool::quic", %from, "too many peers are connecting over TCP: rejected one");
+                return tracing::warn!(%from, "too many peers are connecting over TCP: rejected one");
             };
             let addr = tunnel.addr();
             let ended = tokio::select! {
@@ -241,7 +241,7 @@ impl QuicTransport {
                 () = common.wait_unused(addr) => Ok(()),
                 ended = tunnel.run(stream) => ended,
             };
-            tracing::debug!(target: "cluster_pool::quic", %from, ?ended, "a peer's packets no longer arrive over TCP");
+            tracing::debug!(%from, ?ended, "a peer's packets no longer arrive over TCP");
         }));
     }
 }
@@ -397,7 +397,7 @@ impl Transport for QuicTransport {
         let left = self.tasks.end();
         // One of them is the endpoint's own task.
         if left > 1 {
-            tracing::debug!(target: "cluster_pool::quic", left = left - 1, "connections that did not end by themselves were dropped");
+            tracing::debug!(left = left - 1, "connections that did not end by themselves were dropped");
         }
         if let Some(receiver) = &self.receiver {
             receiver.socket.release();

@@ -292,7 +292,7 @@ impl Connection for QuicConnection {
             Ok(()) => self.note_dropped(u64::from(crowded)),
             Err(SendDatagramError::ConnectionLost(e)) => return Err(self.error(e)),
             Err(dropped) => {
-                tracing::debug!(target: "cluster_pool::quic::connection", peer = %self.shown.identity(), reason = %dropped, "datagram dropped");
+                tracing::debug!(peer = %self.shown.identity(), reason = %dropped, "datagram dropped");
                 self.note_dropped(1);
             }
         }

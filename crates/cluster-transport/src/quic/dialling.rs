@@ -99,7 +99,7 @@ impl QuicTransport {
             // The usual way was only slow, and is nearly there.
             tokio::time::sleep(detour::LATE).await;
         } else if self.detours.note(to.0) {
-            tracing::warn!(target: "cluster_pool::quic::dialling", addr = %to.0, port = self.local_addr.port(), "the peer's replies reach another local port but not this node's: a NAT mapping is stale, or one of several paths is dead");
+            tracing::warn!(addr = %to.0, port = self.local_addr.port(), "the peer's replies reach another local port but not this node's: a NAT mapping is stale, or one of several paths is dead");
         }
         Ok(dialled)
     }
@@ -116,7 +116,7 @@ impl QuicTransport {
         if !socket.tunnels().carry(addr) {
             let connected = async {
                 tunnels::connect(own.ip(), addr).await.map_err(|e| {
-                    tracing::debug!(target: "cluster_pool::quic::dialling", %addr, error = %e, "cannot send packets over TCP");
+                    tracing::debug!(%addr, error = %e, "cannot send packets over TCP");
                     ConnectError::NoAnswer { addr }
                 })
             };
@@ -130,7 +130,7 @@ impl QuicTransport {
             if let Some(mut tunnel) = socket.tunnels().open(own, addr) {
                 let is_forced = usual.is_none();
                 if !is_forced {
-                    tracing::warn!(target: "cluster_pool::quic::dialling", %addr, "UDP does not get through to the peer: packets go over TCP until it does");
+                    tracing::warn!(%addr, "UDP does not get through to the peer: packets go over TCP until it does");
                 }
                 self.tasks.spawn(Box::pin(async move {
                     let passes = async {
@@ -140,7 +140,7 @@ impl QuicTransport {
                         inquiry::passes(own.ip(), addr).await;
                     };
                     let ended = tunnel.run_until(own.ip(), stream, passes).await;
-                    tracing::debug!(target: "cluster_pool::quic::dialling", %addr, ?ended, "packets no longer go over TCP");
+                    tracing::debug!(%addr, ?ended, "packets no longer go over TCP");
                 }));
             }
         }

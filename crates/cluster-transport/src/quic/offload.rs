@@ -116,7 +116,7 @@ impl Offload {
         } else if sample.retry_at.is_none() && sample.is_overdue(sent, self.rtt) {
             let pause = self.pause.map_or(PAUSE_MIN, |pause| (pause * PAUSE_GROWTH).min(PAUSE_MAX));
             (sample.retry_at, self.pause) = (Some(now + pause), Some(pause));
-            tracing::debug!(target: "cluster_pool::quic::offload", ?pause, "a batch was lost: `segmentation_offload` pauses on its connection");
+            tracing::debug!(?pause, "a batch was lost: `segmentation_offload` pauses on its connection");
         }
     }
 }

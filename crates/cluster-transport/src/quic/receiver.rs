@@ -27,7 +27,7 @@ impl Receiver {
                 .unwrap_or_else(|_panic| Err(io::Error::other("that runtime has no I/O: build it with `enable_all`")))
             {
                 Ok(()) => task.move_to(spawner),
-                Err(error) => tracing::warn!(target: "cluster_pool::quic::receiver", %error, "packets are received on the node's own thread, which costs more"),
+                Err(error) => tracing::warn!(%error, "packets are received on the node's own thread, which costs more"),
             }
         }));
     }

@@ -187,7 +187,7 @@ impl NodeSocket {
         if is_refusal(error) {
             self.note_refused(to);
         }
-        tracing::debug!(target: "cluster_pool::quic::socket", %to, %error, "packet not sent");
+        tracing::debug!(%to, %error, "packet not sent");
     }
 
     /// Starts to watch whether any packet comes from an address.
@@ -299,7 +299,7 @@ impl NodeSocket {
                     // every connection.
                     Err(error) => {
                         self.stats.recv_errors.fetch_add(1, Ordering::Relaxed);
-                        tracing::warn!(target: "cluster_pool::quic::socket", %error, "the socket cannot be read on another runtime");
+                        tracing::warn!(%error, "the socket cannot be read on another runtime");
                         Poll::Pending
                     }
                 };
@@ -312,7 +312,7 @@ impl NodeSocket {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                 Err(e) => {
                     self.stats.recv_errors.fetch_add(1, Ordering::Relaxed);
-                    tracing::debug!(target: "cluster_pool::quic::socket", error = %e, "reading packets failed");
+                    tracing::debug!(error = %e, "reading packets failed");
                 }
             }
         }

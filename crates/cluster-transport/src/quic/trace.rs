@@ -17,7 +17,7 @@ impl QuicConfig {
         match begin(dir, what) {
             Ok(stream) => drop(transport.qlog_stream(stream)),
             Err(error) => {
-                tracing::warn!(target: "cluster_pool::quic::trace", dir = %dir.display(), %error, "a connection is not traced")
+                tracing::warn!(dir = %dir.display(), %error, "a connection is not traced")
             }
         }
     }

@@ -51,7 +51,6 @@ pub(super) fn ask_for(socket: &UdpSocket, bytes: usize) -> Small {
         static SAID: Once = Once::new();
         SAID.call_once(|| {
             tracing::warn!(
-                target: "cluster_pool::quic::socket::buffers",
                 granted = receive,
                 wanted = bytes,
                 "the system allows a receive buffer that is too small for a burst of packets: raise net.core.rmem_max"

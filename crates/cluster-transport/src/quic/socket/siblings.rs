@@ -57,7 +57,7 @@ impl Siblings {
         let open = match system::share_port(first, addr) {
             Ok(()) => Some(Open { runtime: Handle::current(), owned: Vec::new(), spare: None, failed_at: None }),
             Err(error) => {
-                tracing::debug!(target: "cluster_pool::quic::socket", %error, "all connections share one send buffer");
+                tracing::debug!(%error, "all connections share one send buffer");
                 None
             }
         };

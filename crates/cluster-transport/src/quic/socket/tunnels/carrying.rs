@@ -135,14 +135,14 @@ impl Tunnel {
                     continue;
                 }
                 () = &mut passes => {
-                    tracing::info!(target: "cluster_pool::quic::socket::tunnels::carrying", %addr, "UDP gets through again");
+                    tracing::info!(%addr, "UDP gets through again");
                     self.packets.close();
                     self.all.leave(self.addr);
                     // The other side may still send packets here.
                     return read.await;
                 }
-                ended = send(&mut self.packets, write, &self.liveness) => tracing::debug!(target: "cluster_pool::quic::socket::tunnels::carrying", %addr, ?ended, "a connection that carried packets has ended"),
-                ended = &mut read => tracing::debug!(target: "cluster_pool::quic::socket::tunnels::carrying", %addr, ?ended, "a connection that carried packets has ended"),
+                ended = send(&mut self.packets, write, &self.liveness) => tracing::debug!(%addr, ?ended, "a connection that carried packets has ended"),
+                ended = &mut read => tracing::debug!(%addr, ?ended, "a connection that carried packets has ended"),
             }
             streams = reconnected(own, addr).await;
         }
