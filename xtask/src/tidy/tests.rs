@@ -104,18 +104,21 @@ fn a_planted_file_without_a_header_is_found_and_a_long_one_passes() {
 #[test]
 fn a_planted_snapshot_of_nobody_or_without_a_review_is_found() {
     let found = findings(|at| {
-        let dir = at("crates/cluster-pool/src/wire/hello/snapshots");
-        let good = dir.join("cluster_pool__wire__hello__tests__golden_bytes.snap");
+        let dir = at("crates/cluster-types/src/member/snapshots");
+        let good = dir.join("cluster_types__member__tests__state_transition_precedence.snap");
         let text = fs::read_to_string(&good).unwrap();
-        fs::write(dir.join("cluster_pool__wire__hello__tests__gone.snap"), &text).unwrap();
-        fs::write(dir.join("cluster_pool__wire__hello__tests__golden_bytes-2.snap"), &text).unwrap();
-        fs::write(dir.join("cluster_pool__wire__hello__tests__golden_bytes.snap.new"), &text).unwrap();
-        fs::create_dir_all(at("crates/cluster-pool/snapshots")).unwrap();
-        fs::write(at("crates/cluster-pool/snapshots/cluster_pool__wire__hello__tests__golden_bytes.snap"), text)
-            .unwrap();
+        fs::write(dir.join("cluster_types__member__tests__gone.snap"), &text).unwrap();
+        fs::write(dir.join("cluster_types__member__tests__state_transition_precedence-2.snap"), &text).unwrap();
+        fs::write(dir.join("cluster_types__member__tests__state_transition_precedence.snap.new"), &text).unwrap();
+        fs::create_dir_all(at("crates/cluster-types/snapshots")).unwrap();
+        fs::write(
+            at("crates/cluster-types/snapshots/cluster_types__member__tests__state_transition_precedence.snap"),
+            text,
+        )
+        .unwrap();
     });
     assert_eq!(found.len(), 4, "{found:?}");
-    assert!(found.iter().any(|f| f.contains("golden_bytes-2.snap matches no test in")), "it has one: {found:?}");
+    assert!(found.iter().any(|f| f.contains("precedence-2.snap matches no test in")), "it has one: {found:?}");
     assert!(found.iter().any(|f| f.contains("gone.snap matches no test in")), "{found:?}");
     assert!(found.iter().any(|f| f.contains("snap.new waits for a review")), "{found:?}");
     assert!(found.iter().any(|f| f.contains("which looks for it elsewhere")), "{found:?}");
