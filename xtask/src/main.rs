@@ -34,6 +34,7 @@ mod roll;
 mod shell;
 mod sim;
 mod slowest_tests;
+mod suite_task;
 mod suites;
 mod tests;
 mod tidy;
@@ -63,7 +64,7 @@ fn main() -> ExitCode {
         Task::Book => book::run(&root),
         Task::Release { checks } => release::run_all(&root, &checks),
         Task::Check { since } => check::run(&root, since.as_deref()),
-        Task::Suite { suites, options } => suites::run(&root, &suites, &options),
+        Task::Suite { suites, options } => suite_task::run(&root, &suites, &options),
         Task::Ci(args) => ci::gate(&root, &args),
     };
     match outcome {

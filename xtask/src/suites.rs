@@ -1,11 +1,8 @@
 //! The named suites, which hold what takes too long for the gate.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
-use clap::{Parser, ValueEnum};
-
-use crate::{Outcome, campaigns, ci, coverage, databases, docker, drift, idle, kubernetes, roll, tests};
+use clap::ValueEnum;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Suite {
@@ -47,31 +44,6 @@ pub(crate) enum Suite {
     Coverage,
 }
 
-pub(crate) fn run(root: &Path, suites: &[Suite], options: &[String]) -> Outcome {
-    ci::set_variables()?;
-    match (suites, options) {
-        (_, []) => {
-            let mut outcomes = vec![ci::suites(root, suites)];
-            for suite in suites {
-                outcomes.push(suite.run_beyond_steps(root));
-            }
-            ci::all(outcomes)
-        }
-        ([Suite::Roll], _) => roll::run(root, parse(options)),
-        ([Suite::Docker], _) => docker::run(root, &parse(options)),
-        ([Suite::Kubernetes], _) => kubernetes::run(root, options),
-        ([Suite::Databases], _) => databases::run(root, &parse(options)),
-        ([Suite::Idle], _) => idle::run(root, parse(options)),
-        ([Suite::Coverage], _) => coverage::run(root, &parse(options)),
-        _ => Err("options need a single suite: roll, docker, kubernetes, databases, idle or coverage".into()),
-    }
-}
-
-/// Ends the program for `--help` and for a mistake, as the parser of the whole command line does.
-fn parse<T: Parser>(options: &[String]) -> T {
-    T::parse_from(["cargo xtask suite NAME --"].into_iter().chain(options.iter().map(String::as_str)))
-}
-
 impl Suite {
     /// The packages whose campaigns and full-size tests it runs.
     const fn packages(self) -> &'static [&'static str] {
@@ -81,30 +53,6 @@ impl Suite {
             Self::Durable => &["cluster-durable", "cluster-shards", "counter", "durable-campaigns", "wallet"],
             Self::Raft => &["cluster-raft", "raft_kv"],
             _ => &[],
-        }
-    }
-
-    /// Runs a suite on request. The others consist of steps of `cargo xtask ci --all`.
-    fn run_beyond_steps(self, root: &Path) -> Outcome {
-        match self {
-            Self::Databases => databases::run(root, &parse(&[])),
-            Self::Openapi => tests::openapi(root),
-            Self::Clients => tests::clients(root),
-            Self::Drift => drift::run(root),
-            Self::Fresh => campaigns::fresh(root),
-            Self::Idle => idle::run(root, parse(&[])),
-            Self::AwsLcRs => tests::crypto(root, "aws-lc-rs"),
-            Self::Fips => tests::crypto(root, "fips"),
-            Self::Coverage => coverage::run(root, &parse(&[])),
-            Self::Membership
-            | Self::Links
-            | Self::Durable
-            | Self::Processes
-            | Self::Raft
-            | Self::Rivals
-            | Self::Roll
-            | Self::Docker
-            | Self::Kubernetes => Ok(()),
         }
     }
 }
