@@ -14,10 +14,10 @@ use openraft::{LogIdOptionExt, Raft, RaftTypeConfig};
 use tokio::sync::Notify;
 
 use crate::RaftId;
-use crate::failed::Failed;
+use crate::failed::{Failed, Unreadable};
 use crate::group::Group;
 use crate::mandate::Handovers;
-use crate::wire::{self, Appended, Asked, Unreadable};
+use crate::wire::{self, Appended, Asked};
 
 /// How long an append waits for those before it. Raft then refuses it, and the leader sends it again.
 const OVERTAKEN_MAX: Duration = Duration::from_secs(1);

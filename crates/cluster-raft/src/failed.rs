@@ -6,7 +6,6 @@ use cluster_manager::{MessageError, PeerError};
 use crate::RaftId;
 use crate::encoding::FormatError;
 use crate::hearing::Unheard;
-use crate::wire::Unreadable;
 
 /// How a member begins its refusal of a request that it cannot read. The sender goes by these words.
 const UNDECODABLE: &str = "its message cannot be decoded";
@@ -32,6 +31,29 @@ pub(crate) enum Failed {
     Types(Box<Self>),
     #[error("its Raft has stopped: {0}")]
     Stopped(String),
+}
+
+/// Why a message cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unreadable {
+    #[error("it is empty")]
+    Empty,
+    #[error("unknown request kind {0}: the sender runs a newer version")]
+    UnknownKind(u8),
+    #[error("it is damaged, or uses a different type configuration: {0}")]
+    Damaged(FormatError),
+    #[error("it wants a snapshot of {len} bytes from byte {start} on")]
+    Beyond { start: u64, len: u64 },
+    #[error("the received snapshot does not match what was sent; restarting the transfer")]
+    Changed,
+    #[error("{speaker} claims to be another member")]
+    NotItsVote { speaker: RaftId },
+}
+
+impl From<FormatError> for Unreadable {
+    fn from(error: FormatError) -> Self {
+        Self::Damaged(error)
+    }
 }
 
 impl From<std::io::Error> for Failed {

@@ -20,9 +20,9 @@ use tokio::time::Instant;
 
 use crate::asking::APPEND_TIMEOUT;
 use crate::encoding::{Choice, FormatError};
-use crate::failed::Failed;
+use crate::failed::{Failed, Unreadable};
 use crate::member::Member;
-use crate::wire::{self, Appended, Unreadable};
+use crate::wire::{self, Appended};
 use crate::{RaftId, in_flight};
 
 /// Appends in flight to one member: a quarter of the requests that a peer has in flight by default.

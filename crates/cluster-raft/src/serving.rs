@@ -19,11 +19,11 @@ use tokio::io::AsyncReadExt;
 
 use crate::answering::Answering;
 use crate::encoding::Format;
-use crate::failed::Failed;
+use crate::failed::{Failed, Unreadable};
 use crate::group::Group;
 use crate::succession::{self, Departures};
 use crate::transfer::{self, Receiver};
-use crate::wire::{self, Unreadable};
+use crate::wire;
 use crate::{RaftId, SnapshotData};
 
 /// Serves the group's channel until the node ends. If the channel is taken, Raft is ended.

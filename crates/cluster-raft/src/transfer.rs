@@ -20,10 +20,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt, AsyncWrite, As
 use tokio::time::Instant;
 
 use crate::encoding::{Choice, Format};
-use crate::failed::Failed;
+use crate::failed::{Failed, Unreadable};
 use crate::fatal::Fatal;
 use crate::group::Group;
-use crate::wire::{self, Unreadable};
+use crate::wire;
 
 pub(crate) use receiving::Receiver;
 

@@ -35,7 +35,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::RaftId;
 use crate::encoding::{Format, FormatError};
-use crate::failed::Failed;
+use crate::failed::{Failed, Unreadable};
 use crate::fatal::Fatal;
 use crate::mandate::Mandate;
 
@@ -57,29 +57,6 @@ pub(crate) const SNAPSHOT_MESSAGE_PACK: u8 = 2;
 /// An append takes no more entries after this many bytes. The rest goes with the next one: on a slow link, one large
 /// append would take longer than the group waits for a sign of its leader.
 const APPEND_BYTES: usize = 1024 * 1024;
-
-/// Why a message cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Unreadable {
-    #[error("it is empty")]
-    Empty,
-    #[error("unknown request kind {0}: the sender runs a newer version")]
-    UnknownKind(u8),
-    #[error("it is damaged, or uses a different type configuration: {0}")]
-    Damaged(FormatError),
-    #[error("it wants a snapshot of {len} bytes from byte {start} on")]
-    Beyond { start: u64, len: u64 },
-    #[error("the received snapshot does not match what was sent; restarting the transfer")]
-    Changed,
-    #[error("{speaker} claims to be another member")]
-    NotItsVote { speaker: RaftId },
-}
-
-impl From<FormatError> for Unreadable {
-    fn from(error: FormatError) -> Self {
-        Self::Damaged(error)
-    }
-}
 
 /// A node whose Raft has stopped refuses the request. Only a member of 0.9.0 on openraft 0.9 sends the error instead.
 type Reply<T> = Result<T, Unanswered>;

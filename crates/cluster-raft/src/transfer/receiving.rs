@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
 use super::{Begin, End, FRAME_MAX, Offer, PIECE, SnapshotData, read_frame, write_frame};
 use crate::encoding::Format;
-use crate::failed::Failed;
+use crate::failed::{Failed, Unreadable};
 use crate::fatal::Fatal;
 use crate::traffic::Traffic;
 use crate::{RaftId, wire};
@@ -67,9 +67,9 @@ impl<D: SnapshotData> Receiver<D> {
         speaker: RaftId,
     ) -> Result<(), Failed> {
         let Offer::<VoteOf<C>, SnapshotMetaOf<C>> { vote, meta, len } =
-            format.read(&read_frame(stream, FRAME_MAX).await?).map_err(wire::Unreadable::from)?;
+            format.read(&read_frame(stream, FRAME_MAX).await?).map_err(Unreadable::from)?;
         if wire::chosen::<C>(&vote) != speaker {
-            return Err(wire::Unreadable::NotItsVote { speaker }.into());
+            return Err(Unreadable::NotItsVote { speaker }.into());
         }
         let held = raft.server_metrics().borrow_watched().vote.clone();
         if RaftVote::partial_cmp(&held, &vote).is_some_and(std::cmp::Ordering::is_gt) {

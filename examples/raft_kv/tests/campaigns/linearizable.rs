@@ -213,7 +213,7 @@ fn reads_straight_after_a_power_cut_are_up_to_date() {
 }
 
 #[test]
-fn a_read_before_the_node_has_recovered_is_found() {
+fn a_stale_read_after_a_power_cut_is_found() {
     let how = found(&reads_after_power_cuts(Planted::StaleReads).named("raft_kv too early").seeds(0..2));
     assert!(how.contains("it is one store"), "{how}");
 }
