@@ -39,7 +39,7 @@ pub use handler::context;
 pub use message::encoding;
 pub use wire::{frame, hello};
 #[doc(hidden)]
-pub use {flow::limiter, sync::any_executor as anywhere};
+pub use {flow::limiter, sync::any_executor};
 
 pub use bytes::Bytes;
 pub use cluster_failure as failure;

@@ -96,7 +96,7 @@ impl ShardMap {
             count: group.count,
             unowned: (0..group.count as u32).filter(|shard| !owned.contains(shard)).collect(),
             members: group.members.iter().map(Into::into).collect(),
-            diagnosis: group.diagnosis.iter().chain(causes).map(Into::into).collect(),
+            diagnosis: group.problems.iter().chain(causes).map(Into::into).collect(),
             key: key.map(place),
         }
     }
@@ -133,7 +133,7 @@ pub(super) async fn drain(
         let words = format!("{node} serves no shards: ask the server itself, with --admin or --remote");
         return Err(Refused::new(StatusCode::CONFLICT, words));
     }
-    let mut problems = groups.iter().flat_map(|group| &group.diagnosis);
+    let mut problems = groups.iter().flat_map(|group| &group.problems);
     if drained && let Some(mismatch) = problems.find(|problem| problem.kind == ProblemKind::SHARD_COUNT_MISMATCH) {
         return Err(Refused::new(StatusCode::CONFLICT, mismatch));
     }

@@ -15,7 +15,7 @@ pub(super) fn write(output: &mut impl Write, mut line: &[u8]) -> io::Result<()> 
         let step = if line.is_empty() { output.flush().map(|()| None) } else { output.write(line).map(Some) };
         match step {
             Ok(None) if has_warned => {
-                break tracing::warn!(target: "cluster::events::patient", "standard output can be written again");
+                break tracing::warn!("standard output can be written again");
             }
             Ok(None) => break,
             Ok(Some(written @ 1..)) => line = &line[written..],
@@ -28,7 +28,7 @@ pub(super) fn write(output: &mut impl Write, mut line: &[u8]) -> io::Result<()> 
                     |error: &io::Error| matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted);
                 if let Some(error) = failed.err().filter(|error| !has_warned && (!is_slow(error) || pause == PAUSE_MAX))
                 {
-                    tracing::warn!(target: "cluster::events::patient", %error, "standard output cannot be written: events wait, and `lagged` will say how many were missed");
+                    tracing::warn!(%error, "standard output cannot be written: events wait, and `lagged` will say how many were missed");
                     has_warned = true;
                 }
                 std::thread::park_timeout(pause);

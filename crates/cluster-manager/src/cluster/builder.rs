@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use cluster_gossip::keys::{KeyBatch, Writer};
-use cluster_pool::anywhere::anywhere;
+use cluster_pool::any_executor::anywhere;
 use cluster_pool::identity::{CredentialsSource, TokenSource, Validity};
 use cluster_pool::{
     Authority, Credentials, Identity, PkiError, Revocations, Router, RuntimeSpawner, Spawner, StreamServer,

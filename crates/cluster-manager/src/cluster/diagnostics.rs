@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_pool::anywhere::anywhere;
+use cluster_pool::any_executor::anywhere;
 use cluster_pool::identity::Renewal;
 use cluster_pool::{LinkClass, Peer};
 use cluster_types::{Event, EventKind, Evidence, NodeId, State};

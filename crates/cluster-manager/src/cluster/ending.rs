@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_gossip::swim::LeaveProgress;
-use cluster_pool::anywhere::anywhere;
+use cluster_pool::any_executor::anywhere;
 use cluster_pool::identity::Renewal;
 use tokio::sync::oneshot;
 use tokio::time::Instant as Moment;

@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use cluster_pool::anywhere::anywhere;
+use cluster_pool::any_executor::anywhere;
 use tokio::sync::oneshot;
 use tracing::Instrument;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_gossip::views::{ViewBatcher, ViewChange, ViewId};
-use cluster_pool::anywhere::anywhere;
+use cluster_pool::any_executor::anywhere;
 
 use super::member_changes::{MemberChange, MemberChanges};
 use super::{Cluster, MemberInfo};

@@ -25,7 +25,7 @@ fn an_overloaded_shard_answers_what_it_can_and_refuses_the_rest() {
         assert!(other.iter().all(|call| call.outcome.is_ok() && call.took < 20 * MS), "{other:?}");
         assert!(health.contains("shard 0: it refuses requests"), "{health}");
         bank.world.run_for(2 * P);
-        assert_eq!(bank.health(0).shards[0].problems, [""; 0]);
+        assert_eq!(bank.health(0).shards[0].problems, []);
     }
 }
 

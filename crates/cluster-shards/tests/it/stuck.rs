@@ -76,7 +76,7 @@ fn a_restarted_voter_does_not_doubt_the_owners() {
     fleet.world.run_for(S);
     for _ in 0..150 {
         fleet.world.run_for(100 * MS);
-        assert_eq!(fleet.health_at(1).shards[0].problems, [""; 0]);
+        assert_eq!(fleet.health_at(1).shards[0].problems, []);
     }
 }
 
@@ -90,7 +90,7 @@ fn health_names_a_shard_whose_handler_hangs_while_its_caller_waits() {
     let words = format!("shard {}: a request has run for over 6.3s", fleet.caller.shard_of("k"));
     assert!(health.shards[0].unowned == 1 && health.to_string().contains(&words), "{health}");
     fleet.world.run_for(2 * P);
-    assert_eq!(fleet.health().shards[0].problems, [""; 0]);
+    assert_eq!(fleet.health().shards[0].problems, []);
 }
 
 #[test]

@@ -129,7 +129,7 @@ impl Health {
             let announced = group.members.iter().filter_map(|member| member.problem.as_ref());
             let shown = Vec::from_iter(announced.filter(|error| unready.iter().any(|why| why.ends_with(*error))));
             let is_new = |problem: &&Problem| !shown.iter().any(|error| problem.text.ends_with(*error));
-            problems.extend(group.diagnosis.iter().filter(is_new).cloned());
+            problems.extend(group.problems.iter().filter(is_new).cloned());
         }
         problems
     }

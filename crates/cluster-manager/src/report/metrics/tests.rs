@@ -22,14 +22,7 @@ fn sources() -> Sources {
         is_drained: false,
         problem: None,
     }];
-    let shards = vec![ShardGroup {
-        name: "orders".into(),
-        count: 8,
-        unowned: 2,
-        members,
-        problems: Vec::new(),
-        diagnosis: Vec::new(),
-    }];
+    let shards = vec![ShardGroup { name: "orders".into(), count: 8, unowned: 2, members, problems: Vec::new() }];
     let quorum =
         Some(Quorum { in_force: "n1".parse().ok(), answering: vec!["n1".parse().unwrap()], ..Quorum::default() });
     let shard_stats =

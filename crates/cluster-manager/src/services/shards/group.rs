@@ -21,10 +21,8 @@ pub struct ShardGroup {
     pub unowned: usize,
     /// The members that serve it, by name.
     pub members: Vec<ShardMember>,
-    /// What is wrong, in words.
-    pub problems: Vec<String>,
-    /// The same with their kinds.
-    pub diagnosis: Vec<Problem>,
+    /// What is wrong.
+    pub problems: Vec<Problem>,
 }
 
 /// One member's part in a [`ShardGroup`].
@@ -58,8 +56,7 @@ impl ShardGroup {
         let problem =
             Kind::SHARDS_UNSERVED.with(format!("no member serves the group {name:?}: start one of its servers"));
         let count = *count as usize;
-        let problems = vec![problem.to_string()];
-        Self { name: name.clone(), count, unowned: count, members: Vec::new(), problems, diagnosis: vec![problem] }
+        Self { name: name.clone(), count, unowned: count, members: Vec::new(), problems: vec![problem] }
     }
 
     /// The part of one member.
@@ -149,7 +146,6 @@ fn group(name: String, all: &[(NodeId, Announcement)], drained: &[NodeId], has_v
         is_drained: drained.contains(node),
         problem: said.problem.clone(),
     };
-    let diagnosis = Vec::from_iter([disagreement, lack, failure].into_iter().flatten());
-    let problems = diagnosis.iter().map(Problem::to_string).collect();
-    Some(ShardGroup { name, count, unowned, members: all.iter().map(member).collect(), problems, diagnosis })
+    let problems = [disagreement, lack, failure].into_iter().flatten().collect();
+    Some(ShardGroup { name, count, unowned, members: all.iter().map(member).collect(), problems })
 }
