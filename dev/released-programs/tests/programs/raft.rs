@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_manager::{Authority, Channel, Cluster};
 use cluster_raft::RaftId;
-use cluster_raft::v0_10::{RaftBuilder, RaftNode};
+use cluster_raft::{RaftBuilder, RaftNode};
 use openraft::ReadPolicy;
 use raft_kv::change::{Batch, Change, LogTypes, Nothing, Ticket, Write};
 use raft_kv::store::{Machine, Store};
