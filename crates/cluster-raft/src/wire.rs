@@ -22,7 +22,7 @@
 #![deny(clippy::cast_possible_truncation)]
 
 #[cfg(test)]
-mod released;
+mod tests;
 
 use bytes::Bytes;
 use openraft::alias::{LogIdOf, VoteOf};
