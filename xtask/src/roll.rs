@@ -22,29 +22,50 @@ pub(crate) struct Options {
 
 /// One run of cargo in a release's files.
 struct Build {
-    release: Release,
+    /// A script that changes those files first.
+    edit: Option<&'static str>,
     workspace: &'static str,
     args: &'static str,
-    /// What it leaves in cargo's folder `debug`.
-    programs: &'static [&'static str],
+    /// What it leaves in cargo's folder `debug`, and the name under which the tests look for it.
+    programs: &'static [(&'static str, &'static str)],
 }
 
-const BUILDS: [Build; 3] = [
+const OF_LAST: [Build; 3] = [
     Build {
-        release: LAST,
+        edit: None,
         workspace: ".",
         args: "-p cluster-agent -p wallet -p cluster-durable -p raft_kv --bins --example shard_server --example streamer \
                --features cluster-agent/process-tests,cluster-durable/tool",
-        programs: &["cluster", "wallet", "cluster-durable", "raft_kv", "examples/shard_server", "examples/streamer"],
+        programs: &[
+            ("cluster", "cluster"),
+            ("wallet", "wallet"),
+            ("cluster-durable", "cluster-durable"),
+            ("raft_kv", "raft_kv"),
+            ("examples/shard_server", "shard_server"),
+            ("examples/streamer", "streamer"),
+        ],
     },
-    Build { release: LAST, workspace: "stable", args: "-p raft_kv_stable --bins", programs: &["raft_kv_stable"] },
     Build {
-        release: REFUSED,
-        workspace: ".",
-        args: "-p cluster-agent -p wallet --bins",
-        programs: &["cluster", "wallet"],
+        edit: None,
+        workspace: "stable",
+        args: "-p raft_kv_stable --bins",
+        programs: &[("raft_kv_stable", "raft_kv_stable")],
+    },
+    // The release's library also has a node on openraft 0.9, which none of its programs runs.
+    Build {
+        edit: Some("sed -i s/Replica/Node/g examples/raft_kv/src/cli/serve.rs examples/raft_kv/src/cli/http.rs"),
+        workspace: "stable",
+        args: "-p raft_kv_stable --bins",
+        programs: &[("raft_kv_stable", "raft_kv_openraft_0_9")],
     },
 ];
+
+const OF_REFUSED: [Build; 1] = [Build {
+    edit: None,
+    workspace: ".",
+    args: "-p cluster-agent -p wallet --bins",
+    programs: &[("cluster", "cluster"), ("wallet", "wallet")],
+}];
 
 pub(crate) fn run(root: &Path, Options { filter, keep, random }: Options) -> Outcome {
     // A check that is skipped must not pass.
@@ -52,33 +73,34 @@ pub(crate) fn run(root: &Path, Options { filter, keep, random }: Options) -> Out
         return Err(obstacle);
     }
     let releases = crate::target(root).join("releases");
-    for build in &BUILDS {
-        build.run(root, &releases)?;
-    }
+    build(root, &releases, &LAST, &OF_LAST)?;
+    build(root, &releases, &REFUSED, &OF_REFUSED)?;
     let args = IntegrationArgs { filter, keep, random, debug: true, releases: Some(releases), ..Default::default() };
     integration::run(root, &args)
 }
 
-impl Build {
-    /// Leaves its programs in a directory with the release's name, unless they are there.
-    fn run(&self, root: &Path, releases: &Path) -> Outcome {
-        let dir = releases.join(self.release.name);
-        let failed = |error| format!("{}: {error}", dir.display());
-        let copy_of = |program: &str| dir.join(program.trim_start_matches("examples/"));
-        if self.programs.iter().all(|program| copy_of(program).exists()) {
-            return Ok(());
-        }
-        let source = releases.join("source");
-        self.release.extract(root, &source)?;
-        // The builds share most of their dependencies.
-        let target = releases.join("target");
-        let mut args = vec!["build", "--quiet", "--locked", "--target-dir", shell::text_of(&target)?];
-        args.extend(self.args.split_whitespace());
-        shell::run(&source.join(self.workspace), "cargo", &args)?;
-        fs::create_dir_all(&dir).map_err(failed)?;
-        for program in self.programs {
-            fs::copy(target.join("debug").join(program), copy_of(program)).map_err(failed)?;
-        }
-        Ok(())
+/// Leaves the programs in a directory with the release's name, unless they are there.
+fn build(root: &Path, releases: &Path, release: &Release, builds: &[Build]) -> Outcome {
+    let dir = releases.join(release.name);
+    let failed = |error| format!("{}: {error}", dir.display());
+    if builds.iter().flat_map(|build| build.programs).all(|(_, name)| dir.join(name).exists()) {
+        return Ok(());
     }
+    let source = releases.join("source");
+    release.extract(root, &source)?;
+    fs::create_dir_all(&dir).map_err(failed)?;
+    // The builds share most of their dependencies.
+    let target = releases.join("target");
+    for build in builds {
+        if let Some(script) = build.edit {
+            shell::run(&source, "sh", &["-c", script])?;
+        }
+        let mut args = vec!["build", "--quiet", "--locked", "--target-dir", shell::text_of(&target)?];
+        args.extend(build.args.split_whitespace());
+        shell::run(&source.join(build.workspace), "cargo", &args)?;
+        for (built, name) in build.programs {
+            fs::copy(target.join("debug").join(built), dir.join(name)).map_err(failed)?;
+        }
+    }
+    Ok(())
 }
