@@ -36,17 +36,32 @@ pub(super) fn matches(name: &str, listing: &str) -> bool {
 fn items(json: &Path) -> Result<Vec<String>, Box<dyn Error>> {
     let mut json: Value = serde_json::from_slice(&fs::read(json)?)?;
     let index = json["index"].as_object_mut().ok_or("it has no index")?;
-    index.retain(|_, item| !docs::is_hidden(item) && !says_nothing(&item["inner"]["impl"]));
-    // The trait itself declares these functions.
-    let trait_impls = index.values().map(|item| &item["inner"]["impl"]).filter(|inner| !inner["trait"].is_null());
-    let members: HashSet<String> =
-        trait_impls.filter_map(|inner| inner["items"].as_array()).flatten().map(Value::to_string).collect();
-    index.retain(|id, item| !members.contains(id) || item["inner"]["function"].is_null());
+    index.retain(|_, item| !docs::is_hidden(item) && !is_of_mockall(item) && !says_nothing(&item["inner"]["impl"]));
 
     let shown = tempfile::NamedTempFile::new()?;
     fs::write(&shown, json.to_string())?;
     let api = public_api::Builder::from_rustdoc_json(shown.path()).omit_blanket_impls(true).build()?;
-    Ok(api.items().map(|item| format!("{item}{}", remark(&json["index"][item.id().0.to_string()]["inner"]))).collect())
+    let inner = |id: u32| &json["index"][id.to_string()]["inner"];
+    let mut lines = Vec::new();
+    let mut seen = HashSet::new();
+    for item in api.items() {
+        let implements_trait = item.parent_id().is_some_and(|parent| !inner(parent.0)["impl"]["trait"].is_null());
+        // The trait itself declares such a function.
+        if implements_trait && !inner(item.id().0)["function"].is_null() {
+            continue;
+        }
+        let line = format!("{item}{}", remark(inner(item.id().0)));
+        // The members of a type come again under each of its paths.
+        if seen.insert(line.clone()) {
+            lines.push(line);
+        }
+    }
+    Ok(lines)
+}
+
+/// mockall's types of expectations follow from the trait, and would be a tenth of all lines.
+fn is_of_mockall(item: &Value) -> bool {
+    item["name"].as_str().is_some_and(|name| name.starts_with("__mock_"))
 }
 
 /// What a program can rely on, although `public-api` does not print it.
