@@ -95,7 +95,7 @@ impl Cluster {
     /// it takes.
     ///
     /// The first election needs every voter, and a voter grants nothing for one failure timeout after its start.
-    /// [`health`](Self::health) says which voters are missing, too old or have another roster. `docs/dev/leases.md` lists
+    /// [`health`](Self::health) says which voters are missing or have another roster. `docs/dev/leases.md` lists
     /// the assumptions.
     ///
     /// After all voters have restarted without state files, the next election needs every voter too. A change of roster
