@@ -1,7 +1,8 @@
 //! A snapshot of which processes this node reaches directly.
 //!
-//! A path works if membership has the process as alive, unless a probe of this node's own has failed. Processes are
-//! told apart by their *life*, the id of one run, because a name can be used again.
+//! A path works if membership has the process as alive, unless a probe of this node's own has failed, or the process is
+//! too old for a link. Processes are told apart by their *life*, the id of one run, because a name can
+//! be used again.
 
 use std::collections::BTreeMap;
 
@@ -77,9 +78,12 @@ pub(super) struct Paths(BTreeMap<u64, Path>);
 
 impl Paths {
     pub(super) fn now(cluster: &Cluster, suspects: &BTreeMap<NodeId, Suspicion>) -> Self {
+        // A node of 0.9.0 answers for an older one in indirect probes, so membership may never suspect that one.
+        let too_old = cluster.too_old_nodes();
         let path = |member: cluster_manager::MemberInfo| {
             let suspicion = suspects.get(&member.node).filter(|it| it.life == member.life.get());
-            let works = member.state == State::Alive && !suspicion.is_some_and(Suspicion::is_broken);
+            let is_broken = suspicion.is_some_and(Suspicion::is_broken) || too_old.contains(&member.node);
+            let works = member.state == State::Alive && !is_broken;
             (member.life.get(), if works { Path::Works } else { Path::Broken })
         };
         Self(cluster.members().into_iter().map(path).collect())

@@ -41,7 +41,7 @@ async fn a_replica_beside_one_of_0_8_0_waits_names_the_way_up_and_harms_nothing(
     assert!(deposit(&new, 1).await.ends_with(r#""balance":508}"#));
 }
 
-/// The replica of 0.9.0 gossips the old one as alive, so the new one may serve until its own probes have failed.
+/// The replica of 0.9.0 gossips the old one as alive, so only the refusal tells the new one that they cannot talk.
 #[tokio::test]
 #[ignore = "needs the released programs: cargo xtask suite roll"]
 async fn a_replica_that_joins_through_0_9_0_gives_way_to_one_of_0_8_0_and_names_it() {
