@@ -25,7 +25,8 @@ pub(crate) fn run(root: &Path) -> Outcome {
         let name = crate_name(package);
         let faults = front_page::check(docs.root(&name).map_or("", Item::docs), features(package));
         findings.extend(faults.iter().map(|fault| format!("the front page of {name} {fault}")));
-        let listing = snapshot::listing(&json.join(format!("{name}.json")), features(package))?;
+        let shown_elsewhere = hidden::shown_elsewhere(&docs, &name);
+        let listing = snapshot::listing(&json.join(format!("{name}.json")), &shown_elsewhere, features(package))?;
         if !snapshot::matches(&name, &listing) {
             findings.push(format!("the public API of {name} differs from its snapshot"));
         }

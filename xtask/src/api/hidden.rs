@@ -29,6 +29,15 @@ pub(super) fn findings(docs: &Docs, programs: &[Example]) -> Result<BTreeSet<Str
     Ok(search.findings)
 }
 
+/// The items of a crate that only another crate shows, as its re-exports.
+pub(super) fn shown_elsewhere<'a>(docs: &'a Docs, name: &str) -> Vec<Item<'a>> {
+    let own = docs.root(name).map(|root| shown_by(docs, root)).unwrap_or_default();
+    let shown: HashSet<Item<'_>> = docs.roots().flat_map(|root| shown_by(docs, root).into_keys()).collect();
+    let mut items: Vec<_> = shown.into_iter().filter(|it| it.crate_name() == name && !own.contains_key(it)).collect();
+    items.sort_by_key(|item| item.name());
+    items
+}
+
 /// The items that have a page in a crate's docs, each with its shortest path.
 fn shown_by<'a>(docs: &'a Docs, root: Item<'a>) -> HashMap<Item<'a>, String> {
     let mut shown = HashMap::from([(root, root.name().to_owned())]);

@@ -46,7 +46,7 @@ fn run_rustdoc(fabric: &str, below: Option<&str>) -> TempDir {
 }
 
 fn listing(fabric: &str) -> String {
-    snapshot::listing(&run_rustdoc(fabric, None).path().join("doc/fabric.json"), ["fast"].into_iter()).unwrap()
+    snapshot::listing(&run_rustdoc(fabric, None).path().join("doc/fabric.json"), &[], ["fast"].into_iter()).unwrap()
 }
 
 fn listing_with(from: &str, to: &str) -> String {
@@ -74,6 +74,18 @@ fn a_change_that_can_break_a_program_changes_the_listing() {
     ] {
         assert_ne!(listing_with(from, to), before, "{from} -> {to}");
     }
+}
+
+#[test]
+fn a_hidden_item_is_listed_with_its_members_if_another_crate_shows_it() {
+    let below =
+        "#[doc(hidden)] pub mod keys { pub struct Batch; impl Batch { pub fn set(&self) {} } pub struct Store; }";
+    let dir = run_rustdoc("pub use below::keys::Batch;", Some(below));
+    let json = dir.path().join("doc");
+    let docs = Docs::read(&json, ["below", "fabric"].map(str::to_owned).into_iter()).unwrap();
+    let shown = hidden::shown_elsewhere(&docs, "below");
+    let listing = snapshot::listing(&json.join("below.json"), &shown, [].into_iter()).unwrap();
+    assert!(listing.contains("Batch::set(&self)") && !listing.contains("Store"), "{listing}");
 }
 
 #[test]
