@@ -38,7 +38,7 @@ use crate::handler::traits::{HandlerError, StreamHandler, stream_fn};
 use crate::link::LinkStream;
 use crate::message::encoding::Encoding;
 use crate::message::{Channel, Headers, means_unhandled};
-use crate::peer::Peer;
+use crate::peer::{Fate, Peer};
 use crate::router::{ChannelTaken, Router};
 use crate::sync::deadline::after;
 use crate::typed::{TypedRequest, bare_name_of, decode_named, encode_named, request_body};
@@ -368,7 +368,11 @@ impl ConnectionManager {
         retry: Retry,
         timeout: Duration,
     ) -> Result<R::Reply, RetryError<CallError>> {
-        let body = request_body(request).map_err(|e| RetryError::Operation { attempts: 1, source: e.into() })?;
+        let body = request_body(request).map_err(|e| RetryError::Operation {
+            attempts: 1,
+            earlier: Fate::NotSent,
+            source: e.into(),
+        })?;
         let asked = self.execute_needing(Need::Requests(R::CHANNEL), retry, |node| {
             let body = body.clone();
             async move { Ok(node.request(R::CHANNEL, body, timeout).await?.read::<R>()?) }

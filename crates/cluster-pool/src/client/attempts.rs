@@ -22,6 +22,7 @@ use super::health::CallOutcome;
 use super::retry::{MaybeUnsent, Retry};
 use super::table::HostId;
 use super::{Handle, Inner};
+use crate::peer::Fate;
 
 /// The list of tried hosts starts again at this length, which bounds the memory of a call that is retried without end.
 const TRIED_MAX: usize = 64;
@@ -41,6 +42,8 @@ pub(super) struct Attempts<'a> {
     delays: Option<Backoff>,
     /// The attempts begun so far.
     count: u32,
+    /// Whether an attempt that has ended may have had an effect.
+    earlier: Fate,
     /// The host of each operation that has failed, with repeats. The table prefers the hosts that occur least often.
     tried: Vec<HostId>,
 }
@@ -50,7 +53,19 @@ impl<'a> Attempts<'a> {
         let client = &*handle.inner;
         let number = client.account.lock().begin_call();
         let (max_retries, deadline) = (client.config.max_retries, handle.deadline());
-        Self { client, handle, retry, need, max_retries, deadline, number, delays: None, count: 0, tried: Vec::new() }
+        Self {
+            client,
+            handle,
+            retry,
+            need,
+            max_retries,
+            deadline,
+            number,
+            delays: None,
+            count: 0,
+            earlier: Fate::NotSent,
+            tried: Vec::new(),
+        }
     }
 
     pub(super) async fn run<T, E: MaybeUnsent, D: Future<Output = Result<T, E>>>(
@@ -88,15 +103,18 @@ impl<'a> Attempts<'a> {
 
     /// Begins attempts until one has a connection.
     async fn connect<E>(&mut self) -> Result<ManagedConnection, RetryError<E>> {
-        self.handle.check_has_time().map_err(|source| RetryError::NoConnection { attempts: 1, source })?;
+        let earlier = self.earlier;
+        self.handle.check_has_time().map_err(|source| RetryError::NoConnection { attempts: 1, earlier, source })?;
         loop {
             self.count = self.count.saturating_add(1);
             let (attempts, preferred) = (self.count, self.handle.options.preferred.as_ref());
             let retry_at = match self.client.connect(preferred, &self.tried, self.need, self.deadline).await {
                 Ok(connection) => return Ok(connection),
-                Err(source @ ClientError::Closed) => return Err(RetryError::NoConnection { attempts, source }),
+                Err(source @ ClientError::Closed) => {
+                    return Err(RetryError::NoConnection { attempts, earlier, source });
+                }
                 // If the deadline was the cause, `next_retry` finds no time left.
-                Err(source) => self.next_retry().ok_or(RetryError::NoConnection { attempts, source })?,
+                Err(source) => self.next_retry().ok_or(RetryError::NoConnection { attempts, earlier, source })?,
             };
             self.wait_for_retry(retry_at).await;
         }
@@ -125,7 +143,10 @@ impl<'a> Attempts<'a> {
             () = sleep_until_some(self.deadline) => return Err(RetryError::Deadline { attempts }),
             // The retry is paid for already, and has no delay. The host need not be added to `tried`, because the table
             // ranks it as departed, or avoids it.
-            () = self.until_host_departs(&connection) => return Ok(ControlFlow::Continue(tokio::time::Instant::now())),
+            () = self.until_host_departs(&connection) => {
+                self.earlier = Fate::MaybeDelivered;
+                return Ok(ControlFlow::Continue(tokio::time::Instant::now()));
+            }
         };
         let source = match result {
             Ok(done) => {
@@ -156,7 +177,11 @@ impl<'a> Attempts<'a> {
         // The budget is asked last, so that it pays only for a retry that is made. An attempt that found no handler was no
         // load, and during an upgrade most first attempts may end so.
         let retry_at = self.next_retry().filter(|_| may_repeat && (source.has_no_handler() || self.try_spend()));
-        retry_at.ok_or(RetryError::Operation { attempts: self.count, source })
+        let earlier = self.earlier;
+        if !source.is_unsent() {
+            self.earlier = Fate::MaybeDelivered;
+        }
+        retry_at.ok_or(RetryError::Operation { attempts: self.count, earlier, source })
     }
 
     /// Returns when the attempt is to be given up for one on another host, because the process at its host has exited

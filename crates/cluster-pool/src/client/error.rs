@@ -158,18 +158,22 @@ impl Blamed for ClientError {
 #[non_exhaustive]
 pub enum RetryError<E> {
     /// There was no connection for the last attempt.
-    #[error("no connection after {}", counted(.attempts, "attempt"))]
+    #[error("no connection after {}{}", counted(.attempts, "attempt"), warning(*.earlier))]
     NoConnection {
         /// Attempts made.
         attempts: u32,
+        /// Whether an attempt before the last may have had an effect.
+        earlier: Fate,
         /// The cause.
         source: ClientError,
     },
     /// The last attempt failed.
-    #[error("failed after {}", counted(.attempts, "attempt"))]
+    #[error("failed after {}{}", counted(.attempts, "attempt"), warning(*.earlier))]
     Operation {
         /// Attempts made.
         attempts: u32,
+        /// Whether an attempt before the last may have had an effect.
+        earlier: Fate,
         /// The error of the last attempt.
         source: E,
     },
@@ -182,14 +186,17 @@ pub enum RetryError<E> {
     },
 }
 
+/// The cause speaks only of the last attempt, and may say that nothing was sent.
+const fn warning(earlier: Fate) -> &'static str {
+    if matches!(earlier, Fate::NotSent) { "" } else { ", of which an earlier one may have had an effect" }
+}
+
 impl<E: MaybeUnsent> RetryError<E> {
-    /// Whether the last attempt may have had an effect. With [`Retry::WhenUnsent`](super::Retry::WhenUnsent), no
-    /// earlier one had any. With [`Retry::Always`](super::Retry::Always), an earlier one may have had an effect even if
-    /// this is [`Fate::NotSent`].
+    /// Whether any attempt may have had an effect.
     pub fn fate(&self) -> Fate {
         match self {
-            Self::NoConnection { .. } => Fate::NotSent,
-            Self::Operation { source, .. } if source.is_unsent() => Fate::NotSent,
+            Self::NoConnection { earlier, .. } => *earlier,
+            Self::Operation { earlier, source, .. } if source.is_unsent() => *earlier,
             Self::Operation { .. } | Self::Deadline { .. } => Fate::MaybeDelivered,
         }
     }

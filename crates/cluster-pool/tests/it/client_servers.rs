@@ -274,7 +274,10 @@ async fn hosts_that_make_no_sense_are_named() {
     assert!(manager.close(TIMEOUT).await);
     let closed =
         manager.execute_with_retry(Retry::Always, |node| async move { node.request(ECHO, "x", TIMEOUT).await }).await;
-    assert!(matches!(closed, Err(RetryError::NoConnection { attempts: 1, source: ClientError::Closed })), "{closed:?}");
+    assert!(
+        matches!(closed, Err(RetryError::NoConnection { attempts: 1, source: ClientError::Closed, .. })),
+        "{closed:?}"
+    );
     assert_eq!(closed.unwrap_err().to_string(), "no connection after 1 attempt");
 }
 

@@ -72,7 +72,7 @@ async fn a_call_without_time_sends_nothing() {
     let late = rig.connected(|_| {}).await.with_deadline(Duration::ZERO);
     let handled = rig.total(TestNode::messages);
     let error = late.ask(&PLAIN, Retry::Always, S).await.unwrap_err();
-    assert!(matches!(error, RetryError::NoConnection { attempts: 1, source: ClientError::Deadline { .. } }));
+    assert!(matches!(error, RetryError::NoConnection { attempts: 1, source: ClientError::Deadline { .. }, .. }));
     assert_eq!(error.fate(), Fate::NotSent);
     assert!(matches!(late.get_connection().await, Err(ClientError::Deadline { .. })));
     sleep(S).await;
@@ -111,7 +111,7 @@ async fn the_source_of_followed_hosts_gets_a_handle_without_options() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_fate_of_a_repeated_call_is_that_of_its_last_attempt() {
+async fn the_fate_of_a_repeated_call_covers_all_its_attempts() {
     let mut rig = Rig::in_memory(2);
     let client = rig.connected(|config| config.max_retries = 1).await;
     rig.set([0], Work::Fails);
@@ -120,7 +120,27 @@ async fn the_fate_of_a_repeated_call_is_that_of_its_last_attempt() {
         let error: RetryError<CallError> = preferring(&rig, &client, first).ask(&PLAIN, retry, S).await.unwrap_err();
         error.fate()
     };
-    assert_eq!(fate(0, Retry::Always).await, Fate::NotSent);
+    assert_eq!(fate(0, Retry::Always).await, Fate::MaybeDelivered);
+    assert_eq!(fate(1, Retry::Always).await, Fate::MaybeDelivered);
     assert_eq!(fate(0, Retry::WhenUnsent).await, Fate::MaybeDelivered);
     assert_eq!(fate(1, Retry::WhenUnsent).await, Fate::MaybeDelivered);
+    rig.set([0], Work::Rejects);
+    assert_eq!(fate(0, Retry::Always).await, Fate::NotSent);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_whose_only_server_has_died_during_its_handler_may_have_had_an_effect() {
+    let mut rig = Rig::in_memory(1);
+    let client = rig.connected(|config| config.max_retries = 2).await;
+    let crash = async {
+        sleep(100 * MS).await;
+        rig.stop(0).await
+    };
+    let (asked, _stopped) = tokio::join!(client.ask(&Query(Some(STUCK)), Retry::Always, S), crash);
+
+    let error = asked.unwrap_err();
+    assert!(matches!(error, RetryError::NoConnection { .. }), "{error:?}");
+    assert_eq!(error.fate(), Fate::MaybeDelivered);
+    assert!(error.to_string().contains("an earlier one may have had an effect"), "{error}");
+    assert_eq!(client.ask(&PLAIN, Retry::Always, S).await.unwrap_err().fate(), Fate::NotSent);
 }

@@ -91,7 +91,7 @@ async fn a_request_may_have_headers_but_no_order_key() {
         let keyed = client.execute_with_retry(Retry::Always, |node| async move {
             node.call(request().with_order_key(OrderKey::of(1))).await
         });
-        let Err(RetryError::Operation { attempts: 1, source }) = keyed.await else {
+        let Err(RetryError::Operation { attempts: 1, source, .. }) = keyed.await else {
             panic!("it was not refused at once")
         };
         assert!(cluster_pool::in_words(&source).contains("order_key"), "{source}");
