@@ -7,6 +7,7 @@
 // serde becomes a new variant. That also needs a mark of its own in `typed.rs`, whose `mark_in` tells only postcard from
 // all other encodings. `Protobuf` is no variant, but a wrapper that serde sees as bytes.
 
+mod guard;
 #[cfg(feature = "protobuf")]
 mod protobuf;
 mod stack;
@@ -17,6 +18,7 @@ use postcard::{DecodeError, DeserializerError, SerializerError};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use guard::{Guard, Guarded, Nil};
 #[cfg(feature = "protobuf")]
 pub use protobuf::Protobuf;
 use stack::{Floor, Stop};
@@ -60,8 +62,9 @@ pub enum Encoding {
     /// [MessagePack](https://docs.rs/rmp-serde) with the names of fields and variants. Unknown fields are ignored, and
     /// missing ones that are optional or have a `default` are filled in. All of serde's attributes work.
     ///
-    /// `Some(None)`, `Some(())` and `Some(Value::Null)` arrive as `None`: use an enum to tell "clear" from "leave". A
-    /// `Vec<u8>` is written as a list of numbers: use `Bytes`. A value must have fewer than 128 levels.
+    /// `Some(None)`, `Some(())` and `Some(Value::Null)` cannot be encoded, because they look like `None`: use an enum
+    /// to tell "clear" from "leave". A `Vec<u8>` is written as a list of numbers: use `Bytes`. A value must have fewer
+    /// than 128 levels, and fit the [stack budget](Self::set_stack_budget).
     MessagePack,
 }
 
@@ -96,7 +99,7 @@ impl Encoding {
     pub(crate) fn encode<T: Serialize>(self, value: &T, bytes: Vec<u8>) -> Result<Vec<u8>, String> {
         match self {
             Self::Postcard => write_postcard(value, bytes, stack::budget()).map_err(|error| error.to_string()),
-            Self::MessagePack => write_message_pack(value, bytes),
+            Self::MessagePack => write_guarded_message_pack(value, bytes, Nil::Unambiguous),
         }
     }
 
@@ -106,7 +109,7 @@ impl Encoding {
             Self::Postcard => take_postcard(&mut bytes, stack::budget()).map_err(explain)?,
             Self::MessagePack => {
                 check_depth(bytes, DEPTH_MAX)?;
-                read_message_pack(&mut bytes).map_err(Undecodable::Bytes)?
+                read_message_pack(&mut bytes)?
             }
         };
         if bytes.is_empty() {
@@ -143,7 +146,9 @@ pub enum PostcardError {
 #[doc(hidden)]
 pub fn write_postcard(value: &impl Serialize, bytes: Vec<u8>, budget: usize) -> Result<Vec<u8>, PostcardError> {
     let output = stack::Output(bytes, Floor::below_here(budget));
-    postcard::serialize_with_flavor(value, output).map_err(|error| match error {
+    // Only the output can tell postcard why it stops, so that checks the floor.
+    let value = Guarded(value, Guard { floor: Floor::NONE, nil: Nil::Anywhere });
+    postcard::serialize_with_flavor(&value, output).map_err(|error| match error {
         SerializerError::PushError(Stop::TooDeep) => PostcardError::TooDeep(budget),
         SerializerError::SeqLengthUnknown => PostcardError::LengthUnknown,
         _ => PostcardError::Refused,
@@ -175,11 +180,16 @@ fn unread(error: DeserializerError<Stop, Infallible>, budget: usize) -> Postcard
 
 /// Appends a value in MessagePack. `cluster-raft` and `cluster-durable` store data with this.
 #[doc(hidden)]
-pub fn write_message_pack(value: &impl Serialize, mut bytes: Vec<u8>) -> Result<Vec<u8>, String> {
+pub fn write_message_pack(value: &impl Serialize, bytes: Vec<u8>) -> Result<Vec<u8>, String> {
+    // Raft must replicate whatever its log has, and durable state must store whatever it has read.
+    write_guarded_message_pack(value, bytes, Nil::Anywhere)
+}
+
+fn write_guarded_message_pack(value: &impl Serialize, mut bytes: Vec<u8>, nil: Nil) -> Result<Vec<u8>, String> {
     // Inside `tag`, `untagged` and `flatten`, serde always reads the human-readable form of types that have two, such
     // as addresses. So that form is written everywhere.
     let mut writer = rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable();
-    let value = stack::Guarded(value, Floor::below_here(stack::budget()));
+    let value = Guarded(value, Guard { floor: Floor::below_here(stack::budget()), nil });
     value.serialize(&mut writer).map_err(|error| error.to_string())?;
     Ok(bytes)
 }
@@ -188,10 +198,10 @@ pub fn write_message_pack(value: &impl Serialize, mut bytes: Vec<u8>) -> Result<
 /// stored data with this.
 #[doc(hidden)]
 pub fn take_message_pack<T: DeserializeOwned>(bytes: &mut &[u8], depth_max: usize) -> Result<T, String> {
-    match check_depth(bytes, depth_max) {
-        Err(Undecodable::TooDeep(reason) | Undecodable::Bytes(reason)) => Err(reason),
-        _ => read_message_pack(bytes),
-    }
+    check_depth(bytes, depth_max).and_then(|()| read_message_pack(bytes)).map_err(|error| match error {
+        Undecodable::TooDeep(reason) | Undecodable::Bytes(reason) => reason,
+        Undecodable::Type => PostcardError::NotSelfDescribing.to_string(),
+    })
 }
 
 /// The reader does not count the depth of enums, so this first pass sees them as the maps that they are.
@@ -208,8 +218,15 @@ fn check_depth(bytes: &[u8], depth_max: usize) -> Result<(), Undecodable> {
     })
 }
 
-fn read_message_pack<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, String> {
-    T::deserialize(&mut rmp_serde::Deserializer::new(bytes).with_human_readable()).map_err(|error| error.to_string())
+/// The limit on levels is not enough, because a level of a wide struct takes tens of kilobytes.
+fn read_message_pack<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, Undecodable> {
+    let budget = stack::budget();
+    let mut reader = stack::Reader { bytes, floor: Floor::below_here(budget), has_reached_floor: false };
+    let read = T::deserialize(&mut rmp_serde::Deserializer::new(&mut reader).with_human_readable());
+    if reader.has_reached_floor {
+        return Err(Undecodable::TooDeep(format!("{}, or see `Encoding::set_stack_budget`", stack::too_deep(budget))));
+    }
+    read.map_err(|error| Undecodable::Bytes(error.to_string()))
 }
 
 /// Turns an error of postcard into one that names the likely cause.

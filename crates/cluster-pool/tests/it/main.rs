@@ -23,6 +23,7 @@ mod lifelines;
 mod limits;
 mod links;
 mod long_headers;
+mod lossless;
 mod mocked;
 mod mocked_connections;
 mod nesting;

@@ -1,6 +1,7 @@
 //! A deeply nested value is refused with an error that names the limit, and ends no process.
 
 use std::collections::BTreeMap;
+use std::hint::black_box;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -49,6 +50,15 @@ impl<T: Serialize + for<'de> Deserialize<'de> + Send + 'static> TypedRequest for
     type Reply = ();
 }
 
+#[derive(Serialize, Deserialize)]
+struct WideRequest(Wide);
+
+impl TypedRequest for WideRequest {
+    const CHANNEL: Channel = Channel(5);
+    const ENCODING: Encoding = Encoding::MessagePack;
+    type Reply = ();
+}
+
 /// Asks for a reply with so many ids.
 #[derive(Serialize, Deserialize)]
 struct Build(u64);
@@ -84,6 +94,7 @@ fn with_server(test: impl AsyncFnOnce(&cluster_pool::Peer)) {
             let router = Router::builder()
                 .answer(async |_, _: Filter| Ok(()))
                 .answer(async |_, _: Packed<Filter>| Ok(()))
+                .answer(async |_, _: WideRequest| Ok(()))
                 .answer(async |_, Build(ids)| Ok(Leaked(Some(filter(ids)))))
                 .on(async |_, _: Filter| Ok(()))
                 .on_stream(Filters::CHANNEL, streaming_fn::<Filters, _, _>(async |_, _, _| Ok(())));
@@ -145,6 +156,30 @@ fn message_pack_takes_127_levels_and_names_its_limit() {
         peer.ask(&Packed(filter(63)), S).await.unwrap();
         let error = peer.ask(&Packed(filter(64)), S).await.unwrap_err().to_string();
         assert!(error.contains("limit of 128 levels") && !error.contains("same version"), "{error}");
+    });
+}
+
+/// Reading one level of it takes at least 32 KiB of stack in any build, as a struct of many fields can.
+#[derive(Debug, Serialize)]
+struct Wide(Vec<Self>);
+
+impl<'de> Deserialize<'de> for Wide {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut fields = [0_u8; 32 << 10];
+        black_box(&mut fields);
+        let inner = Vec::deserialize(deserializer);
+        black_box(&mut fields);
+        inner.map(Self)
+    }
+}
+
+#[test]
+fn a_receiver_refuses_wide_levels_of_message_pack_that_would_overflow_its_stack() {
+    with_server(async |peer| {
+        let nested = |levels| WideRequest((1..levels).fold(Wide(Vec::new()), |inner, _| Wide(vec![inner])));
+        let error = peer.call(Request::of(&nested(110), S).unwrap()).await.unwrap_err();
+        assert!(error.to_string().contains(STACK) && error.is_mismatch(), "{error}");
+        peer.ask(&nested(20), S).await.unwrap();
     });
 }
 
