@@ -38,7 +38,7 @@ impl Ours {
 #[async_trait(?Send)]
 impl System for Ours {
     async fn add(&mut self) {
-        let node = Cluster::local(&format!("n{}", self.1.len()), &self.0).config(ClusterConfig::new(Profile::Lan));
+        let node = Cluster::local(&format!("n{}", self.1.len()), &self.0).configure(|config| *config = ClusterConfig::new(Profile::Lan));
         let node = node.bind(ANY_PORT.parse().expect("an address")).start().await.expect("it starts");
         if let Some(seed) = self.1.first() {
             node.join([seed.local_addr()]).await.expect("it joins");

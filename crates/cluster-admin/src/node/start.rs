@@ -37,7 +37,7 @@ pub(crate) async fn prepare(settings: &Settings) -> Result<ClusterBuilder, Failu
             origin("roster")
         );
     }
-    let builder = builder.config(settings.config.clone()).seeds(&settings.join);
+    let builder = builder.configure(|config| config.clone_from(&settings.config)).seeds(&settings.join);
     let builder = with_address(builder, settings).await?;
     if matches!(settings.keys, Keys::Token(_, Some(_))) {
         tracing::warn!(

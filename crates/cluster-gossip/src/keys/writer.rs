@@ -47,6 +47,12 @@ impl KeyBatch {
         self.0.insert(key.into(), None);
         self
     }
+
+    /// The changes of both batches. For a key that both name, the later one counts.
+    pub fn followed_by(mut self, later: Self) -> Self {
+        self.0.extend(later.0);
+        self
+    }
 }
 
 /// Why keys were not written. Nothing of the batch has taken effect.

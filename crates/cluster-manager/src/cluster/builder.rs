@@ -11,7 +11,7 @@ use cluster_pool::identity::{CredentialsSource, TokenSource, Validity};
 use cluster_pool::{
     Authority, Credentials, Identity, PkiError, Revocations, Router, RuntimeSpawner, Spawner, StreamServer,
 };
-use cluster_types::{ClusterName, Facts, Feature, Features, Instant, Life, Metadata, MetadataError, NodeId};
+use cluster_types::{ClusterName, Facts, Feature, Features, Instant, Life, MetadataError, NodeId};
 use tokio::sync::oneshot;
 
 use super::weak::{OwnHandle, Served};
@@ -206,11 +206,11 @@ impl ClusterBuilder {
         self.credentials.as_ref().map(Credentials::identity)
     }
 
-    /// The node's metadata, by key: its role, its zone, its version. Replaces the metadata set before; to change it
-    /// while the node runs, see [`Cluster::edit_metadata`].
+    /// The node's metadata, by key: its role, its zone, its version. Adds to the metadata so far, and replaces only
+    /// the values of these keys. To change it while the node runs, see [`Cluster::edit_metadata`].
     #[must_use]
     pub fn metadata<K: Into<String>, V: Into<String>>(mut self, pairs: impl IntoIterator<Item = (K, V)>) -> Self {
-        match Metadata::new(pairs) {
+        match self.config.metadata.with(pairs.into_iter().map(|(key, value)| (key.into(), Some(value.into())))) {
             Ok(metadata) => self.config.metadata = metadata,
             // The start returns this error.
             Err(error) => self.metadata_error = Some(error),
@@ -218,11 +218,11 @@ impl ClusterBuilder {
         self
     }
 
-    /// The node's first [keys](Cluster::keys), in place of those given before. No member sees a version from before them.
+    /// Adds to the node's first [keys](Cluster::keys). No member sees a version from before them.
     /// They arrive a moment after the member itself, so wait for them with [`Keys::watch`](crate::Keys::watch).
     #[must_use]
     pub fn keys(mut self, keys: KeyBatch) -> Self {
-        self.keys = keys;
+        self.keys = self.keys.followed_by(keys);
         self
     }
 
@@ -254,15 +254,6 @@ impl ClusterBuilder {
     #[must_use]
     pub fn streams(mut self, handler: Arc<dyn StreamServer>) -> Self {
         self.streams = Some(handler);
-        self
-    }
-
-    /// Replaces **all** settings, including the profile, the metadata, the features and the address that
-    /// [`Cluster::from_token`] binds. A new [`ClusterConfig`] binds 127.0.0.1, which no other machine can reach. To change
-    /// only some settings, use [`configure`](Self::configure), or [`apply_toml`](Self::apply_toml) for a file.
-    #[must_use]
-    pub fn config(mut self, config: ClusterConfig) -> Self {
-        self.config = config;
         self
     }
 

@@ -131,6 +131,15 @@ async fn first_keys_are_in_the_first_version_that_a_member_sees() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn first_keys_add_to_those_of_earlier_calls() {
+    let net = TestNet::new();
+    let earlier = KeyBatch::new().set("kept", "1").set("changed", "1").set("removed", "1");
+    let later = KeyBatch::new().set("changed", "2").remove("removed");
+    let a = net.start("a", |node| node.keys(earlier).keys(later)).expect("it starts");
+    assert_eq!(next(&mut a.keys().watch("")).await, "a changed=2 kept=1");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_shutdown_waits_for_keys_only_until_they_are_confirmed() {
     let net = TestNet::new();
     let [a, b] = ["a", "b"].map(|name| net.start(name, |node| node.seeds(["a"])).expect("it starts"));

@@ -52,3 +52,13 @@ async fn a_settings_file_keeps_the_bind_address_the_metadata_and_the_features() 
     assert_eq!(after.facts.features(), before.facts.features());
     assert_eq!(after.swim.budget.total(), Duration::from_secs(2), "the profile is still `local`");
 }
+
+#[tokio::test]
+async fn metadata_adds_to_that_of_a_file_and_of_earlier_calls() {
+    let node = node("a", &Token::generate().unwrap()).await.apply_toml("meta = { zone = 'eu', role = 'web' }").unwrap();
+
+    let node = node.metadata([("rack", "7")]).metadata([("role", "store")]);
+
+    let metadata: Vec<_> = node.settings().metadata.iter().collect();
+    assert_eq!(metadata, [("rack", "7"), ("role", "store"), ("zone", "eu")]);
+}

@@ -100,7 +100,7 @@ impl Machine {
     /// A builder with this world's settings, but without handlers.
     pub(crate) fn builder(&self) -> ClusterBuilder {
         let builder = Cluster::builder(self.credentials.clone(), Profile::Lan);
-        builder.config(self.config.clone()).state(STATE_FILE)
+        builder.configure(|config| config.clone_from(&self.config)).state(STATE_FILE)
     }
 
     /// Writes a line to the trace.
