@@ -8,6 +8,7 @@ use std::time::Duration;
 use cluster_failure::lease::Roster;
 use cluster_failure::{BackoffConfig, BreakerConfig, ConfigError, Jitter, PauseBudget};
 use cluster_pool::in_words;
+use cluster_pool::input::without_tokens;
 use serde::Deserialize;
 
 pub use super::choices::{CongestionSetting, OverTcpSetting, OverflowSetting};
@@ -361,8 +362,9 @@ impl ClusterConfig {
 
     /// Sets the keys that the text names. After an error, some of them may be set.
     pub(crate) fn apply_toml(&mut self, text: &str) -> Result<(), FileError> {
-        let syntax = |e: toml::de::Error| FileError::Syntax(e.to_string().trim_end().into());
-        let file: FileSettings = toml::from_str(text).map_err(syntax)?;
+        // An error quotes its line, in which someone may have put the token.
+        let syntax = |text: String| FileError::Syntax(without_tokens(text.trim_end()));
+        let file: FileSettings = toml::from_str(text).map_err(|e| syntax(e.to_string()))?;
         self.trust_kernel = file.trust_kernel.unwrap_or(self.trust_kernel);
         if let Some(profile) = file.profile {
             profile.apply(self);
@@ -373,11 +375,11 @@ impl ClusterConfig {
         self.expect = file.expect.or(self.expect);
         self.readiness = file.readiness.unwrap_or(self.readiness);
         if let Some(voters) = file.roster {
-            let roster = Roster::new(voters).map_err(|e| FileError::Syntax(format!("roster: {}", in_words(&e))))?;
+            let roster = Roster::new(voters).map_err(|e| syntax(format!("roster: {}", in_words(&e))))?;
             self.roster = Some(roster);
         }
         let changes = file.meta.into_iter().map(|(key, value)| (key, Some(value)));
-        self.metadata = self.metadata.with(changes).map_err(|e| FileError::Syntax(format!("meta: {e}")))?;
+        self.metadata = self.metadata.with(changes).map_err(|e| syntax(format!("meta: {e}")))?;
         let FileSettings { membership, links, pool, peers, .. } = file;
         Ok(Tuning { membership, links, pool, peers }.apply(self)?)
     }

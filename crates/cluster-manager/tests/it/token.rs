@@ -62,3 +62,16 @@ async fn metadata_adds_to_that_of_a_file_and_of_earlier_calls() {
     let metadata: Vec<_> = node.settings().metadata.iter().collect();
     assert_eq!(metadata, [("rack", "7"), ("role", "store"), ("zone", "eu")]);
 }
+
+#[tokio::test]
+async fn no_error_of_a_settings_file_repeats_a_token() {
+    let token = Token::generate().unwrap();
+    let secret = token.reveal();
+    for line in
+        ["token = \"X\"", "token = X", "X", "bind = 'X'", "roster = ['X:']", "[links]\ntcp = 'X'", "expect = 1 X"]
+    {
+        let error = node("a", &token).await.apply_toml(&line.replace('X', &secret)).unwrap_err();
+        let shown = format!("{error} {error:?}");
+        assert!(!shown.contains(&secret[5..25]), "{line}: {shown}");
+    }
+}
