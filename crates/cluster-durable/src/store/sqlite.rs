@@ -84,6 +84,8 @@ pub(super) fn path_of(text: &str) -> &str {
 }
 
 fn open(url: &Url) -> Result<Sqlite, StoreError> {
+    // If this fails, so does SQLite, and its error is explained.
+    let _ = url.create_private();
     let mut writer = open_file(url).map_err(|error| url.explain(describe(error)))?;
     let path = writer.path().filter(|path| !path.is_empty()).ok_or_else(file::is_no_file)?.to_owned();
     migrate(&mut writer, &path)?;

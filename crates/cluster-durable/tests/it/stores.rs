@@ -70,6 +70,26 @@ async fn sqlite_logs_its_file_and_a_creation_and_makes_none_with_mode_rw() {
     assert_eq!(log.text().matches("created tables").count(), creations);
 }
 
+#[cfg(unix)]
+#[tokio::test]
+async fn only_its_owner_can_read_a_new_sqlite_store_and_an_existing_one_keeps_its_mode() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let dir = tempfile::tempdir().unwrap();
+    let mode = |name: &str| dir.path().join(name).metadata().unwrap().permissions().mode() & 0o777;
+    for (name, scheme, query) in
+        [("a.db", "sqlite:", ""), ("b.db", "sqlite://", "?mode=rwc"), ("c.db", "sqlite:file:", "")]
+    {
+        let _store = store::connect(&format!("{scheme}{}/{name}{query}", dir.path().display())).await.unwrap();
+        for ending in ["", "-wal", "-shm"] {
+            assert_eq!(mode(&format!("{name}{ending}")), 0o600, "{name}{ending}");
+        }
+    }
+    fs::set_permissions(dir.path().join("a.db"), fs::Permissions::from_mode(0o660)).unwrap();
+    store::connect(&format!("sqlite:{}/a.db", dir.path().display())).await.unwrap();
+    assert_eq!(mode("a.db"), 0o660);
+}
+
 #[tokio::test]
 async fn a_sqlite_file_that_has_vanished_acknowledges_nothing() {
     type Act = fn(&Path) -> io::Result<()>;

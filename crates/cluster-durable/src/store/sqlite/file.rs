@@ -2,7 +2,11 @@
 //!
 //! The check follows each transaction, so that nothing is acknowledged that was written to a deleted file.
 
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
+
+use cluster_manager::types::sync::Mutex;
 
 use crate::store::{StoreError, StoreErrorKind, leftovers};
 
@@ -45,6 +49,26 @@ impl Url {
     #[cfg(feature = "tool")]
     pub(super) const fn of_existing(path: String) -> Self {
         Self { path, may_create: false, leftover: None }
+    }
+
+    /// Creates a missing file so that only its owner can read it. SQLite gives its log the same mode.
+    pub(super) fn create_private(&self) -> io::Result<()> {
+        // Closing a file drops all locks that this process has on it, so no other thread may open it before that.
+        static CREATING: Mutex<()> = Mutex::new(());
+        let _creating = CREATING.lock();
+        let path = self.path.strip_prefix("file:").unwrap_or(&self.path);
+        // SQLite decodes such a URI, and would then use another file.
+        let is_encoded = path.len() < self.path.len() && path.contains(['%', '#']);
+        if !self.may_create || is_encoded || matches!(path, "" | ":memory:") {
+            return Ok(());
+        }
+        let mut options = File::options();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        match options.write(true).create_new(true).open(path) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Says if the path is missing. SQLite's error is the same whatever keeps it from opening a file.

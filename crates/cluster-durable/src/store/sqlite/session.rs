@@ -2,7 +2,6 @@
 //!
 //! Its calls block, because that program has nothing else to do meanwhile.
 
-use std::fs::File;
 use std::io;
 use std::path::Path;
 
@@ -23,19 +22,6 @@ pub(crate) struct Session {
     stamp: Option<Stamp>,
 }
 
-/// SQLite gives its log the mode of this file.
-fn create_private(path: &str) -> Result<(), StoreError> {
-    let mut options = File::options();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    match options.write(true).create_new(true).open(path) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            Err(StoreErrorKind::Invalid.with(error.to_string()))
-        }
-        _ => Ok(()),
-    }
-}
-
 impl Session {
     pub(crate) fn open(text: &str, purpose: Purpose) -> Result<(Self, Survey), StoreError> {
         let mut url = Url::parse(text)?;
@@ -53,7 +39,7 @@ impl Session {
             return Err(file::is_no_file());
         }
         let (connection, stamp) = if url.may_create {
-            create_private(path_of(&url.path))?;
+            url.create_private().map_err(|error| StoreErrorKind::Invalid.with(error.to_string()))?;
             (open_file(url).map_err(describe)?, None)
         } else {
             reading::open(url)?
