@@ -161,7 +161,8 @@ impl NodeSocket {
 
     /// Packets that were dropped because the receive buffer was full.
     pub(super) fn packets_dropped(&self) -> u64 {
-        buffers::dropped(self.local_addr)
+        let io = self.io.read().clone();
+        io.map_or(0, |io| buffers::dropped(&socket2::SockRef::from(&*io), self.local_addr))
     }
 
     pub(super) fn buffer_shortage(&self) -> BufferShortage {

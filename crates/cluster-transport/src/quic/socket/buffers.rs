@@ -83,27 +83,30 @@ fn force(socket: &socket2::Socket, bytes: usize) {
 #[cfg(not(target_os = "linux"))]
 fn force(_socket: &socket2::Socket, _bytes: usize) {}
 
-/// Packets that were dropped because the buffer of the socket at this address was full.
+/// Packets that were dropped because the buffer of this socket, which is bound to `addr`, was full.
 #[cfg(target_os = "linux")]
-pub(super) fn dropped(addr: SocketAddr) -> u64 {
+pub(super) fn dropped(socket: &socket2::Socket, addr: SocketAddr) -> u64 {
+    let Ok(status) = rustix::fs::fstat(socket) else { return 0 };
     let table = if addr.is_ipv4() { "/proc/self/net/udp" } else { "/proc/self/net/udp6" };
-    std::fs::read_to_string(table).map_or(0, |table| in_table(&table, addr.port()))
+    in_table(|| std::fs::read_to_string(table), status.st_ino).unwrap_or(0)
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn dropped(_addr: SocketAddr) -> u64 {
+pub(super) fn dropped(_socket: &socket2::Socket, _addr: SocketAddr) -> u64 {
     0
 }
 
-/// The sum over all sockets with this port. There is more than one only if two addresses share the port.
+/// Linux gives the table out in pieces. If other sockets open or close in between, a row can be repeated or left out.
 #[cfg(target_os = "linux")]
-fn in_table(table: &str, port: u16) -> u64 {
-    let of_port = format!(":{port:04X}");
-    let dropped = |line: &str| {
-        let is_of_port = line.split_whitespace().nth(1)?.ends_with(&of_port);
-        if is_of_port { line.split_whitespace().last()?.parse::<u64>().ok() } else { None }
+fn in_table(read: impl FnMut() -> io::Result<String>, inode: u64) -> Option<u64> {
+    const READS_MAX: usize = 8;
+    const INODE_COLUMN: usize = 9;
+    let dropped = |row: &str| {
+        let mut columns = row.split_whitespace();
+        if columns.nth(INODE_COLUMN)?.parse() == Ok(inode) { columns.next_back()?.parse().ok() } else { None }
     };
-    table.lines().skip(1).filter_map(dropped).sum()
+    let mut tables = std::iter::repeat_with(read).take(READS_MAX).map_while(Result::ok);
+    tables.find_map(|table| table.lines().find_map(dropped))
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -116,13 +119,25 @@ mod tests {
         let socket = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
         SockRef::from(&socket).set_recv_buffer_size(4_096).unwrap();
         let addr = socket.local_addr().unwrap();
-        assert_eq!(dropped(addr), 0);
+        assert_eq!(dropped(&SockRef::from(&socket), addr), 0);
         let from = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
         for _ in 0..100 {
             from.send_to(&[0; 1_000], addr).unwrap();
         }
-        let dropped = dropped(addr);
+        let dropped = dropped(&SockRef::from(&socket), addr);
         assert!((50..100).contains(&dropped), "{dropped}");
+    }
+
+    #[test]
+    fn a_row_that_is_repeated_counts_once_and_one_that_is_left_out_is_read_again() {
+        let row = |inode, drops| {
+            format!(
+                " 7: 0100007F:1F0A 00000000:0000 07 00000000:00000000 00:00000000 00000000 0 0 {inode} 2 0 {drops}\n"
+            )
+        };
+        let mut tables = [row(5, 1), row(5, 1) + &row(6, 97) + &row(6, 97)].into_iter();
+        assert_eq!(in_table(|| Ok(tables.next().unwrap()), 6), Some(97));
+        assert_eq!(in_table(|| Ok(row(5, 1)), 6), None);
     }
 
     #[test]
