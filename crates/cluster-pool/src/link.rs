@@ -432,8 +432,10 @@ impl Link {
 
     /// Closes the link at once, and discards what is in flight. A second call does no harm.
     pub fn close(&self, code: CloseCode) {
-        self.end();
+        // In this order, because a lane that sees the link as dead drops its stream. On an open connection, that reset
+        // would reach the sender, which would then not repeat its messages.
         self.0.connection.close(code);
+        self.end();
     }
 }
 

@@ -121,3 +121,40 @@ async fn a_drain_ends_lanes_in_order() {
     to_b.close();
     assert_eq!(outcome(waiting).await, Outcome::NotSent(NotSent::Closed));
 }
+
+/// The receiver's lane must not see the link as dead while the connection is open. It would reset its stream, and the
+/// sender would give its messages up. That takes a thread that is preempted at the right moment, hence the rounds.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_receiver_that_reconnects_loses_no_message() {
+    let (handled, mut count) = tokio::sync::watch::channel(0_usize);
+    let take = cluster_pool::message_fn(move |_, _| {
+        handled.send_modify(|count| *count += 1);
+        async {
+            tokio::task::yield_now().await;
+            Ok(())
+        }
+    });
+    let (mut a, mut b) = pair(Router::builder().on_message(crate::speakers::WORDS, take).build().unwrap());
+    let mut config = PeerConfig::default();
+    config.backoff = cluster_failure::BackoffConfig::new(
+        Duration::from_millis(1),
+        Duration::from_millis(5),
+        cluster_failure::Jitter::Equal,
+    )
+    .unwrap();
+    let sender = a.peer_with(&b, config);
+    let receiver = b.peer(&a);
+    for round in 0..outside_tools::sized(60, 400) {
+        let mut tickets = Vec::new();
+        for _ in 0..150 {
+            tickets.push(sender.send(words("x")).await.unwrap());
+        }
+        in_time("a message", count.wait_for(|count| *count > 150 * round)).await.map(drop).unwrap();
+        receiver.reconnect();
+        for ticket in tickets {
+            let outcome = outcome(ticket).await;
+            assert!(matches!(outcome, Outcome::Delivered { .. }), "round {round}: {outcome}");
+        }
+        assert_eq!(*count.borrow(), 150 * (round + 1));
+    }
+}
