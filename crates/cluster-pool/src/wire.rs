@@ -51,6 +51,9 @@ const COPIED_MAX: usize = 16 * 1024;
 /// Where the channel ends in the body of a request's frame, after the length of the head.
 pub(crate) const CHANNEL_END: usize = 3;
 
+/// Where the timeout ends, which follows the channel.
+pub(crate) const TIMEOUT_END: usize = CHANNEL_END + 4;
+
 /// The longest text of a refusal, in bytes.
 pub(crate) const REASON_MAX: usize = 1_024;
 
@@ -198,6 +201,11 @@ pub(crate) const fn channel_of(front: &[u8]) -> Option<Channel> {
         [_head_len, low, high, ..] => Some(Channel(u16::from_le_bytes([*low, *high]))),
         _ => None,
     }
+}
+
+/// Its timeout in milliseconds, if the front reaches that far.
+pub(crate) fn timeout_of(front: &[u8]) -> Option<u32> {
+    front.get(CHANNEL_END..)?.first_chunk().copied().map(u32::from_le_bytes)
 }
 
 /// Appends the stamp of the requests that follow.

@@ -19,6 +19,8 @@ use crate::wire::frame::{FrameBuffer, FrameError};
 pub(super) struct Announced {
     pub(super) channel: Channel,
     pub(super) len: usize,
+    /// A client of 0.9.0 may send only the channel ahead.
+    pub(super) timeout_ms: Option<u32>,
     /// Whether the client sends the rest only after its admission.
     pub(super) awaits_admission: bool,
 }
@@ -36,7 +38,8 @@ pub(super) async fn read_announcement(
     }
     match reader.front(recv, len_max, wire::CHANNEL_END).await? {
         Some((wire::KIND_REQUEST | wire::KIND_PACKED_REQUEST, len, front)) => {
-            Ok(wire::channel_of(front).map(|channel| Announced { channel, len, awaits_admission }))
+            let timeout_ms = wire::timeout_of(front);
+            Ok(wire::channel_of(front).map(|channel| Announced { channel, len, timeout_ms, awaits_admission }))
         }
         Some((found, ..)) if awaits_admission => Err(FrameError::Unexpected { found, wanted: "a request" }),
         None if awaits_admission => Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),

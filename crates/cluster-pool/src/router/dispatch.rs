@@ -62,7 +62,14 @@ impl Preamble<'_> {
         if self.link.remote().client
             && let Some(request) = read_announcement(&mut *stream.recv, reader, self.router.frame_len_max()).await?
         {
-            return self.request_of_client(stream, reader, request).await;
+            let deadline = after_ms(Instant::now(), request.timeout_ms.unwrap_or(u32::MAX));
+            // A client that no longer polls its call neither sends the rest nor cancels it, and its memory is reserved.
+            let read = tokio::time::timeout_at(deadline, self.request_of_client(stream, reader, request)).await;
+            return read.unwrap_or_else(|_elapsed| {
+                stream.recv.stop(CloseCode::DEADLINE);
+                stream.send.reset(CloseCode::DEADLINE);
+                Ok(None)
+            });
         }
         match self.next_frame(stream, reader, None).await? {
             // Only members send stamps.
@@ -80,7 +87,7 @@ impl Preamble<'_> {
         &mut self,
         stream: &mut LinkStream,
         reader: &mut FrameBuffer,
-        Announced { channel, len, awaits_admission }: Announced,
+        Announced { channel, len, awaits_admission, .. }: Announced,
     ) -> Result<Option<(u16, Bytes)>, FrameError> {
         self.counted = Some(self.link.begin_request());
         if awaits_admission {

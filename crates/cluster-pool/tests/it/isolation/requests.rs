@@ -71,6 +71,21 @@ async fn a_request_that_times_out_before_its_admission_is_not_sent() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_request_that_is_no_longer_polled_loses_its_memory_at_its_deadline() {
+    let mut world = World::new(1, LinkModel::lan());
+    let caller = world.caller(Role::Client, "app").await;
+    let neighbour = world.caller(Role::Client, "app").await;
+    neighbour.request(QUICK, 0, S).await.unwrap();
+    caller.request(QUICK, 0, S).await.unwrap();
+    let mut left = Box::pin(caller.request(QUICK, 32 * MIB, S));
+    assert!(futures_util::poll!(&mut left).is_pending());
+    sleep(2 * S).await;
+    assert_eq!(neighbour.request(QUICK, 8 << 10, S).await.unwrap(), 8 << 10);
+    assert_eq!(caller.request(QUICK, 8 << 10, S).await.unwrap(), 8 << 10);
+    left.await.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
 async fn on_a_slow_path_a_clients_first_long_requests_arrive_early() {
     let bandwidth = Some(Bandwidth { bytes_per_s: 4 << 20, queue_bytes: 256 << 10 });
     let mut world = World::new(1, LinkModel { bandwidth, ..LinkModel::lan() });

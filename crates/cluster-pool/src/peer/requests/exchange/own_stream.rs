@@ -166,7 +166,7 @@ impl<'a> Exchange<'a> {
         allowed: usize,
     ) -> Result<Answer, PeerError> {
         self.waits_for = (allowed == 0).then_some(NOT_ADMITTED);
-        let mut ahead = allowed.max(HEADER_LEN + wire::CHANNEL_END);
+        let mut ahead = allowed.max(HEADER_LEN + wire::TIMEOUT_END);
         let [head, body] = frame.each_mut().map(|piece| {
             let part = piece.slice(..ahead.min(piece.len()));
             piece.advance(part.len());
