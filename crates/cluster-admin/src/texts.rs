@@ -1,7 +1,7 @@
 //! The messages between agents that commands cause: texts, which the receiver prints among its events, echoes, and
 //! checkups.
 
-use cluster_manager::{Channel, ChannelTaken, Context, HandlerError, NodeId, Router, TypedMessage};
+use cluster_manager::{Channel, ChannelTaken, Context, HandlerError, NodeId, Router, TypedMessage, TypedRequest};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -44,6 +44,9 @@ pub(crate) fn serve(router: &Router, sender: broadcast::Sender<Arc<Heard>>) -> R
     // These handlers never block, so they run on the links' own tasks.
     router.on(take)?;
     router.answer(echo)?;
+    // These two only read.
+    router.cancel_on_drop(doctor::Examine::CHANNEL);
+    router.cancel_on_drop(doctor::pairs::TryPaths::CHANNEL);
     router.answer(doctor::checkup)?;
     router.answer(doctor::pairs::try_paths)
 }

@@ -7,6 +7,7 @@
 //! | `context` | tells a handler its sender and deadline, and passes these on to its own calls |
 //! | `placement` | decides whether a handler runs in the task that calls it, or spawns and drives one for it |
 //! | `threads` | keeps the long polls of such tasks from taking all workers |
+//! | `finisher` | takes over the handlers of requests whose callers have gone |
 //! | `spawned` | runs handlers on another runtime, if the application asks for it |
 //! | `panics` | contains a panic, and times each poll |
 //! | `inbox` | queues the messages that have no handler, for `Peer::receive` |
@@ -14,8 +15,9 @@
 //!
 //! # Where a handler runs
 //!
-//! 1. `placement` decides whether the handler gets a task, for each request, and each message that has a key or comes
-//!    from the node itself. The other messages always run in their lane's task, and streams have no placement.
+//! 1. `placement` decides whether the handler gets a task at once or only when it yields, for each request, and each
+//!    message that has a key or comes from the node itself. The other messages always run in their lane's task, and
+//!    streams have no placement.
 //! 2. `threads` is used only by `placement`, within the tasks that it has made. It decides for each poll whether that
 //!    may stay on its worker. Both keep their state for each channel, and use the current runtime.
 //! 3. `spawned` is independent of both, and applies to all three kinds of handlers. The router wraps a handler in it
@@ -33,6 +35,7 @@
 
 pub mod context;
 pub(crate) mod delivery_log;
+pub(crate) mod finisher;
 pub(crate) mod inbox;
 pub(crate) mod panics;
 pub(crate) mod placement;

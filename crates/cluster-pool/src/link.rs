@@ -54,6 +54,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::flow::read_budget::Sender;
+use crate::handler::finisher::Finisher;
 use crate::planted::Bug;
 use crate::wire::hello::Hello;
 pub(crate) use client_streams::StreamPermit;
@@ -111,6 +112,8 @@ struct Inner {
     requests: Requests,
     /// The limits on streams and on bytes in flight.
     credit: Credit,
+    /// The pool's, for the handlers that outlive their requests' streams.
+    finisher: Finisher,
     /// Estimates how long inbound requests were delayed.
     clock: LinkClock,
     /// The receiving halves that the application holds.
@@ -130,6 +133,7 @@ struct Inner {
 pub(crate) struct LinkOptions {
     pub(crate) winding_down: CancellationToken,
     pub(crate) credit: Credit,
+    pub(crate) finisher: Finisher,
     pub(crate) bug: Option<Bug>,
     pub(crate) writes_stop_handlers: bool,
 }
@@ -152,7 +156,7 @@ impl Link {
         remote: Hello,
         class: LinkClass,
         outbound: bool,
-        LinkOptions { winding_down, credit, bug, writes_stop_handlers }: LinkOptions,
+        LinkOptions { winding_down, credit, finisher, bug, writes_stop_handlers }: LinkOptions,
     ) -> Self {
         let (dead, active, idle) = (AtomicBool::new(false), AtomicUsize::new(0), Notify::new());
         let since = Instant::now();
@@ -176,6 +180,7 @@ impl Link {
             stripe_assembler: StripeAssembler::new(),
             requests: Requests::default(),
             credit,
+            finisher,
             clock: LinkClock::new(since),
             unread: Unread::default(),
             writers: Writers::default(),
@@ -254,6 +259,10 @@ impl Link {
 
     pub(crate) fn writes_stop_handlers(&self) -> bool {
         self.0.writes_stop_handlers
+    }
+
+    pub(crate) fn finisher(&self) -> &Finisher {
+        &self.0.finisher
     }
 
     pub(crate) fn clock(&self) -> &LinkClock {

@@ -24,8 +24,8 @@ use bytes::Bytes;
 use cluster_types::Life;
 
 pub use compression::Compression;
+pub(crate) use headers::{CANCEL_ON_DROP, HeadersTooLong, NAME_LEN_MAX, TRACE};
 pub use headers::{HEADERS_LEN_MAX, HeaderError, Headers};
-pub(crate) use headers::{HeadersTooLong, NAME_LEN_MAX, TRACE};
 pub use order_key::OrderKey;
 pub(crate) use outcome::{Detail, OutcomeSender, means_unhandled};
 pub use outcome::{NotSent, Outcome, Receipt, Ticket, Unknown};

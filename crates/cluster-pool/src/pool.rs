@@ -60,6 +60,7 @@ pub use limit_counters::LimitsReached;
 pub use stats::{PeerStats, PoolStats};
 pub use too_old::TooOldPeers;
 
+use crate::handler::finisher::Finisher;
 use crate::link::Link;
 use crate::sync::latest::Latest;
 use crate::sync::rate_limited_log::RateLimitedLog;
@@ -76,6 +77,7 @@ use table::handshake_limits::HandshakeLimits;
 use table::permits::{Limits, Max};
 use table::registry::Registry;
 use table::slots::Slots;
+use tasks::abandoned::BesideLinks;
 use tasks::{accept, certificates, dial, maintenance};
 use too_old::TooOldLog;
 
@@ -147,6 +149,9 @@ impl ConnectionPool {
         // The spawner for data connections. If its runtime ends, new tasks go to `spawner` instead.
         let links = serving.links.clone().or_else(|| transport.links());
         let links = links.map(|there| Arc::new(FallbackSpawner::new(there, Arc::clone(&spawner))) as Arc<dyn Spawner>);
+        let shutdown = Shutdown::default();
+        let beside_links =
+            BesideLinks { links: Arc::clone(links.as_ref().unwrap_or(&spawner)), stopped: shutdown.stop_token() };
         let shared = Arc::new(Shared {
             transport,
             hello: RwLock::new(hello),
@@ -175,12 +180,13 @@ impl ConnectionPool {
             was_certificate_refused: AtomicBool::new(false),
             cut_streams: AtomicU64::new(0),
             limit_counters: LimitCounters::default(),
-            shutdown: Shutdown::default(),
+            shutdown,
             receives_with_links: AtomicBool::new(false),
             rate_limited_log: RateLimitedLog::default(),
             revoked: Latest::new(Arc::default()),
             trust_changed: Notify::new(),
             tasks: TaskTracker::new(),
+            finisher: Finisher::new(Arc::new(beside_links)),
             spawner,
             links,
             config,

@@ -84,13 +84,16 @@ mod streams;
 mod table;
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_transport::spawn::Spawner;
 use cluster_transport::transport::CloseCode;
+use cluster_types::sync::Mutex;
 use cluster_types::{Life, NodeId};
 use dashmap::DashMap;
 use tokio::time::Instant;
@@ -118,7 +121,7 @@ use crate::sync::rate_limited_log::RateLimitedLog;
 use crate::wire;
 pub use builder::RouterBuilder;
 use memory::Memory;
-pub(crate) use requests::Answer;
+pub(crate) use requests::{Answer, Intake};
 use table::Handlers;
 pub use table::{ADMIN_HEADER, ChannelTaken};
 
@@ -136,6 +139,8 @@ struct Requests {
     /// Permits for the requests handled at once. A limit of 0 counts as 1.
     limit: Option<Arc<Limiter>>,
     placement: Placement,
+    /// Whether the channel is in `Table::cancel_on_drop`.
+    cancel_on_drop: AtomicBool,
 }
 
 /// The handler of a channel's messages.
@@ -151,15 +156,18 @@ struct Table {
     messages: Handlers<Messages>,
     requests: Handlers<Requests>,
     streams: Handlers<dyn StreamHandler>,
+    /// The channels whose request handlers are dropped with their callers. Locked to add a handler or a channel.
+    cancel_on_drop: Mutex<BTreeSet<Channel>>,
     /// Where handlers run, if not in the links' own tasks.
     handler_spawner: Option<Arc<dyn Spawner>>,
     /// The messages that no handler serves, for each node that has a `Peer` here.
     inboxes: DashMap<NodeId, Arc<Inbox>>,
     lane_order: lane_order::LaneOrder,
-    /// These three limit warnings that a sender or a handler could cause without end to one a second each.
+    /// These limit warnings that a sender or a handler could cause without end to one a second each.
     violation_log: RateLimitedLog,
     blocked_log: RateLimitedLog,
     unserved_log: RateLimitedLog,
+    cut_short_log: RateLimitedLog,
     memory: Memory,
     /// Memory for data that has been read but not handled yet.
     read_budget: ReadBudget,
@@ -181,13 +189,24 @@ struct Table {
 /// - **Starts are limited** on a channel whose handlers block or compute for 2 ms or more without yielding. With N
 ///   worker threads, at most N + 1 such handlers run before their first yield. So a handler must yield before it
 ///   blocks to wait for a later call on its channel. A new channel begins with this limit.
-/// - **Quick handlers share a task**, one for each sender. If one blocks there, even within `block_in_place`, it stops
-///   the others. So if a handler blocks only rarely, use `spawn_blocking`, or give every handler its own task with
-///   [`RouterBuilder::run_on`].
+/// - **Quick handlers begin in a shared task**, one for each sender, and get their own when they first yield. One that
+///   blocks before that delays the sender's other calls. So if a handler blocks only rarely, use `spawn_blocking`.
 /// - **Handlers that await and then block take a thread each.** If they take all of tokio's `max_blocking_threads`,
 ///   512 by default, the runtime stands still. Keep them below that number with [`Router::answer_limited`].
 ///
 /// If handlers keep all threads of your runtime busy, move them to another runtime with [`RouterBuilder::run_on`].
+///
+/// # When a caller goes
+/// A request's handler that has begun runs to its end, even if its caller times out, drops the call or loses its link.
+/// The caller gets its timeout on time, and [`Context::cancellation`] tells the handler. A handler that has not begun
+/// by then never does.
+///
+/// The handler keeps its order key, its memory and its place in [a limit](Self::answer_limited). It and its own calls
+/// get 30 s more. After that it is dropped, which is logged and [counted](RouterStats::cut_short). A shutdown waits for
+/// it, but only within its own timeout.
+///
+/// For a long poll or a pure read, that work is wasted, so call [`cancel_on_drop`](Self::cancel_on_drop). The handlers
+/// of streams, streaming calls and gRPC are always dropped at their deadline.
 ///
 /// # Calls to the node itself
 /// Such a call has the same order, priorities, time to live and cancellation as any other, with two differences:
@@ -207,7 +226,7 @@ struct Table {
 ///
 /// - A message handler must not wait for anything that depends on a later message of the same sender and priority, or
 ///   of the same order key. That message is handled only after the handler returns.
-/// - A handler must not block its thread to wait for a handler that has not begun, or that shares its task.
+/// - A handler must not block its thread to wait for a handler that has not begun.
 /// - Two nodes must not each await the outcome of their own message before they take the other's.
 /// - If you use [`Peer::receive`](crate::Peer::receive), read from all peers concurrently. A message in an inbox holds
 ///   its memory until it is taken.
@@ -232,8 +251,7 @@ struct Table {
 /// says.
 ///
 /// Move blocking work into `spawn_blocking`. Code that blocks all threads of its runtime holds up the data links, and
-/// peers close those after 7 s. A handler that blocks only rarely may share a task with its sender's other calls, and
-/// then delays them.
+/// peers close those after 7 s.
 #[derive(Debug, Clone, Default)]
 pub struct Router(
     Arc<Table>,
@@ -295,7 +313,22 @@ impl Router {
             None => handler,
         };
         let limit = (at_once != UNLIMITED).then(|| Limiter::new(at_once));
-        self.0.requests.add(channel, Arc::new(Requests { handler, limit, placement: Placement::new() }))
+        let channels = self.0.cancel_on_drop.lock();
+        let cancel_on_drop = AtomicBool::new(channels.contains(&channel));
+        self.0.requests.add(channel, Arc::new(Requests { handler, limit, placement: Placement::new(), cancel_on_drop }))
+    }
+
+    /// Drops the handlers of a channel's requests at their next `await` [when their callers go](Self#when-a-caller-goes),
+    /// instead of running them to their end. Use it for long polls and for handlers that only read. Their own calls
+    /// then end at their caller's deadline too.
+    ///
+    /// Call it before or after you add the handler. It lasts until the channel is [removed](Self::remove).
+    pub fn cancel_on_drop(&self, channel: Channel) {
+        let mut channels = self.0.cancel_on_drop.lock();
+        channels.insert(channel);
+        if let Some(requests) = self.0.requests.get(channel, &Headers::new()) {
+            requests.cancel_on_drop.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Handles a channel's streams from now on.
@@ -322,6 +355,7 @@ impl Router {
     /// Removes all handlers of a channel, and returns whether there were any. Work in progress is finished. Later
     /// requests and streams are refused. So are later messages, unless the inbox of the sender's peer is read.
     pub fn remove(&self, channel: Channel) -> bool {
+        self.0.cancel_on_drop.lock().remove(&channel);
         let removed =
             [self.0.messages.remove(channel), self.0.requests.remove(channel), self.0.streams.remove(channel)];
         removed.contains(&true)

@@ -156,7 +156,15 @@ where
             polled => polled.map_err(|error| HandlerError::rejected(in_words(&*error.into()))),
         });
         // A task that has used up its budget in tokio's cooperative scheduling would find every service busy.
-        tokio::task::unconstrained(ready).await?;
+        let ready = tokio::task::unconstrained(ready);
+        tokio::select! {
+            biased;
+            ready = ready => ready?,
+            // The service has not seen the request, so it need not run to its end.
+            () = async { context.cancellation().cancelled().await } => {
+                return Err(HandlerError::rejected("its caller has gone"));
+            }
+        }
         let answered = service.call(Inbound { context: context.clone(), body }).await;
         answered.map_err(|error| {
             let error = error.into();

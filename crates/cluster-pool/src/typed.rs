@@ -400,9 +400,6 @@ impl Router {
     ///
     /// Prefer this to a queue inside your handler, such as a semaphore. The node cannot shed load from such a queue.
     ///
-    /// Work in `spawn_blocking` outlives a request that times out, and then no longer counts. To limit that work, move
-    /// a semaphore's permit into its closure.
-    ///
     /// # Errors
     /// The channel already has a handler for requests.
     pub fn answer_limited<R, F, D>(&self, at_once: usize, handle: F) -> Result<(), ChannelTaken>

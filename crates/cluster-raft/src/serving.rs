@@ -48,6 +48,8 @@ where
         serving.end().await;
         return Err(taken);
     }
+    // The handler only waits for Raft's own task, which finishes what it has been given.
+    router.cancel_on_drop(group.channel);
     cluster.spawner().spawn(Box::pin(serving.follow(Departures::new(cluster))));
     Ok(())
 }

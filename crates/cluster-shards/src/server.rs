@@ -68,6 +68,8 @@ pub(crate) fn start<S: Service>(
         .router()
         .answer_on_channel(group.channel, move |from: Context, routed| answer(Arc::clone(&asked), from, routed))?;
     cluster.router().on_stream(group.channel, take_stream)?;
+    // A request that waits for its shard must end with its caller. The shard itself finishes one that has begun.
+    cluster.router().cancel_on_drop(group.channel);
     group.weight.store(weight, Ordering::Relaxed);
     group.host.set_fast_failover(S::FAST_FAILOVER);
     let work = group.host.delay_shutdown(Supervisor::new(slots).run(Arc::new(service)));

@@ -74,6 +74,7 @@ impl TypedRequest for AskLayerAs {
 }
 
 pub(crate) fn serve(router: &Router) -> Result<(), ChannelTaken> {
+    router.cancel_on_drop(AskStatus::CHANNEL);
     router.answer(async |from: Context, AskStatus(name)| {
         let (cluster, layers) = layers_for(&from, &name)?;
         let mut groups = join_all(layers.iter().map(|layer| layer.status())).await;

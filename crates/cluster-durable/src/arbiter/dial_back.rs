@@ -40,6 +40,7 @@ pub(super) fn serve(cluster: &Cluster) {
     };
     // The handler is there already if the node has another store.
     let _ = cluster.router().on_request(PROBE, request_fn(answer));
+    cluster.router().cancel_on_drop(PROBE);
 }
 
 async fn is_dialable(cluster: &Cluster, link: &Link) -> bool {

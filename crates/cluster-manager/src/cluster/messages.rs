@@ -70,7 +70,7 @@ impl Cluster {
     /// As for [`request`](Self::request).
     ///
     /// # Cancel safety
-    /// Safe, as [`request`](Self::request) is. But a request with an order key that has been queued is handled all the
+    /// Safe, as [`request`](Self::request) is. But a request with an order key that has been queued may begin all the
     /// same, until its deadline, unless it has [`Request::with_cancel_on_drop`].
     pub async fn call(&self, node: &NodeId, request: Request) -> Result<Reply, MessageError> {
         let span = tracing::debug_span!("request", peer = %node, channel = %request.channel);
@@ -91,7 +91,7 @@ impl Cluster {
     /// handled.
     ///
     /// # Cancel safety
-    /// Safe: the other side is told that the request is cancelled; see [`Peer::request`].
+    /// Safe: the request does not begin any more, but a handler that has begun runs to its end; see [`Peer::request`].
     pub async fn request(
         &self,
         node: &NodeId,

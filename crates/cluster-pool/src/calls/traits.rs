@@ -73,8 +73,7 @@ pub trait Requester: Send + Sync + Debug {
     /// with an order key.
     ///
     /// # Cancel safety
-    /// Safe: the request is cancelled, unless it has an order key and lacks [`Request::with_cancel_on_drop`]. It may
-    /// have been handled already.
+    /// As for [`Peer::call`](crate::Peer::call).
     async fn call(&self, request: Request) -> Result<Reply, CallError>;
 }
 

@@ -36,6 +36,8 @@ pub struct Limiter {
     waiters: Mutex<Waiters>,
     /// Counts the permits that have [succeeded](Permit::succeed). If it stands still, the queue may be stuck.
     successes: AtomicU64,
+    /// How often the queue was shed because it was stuck.
+    standstills: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +76,7 @@ impl Limiter {
             queued: Gauge::default(),
             waiters: Mutex::default(),
             successes: AtomicU64::new(0),
+            standstills: AtomicU64::new(0),
         })
     }
 
@@ -86,6 +89,11 @@ impl Limiter {
     /// The weight of the permits that are out.
     pub(crate) fn in_use(&self) -> usize {
         self.capacity - self.permits.available_permits()
+    }
+
+    /// How often the queue was shed because it was stuck. Callers that wait elsewhere for their turn here compare it.
+    pub(crate) fn standstills(&self) -> u64 {
+        self.standstills.load(Ordering::Relaxed)
     }
 
     pub fn has_queue(&self) -> bool {
@@ -165,6 +173,7 @@ impl Limiter {
             let has_moved = self.successes.load(Ordering::Relaxed) != before;
             still_for = if has_moved { Duration::ZERO } else { still_for + interval };
         }
+        self.standstills.fetch_add(1, Ordering::Relaxed);
         let _shed = self.waiters.lock().take_due_before(waiter.deadline + timeout);
     }
 
@@ -203,15 +212,25 @@ pub struct Permit {
 impl Permit {
     /// Notes that its work was done. Timeouts and refusals free permits too, but are no progress.
     pub(crate) fn succeed(self) {
+        self.note_success();
+    }
+
+    /// The same, for a permit that is shared.
+    pub(crate) fn note_success(&self) {
         self.limiter.successes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Judges the caller's wait now, because it has gone. Its work keeps the permit.
+    pub(crate) fn end_wait(&mut self) {
+        if let Some(waiter) = self.waiter.take() {
+            self.limiter.leave(*waiter);
+        }
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        if let Some(waiter) = self.waiter.take() {
-            self.limiter.leave(*waiter);
-        }
+        self.end_wait();
         self.limiter.permits.add_permits(self.weight);
     }
 }

@@ -1,7 +1,7 @@
 //! What a handler knows besides the message itself: the sender, the deadline and the headers.
 //!
-//! Calls that the handler makes pick the context up by themselves: a request made while another one is handled has no
-//! later deadline than that one, and belongs to the same trace.
+//! Calls that the handler makes pick the context up by themselves. They belong to the same trace, and have no later
+//! deadline than the handler itself, which for a request is 30 s after its caller's.
 
 // The router makes a context for each message, request or stream, whether from a link or from its own node. It calls
 // `Context::begin`, and runs the handler with the context as a task-local. Code that sends reads it through the
@@ -21,6 +21,7 @@ use cluster_types::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::finisher::OVERTIME_MAX;
 use crate::flow::handler_lock::HandlerGuard;
 use crate::link::Link;
 use crate::message::{Channel, Headers, TRACE, TraceParent, spans};
@@ -60,15 +61,16 @@ struct Inner {
     channel: Channel,
     headers: Headers,
     deadline: Option<Instant>,
-    /// Whether the calls that the handler makes may go on after the deadline. The handler itself is still dropped then,
-    /// so this matters to tasks that it has spawned with its context.
+    /// Whether the calls that the handler makes inherit no deadline at all.
     is_detached: AtomicBool,
+    /// Whether a request's handler has begun, and goes on without its caller. It is set while `end` is locked.
+    outlives_caller: AtomicBool,
     /// Whether its message counts against the node's queue to itself. If so, it must not wait for room in that queue.
     is_self_queued: AtomicBool,
     /// Set if it holds the lock that makes the node's own messages run one at a time.
     guard: OnceLock<Weak<HandlerGuard>>,
     owner: Owner,
-    /// Set to `Over` when the `HandlerScope` is dropped. The token is made only if the handler asks for it.
+    /// Set to `Over` when the `HandlerScope` is dropped, or the caller goes. The token is made only if the handler asks for it.
     end: Mutex<End>,
 }
 
@@ -96,6 +98,7 @@ impl Context {
             headers,
             deadline,
             is_detached,
+            outlives_caller: AtomicBool::new(false),
             is_self_queued: AtomicBool::new(false),
             guard: OnceLock::new(),
             owner,
@@ -149,11 +152,12 @@ impl Context {
         self.0.headers.trace().ok().flatten()
     }
 
-    /// Cancelled as soon as the handler has returned or is dropped. The token is for tasks that it has spawned.
+    /// Cancelled when the caller has gone, and at the latest when the handler has returned or is dropped. A long poll
+    /// can wait for it, and so can tasks that the handler has spawned.
     ///
-    /// A handler is dropped at its deadline. That of a request without an order key is also dropped when the caller
-    /// gives up or the link ends. The end of a link does not drop the handlers of messages, streams and requests with a
-    /// key. The caller of such a request can [ask to cancel it](crate::Request::with_cancel_on_drop) when it gives up.
+    /// A request's caller has gone at its deadline. Without an order key, it has also gone when it drops the call or
+    /// the link ends. With a key, it has if it drops a call that has
+    /// [`with_cancel_on_drop`](crate::Request::with_cancel_on_drop).
     ///
     /// To name its type, depend on `tokio-util`.
     #[must_use]
@@ -205,7 +209,33 @@ impl Context {
     }
 
     fn inherited_deadline(&self) -> Option<Instant> {
-        if self.0.is_detached.load(Ordering::Relaxed) { None } else { self.0.deadline }
+        let deadline = self.0.deadline.filter(|_| !self.0.is_detached.load(Ordering::Relaxed))?;
+        Some(if self.outlives_caller() { deadline + OVERTIME_MAX } else { deadline })
+    }
+
+    /// Lets a request's handler begin, unless its caller has gone. This and [`cancel`](Self::cancel) take one lock, so
+    /// either the handler never begins, or whoever cancels sees that it `outlives_caller`.
+    pub(crate) fn admit_request(&self, outlives_caller: bool) -> bool {
+        let end = self.0.end.lock();
+        let is_wanted = matches!(*end, End::NotYet(_));
+        self.0.outlives_caller.store(is_wanted && outlives_caller, Ordering::Relaxed);
+        is_wanted
+    }
+
+    pub(crate) fn outlives_caller(&self) -> bool {
+        self.0.outlives_caller.load(Ordering::Relaxed)
+    }
+
+    /// Notes that nobody waits for the handler any more.
+    pub(crate) fn cancel(&self) {
+        let end = std::mem::replace(&mut *self.0.end.lock(), End::Over);
+        if let End::NotYet(Some(token)) = end {
+            token.cancel();
+        }
+    }
+
+    pub(crate) fn is_cancelled(&self) -> bool {
+        matches!(*self.0.end.lock(), End::Over)
     }
 
     /// Marks the handler as one that the node's queue to itself waits for. What it sends to that queue must then not
@@ -249,10 +279,7 @@ pub(crate) struct HandlerScope(Context);
 
 impl Drop for HandlerScope {
     fn drop(&mut self) {
-        let end = std::mem::replace(&mut *self.0.0.end.lock(), End::Over);
-        if let End::NotYet(Some(token)) = end {
-            token.cancel();
-        }
+        self.0.cancel();
     }
 }
 
@@ -268,7 +295,7 @@ pub(crate) fn current_lock() -> Option<Weak<HandlerGuard>> {
     CURRENT.try_with(|context| context.0.guard.get().cloned()).ok().flatten()
 }
 
-/// The deadline of a request made here: no later than that of the request being handled.
+/// The deadline of a request made here: no later than the end of the handler that makes it.
 pub(crate) fn inherit_deadline(deadline: Instant) -> Instant {
     inherit_optional_deadline(Some(deadline)).unwrap_or(deadline)
 }

@@ -1,25 +1,29 @@
 //! Where a handler runs: in the task of its lane, or in a task of its own.
 //!
 //! A task costs more than a handler that answers from memory. But the handlers within a lane's task share one thread.
-//! So a channel begins with tasks, and does without them only while its handlers yield promptly.
+//! So a channel begins with tasks, and does without them only while its handlers yield promptly. Even then only the
+//! first poll is made in the lane's task: a handler that waits there may hold what the lane's next handler blocks for.
 //!
 //! Each channel has a count of handlers that still get tasks. A handler uses up one, and a slow poll raises the count
 //! again. A runtime with one thread, such as the simulator's, never uses tasks. `threads` deals with polls that block
 //! for milliseconds. While it expects one, every handler gets a task.
 //!
 //! The router keeps a [`Placement`] for a channel's handler. It asks [`Placement::takes_task`] once for each call, and
-//! uses [`in_task`] if so. Wherever the handler runs, the router reports each poll to [`Placement::note_poll`], and the
-//! end to [`Placement::note_return`].
+//! uses [`in_task`] if so, and else [`begin_here`]. Wherever the handler runs, the router reports each poll to
+//! [`Placement::note_poll`], and the end to [`Placement::note_return`].
 
+use std::ops::ControlFlow;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::task::unconstrained;
+use tokio::task::coop::{Unconstrained, unconstrained};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
@@ -83,18 +87,43 @@ pub(crate) fn has_threads() -> bool {
     Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread
 }
 
-/// Runs a future in a task, which is aborted if the result is dropped. Returns `None` if the runtime ends first.
+/// A handler that has been started. Dropping this ends it. The result is `None` if its runtime ends first.
+pub(crate) enum Running<T> {
+    /// On a runtime with one thread, it runs where it is polled.
+    Here(BoxFuture<'static, T>),
+    /// Exempt from tokio's cooperative budget, so that the caller gets a result that is ready without yielding first.
+    InTask(Unconstrained<AbortOnDropHandle<(T, Option<OwnedSemaphorePermit>)>>),
+}
+
+impl<T: Send + 'static> Running<T> {
+    fn spawn(task: impl Future<Output = (T, Option<OwnedSemaphorePermit>)> + Send + 'static) -> Self {
+        Self::InTask(unconstrained(AbortOnDropHandle::new(Handle::current().spawn(task.in_current_span()))))
+    }
+}
+
+impl<T> Future for Running<T> {
+    type Output = Option<T>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
+        match &mut *self {
+            Self::Here(work) => work.poll_unpin(cx).map(Some),
+            Self::InTask(task) => task.poll_unpin(cx).map(|ended| ended.ok().map(|(result, _start)| result)),
+        }
+    }
+}
+
+/// Runs a future in a task.
 ///
 /// `start` is a permit of `flow::start_limit`, which bounds the tasks that have not begun. It is held until the future
 /// first waits, or else until the caller has its result. With `threads`, polls that may be long are kept from taking
 /// the last worker.
-pub(crate) async fn in_task<T: Send + 'static>(
+pub(crate) fn in_task<T: Send + 'static>(
     start: Option<OwnedSemaphorePermit>,
     threads: Option<Arc<Threads>>,
     work: impl Future<Output = T> + Send + 'static,
-) -> Option<T> {
+) -> Running<T> {
     // The handler is polled by hand, because each poll may have to leave tokio's workers.
-    let task = async move {
+    Running::spawn(async move {
         let mut work = pin!(work);
         if let Poll::Ready(result) = begin(work.as_mut(), threads.as_deref()).await {
             // The permit goes with the result. No request's handler starts while its channel has too many unsent
@@ -102,16 +131,34 @@ pub(crate) async fn in_task<T: Send + 'static>(
             return (result, start);
         }
         drop(start);
-        loop {
-            until_woken().await;
-            if let Poll::Ready(result) = resume(work.as_mut(), threads.as_deref()).await {
-                return (result, None);
-            }
+        until_woken().await;
+        (finish(work, threads.as_deref()).await, None)
+    })
+}
+
+/// Polls a future once in the current task, without waiting. If it is not ready then, it goes on in a task.
+pub(crate) async fn begin_here<T: Send + 'static>(
+    placement: &Placement,
+    mut work: BoxFuture<'static, T>,
+) -> ControlFlow<T, Running<T>> {
+    if let Poll::Ready(result) = with_context(|cx| work.poll_unpin(cx)).await {
+        return ControlFlow::Break(result);
+    }
+    if !has_threads() {
+        return ControlFlow::Continue(Running::Here(work));
+    }
+    let threads = placement.threads();
+    ControlFlow::Continue(Running::spawn(async move { (finish(pin!(work), Some(&threads)).await, None) }))
+}
+
+/// Makes all polls after the first.
+async fn finish<F: Future>(mut work: Pin<&mut F>, threads: Option<&Threads>) -> F::Output {
+    loop {
+        if let Poll::Ready(result) = resume(work.as_mut(), threads).await {
+            return result;
         }
-    };
-    let task = AbortOnDropHandle::new(Handle::current().spawn(task.in_current_span()));
-    // Exempt from tokio's cooperative budget, so that the caller gets a result that is ready without yielding first.
-    unconstrained(task).await.ok().map(|(result, _start)| result)
+        until_woken().await;
+    }
 }
 
 /// Makes a handler's first poll. `must_leave_worker` is true if a long poll is expected and there are several workers.

@@ -84,7 +84,13 @@ impl MessageHandler for Spawned<dyn MessageHandler> {
 impl RequestHandler for Spawned<dyn RequestHandler> {
     async fn handle_request(&self, context: &Context, body: Bytes) -> Handled {
         let (handler, cloned) = (Arc::clone(&self.handler), context.clone());
-        let work = async move { handler.handle_request(&cloned, body).await };
+        let work = async move {
+            // The request may have waited long for the other runtime.
+            if cloned.is_cancelled() {
+                return Err(HandlerError::rejected("its caller has gone"));
+            }
+            handler.handle_request(&cloned, body).await
+        };
         self.run(context, work).await.unwrap_or(Err(gone()))
     }
 }

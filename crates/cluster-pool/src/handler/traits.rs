@@ -164,8 +164,8 @@ pub trait MessageHandler: Send + Sync + fmt::Debug {
 #[cfg_attr(feature = "mock", mockall::automock)]
 #[async_trait]
 pub trait RequestHandler: Send + Sync + fmt::Debug {
-    /// Handles one request. The future is dropped when the requester gives up or its deadline passes. A request from
-    /// another node that has an order key goes on until its deadline even if the requester gives up.
+    /// Handles one request. Once this has begun, it [runs to its end](crate::Router#when-a-caller-goes), even if the
+    /// requester gives up or its deadline passes.
     async fn handle_request(&self, context: &Context, body: Bytes) -> Handled;
 }
 

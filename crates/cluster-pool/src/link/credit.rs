@@ -112,7 +112,7 @@ pub(crate) struct Credit {
     /// Held to open a stream for a long answer: the transport wakes all that wait for one, for each that is freed.
     pub(super) answer_opening: Semaphore,
     /// The memory of the peer's short requests and keyed messages, until they are handled.
-    pub(crate) short_bytes: Gauge,
+    pub(crate) short_bytes: Arc<Gauge>,
     /// The unsent replies, which hold back the handlers of their channels.
     pub(crate) replies: ReplyBacklog,
     /// Limits the peer's handlers that are spawned and have not begun.
@@ -145,7 +145,7 @@ impl Credit {
             request_streams: Gauge::default(),
             replied: AtomicUsize::new(0),
             answer_opening: Semaphore::new(1),
-            short_bytes: Gauge::default(),
+            short_bytes: Arc::default(),
             replies: ReplyBacklog::default(),
             start_limit: StartLimit::default(),
         }

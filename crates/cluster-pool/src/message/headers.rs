@@ -25,6 +25,9 @@ pub const HEADERS_LEN_MAX: usize = 8 * 1024;
 /// <https://www.w3.org/TR/trace-context/>.
 pub(crate) const TRACE: [&str; 2] = ["traceparent", "tracestate"];
 
+/// Marks a member's request without an order key whose handler is to be dropped with its caller. The receiver removes it.
+pub(crate) const CANCEL_ON_DROP: &str = "cluster-cancel-on-drop";
+
 /// Bytes that a header takes in addition to its name and value: the lengths of both.
 const LENGTHS: usize = 3;
 
@@ -123,6 +126,15 @@ impl Headers {
     pub fn append(&mut self, name: &str, value: impl AsRef<[u8]>) -> Result<(), HeaderError> {
         *self = self.with(name, value.as_ref())?;
         Ok(())
+    }
+
+    /// Removes the headers with this name, and returns whether there were any.
+    pub(crate) fn remove(&mut self, name: &str) -> bool {
+        let is_there = !self.is_empty() && self.get(name).is_some();
+        if is_there {
+            *self = self.iter().filter(|(there, _)| *there != name).collect();
+        }
+        is_there
     }
 
     /// A copy with one more header at the end, after checking its name and the total length.

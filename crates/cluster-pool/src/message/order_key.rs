@@ -18,8 +18,8 @@ use std::num::NonZeroU64;
 /// nothing outstanding, and with [`Overflow::Wait`](crate::Overflow::Wait) that of the queue too. So by default, their
 /// items of up to 512 KiB pass the backlog of other keys.
 ///
-/// A request with a key goes through the message queue, and also counts in the metrics of messages. Only its deadline
-/// cancels it; dropping its future does not, unless it [asks for that](crate::Request::with_cancel_on_drop).
+/// A request with a key goes through the message queue, and also counts in the metrics of messages. Dropping its future
+/// does not withdraw it, unless it [asks for that](crate::Request::with_cancel_on_drop).
 ///
 /// All items with keys that go to one member share a stream. So on their way, they wait behind a large item or a burst.
 /// Send large data without a key.

@@ -31,7 +31,7 @@ pub struct Request {
     pub compression: Option<Compression>,
     /// The key by which it is ordered. Without one, requests have no order.
     pub order_key: Option<OrderKey>,
-    /// Whether dropping its future cancels it although it has an order key.
+    /// Whether dropping its future drops its handler too.
     pub cancel_on_drop: bool,
 }
 
@@ -49,17 +49,17 @@ impl Request {
     }
 
     /// Orders it behind the earlier messages and requests with this key; see [`OrderKey`]. Only members can send such
-    /// a request. Once it is queued, it ends with its deadline and not when its future is dropped, unless you
-    /// [ask for that](Self::with_cancel_on_drop). Its reply is not compressed.
+    /// a request. Once it is queued, it may begin until its deadline even if its future is dropped, unless you
+    /// [ask to cancel it](Self::with_cancel_on_drop). Its reply is not compressed.
     #[must_use]
     pub const fn with_order_key(mut self, key: OrderKey) -> Self {
         self.order_key = Some(key);
         self
     }
 
-    /// Lets a request with an order key end when its future is dropped, as one without a key always does. It is
-    /// withdrawn wherever it waits, and its handler is cancelled at its next `await`, so its key is free for the next
-    /// item. It may have been handled all the same.
+    /// Ends the request when its future is dropped or it times out, even if it has an order key or its handler has
+    /// begun. It is withdrawn wherever it waits, and its handler is dropped at its next `await`, so its key is free for
+    /// the next item. It may have been handled all the same, or in part. Only members can ask for this.
     #[must_use]
     pub const fn with_cancel_on_drop(mut self) -> Self {
         self.cancel_on_drop = true;

@@ -45,7 +45,8 @@ impl Peer {
     /// See [`PeerError`]; its [`fate`](PeerError::fate) says whether the other side may have handled it.
     ///
     /// # Cancel safety
-    /// Safe: the other side is told. It may have handled the request already.
+    /// Safe: the other side is told, and does not begin the request any more. A handler that has begun
+    /// [runs to its end](crate::Router#when-a-caller-goes).
     pub async fn request(
         &self,
         channel: Channel,
@@ -55,8 +56,8 @@ impl Peer {
         self.call(Request::new(channel, body, timeout)).await
     }
 
-    /// Like [`request`](Self::request), with headers. Inside a handler, the request has no later deadline than the one
-    /// being handled, and belongs to the same trace: see [`Context`](crate::Context).
+    /// Like [`request`](Self::request), with headers. Inside a handler, the request ends no later than that handler
+    /// must, and belongs to the same trace: see [`Context`](crate::Context).
     ///
     /// # Errors
     /// As for [`request`](Self::request).

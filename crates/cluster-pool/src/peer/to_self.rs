@@ -5,7 +5,8 @@
 //! A request without a key calls its handler directly, and a stream is an in-memory pipe. Messages and requests with
 //! keys are *items*, and take these steps:
 //!
-//! 1. The sender takes permits for the item's bytes, from its key and from its lane ([`Own::permits`]).
+//! 1. The sender waits for the earlier senders of its flow. It then takes permits for the item's bytes, from its key and
+//!    from its lane ([`Own::room`]).
 //! 2. It takes a position in the item's flow, and puts the item into a channel. There must be no await between the two,
 //!    or a sender that is not polled would hold up its flow.
 //! 3. [`Queued::handle`] waits until that position is the first. A message without a key also takes the handler lock.
@@ -28,6 +29,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_transport::spawn::{Spawner, Task};
 use cluster_transport::transport::{CloseCode, pipe};
 use cluster_types::sync::Mutex;
 use cluster_types::{Life, NodeId};
@@ -49,12 +51,13 @@ use crate::flow::read_budget::ITEM_OVERHEAD;
 use crate::flow::stalls::REPORT_AFTER;
 use crate::flow::start_limit::StartLimit;
 use crate::handler::context::{self, Context};
+use crate::handler::finisher::Finisher;
 use crate::handler::placement::{RUNTIME_ENDED, has_threads, in_task};
 use crate::link::LinkStream;
 use crate::message::{
     Channel, Headers, KEYED_LANE, LANES, Message, NotSent, OrderKey, Outcome, OutcomeSender, Received, Request, Ticket,
 };
-use crate::router::{Answer, Router};
+use crate::router::{Answer, Intake, Router};
 use crate::sync::any_executor::anywhere;
 use crate::sync::deadline::after;
 
@@ -67,6 +70,9 @@ const WAITING_STREAMS_MAX: usize = 100;
 /// The most streams open at once, as on a link to another node by default.
 const STREAMS_MAX: usize = 10_000;
 
+const TOO_MANY_ABANDONED: &str =
+    "too many of its own requests still run after their callers have gone (`ReadLimits::short_bytes_max`)";
+
 /// A node's access to itself, by its own name: the handlers of its router. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Own {
@@ -78,8 +84,8 @@ pub struct Own {
     lane_limits: [Arc<Limiter>; LANES],
     /// The part of the keyed lane's bytes that only keys with nothing outstanding may take.
     idle_keys_limit: Arc<Limiter>,
-    /// The senders that wait for room in the keyed lane.
-    key_senders: KeyOrder<Flow>,
+    /// The senders whose items are not queued yet.
+    senders: KeyOrder<Flow>,
     /// For handlers of this queue, which cannot wait for room in it.
     reserve: Arc<Limiter>,
     /// Limits the queued bytes of each key, so that one key cannot fill the keyed lane.
@@ -95,6 +101,7 @@ pub struct Own {
     open_streams: TaskTracker,
     /// Cancelled when open streams are to end soon.
     winding_down: CancellationToken,
+    finisher: Finisher,
 }
 
 /// What is handled in order: the items of one lane, and of one key if they have any.
@@ -131,14 +138,39 @@ struct Queued {
     item: Item,
     expires_at: Option<Instant>,
     lane: usize,
+    /// Shared with a request's handler, which may outlive its caller.
+    held: Arc<Held>,
+    /// Cancelled if it is a request whose caller has withdrawn it.
+    withdrawn: Option<CancellationToken>,
+}
+
+/// What an item holds until it is handled.
+#[derive(Debug)]
+struct Held {
     /// Holds back the later items of its flow.
-    position: Arc<Position<Flow>>,
+    position: Position<Flow>,
     /// Its bytes in its key and its lane, or in the reserve.
     permits: Vec<Permit>,
     /// Holds back `flushed`.
     _unhandled: Position<()>,
-    /// Cancelled if it is a request whose caller has withdrawn it.
-    withdrawn: Option<CancellationToken>,
+}
+
+/// Room for an item in the queue.
+struct Room {
+    permits: Vec<Permit>,
+    /// Holds back the later senders of its flow.
+    _turn: Option<Position<Flow>>,
+}
+
+/// Passes abandoned handlers to the future of [`Own::new`].
+#[derive(Debug)]
+struct Abandoned(mpsc::Sender<Task>);
+
+impl Spawner for Abandoned {
+    fn spawn(&self, handler: Task) {
+        // This fails only if the node has ended.
+        drop(self.0.try_send(handler));
+    }
 }
 
 /// The body, and where its result goes.
@@ -148,10 +180,18 @@ enum Item {
     Request(Bytes, oneshot::Sender<Answer>),
 }
 
+/// What handles the queued items.
+struct Receiver {
+    router: Router,
+    start_limit: StartLimit,
+    handler_lock: Arc<HandlerLock>,
+    finisher: Finisher,
+}
+
 impl Queued {
-    async fn handle_unless_withdrawn(mut self, router: &Router, start_limit: &StartLimit, handler_lock: &HandlerLock) {
-        let withdrawn = self.withdrawn.take();
-        let handled = self.handle(router, start_limit, handler_lock);
+    async fn handle_unless_withdrawn(self, receiver: &Receiver) {
+        let withdrawn = self.withdrawn.clone();
+        let handled = self.handle(receiver);
         let Some(withdrawn) = withdrawn else { return handled.await };
         tokio::select! {
             biased;
@@ -161,15 +201,15 @@ impl Queued {
     }
 
     /// Waits until the item is the next of its flow, runs its handler, and reports the result.
-    async fn handle(self, router: &Router, start_limit: &StartLimit, handler_lock: &HandlerLock) {
+    async fn handle(self, Receiver { router, start_limit, handler_lock, finisher }: &Receiver) {
+        let position = &self.held.position;
         let mut guard = None;
         let is_next = async {
-            self.position.first().await;
+            position.first().await;
             if self.lane != KEYED_LANE {
                 // The context keeps a weak reference to the guard. It is the current context while the handler is
                 // polled, so `current_lock` finds the guard there, but not in a task that the handler spawns.
-                self.context
-                    .note_lock(guard.insert(Box::pin(handler_lock.take(self.lane, self.position.number())).await));
+                self.context.note_lock(guard.insert(Box::pin(handler_lock.take(self.lane, position.number())).await));
             }
         };
         let is_in_time = match self.expires_at {
@@ -190,26 +230,29 @@ impl Queued {
                 outcome.resolve(Outcome::of(code, life));
             }
             Item::Request(body, caller) => {
-                let turn = Arc::clone(&self.position);
-                let answer =
-                    Box::pin(router.handle_request(&self.context, body, Instant::now(), Some(start_limit), turn)).await;
+                let cancel_on_drop = self.withdrawn.is_some();
+                let intake =
+                    Intake { queued: Instant::now(), start_limit: Some(start_limit), finisher, cancel_on_drop };
+                let answer = Box::pin(router.handle_request(&self.context, body, intake, Arc::clone(&self.held))).await;
                 drop(caller.send(answer));
             }
         }
         drop(guard);
         // Tells the limiters that the queue moves, so that they do not shed the senders which wait. An item that has
         // expired above frees its room too, but does not count as progress.
-        self.permits.into_iter().for_each(Permit::succeed);
+        self.held.permits.iter().for_each(Permit::note_success);
     }
 }
 
 impl Own {
-    /// Creates it for a node and its router. The returned future handles messages, requests with keys and
-    /// streams. It ends when the last clone is dropped, and open streams end with it.
+    /// Creates it for a node and its router. The returned future handles messages, requests with keys and streams, and
+    /// finishes the handlers whose callers have gone. It ends when the last clone is dropped, and they end with it.
     pub fn new(router: &Router, node: NodeId, life: Life) -> (Self, impl Future<Output = ()> + Send + 'static) {
         // In effect unbounded: each item holds permits, so the limiters bound the channel.
         let (messages, queued) = mpsc::channel(Semaphore::MAX_PERMITS);
         let (streams, opened) = mpsc::channel(WAITING_STREAMS_MAX);
+        // In effect unbounded too: `call` bounds the bytes of abandoned requests.
+        let (abandon, abandoned) = mpsc::channel(Semaphore::MAX_PERMITS);
         let own = Self {
             router: router.clone(),
             node: Arc::new(node),
@@ -219,7 +262,7 @@ impl Own {
                 Limiter::new(if lane == KEYED_LANE { BACKLOG_BYTES_MAX } else { QUEUE_BYTES_MAX })
             }),
             idle_keys_limit: Limiter::new(IDLE_KEYS_BYTES_MAX),
-            key_senders: KeyOrder::default(),
+            senders: KeyOrder::default(),
             reserve: Limiter::new(QUEUE_BYTES_MAX),
             key_limits: Arc::default(),
             flow_order: KeyOrder::default(),
@@ -228,11 +271,19 @@ impl Own {
             streams,
             open_streams: TaskTracker::new(),
             winding_down: CancellationToken::new(),
+            finisher: Finisher::new(Arc::new(Abandoned(abandon))),
         };
         // These futures must hold no clone of `own`: they end when the channels' last senders are dropped.
-        let handle = serve_messages(router.clone(), Arc::clone(&own.handler_lock), queued);
+        let receiver = Receiver {
+            router: router.clone(),
+            start_limit: StartLimit::default(),
+            handler_lock: Arc::clone(&own.handler_lock),
+            finisher: own.finisher.clone(),
+        };
+        let handle = serve_messages(receiver, queued);
         let serve = serve_streams(router.clone(), opened);
-        (own, async move { _ = anywhere(pin!(async { tokio::join!(handle, serve) })).await })
+        let finish = finish_abandoned(abandoned);
+        (own, async move { _ = anywhere(pin!(async { tokio::join!(handle, serve, finish) })).await })
     }
 
     fn context(&self, channel: Channel, headers: Headers, deadline: Option<Instant>) -> Context {
@@ -251,7 +302,8 @@ impl Own {
         self.winding_down.cancel();
     }
 
-    /// Waits until every message sent so far has been handled and every stream has ended.
+    /// Waits until every message sent so far has been handled, every stream has ended, and no handler has outlived its
+    /// caller.
     ///
     /// # Cancel safety
     /// Safe.
@@ -260,6 +312,7 @@ impl Own {
         self.open_streams.close();
         self.open_streams.wait().await;
         self.open_streams.reopen();
+        self.finisher.idle().await;
     }
 
     /// Like [`Peer::call`](crate::Peer::call). Without a key, the handler runs on the caller's runtime. Whether it runs
@@ -269,8 +322,7 @@ impl Own {
     /// As for [`Peer::call`](crate::Peer::call), except the errors of a link.
     ///
     /// # Cancel safety
-    /// Safe: the handler ends at its next await, unless the request has a key, has been queued, and does not
-    /// [ask for that](Request::with_cancel_on_drop).
+    /// As for [`Peer::call`](crate::Peer::call).
     pub async fn call(&self, mut request: Request) -> Result<Reply, PeerError> {
         let (len, max) = (request.body.len(), self.router.read_budget().limits.message_len_max);
         if len > max {
@@ -288,9 +340,17 @@ impl Own {
                     let _withdraws = withdrawn.clone().map(CancellationToken::drop_guard);
                     Box::pin(self.call_in_order(key, context, request.body, deadline, withdrawn)).await
                 }
+                // Nothing else bounds these requests once their callers have gone.
+                None if self.finisher.bytes() > self.router.read_budget().limits.short_bytes_max => {
+                    Ok(self.router.overloaded(TOO_MANY_ABANDONED))
+                }
                 // The router enforces the context's deadline, and answers `Late` after it. Only queued items have a
                 // start limit, which bounds the handlers that have been given a task and have not begun.
-                None => Ok(self.router.handle_request(&context, request.body, Instant::now(), None, ()).await),
+                None => {
+                    let (finisher, cancel_on_drop) = (&self.finisher, request.cancel_on_drop);
+                    let intake = Intake { queued: Instant::now(), start_limit: None, finisher, cancel_on_drop };
+                    Ok(self.router.handle_request(&context, request.body, intake, ()).await)
+                }
             }
         };
         match anywhere(pin!(answer)).await? {
@@ -311,8 +371,8 @@ impl Own {
         withdrawn: Option<CancellationToken>,
     ) -> Result<Answer, PeerError> {
         let flow = (KEYED_LANE, Some(key));
-        let permits = self.permits(flow, body.len() + context.headers().size());
-        let Ok(Some(permits)) = tokio::time::timeout_at(deadline, permits).await else {
+        let room = self.room(flow, body.len() + context.headers().size());
+        let Ok(Some(room)) = tokio::time::timeout_at(deadline, room).await else {
             return Ok(Answer::Refusal(CloseCode::OVERLOADED, "its queue had no room in time".to_owned()));
         };
         let slot =
@@ -320,7 +380,7 @@ impl Own {
         let (caller, answer) = oneshot::channel();
         slot.send(Queued {
             withdrawn,
-            ..self.queued(flow, context, Item::Request(body, caller), Some(deadline), permits)
+            ..self.queued(flow, context, Item::Request(body, caller), Some(deadline), room)
         });
         let answer = tokio::time::timeout_at(deadline, answer).await.unwrap_or(Ok(Answer::Late));
         // The item was dropped with the future that handles it. Its handler may have begun, so this is `FAILED`.
@@ -328,24 +388,16 @@ impl Own {
     }
 
     /// Gives an item its position. The caller must send the result without awaiting anything first.
-    fn queued(
-        &self,
-        flow: Flow,
-        context: Context,
-        item: Item,
-        expires_at: Option<Instant>,
-        permits: Vec<Permit>,
-    ) -> Queued {
-        // Lets `permits` recognise the calls that this item's handler makes.
+    fn queued(&self, flow: Flow, context: Context, item: Item, expires_at: Option<Instant>, room: Room) -> Queued {
+        // Lets `room` recognise the calls that this item's handler makes.
         context.note_self_queued();
+        let position = self.flow_order.enter(flow);
         Queued {
             context,
             item,
             expires_at,
             lane: flow.0,
-            position: Arc::new(self.flow_order.enter(flow)),
-            permits,
-            _unhandled: self.unhandled.enter(()),
+            held: Arc::new(Held { position, permits: room.permits, _unhandled: self.unhandled.enter(()) }),
             withdrawn: None,
         }
     }
@@ -372,23 +424,23 @@ impl Own {
         }
         context::inherit_trace(&mut message.headers);
         let flow = (message.lane(), message.order_key);
-        let Some(permits) = self.permits(flow, len + message.headers.size()).await else {
+        let Some(room) = self.room(flow, len + message.headers.size()).await else {
             let bytes = self.lane_limits[message.lane()].in_use() + self.reserve.in_use();
             return Err(reject(RejectReason::Full { len: self.unhandled.len(), bytes }, message));
         };
-        let Ok(slot) = self.messages.reserve().await else { return Err(reject(RejectReason::Closed, message)) };
+        let Ok(slot) = self.messages.try_reserve() else { return Err(reject(RejectReason::Closed, message)) };
         let expires_at = message.time_to_live.map(|ttl| after(Instant::now(), ttl));
         let Message { channel, headers, body, priority, .. } = message;
         let context = self.context(channel, headers.clone(), None);
         let received = Received { channel, headers, body, priority, life: self.life };
         let (outcome, mut ticket) = Ticket::new();
-        let queued = self.queued(flow, context, Item::Message(received, outcome), expires_at, permits);
+        let queued = self.queued(flow, context, Item::Message(received, outcome), expires_at, room);
         // The caller is a handler that holds the handler lock, which this message may need.
         if context::current_lock().is_some() {
             let loan = Loan {
                 handler_lock: Arc::clone(&self.handler_lock),
                 lane: queued.lane,
-                number: queued.position.number(),
+                number: queued.held.position.number(),
             };
             // This runs in each poll of the ticket, and looks the lock up anew. So nothing is lent if another task
             // polls the ticket: the handler would not be waiting then, and two handlers would run at once.
@@ -399,14 +451,24 @@ impl Own {
     }
 
     /// Takes room for an item, in its key and in its lane. Returns `None` if there is none, and waiting could deadlock.
-    async fn permits(&self, (lane, key): Flow, len: usize) -> Option<Vec<Permit>> {
+    async fn room(&self, (lane, key): Flow, len: usize) -> Option<Room> {
         let weight = len + ITEM_OVERHEAD;
         let of_key = key.map(|key| self.key_limits.lock().of(key));
         let limiters = of_key.iter().chain([&self.lane_limits[lane]]);
         if Context::current().is_some_and(|context| context.is_self_queued()) {
             // The caller is the handler of a queued item. The queue waits for it, so it must not wait for the queue.
             let at_once: Option<Vec<Permit>> = limiters.map(|limiter| limiter.try_acquire(weight)).collect();
-            return at_once.or_else(|| Some(vec![self.reserve.try_acquire(weight)?]));
+            let permits = at_once.or_else(|| Some(vec![self.reserve.try_acquire(weight)?]))?;
+            return Some(Room { permits, _turn: None });
+        }
+        // Before the first await, so that the order is that of the calls, however their futures are woken.
+        let turn = self.senders.enter((lane, key));
+        let standstills = || limiters.clone().map(|limiter| limiter.standstills()).sum::<u64>();
+        let before = standstills();
+        turn.first().await;
+        // Only the first sender waits in a limiter. If that is shed, so are those behind it.
+        if standstills() != before {
+            return None;
         }
         let never = after(Instant::now(), Duration::MAX);
         let acquire = async |limiter: &Arc<Limiter>| {
@@ -414,11 +476,11 @@ impl Own {
             // the waiters shed once that is ten seconds.
             anywhere(pin!(limiter.acquire(never, || weight, |still_for| still_for >= REPORT_AFTER))).await.ok()
         };
-        let Some(of_key) = &of_key else { return Some(vec![acquire(&self.lane_limits[lane]).await?]) };
+        let Some(of_key) = &of_key else {
+            return Some(Room { permits: vec![acquire(&self.lane_limits[lane]).await?], _turn: Some(turn) });
+        };
         let in_key = acquire(of_key).await?;
-        let among_senders = self.key_senders.enter((lane, key));
         let as_idle_key = async {
-            among_senders.first().await;
             // This position is the first once the key's earlier items have been handled.
             self.flow_order.enter((lane, key)).first().await;
             acquire(&self.idle_keys_limit).await
@@ -428,7 +490,7 @@ impl Own {
             permit = acquire(&self.lane_limits[lane]) => permit?,
             Some(permit) = as_idle_key, if 2 * weight <= IDLE_KEYS_BYTES_MAX => permit,
         };
-        Some(vec![in_key, in_lane])
+        Some(Room { permits: vec![in_key, in_lane], _turn: Some(turn) })
     }
 
     /// Like [`Peer::open_stream_with`](crate::Peer::open_stream_with), with both ends in this process.
@@ -461,15 +523,29 @@ impl Own {
 }
 
 /// Handles the queued items, until no more can be sent.
-async fn serve_messages(router: Router, handler_lock: Arc<HandlerLock>, mut queued: mpsc::Receiver<Queued>) {
-    let start_limit = StartLimit::default();
+async fn serve_messages(receiver: Receiver, mut queued: mpsc::Receiver<Queued>) {
     let mut running = FuturesUnordered::new();
     loop {
         tokio::select! {
             biased;
             Some(()) = running.next() => tokio::task::coop::consume_budget().await,
-            Some(next) = queued.recv() => running.push(next.handle_unless_withdrawn(&router, &start_limit, &handler_lock)),
+            Some(next) = queued.recv() => running.push(next.handle_unless_withdrawn(&receiver)),
             else => return,
+        }
+    }
+}
+
+/// Runs the handlers whose callers have gone, until no more can come.
+async fn finish_abandoned(mut abandoned: mpsc::Receiver<Task>) {
+    let mut running = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(()) = running.next() => tokio::task::coop::consume_budget().await,
+            next = abandoned.recv() => match next {
+                Some(handler) => running.push(handler),
+                None => return,
+            },
         }
     }
 }

@@ -102,7 +102,7 @@ impl ConnectionPool {
 }
 
 impl Shared {
-    /// Waits until no data link that is winding down has an open stream.
+    /// Waits until no data link that is winding down has an open stream, and no handler has outlived its caller.
     async fn streams_ended(&self) {
         let is_busy = |link: &Link| link.is_winding_down() && !link.is_dead() && link.active_streams() > 0;
         while let Some(busy) = self.open.of_users().into_iter().find(is_busy) {
@@ -113,6 +113,7 @@ impl Shared {
                 _over = busy.closed() => {}
             }
         }
+        self.finisher.idle().await;
     }
 
     /// Waits until no data link has an open stream, then until the last data has arrived: a close frame would overtake

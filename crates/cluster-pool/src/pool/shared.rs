@@ -30,6 +30,7 @@ use super::table::permits::{Full, Limits};
 use super::table::registry::Registry;
 use super::table::slots::Slots;
 use super::too_old::TooOldLog;
+use crate::handler::finisher::Finisher;
 use crate::link::credit::{Credit, Requester};
 use crate::link::{Link, LinkId, LinkOptions};
 use crate::message::compression;
@@ -90,6 +91,8 @@ pub(super) struct Shared {
     pub(super) trust_changed: Notify,
     /// All tasks of the pool, so that `close` can wait for them.
     pub(super) tasks: TaskTracker,
+    /// Runs the handlers whose callers have gone.
+    pub(super) finisher: Finisher,
     pub(super) spawner: Arc<dyn Spawner>,
     /// Runs the data links, if `spawner` does not.
     pub(super) links: Option<Arc<dyn Spawner>>,
@@ -203,6 +206,7 @@ impl Shared {
             // A draining pool cancels this. A link dialled while it drains only inbound lasts until the full drain.
             winding_down: self.shutdown.token_for_link(outbound),
             credit,
+            finisher: self.finisher.clone(),
             bug: self.config.planted(),
             writes_stop_handlers: self.config.has(Bug::WritesStopHandlers),
         }

@@ -82,6 +82,11 @@ impl Shutdown {
         self.stopped.cancelled()
     }
 
+    /// Cancelled in the last phase.
+    pub(super) fn stop_token(&self) -> CancellationToken {
+        self.stopped.child_token()
+    }
+
     /// Runs a future. Returns `None` if the pool stops first.
     pub(super) async fn unless_stopped<F: Future>(&self, work: F) -> Option<F::Output> {
         self.stopped.run_until_cancelled(work).await

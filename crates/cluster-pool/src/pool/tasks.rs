@@ -8,11 +8,12 @@
 //!
 //! `dial` and `accept` each make a link. `install` puts it into its peer's slot, where it may replace another link or
 //! lose to one. `link_task` then runs it until it ends. `certificates` and `maintenance` go over all links
-//! periodically.
+//! periodically. `abandoned` runs the handlers whose callers have gone.
 //!
 //! A new task is started with `Shared::spawn`, or with `Shared::spawn_for`, which puts a data link's task on
 //! `Shared::links`. It must end when `shutdown.stopped()` completes, because closing the pool waits for it.
 
+pub(super) mod abandoned;
 pub(super) mod accept;
 pub(super) mod certificates;
 pub(super) mod dial;

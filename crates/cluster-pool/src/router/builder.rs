@@ -20,6 +20,7 @@ pub struct RouterBuilder {
     /// Each with the number of requests that it may handle at once.
     requests: Vec<(Channel, Arc<dyn RequestHandler>, usize)>,
     streams: Vec<(Channel, Arc<dyn StreamHandler>)>,
+    cancel_on_drop: Vec<Channel>,
     limits: ReadLimits,
     handler_spawner: Option<Arc<dyn Spawner>>,
 }
@@ -63,6 +64,13 @@ impl RouterBuilder {
         self
     }
 
+    /// See [`Router::cancel_on_drop`].
+    #[must_use]
+    pub fn cancel_on_drop(mut self, channel: Channel) -> Self {
+        self.cancel_on_drop.push(channel);
+        self
+    }
+
     /// See [`Router::on_stream`].
     #[must_use]
     pub fn on_stream(mut self, channel: Channel, handler: Arc<dyn StreamHandler>) -> Self {
@@ -89,6 +97,9 @@ impl RouterBuilder {
         let mut requests = self.requests.into_iter();
         requests.try_for_each(|(channel, handler, at_once)| router.on_request_limited(channel, handler, at_once))?;
         self.streams.into_iter().try_for_each(|(channel, handler)| router.on_stream(channel, handler))?;
+        for channel in self.cancel_on_drop {
+            router.cancel_on_drop(channel);
+        }
         Ok(router)
     }
 }

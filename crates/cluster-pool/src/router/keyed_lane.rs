@@ -32,7 +32,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;
 
 use super::memory::NO_MEMORY;
-use super::requests::Answer;
+use super::requests::{Answer, Intake};
 use super::{Router, add, after_ms, decompression, refusal};
 use crate::flow::key_order::Position;
 use crate::flow::read_budget::{Reservation, Share};
@@ -40,6 +40,7 @@ use crate::handler::delivery_log::{DeliveryLog, Handling};
 use crate::handler::inbox::InboxEntry;
 use crate::link::{Link, LinkStream};
 use crate::message::{Detail, KEYED_LANE, OrderKey, Received};
+use crate::sync::gauge::OwnedGaugeGuard;
 use crate::wire;
 use crate::wire::frame::{FrameBuffer, FrameError};
 use crate::wire::keyed::{Item, read_item};
@@ -185,12 +186,10 @@ impl Lane<'_> {
         let due = link.clock().due(item.stamp, Instant::now());
         let withdrawn = item.is_withdrawable.then(|| deliveries.withdrawal(number));
         self.running.push(Box::pin(async move {
-            // Moves the charge into the future, which releases it when it ends.
-            let _memory = memory;
             let handled = async {
                 position.first().await;
                 // Boxed, so that the items which wait stay small.
-                Box::pin(receiver.handle(item, handling, position, due, reservation)).await;
+                Box::pin(receiver.handle(item, handling, position, due, (memory, reservation))).await;
             };
             let Some(withdrawn) = withdrawn else { return handled.await };
             tokio::select! {
@@ -225,7 +224,7 @@ impl Receiver<'_> {
         handling: Handling<'_>,
         position: Position<(NodeId, OrderKey)>,
         due: Instant,
-        mut reservation: Option<Reservation>,
+        (memory, mut reservation): ([OwnedGaugeGuard; 2], Option<Reservation>),
     ) {
         let Self { router, link, deliveries, reporter } = self;
         let Item { channel, priority, deadline_ms, headers, mut body, .. } = item;
@@ -239,12 +238,16 @@ impl Receiver<'_> {
         }
         // Only a request has a deadline.
         if deadline_ms > 0 {
-            let (request, position) = (wire::RequestFrame { channel, deadline_ms, headers, body }, Arc::new(position));
-            let mut answer = router.answer_on(link, request, due, due, Arc::clone(&position)).await;
+            let request = wire::RequestFrame { channel, deadline_ms, headers, body };
+            let intake = Intake { cancel_on_drop: item.is_withdrawable, ..Intake::on(link, due) };
+            // Whichever ends later, the handler or this future, lets go of them.
+            let (turn, memory) = (Arc::new((position, reservation)), Arc::new(memory));
+            let held = (Arc::clone(&turn), Arc::clone(&memory));
+            let mut answer = router.answer_on(link, request, due, intake, held).await;
             // Charges a long reply until the reporter has put it into the log.
             let _unsent = router.hold_reply(link, channel, &mut answer);
             // The key's next item need not wait until the reply is written.
-            drop((position, reservation));
+            drop(turn);
             let detail = detail_of(answer, item.reply_len_max as usize);
             return reporter.reply(handling, channel, after_ms(due, deadline_ms), detail).await;
         }

@@ -8,11 +8,13 @@
 //! limit, and for the link, so that the link which holds most is refused first. Dropping the returned guards releases
 //! both.
 
+use std::sync::Arc;
+
 use crate::flow::read_budget::{ITEM_OVERHEAD, ReadLimits, SHORT_LEN_MAX};
 use crate::flow::reply_backlog::UnsentReply;
 use crate::link::Link;
 use crate::message::Channel;
-use crate::sync::gauge::{Gauge, GaugeGuard};
+use crate::sync::gauge::{Gauge, GaugeGuard, OwnedGaugeGuard};
 
 /// The reason given for a short item that finds no memory.
 pub(super) const NO_MEMORY: &str =
@@ -23,7 +25,7 @@ pub(super) const NO_MEMORY: &str =
 pub(super) struct Memory {
     limits: ReadLimits,
     /// The bytes of the items that are not handled yet.
-    short: Gauge,
+    short: Arc<Gauge>,
     /// The bytes of the long replies that are not sent yet.
     replies: Gauge,
 }
@@ -40,12 +42,12 @@ impl Memory {
     /// gets about half of what the others leave, and a link that holds nothing always finds room. `len` counts the body
     /// and the headers. The limit is soft: the check leaves out the item itself, so each link can exceed it by one
     /// item, or by more if its streams check at the same time.
-    pub(super) fn hold_item<'a>(&'a self, link: &'a Link, len: usize) -> Option<[GaugeGuard<'a>; 2]> {
+    pub(super) fn hold_item(&self, link: &Link, len: usize) -> Option<[OwnedGaugeGuard; 2]> {
         let of_link = &link.credit().short_bytes;
         // A long frame has a reservation of its own, except on a lane of requests, where senders put only short ones.
         let weight = ITEM_OVERHEAD + if len <= SHORT_LEN_MAX { len } else { 0 };
         let free = self.limits.short_bytes_max.saturating_sub(self.short.get());
-        (of_link.get() <= free).then(|| [of_link.raise(weight), self.short.raise(weight)])
+        (of_link.get() <= free).then(|| [of_link.raise_owned(weight), self.short.raise_owned(weight)])
     }
 
     /// Charges a long reply, or says why it must be dropped. Short replies are not counted. The link's backlog also

@@ -5,6 +5,9 @@
 //! settle the message; nothing here does. The lanes also pass messages to the inbox: here, one without a handler is
 //! refused.
 
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
 use cluster_transport::transport::CloseCode;
 use cluster_types::NodeId;
 use tokio::time::Instant;
@@ -14,15 +17,15 @@ use super::{Messages, Router, refusal};
 use crate::flow::stalls::{REPORT_AFTER, StallKind};
 use crate::flow::start_limit::StartLimit;
 use crate::handler::context::{Context, Work};
-use crate::handler::placement::{RUNTIME_ENDED, in_task};
+use crate::handler::placement::{RUNTIME_ENDED, begin_here, has_threads, in_task};
 use crate::message::{Channel, Detail, Received};
 
 impl Router {
     /// Passes a message to its handler. Returns why it was not taken, if so.
     ///
     /// A caller that runs many handlers in one task passes its `start_limit`. The handler then gets a task of its own
-    /// if the channel's placement asks for one, so that a slow handler does not hold up the others. Without a
-    /// `start_limit`, it always runs in the caller's task.
+    /// once it yields, or at once if the channel's placement asks for that, so that a slow handler does not hold up the
+    /// others. Without a `start_limit`, it always runs in the caller's task.
     pub(crate) async fn handle_message(
         &self,
         context: &Context,
@@ -35,15 +38,23 @@ impl Router {
         let Some(messages) = self.0.messages.get(context.channel(), context.headers()) else {
             return self.unserved(context.node(), context.channel());
         };
-        let Some(start_limit) = start_limit.filter(|_| messages.placement.takes_task()) else {
+        let Some(start_limit) = start_limit.filter(|_| has_threads()) else {
             return self.handle_message_inline(&messages, context, received).await;
         };
-        let start = start_limit.acquire(context.channel()).await;
-        let router = self.clone();
-        let context = context.clone();
-        let threads = messages.placement.threads();
-        let taking = Box::pin(async move { router.handle_message_inline(&messages, &context, received).await });
-        in_task(Some(start), Some(threads), taking).await.unwrap_or_else(|| refusal(CloseCode::FAILED, RUNTIME_ENDED))
+        let taking = {
+            let (router, messages, context) = (self.clone(), Arc::clone(&messages), context.clone());
+            Box::pin(async move { router.handle_message_inline(&messages, &context, received).await })
+        };
+        let running = if messages.placement.takes_task() {
+            let start = start_limit.acquire(context.channel()).await;
+            in_task(Some(start), Some(messages.placement.threads()), taking)
+        } else {
+            match begin_here(&messages.placement, taking).await {
+                ControlFlow::Break(detail) => return detail,
+                ControlFlow::Continue(running) => running,
+            }
+        };
+        running.await.unwrap_or_else(|| refusal(CloseCode::FAILED, RUNTIME_ENDED))
     }
 
     /// Runs the handler in the current task.

@@ -2,7 +2,7 @@
 //! is done.
 //!
 //! A request is first polled in place. Most handlers that answer from memory are done then and cost no task; the others
-//! continue concurrently, or [get tasks](crate::handler::placement). Answers that are ready at the same time are sent
+//! continue concurrently, [in tasks](crate::handler::placement). Answers that are ready at the same time are sent
 //! together.
 //!
 //! The sending end, `link/request_lane.rs`, has the limits that both ends share. A lane that is not wide keeps to its
@@ -29,9 +29,10 @@ use cluster_transport::transport::{CloseCode, stream_code};
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, Stream};
 use tokio::time::Instant;
+use tokio_util::sync::ReusableBoxFuture;
 
 use super::memory::NO_MEMORY;
-use super::requests::{Answer, send_answer};
+use super::requests::{Answer, Intake, send_answer};
 use super::{Router, add, after_ms};
 use crate::link::request_lane::{ANSWER_LEN_MAX, IN_FLIGHT_MAX};
 use crate::link::{InUse, Link, LinkStream};
@@ -63,6 +64,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         ended: false,
         in_flight: FuturesUnordered::new(),
         abort_handles: BTreeMap::new(),
+        spare: None,
         encoded: BytesMut::new(),
         writing: Bytes::new(),
     };
@@ -102,7 +104,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
 }
 
 /// A request in flight: resolves to its number and the answer for the lane, if any.
-type AnswerFuture<'a> = Pin<Box<dyn Future<Output = (u64, Option<Answer>)> + Send + 'a>>;
+type AnswerFuture<'a> = ReusableBoxFuture<'a, (u64, Option<Answer>)>;
 
 struct Lane<'a> {
     router: &'a Router,
@@ -121,6 +123,8 @@ struct Lane<'a> {
     in_flight: FuturesUnordered<Abortable<InFlightRequest<'a>>>,
     /// Cancels the requests in `in_flight`.
     abort_handles: BTreeMap<u64, AbortHandle>,
+    /// The memory of the last request that was answered at once, for the next one.
+    spare: Option<AnswerFuture<'a>>,
     /// Answers that are encoded, and go into `writing` when that is empty.
     encoded: BytesMut,
     /// The answers that the stream has not accepted yet.
@@ -137,7 +141,7 @@ impl Future for InFlightRequest<'_> {
     type Output = (u64, Option<Answer>);
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.work.as_mut().poll(cx)
+        self.work.poll(cx)
     }
 }
 
@@ -241,12 +245,12 @@ impl Lane<'_> {
         let due = self.due.unwrap_or_else(Instant::now);
         let deadline = after_ms(due, request.deadline_ms);
         let channel = request.channel;
-        let mut work: AnswerFuture<'_> = Box::pin(async move {
-            let Some(_memory) = router.0.memory.hold_item(link, request.body.len() + request.headers.size()) else {
+        let work = async move {
+            let Some(memory) = router.0.memory.hold_item(link, request.body.len() + request.headers.size()) else {
                 return (number, Some(router.overloaded(NO_MEMORY)));
             };
             // Both the request's timeout and its time in a queue count from `due`.
-            let mut answer = router.answer_on(link, request, due, due, ()).await;
+            let mut answer = router.answer_on(link, request, due, Intake::on(link, due), memory).await;
             // Charges a long reply while it is sent on its own stream. Without memory, a refusal replaces it.
             let _unsent = router.hold_reply(link, channel, &mut answer);
             match answer {
@@ -255,9 +259,19 @@ impl Lane<'_> {
                 }
                 answer => (number, Some(answer)),
             }
-        });
-        match work.as_mut().poll(cx) {
-            Poll::Ready((number, answer)) => self.write_answer(number, answer),
+        };
+        let mut work = match self.spare.take() {
+            Some(mut spare) => {
+                spare.set(work);
+                spare
+            }
+            None => AnswerFuture::new(work),
+        };
+        match work.poll(cx) {
+            Poll::Ready((number, answer)) => {
+                self.spare = Some(work);
+                self.write_answer(number, answer);
+            }
             Poll::Pending => {
                 let (handle, registration) = AbortHandle::new_pair();
                 let counted = InFlightRequest { work, _in_use: link.in_use() };

@@ -1,8 +1,12 @@
 //! Calls the handler of one request, wherever it came from, and serves the requests that have a stream of their own.
 //!
 //! [`Router::handle_request`] waits while the channel has too many unsent replies, chooses whether the handler gets a
-//! task, sheds a request that has waited too long, applies the channel's limit, and runs the handler until the
-//! deadline. [`Router::serve_request`] wraps that for a long request, and writes the answer.
+//! task, sheds a request that has waited too long, applies the channel's limit, and runs the handler.
+//! [`Router::serve_request`] wraps that for a long request, and writes the answer.
+//!
+//! A request has two futures. The one of `handle_request` stands for the caller: it ends at the deadline, and is dropped
+//! when the caller goes. The one of `run_request` runs the handler and borrows nothing, so that a [`Caller`] that goes
+//! can pass it to the `Finisher`.
 //!
 //! `request_lane` and `keyed_lane` come in through [`Router::answer_on`], `dispatch` through `serve_request`, and `Own`
 //! calls `handle_request` itself.
@@ -14,6 +18,7 @@
 //! The deadline counts from `due`. Whether a request is shed as stale is judged from `queued`, which is the same time
 //! on a lane. For a long request it is when the body has been read, and for `Own` the time of the call.
 
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,18 +26,21 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use cluster_transport::transport::{CloseCode, RecvHalf, SendHalf};
 use tokio::io::AsyncWriteExt;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::unconstrained;
 use tokio::time::Instant;
 
 use super::memory::{HeldReply, NO_MEMORY};
 use super::{Requests, Router, StallKind, add, after_ms};
 use crate::flow::limiter::Denied;
-use crate::flow::read_budget::Reservation;
+use crate::flow::read_budget::{ITEM_OVERHEAD, Reservation};
 use crate::flow::start_limit::StartLimit;
 use crate::handler::context::{Context, Work};
-use crate::handler::placement::{RUNTIME_ENDED, in_task};
+use crate::handler::finisher::{Finisher, OVERTIME_MAX};
+use crate::handler::placement::{RUNTIME_ENDED, Running, begin_here, in_task};
+use crate::handler::traits::Handled;
 use crate::link::{Link, LinkStream};
-use crate::message::{Channel, Compression, compression};
+use crate::message::{CANCEL_ON_DROP, Channel, Compression, compression};
 use crate::sync::deadline::is_stale;
 use crate::wire;
 use crate::wire::frame::note_end;
@@ -80,39 +88,92 @@ impl Drop for Unanswered<'_> {
     }
 }
 
+/// How a request has come.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Intake<'a> {
+    /// Since when it has been in a queue.
+    pub(crate) queued: Instant,
+    /// Without one, a handler that gets a task is spawned at once.
+    pub(crate) start_limit: Option<&'a StartLimit>,
+    pub(crate) finisher: &'a Finisher,
+    /// Whether the caller has asked that the handler is dropped when it goes.
+    pub(crate) cancel_on_drop: bool,
+}
+
+impl<'a> Intake<'a> {
+    pub(super) fn on(link: &'a Link, queued: Instant) -> Self {
+        Self { queued, start_limit: Some(&link.credit().start_limit), finisher: link.finisher(), cancel_on_drop: false }
+    }
+}
+
+/// Waits for a handler. If this is dropped before the answer, the caller has gone.
+struct Caller<'a> {
+    context: &'a Context,
+    finisher: &'a Finisher,
+    /// What the request counts there.
+    bytes: usize,
+    /// `None` once it has ended.
+    handler: Option<Running<Answer>>,
+}
+
+impl Caller<'_> {
+    /// The handler's answer, or `Late` at the deadline.
+    async fn answer(mut self) -> Answer {
+        let deadline = deadline_of(self.context);
+        let handler = self.handler.as_mut().expect("it is awaited once");
+        let answer = tokio::select! {
+            biased;
+            answer = handler => answer,
+            // Unconstrained, so that a busy handler cannot keep it from firing.
+            () = unconstrained(tokio::time::sleep_until(deadline)) => return Answer::Late,
+        };
+        self.handler = None;
+        answer.unwrap_or_else(|| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned()))
+    }
+}
+
+impl Drop for Caller<'_> {
+    fn drop(&mut self) {
+        let Some(handler) = self.handler.take() else { return };
+        self.context.cancel();
+        if self.context.outlives_caller() {
+            self.finisher.adopt(self.bytes, handler);
+        }
+    }
+}
+
 impl Router {
-    pub(super) fn overloaded(&self, reason: &str) -> Answer {
+    pub(crate) fn overloaded(&self, reason: &str) -> Answer {
         add(&self.0.counters.overloaded);
         Answer::Refusal(CloseCode::OVERLOADED, reason.to_owned())
     }
 
-    /// Runs the handler of a request that came on a link. Its timeout counts from `due`, and it has been in a queue
-    /// since `queued`.
+    /// Runs the handler of a request that came on a link. Its timeout counts from `due`.
     pub(super) async fn answer_on(
         &self,
         link: &Link,
-        request: wire::RequestFrame,
+        mut request: wire::RequestFrame,
         due: Instant,
-        queued: Instant,
-        turn: impl Send + 'static,
+        mut intake: Intake<'_>,
+        held: impl Send + 'static,
     ) -> Answer {
+        // A client must not be able to cut a handler in half.
+        intake.cancel_on_drop |= request.headers.remove(CANCEL_ON_DROP) && !link.remote().client;
         let deadline = after_ms(due, request.deadline_ms);
         let context = self.context(link, request.channel, request.headers, Some(deadline));
-        self.handle_request(&context, request.body, queued, Some(&link.credit().start_limit), turn).await
+        self.handle_request(&context, request.body, intake, held).await
     }
 
-    /// Runs the handler of a request until the deadline of `context`. The request has been in a queue since `queued`.
-    /// Without a `start_limit`, a handler that gets a task is spawned at once.
+    /// Starts the handler of a request, and waits for it until the deadline of `context`.
     ///
-    /// `turn` holds back the next item of the request's key. A handler's task keeps it, because dropping this future only
-    /// aborts that task, which may still be running on another thread.
+    /// `held` is the request's memory, and its place in the order of its key. The handler keeps it until it has ended,
+    /// which may be long after this future.
     pub(crate) async fn handle_request(
         &self,
         context: &Context,
         body: Bytes,
-        queued: Instant,
-        start_limit: Option<&StartLimit>,
-        turn: impl Send + 'static,
+        intake: Intake<'_>,
+        held: impl Send + 'static,
     ) -> Answer {
         if self.is_held(context) {
             Box::pin(self.activity().client_hold.wait(context.deadline())).await;
@@ -125,55 +186,45 @@ impl Router {
             add(&self.0.counters.refused);
             return Answer::NoHandler;
         };
-        if requests.placement.takes_task() {
-            return Box::pin(self.handle_request_in_task(requests, context.clone(), body, queued, start_limit, turn))
-                .await;
-        }
-        self.handle_request_inline(&requests, context, body, queued).await
-    }
-
-    /// Runs the handler in a task of its own, once the start limit allows one more.
-    async fn handle_request_in_task(
-        &self,
-        requests: Arc<Requests>,
-        context: Context,
-        body: Bytes,
-        queued: Instant,
-        start_limit: Option<&StartLimit>,
-        turn: impl Send + 'static,
-    ) -> Answer {
-        let start = loop {
-            let Some(start_limit) = start_limit else { break None };
-            let start = start_limit.acquire(context.channel()).await;
-            // The handlers before this one have made their replies meanwhile.
-            if !replies_are_full(&context) {
-                break Some(start);
-            }
-            drop(start);
-            if !room_for_reply(&context).await {
-                return self.late();
+        let Intake { queued, start_limit, finisher, cancel_on_drop } = intake;
+        let outlives_caller = !cancel_on_drop && !requests.cancel_on_drop.load(Ordering::Relaxed);
+        let bytes = ITEM_OVERHEAD + body.len();
+        let handling = {
+            let (router, requests, context) = (self.clone(), Arc::clone(&requests), context.clone());
+            Box::pin(async move {
+                let _held = held;
+                router.run_request(&requests, &context, body, queued, outlives_caller).await
+            })
+        };
+        // A task for a request that is late would be ended before it could doubt the link's clock.
+        let handler = if requests.placement.takes_task() && Instant::now() < deadline_of(context) {
+            let ControlFlow::Continue(start) = Box::pin(wait_to_start(context, start_limit)).await else {
+                return self.counted(Answer::Late);
+            };
+            in_task(start, Some(requests.placement.threads()), handling)
+        } else {
+            match begin_here(&requests.placement, handling).await {
+                ControlFlow::Break(answer) => return self.counted(answer),
+                ControlFlow::Continue(handler) => handler,
             }
         };
-        let router = self.clone();
-        let threads = requests.placement.threads();
-        let handling = Box::pin(async move {
-            let _turn = turn;
-            router.handle_request_inline(&requests, &context, body, queued).await
-        });
-        in_task(start, Some(threads), handling)
-            .await
-            .unwrap_or_else(|| Answer::Refusal(CloseCode::FAILED, RUNTIME_ENDED.to_owned()))
+        // A shutdown may see the end of the link before the link's tasks have passed their handlers on.
+        let _reserved = (outlives_caller && context.link().is_some()).then(|| finisher.reserve());
+        // Boxed, so that the requests which are answered at once stay small.
+        self.counted(Box::pin(Caller { context, finisher, bytes, handler: Some(handler) }.answer()).await)
     }
 
-    async fn handle_request_inline(
+    /// Sheds the request, or runs its handler within the channel's limit.
+    async fn run_request(
         &self,
         requests: &Requests,
         context: &Context,
         body: Bytes,
         queued: Instant,
+        outlives_caller: bool,
     ) -> Answer {
         let now = Instant::now();
-        let deadline = context.deadline().unwrap_or_else(|| after_ms(now, u32::MAX));
+        let deadline = deadline_of(context);
         let has_waited = is_stale(queued, now, deadline);
         // The delay is only an estimate from the sender's stamp. This makes the link ping at once, to correct its
         // clock.
@@ -185,46 +236,82 @@ impl Router {
         }
         let unanswered = Unanswered { router: self, context, since: now };
         if now >= deadline {
-            return self.late();
+            return Answer::Late;
         }
         // This includes the requests that the limit then sheds or delays beyond their deadline.
         add(&self.0.counters.requests);
-        let Requests { handler, limit, placement } = requests;
+        let Requests { handler, limit, placement, .. } = requests;
         // The limit is the application's, so a queue that stands still is only reported, and not shed.
         let is_stuck = |_| {
             unanswered.note_failure();
             false
         };
-        let permit = match limit {
+        let mut permit = match limit {
             None => None,
             Some(limit) => match limit.acquire(deadline, || 1, is_stuck).await {
                 Ok(permit) => Some(permit),
-                Err(Denied::Late) => return self.late(),
+                Err(Denied::Late) => return Answer::Late,
                 Err(Denied::Shed) => {
                     return self.overloaded("more requests wait than the channel's handlers can answer in time");
                 }
             },
         };
-        let handled = tokio::select! {
-            biased;
-            handled = self.run_handler(context, Work::Request, Some(placement), handler.handle_request(context, body)) => handled,
-            // In a block, so that a handler which answers at once costs no timer. Unconstrained, so that a busy one
-            // cannot keep it from firing.
-            () = async { unconstrained(tokio::time::sleep_until(deadline)).await } => return self.late(),
-        };
-        unanswered.answered();
-        if let Some(permit) = permit {
-            permit.succeed();
+        if !context.admit_request(outlives_caller) {
+            return Answer::Late;
         }
-        self.answer_of(context, handled)
+        let mut handling =
+            pin!(self.run_handler(context, Work::Request, Some(placement), handler.handle_request(context, body)));
+        tokio::select! {
+            biased;
+            handled = &mut handling => {
+                unanswered.answered();
+                if let Some(permit) = permit {
+                    permit.succeed();
+                }
+                return self.answer_of(context, handled);
+            }
+            // In a block, so that a handler which answers at once costs no token.
+            () = async { context.cancellation().cancelled().await }, if outlives_caller => {}
+        }
+        // Stalls and overload are judged when the caller goes, however long its handler still takes.
+        drop(unanswered);
+        if let Some(permit) = &mut permit {
+            permit.end_wait();
+        }
+        Box::pin(self.run_overtime(context, handling)).await
     }
 
-    fn late(&self) -> Answer {
-        add(&self.0.counters.cancelled);
+    /// Runs a handler whose caller has gone. Nobody reads the answer, but a failure or a panic is counted.
+    async fn run_overtime(&self, context: &Context, handling: impl Future<Output = Result<Handled, String>>) -> Answer {
+        tokio::select! {
+            biased;
+            handled = handling => return self.answer_of(context, handled),
+            () = unconstrained(tokio::time::sleep(OVERTIME_MAX)) => {}
+        }
+        add(&self.0.counters.cut_short);
+        let (peer, channel) = (context.node(), context.channel());
+        self.0.cut_short_log.log(|held_back| {
+            tracing::warn!(
+                %peer,
+                %channel,
+                held_back,
+                "a handler was cut short {} s after its caller had gone, so its changes may be half made; if it only \
+                 reads or waits, call `cancel_on_drop` for its channel",
+                OVERTIME_MAX.as_secs()
+            );
+        });
         Answer::Late
     }
 
-    fn answer_of(&self, context: &Context, handled: Result<crate::handler::traits::Handled, String>) -> Answer {
+    /// Counts an answer that is late.
+    fn counted(&self, answer: Answer) -> Answer {
+        if matches!(answer, Answer::Late) {
+            add(&self.0.counters.cancelled);
+        }
+        answer
+    }
+
+    fn answer_of(&self, context: &Context, handled: Result<Handled, String>) -> Answer {
         let counters = &self.0.counters;
         let channel = context.channel();
         let max = self.0.read_budget.limits.message_len_max;
@@ -272,10 +359,13 @@ impl Router {
         let channel = request.channel;
         // Reads the end of the stream if it is there. Dropping the half before that would cost a packet.
         note_end(&mut *stream.recv).await;
+        let is_reserved = reservation.is_some();
         let answering = async {
             match self.0.memory.hold_item(link, request.body.len() + request.headers.size()) {
                 // The time that a long body took on the path was no wait in a queue.
-                Some(_memory) => self.answer_on(link, request, due, Instant::now(), ()).await,
+                Some(memory) => {
+                    self.answer_on(link, request, due, Intake::on(link, Instant::now()), (memory, reservation)).await
+                }
                 None => self.overloaded(NO_MEMORY),
             }
         };
@@ -288,10 +378,9 @@ impl Router {
             }
         };
         // `dispatch` refuses a request that waits for memory only after this count has stood still for a second.
-        if reservation.is_some() && matches!(answer, Answer::Reply(_)) {
+        if is_reserved && matches!(answer, Answer::Reply(_)) {
             link.credit().replied.fetch_add(1, Ordering::Relaxed);
         }
-        drop(reservation);
         let _unsent = self.hold_reply(link, channel, &mut answer);
         let pieces = match answer {
             Answer::Reply(reply) => match compression::pack(&reply, reply_compression, link.remote().unpacks) {
@@ -323,6 +412,30 @@ impl Router {
             format!("a request of {len} bytes, but at most {} are accepted", self.0.read_budget.limits.message_len_max);
         if stream.send.write_all(&wire::refusal(CloseCode::TOO_LARGE, &words)).await.is_ok() {
             stream.send.finish();
+        }
+    }
+}
+
+/// Every request has a deadline, except in a test's own context.
+fn deadline_of(context: &Context) -> Instant {
+    context.deadline().unwrap_or_else(|| after_ms(Instant::now(), u32::MAX))
+}
+
+/// Waits until the start limit allows one more task. Breaks if the deadline comes first.
+async fn wait_to_start(
+    context: &Context,
+    start_limit: Option<&StartLimit>,
+) -> ControlFlow<(), Option<OwnedSemaphorePermit>> {
+    let Some(start_limit) = start_limit else { return ControlFlow::Continue(None) };
+    loop {
+        let start = start_limit.acquire(context.channel()).await;
+        // The handlers before this one have made their replies meanwhile.
+        if !replies_are_full(context) {
+            return ControlFlow::Continue(Some(start));
+        }
+        drop(start);
+        if !room_for_reply(context).await {
+            return ControlFlow::Break(());
         }
     }
 }

@@ -15,6 +15,7 @@ pub(super) struct Counters {
     pub(super) messages: AtomicU64,
     pub(super) requests: AtomicU64,
     pub(super) cancelled: AtomicU64,
+    pub(super) cut_short: AtomicU64,
     pub(super) refused: AtomicU64,
     pub(super) failures: AtomicU64,
     pub(super) panics: AtomicU64,
@@ -39,6 +40,8 @@ pub struct RouterStats {
     pub requests: u64,
     /// Requests and streams given up before they were done, by the requester or at their deadline.
     pub cancelled: u64,
+    /// Handlers of requests that were dropped because they still ran 30 s after their callers had gone.
+    pub cut_short: u64,
     /// Messages, requests and streams that were refused: they had no handler, a handler rejected them, or they were too
     /// long.
     pub refused: u64,
@@ -82,6 +85,7 @@ impl Router {
             messages: read(&counters.messages),
             requests: read(&counters.requests),
             cancelled: read(&counters.cancelled),
+            cut_short: read(&counters.cut_short),
             refused: read(&counters.refused),
             failures: read(&counters.failures),
             panics: read(&counters.panics),

@@ -4,6 +4,7 @@
 //! A gauge enforces no limit and wakes nobody. Code that compares it with a limit and then raises it may overshoot,
 //! because another thread can do the same in between.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// How much of something is in use.
@@ -24,6 +25,12 @@ impl Gauge {
         self.0.fetch_add(by, Ordering::AcqRel);
         GaugeGuard { gauge: self, by }
     }
+
+    /// The same, for work that may move to another task.
+    pub(crate) fn raise_owned(self: &Arc<Self>, by: usize) -> OwnedGaugeGuard {
+        self.0.fetch_add(by, Ordering::AcqRel);
+        OwnedGaugeGuard { gauge: Arc::clone(self), by }
+    }
 }
 
 /// Lowers its gauge again when it is dropped.
@@ -34,6 +41,19 @@ pub(crate) struct GaugeGuard<'a> {
 }
 
 impl Drop for GaugeGuard<'_> {
+    fn drop(&mut self) {
+        self.gauge.0.fetch_sub(self.by, Ordering::AcqRel);
+    }
+}
+
+/// A [`GaugeGuard`] that borrows nothing.
+#[derive(Debug)]
+pub(crate) struct OwnedGaugeGuard {
+    gauge: Arc<Gauge>,
+    by: usize,
+}
+
+impl Drop for OwnedGaugeGuard {
     fn drop(&mut self) {
         self.gauge.0.fetch_sub(self.by, Ordering::AcqRel);
     }

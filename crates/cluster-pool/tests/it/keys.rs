@@ -312,3 +312,54 @@ async fn one_key_may_have_4_mib_unanswered() {
     sleep(S).await;
     assert_eq!([2_001, 2_000].map(|weight| rig.peer.try_send(message(weight)).is_ok()), [false, true]);
 }
+
+/// Every eighth is slow, so the key's 4 MiB fill up, and the later ones wait for room.
+#[tokio::test(start_paused = true)]
+async fn items_to_the_node_itself_that_wait_for_room_keep_their_order() {
+    for (is_request, key) in [(true, Some(OrderKey::of("ann"))), (false, Some(OrderKey::of("ann"))), (false, None)] {
+        let handled = Arc::new(Mutex::new(Vec::new()));
+        let log = Arc::clone(&handled);
+        let note = move |body: Bytes| {
+            let number = u32::from_le_bytes(body[1..5].try_into().unwrap());
+            log.lock().unwrap().push(number);
+            async move {
+                if number % 8 == 0 {
+                    sleep(16 * MS).await;
+                }
+                Ok(())
+            }
+        };
+        let of_requests = note.clone();
+        let answer =
+            request_fn(move |_, body| futures_util::TryFutureExt::map_ok(of_requests(body), |()| Bytes::new()));
+        let take = message_fn(move |_, it: Received| note(it.body));
+        let router = Router::builder().on_request(WAIT, answer).on_message(WAIT, take).build().unwrap();
+        let (own, handling) = Own::new(&router, "a".parse().unwrap(), Life::new(0, 1));
+        let _handling = JoinSet::from_iter([handling]);
+        let send = async |number| {
+            let body = body(0, number, if number % 50 == 0 { 500_000 } else { 100 });
+            if is_request {
+                own.call(Request::new(WAIT, body, 600 * S).with_order_key(key.unwrap())).await.unwrap();
+            } else {
+                let mut message = Message::new(WAIT, body);
+                message.order_key = key;
+                own.send(message).await.unwrap().await;
+            }
+        };
+        join_all((0..5_000).map(send)).await;
+        let handled = handled.lock().unwrap();
+        let swapped = handled.array_windows().find(|[earlier, later]| earlier > later);
+        assert_eq!((handled.len(), swapped), (5_000, None), "{is_request} {key:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_that_wait_for_room_in_a_stuck_key_of_the_node_itself_are_refused_together() {
+    let rig = Rig::new(true, PeerConfig::default());
+    let Sender::Itself(own) = &rig.sender else { unreachable!() };
+    let send = |number| own.send(Message::new(WAIT, body(0, number, 3 << 20)).with_order_key(OrderKey::of(0_u8)));
+    let results = timeout(12 * S, join_all((0..5).map(send))).await.unwrap();
+    assert_eq!(Vec::from_iter(results.iter().map(Result::is_ok)), [true, false, false, false, false]);
+    rig.released.cancel();
+    assert!(matches!(send(5).await.unwrap().await, Outcome::Delivered { .. }));
+}

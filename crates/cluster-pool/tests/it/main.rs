@@ -1,7 +1,9 @@
 //! Links over real QUIC on loopback, over simulated paths and with mocks: what holds between two pools, and what a
 //! stranger can and cannot do.
 
+mod abandoned;
 mod balancing;
+mod blocking;
 mod bystanders;
 mod calls;
 mod client_servers;

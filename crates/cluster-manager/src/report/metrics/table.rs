@@ -154,6 +154,7 @@ metrics! { |m|
         ("messages", m.router.messages),
         ("requests", m.router.requests),
         ("cancelled", m.router.cancelled),
+        ("cut_short", m.router.cut_short),
         ("refused", m.router.refused),
         ("failed", m.router.failures),
         ("panicked", m.router.panics),

@@ -20,7 +20,7 @@ use super::exchange::{self, Reply};
 use crate::flow::limiter::{Denied, Permit};
 use crate::flow::stalls::{REPORT_AFTER, StallKind};
 use crate::handler::context::{self, Work};
-use crate::message::{Channel, Detail, Message, NotSent, OrderKey, Outcome, Request};
+use crate::message::{CANCEL_ON_DROP, Channel, Detail, Message, NotSent, OrderKey, Outcome, Request};
 use crate::peer::Peer;
 use crate::peer::admission::CountPermit;
 use crate::peer::error::{PeerError, RejectReason};
@@ -132,6 +132,10 @@ impl<'a> Call<'a> {
     ) -> Result<Reply, PeerError> {
         let shared = self.peer.shared();
         context::inherit_trace(&mut request.headers);
+        if request.cancel_on_drop {
+            // If the headers have no room for it, the handler runs to its end, which is always safe.
+            let _ = request.headers.insert(CANCEL_ON_DROP, "");
+        }
         request.timeout = self.timeout;
         let result = loop {
             let lease = match shared.pool.lease(&shared.node) {
