@@ -219,8 +219,8 @@ async fn a_handler_has_its_node_and_does_not_keep_it() {
             let cluster = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("it has ended"))?;
             if body == "wait" {
                 asked.send(()).await.map_err(|e| HandlerError::failed(e.to_string()))?;
-                // Until its caller gives up.
-                std::future::pending::<()>().await;
+                context.cancellation().cancelled().await;
+                return Err(HandlerError::rejected("its caller has given up"));
             }
             let c = "c".parse().expect("a name");
             let reply = cluster.request(&c, ECHO, body, TIMEOUT).await;

@@ -157,6 +157,9 @@ async fn a_hung_replica_holds_bounded_memory_and_is_used_again_when_it_recovers(
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_gives_up_cancels_all_and_stragglers_do_not_keep_the_node_alive() {
     let Rig { net: _net, nodes, names: all, replicas } = rig([Some(MS), Some(50 * S), Some(50 * S)]).await;
+    for node in &nodes {
+        node.router().cancel_on_drop(Put::CHANNEL);
+    }
     let caller = nodes[0].quorum_caller();
     timeout(S, caller.ask(&all, 2, &put(1), 100 * S)).await.unwrap_err();
     sleep(S).await;

@@ -94,9 +94,12 @@ async fn a_nested_call_inherits_the_deadline_and_trace_of_its_caller() {
         let peer = a.peer(&b);
         let beside = headers(&[("tracestate", "of=a"), ("traceparent", TRACE), ("tenant", "acme")]);
         let request = Request::new(ECHO, "", Duration::from_secs(25)).with_headers(beside);
-        let reply = peer.call(request).await.unwrap();
-        let words = format!(r#"{name} on channel 2, {{"traceparent": "{TRACE}", "tracestate": "of=a"}}, Some(20) s"#);
-        assert_eq!(reply.body, words);
+        let words = |left: u32| {
+            format!(r#"{name} on channel 2, {{"traceparent": "{TRACE}", "tracestate": "of=a"}}, Some({left}) s"#)
+        };
+        assert_eq!(peer.call(request.clone()).await.unwrap().body, words(20 + 30), "it may outlive its caller");
+        b.router.cancel_on_drop(ECHO);
+        assert_eq!(peer.call(request).await.unwrap().body, words(20));
 
         let given_up = peer.request(ECHO, "", Duration::from_millis(300)).await.unwrap_err();
         assert_eq!(given_up.fate(), Fate::MaybeDelivered, "{given_up}");

@@ -137,7 +137,7 @@ async fn requests_that_wait_for_ever_end_with_their_link() {
         })
     };
     let authority = authority("prod");
-    let router = Router::builder().on_request_limited(ECHO, never, 1_000).build().unwrap();
+    let router = Router::builder().on_request_limited(ECHO, never, 1_000).cancel_on_drop(ECHO).build().unwrap();
     let serving = Serving { streams: Arc::new(router.clone()), ..Serving::default() };
     let any = "127.0.0.1:0".parse().unwrap();
     let of_victim = credentials(&authority, "victim");

@@ -102,6 +102,7 @@ async fn slow_requests_hold_up_nobody_and_are_given_up_alone() {
     };
     let echo = request_fn(|_, body: Bytes| async move { Ok(body) });
     let (mut a, b) = pair(Router::builder().on_request(ECHO, echo).on_request(SLOW, slow).build().unwrap());
+    b.router.cancel_on_drop(SLOW);
     let peer = with_a_lane(&mut a, &b).await;
     let ask = |n: u32| {
         let peer = peer.clone();

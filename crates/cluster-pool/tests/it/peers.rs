@@ -113,7 +113,7 @@ async fn cancelling_a_request_reaches_the_other_side() {
             }
         })
     };
-    let (mut a, b) = pair(Router::builder().on_request(ECHO, handler).build().unwrap());
+    let (mut a, b) = pair(Router::builder().on_request(ECHO, handler).cancel_on_drop(ECHO).build().unwrap());
     let peer = a.peer(&b);
     let request = peer.request(ECHO, "never", TIMEOUT);
     tokio::select! {

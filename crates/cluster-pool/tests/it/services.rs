@@ -74,7 +74,7 @@ async fn a_peer_is_ready_when_there_is_room_in_flight() {
             }
         })
     };
-    let (mut a, b) = pair(Router::builder().on_request(ECHO, waits).build().unwrap());
+    let (mut a, b) = pair(Router::builder().on_request(ECHO, waits).cancel_on_drop(ECHO).build().unwrap());
     let mut config = PeerConfig::default();
     config.requests_max = 2;
     let peer = a.peer_with(&b, config);
