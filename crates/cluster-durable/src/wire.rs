@@ -1,7 +1,8 @@
 //! The protocol between a caller and a shard's owner: one `Call` gets one `Answer`. `docs/dev/wire.md` has the bytes.
 //!
 //! These types are encoded with postcard, which goes by position. Nodes of 0.9.0 read them, so no field or variant can
-//! be added, removed or moved. A new kind of call becomes an `extension`.
+//! be added, removed or moved. A checksum covers their names, so none can be renamed either. A new kind of call
+//! becomes an `extension`.
 //!
 //! To add a field to a call, follow `Ask::unread`: mark it `#[serde(skip)]`, add a variant of `Extension` that has it,
 //! send that from `caller::call_for`, and unpack it in `Owner::answer`. The last release will refuse that variant, so

@@ -10,8 +10,8 @@
 // handler:                                       item | item | ... | outcome: code, words
 //
 // Both sides use the same two types, which differ in how the items end: the caller finishes its stream, and the handler
-// writes an outcome. The outcome travels in the frame of a refusal, with the code `DONE` for success. These frames are
-// part of the wire format.
+// writes an outcome. The outcome travels in the frame of a refusal, with the code `DONE` for success. An item whose
+// checksum is not that of the one before follows a frame with the new one. These frames are part of the wire format.
 
 mod error;
 pub mod traits;
@@ -37,11 +37,11 @@ use crate::handler::context::Context;
 use crate::handler::traits::{HandlerError, StreamHandler, stream_fn};
 use crate::link::LinkStream;
 use crate::message::encoding::Encoding;
-use crate::message::{Channel, Headers, means_unhandled};
+use crate::message::{Channel, Checksum, Headers, Request, means_unhandled};
 use crate::peer::{Fate, Peer};
 use crate::router::{ChannelTaken, Router};
 use crate::sync::deadline::after;
-use crate::typed::{TypedRequest, bare_name_of, decode_named, encode_named, request_body};
+use crate::typed::{Decode, TypedRequest, bare_name_of, decode_named, encode_named};
 use crate::wire;
 use crate::wire::frame::{FrameBuffer, FrameError};
 pub use error::CallError;
@@ -56,7 +56,7 @@ pub const ITEM_LEN_MAX: usize = 4 * 1024 * 1024;
 pub trait StreamingCall: Send + 'static {
     /// The call's channel. No other call may use it.
     const CHANNEL: Channel;
-    /// How the items of both sides are encoded. Choose [`Encoding::MessagePack`] if their types may ever change.
+    /// How the items of both sides are encoded. With [`Encoding::MessagePack`], their types can gain and lose fields.
     const ENCODING: Encoding = Encoding::Postcard;
     /// An item that the caller sends.
     type Request: Serialize + DeserializeOwned + Send + 'static;
@@ -129,6 +129,8 @@ pub struct ItemSender<T> {
     /// The call's name.
     name: &'static str,
     encoding: Encoding,
+    /// That of the last item that was sent.
+    checksum: Option<Checksum>,
     /// Whether the end of the stream ends the items. If not, the outcome follows them.
     ends_stream: bool,
     of: PhantomData<fn(T)>,
@@ -142,7 +144,7 @@ impl<T> std::fmt::Debug for ItemSender<T> {
 
 impl<T: Serialize> ItemSender<T> {
     fn new<C: StreamingCall>(half: CallSend, ends_stream: bool) -> Self {
-        Self { half, name: C::name(), encoding: C::ENCODING, ends_stream, of: PhantomData }
+        Self { half, name: C::name(), encoding: C::ENCODING, checksum: None, ends_stream, of: PhantomData }
     }
 
     /// Sends one item. Waits while the other side's receive window is full.
@@ -153,14 +155,19 @@ impl<T: Serialize> ItemSender<T> {
     /// # Cancel safety
     /// Not cancel safe: the item may have been sent in part, and then every later `send` fails.
     pub async fn send(&mut self, item: &T) -> Result<(), CallError> {
-        let body = encode_named(self.name, self.encoding, item)?;
+        let (body, checksum) = encode_named(self.name, self.encoding, item)?;
         if body.len() > ITEM_LEN_MAX {
             return Err(CallError::TooLong { len: body.len() });
         }
-        let mut frame = BytesMut::with_capacity(HEADER_LEN + body.len());
+        let mut frame = BytesMut::with_capacity(wire::CHECKSUM_FRAME_LEN + HEADER_LEN + body.len());
+        if checksum != self.checksum {
+            wire::item_checksum(&mut frame, checksum);
+        }
         frame.extend_from_slice(&envelope::header(wire::KIND_ITEM, body.len()));
         frame.put(body);
-        self.half.write(&frame).await.map_err(|e| cut_short(self.name, e))
+        self.half.write(&frame).await.map_err(|e| cut_short(self.name, e))?;
+        self.checksum = checksum;
+        Ok(())
     }
 
     /// Ends the caller's items. In a handler this does nothing: the handler's return ends its items.
@@ -176,7 +183,9 @@ pub struct ItemReceiver<T> {
     half: Box<dyn RecvHalf>,
     /// The call's name.
     name: &'static str,
-    encoding: Encoding,
+    decode: Decode<T>,
+    /// That of the items to come.
+    checksum: Option<Checksum>,
     reader: FrameBuffer,
     /// The call's deadline as the caller gave it. An earlier, inherited one is enforced only by the other side. A
     /// handler has none here: the router stops it at its own.
@@ -185,7 +194,6 @@ pub struct ItemReceiver<T> {
     outcome_due: bool,
     /// Set once the end or an error has been returned.
     is_over: bool,
-    of: PhantomData<fn() -> T>,
 }
 
 impl<T> std::fmt::Debug for ItemReceiver<T> {
@@ -195,17 +203,19 @@ impl<T> std::fmt::Debug for ItemReceiver<T> {
 }
 
 impl<T: DeserializeOwned> ItemReceiver<T> {
-    fn new<C: StreamingCall>(half: Box<dyn RecvHalf>, ends: Option<Instant>, outcome_due: bool) -> Self {
-        let (name, encoding) = (C::name(), C::ENCODING);
+    fn new<C: StreamingCall>(half: Box<dyn RecvHalf>, ends: Option<Instant>, outcome_due: bool) -> Self
+    where
+        T: Serialize,
+    {
         Self {
             half,
-            name,
-            encoding,
+            name: C::name(),
+            decode: |body, checksum| decode_named(C::name(), C::ENCODING, body, checksum),
+            checksum: None,
             reader: FrameBuffer::default(),
             ends,
             outcome_due,
             is_over: false,
-            of: PhantomData,
         }
     }
 
@@ -246,7 +256,10 @@ impl<T: DeserializeOwned> ItemReceiver<T> {
                 other => CallError::CutShort(other.to_string()),
             })?;
             match frame {
-                Some((wire::KIND_ITEM, body)) => return Ok(Some(decode_named(self.name, self.encoding, &body)?)),
+                Some((wire::KIND_ITEM, body)) => return Ok(Some((self.decode)(&body, self.checksum)?)),
+                Some((wire::KIND_CHECKSUM, body)) => {
+                    self.checksum = wire::read_item_checksum(body).map_err(|e| CallError::CutShort(e.to_string()))?;
+                }
                 Some((wire::KIND_REFUSAL, body)) if self.outcome_due => {
                     let outcome = wire::read_refusal(body).map_err(|e| CallError::CutShort(e.to_string()))?;
                     return match outcome {
@@ -310,7 +323,7 @@ impl ManagedConnection {
     /// # Cancel safety
     /// Safe: dropping the future cancels the request, and the node is told.
     pub async fn ask<R: TypedRequest + Sync>(&self, request: &R, timeout: Duration) -> Result<R::Reply, CallError> {
-        let reply = self.request(R::CHANNEL, request_body(request)?, timeout).await?;
+        let reply = self.call(Request::without_key(request, timeout)?).await?;
         Ok(reply.read::<R>()?)
     }
 
@@ -368,14 +381,14 @@ impl ConnectionManager {
         retry: Retry,
         timeout: Duration,
     ) -> Result<R::Reply, RetryError<CallError>> {
-        let body = request_body(request).map_err(|e| RetryError::Operation {
+        let request = Request::without_key(request, timeout).map_err(|e| RetryError::Operation {
             attempts: 1,
             earlier: Fate::NotSent,
             source: e.into(),
         })?;
         let asked = self.execute_needing(Need::Requests(R::CHANNEL), retry, |node| {
-            let body = body.clone();
-            async move { Ok(node.request(R::CHANNEL, body, timeout).await?.read::<R>()?) }
+            let request = request.clone();
+            async move { Ok(node.call(request).await?.read::<R>()?) }
         });
         asked.await
     }

@@ -43,14 +43,15 @@ fn frame(kind: u16, body: Bytes) {
         wire::KIND_SETTLED => drop(wire::read_settled(body)),
         wire::KIND_REFUSAL => drop(wire::read_refusal(body)),
         wire::KIND_REPLY => drop(wire::read_reply(body)),
+        wire::KIND_CHECKSUM => drop(wire::read_item_checksum(body)),
         wire::KIND_MESSAGE => {
-            if let Ok((channel, headers, carried)) = wire::read_message(body) {
+            if let Ok((channel, headers, checksum, carried)) = wire::read_message(body) {
                 let mut again = BytesMut::new();
                 // A long body is returned instead of being appended.
-                let long = wire::add_message(&mut again, wire::KIND_MESSAGE, channel, &headers, &carried);
+                let long = wire::add_message(&mut again, wire::KIND_MESSAGE, channel, &headers, checksum, &carried);
                 again.extend_from_slice(&long.unwrap_or_default());
                 let again = again.freeze().slice(HEADER_LEN..);
-                assert_eq!(wire::read_message(again).ok(), Some((channel, headers, carried)));
+                assert_eq!(wire::read_message(again).ok(), Some((channel, headers, checksum, carried)));
             }
         }
         wire::KIND_STREAM => {
@@ -65,6 +66,7 @@ fn frame(kind: u16, body: Bytes) {
                     asked.channel,
                     asked.deadline_ms,
                     &asked.headers,
+                    asked.checksum,
                     &asked.body,
                 );
                 let again = Bytes::from(again.concat()).slice(HEADER_LEN..);

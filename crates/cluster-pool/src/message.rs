@@ -24,6 +24,7 @@ use bytes::Bytes;
 use cluster_types::Life;
 
 pub use compression::Compression;
+pub(crate) use encoding::Checksum;
 pub(crate) use headers::{CANCEL_ON_DROP, HeadersTooLong, NAME_LEN_MAX, TRACE};
 pub use headers::{HEADERS_LEN_MAX, HeaderError, Headers};
 pub use order_key::OrderKey;
@@ -67,6 +68,8 @@ pub struct Message {
     pub compression: Option<Compression>,
     /// The key by which it is ordered. Without one, it follows the earlier messages of its priority that have none.
     pub order_key: Option<OrderKey>,
+    /// That of the typed value in `body`.
+    pub(crate) checksum: Option<Checksum>,
     /// Whether it carries a request with a key, which travels through the queue of messages. Its timeout is the time to
     /// live.
     pub(crate) is_request: bool,
@@ -88,6 +91,7 @@ impl Message {
             time_to_live,
             compression,
             order_key: None,
+            checksum: None,
             is_request: false,
             is_packed: false,
         }
@@ -148,4 +152,6 @@ pub struct Received {
     pub priority: Priority,
     /// The life of the peer that sent it.
     pub life: Life,
+    /// That of the typed value in `body`.
+    pub(crate) checksum: Option<Checksum>,
 }

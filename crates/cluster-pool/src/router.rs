@@ -463,7 +463,7 @@ impl Router {
         add(match error {
             HandlerError::Failed(_) => &counters.failures,
             HandlerError::Overloaded(_) => &counters.overloaded,
-            HandlerError::Rejected(_) | HandlerError::Mismatch(_) => &counters.refused,
+            HandlerError::Rejected(_) | HandlerError::Mismatch(_) | HandlerError::TooLarge(_) => &counters.refused,
         });
     }
 
@@ -550,7 +550,7 @@ impl Router {
 
 /// The detail for a message that was not taken. The reason is cut to 1 KiB.
 fn refusal(code: CloseCode, reason: &str) -> Detail {
-    Some(Box::new((code, wire::keyed::reason(reason))))
+    Some(Box::new((code, wire::keyed::reason(reason), None)))
 }
 
 fn after_ms(since: Instant, deadline_ms: u32) -> Instant {

@@ -1,7 +1,7 @@
 //! Typed messages and requests: serde values, on the channel and in the [`Encoding`] that their type names.
 //!
-//! The default, postcard, writes no names, so both sides must have exactly the same type. MessagePack lets a type gain
-//! and lose optional fields between versions.
+//! The default, postcard, writes no names, so both sides must have the same type. A checksum of the value's shape makes
+//! any other an error. MessagePack lets a type gain and lose optional fields between versions.
 //!
 //! The body of a [`TypedMessage`] or [`TypedRequest`] begins with two bytes derived from the type's name. Two programs
 //! that use a channel for different types find out at the first message, instead of reading nonsense.
@@ -10,7 +10,8 @@
 //! learns that nothing was done. A reply that cannot be encoded is a failure instead, because the function has run.
 
 // The two bytes are the type's *mark*. A reply has none, and nor has a *plain* value, which `Message::encode` and
-// `Request::encode` make. Marks and encodings are part of the wire format, so they must not change.
+// `Request::encode` make. The checksum travels beside the body. A plain value has none, because its receiver's type
+// need not implement `Serialize`. Marks and encodings are part of the wire format, so they must not change.
 #![deny(clippy::cast_possible_truncation)]
 
 mod error;
@@ -26,7 +27,7 @@ use serde::de::DeserializeOwned;
 use crate::handler::context::Context;
 use crate::handler::traits::{HandlerError, MessageHandler, RequestHandler, message_fn, request_fn};
 use crate::message::encoding::{Encoding, Undecodable};
-use crate::message::{Channel, Message, OrderKey, Received, Request};
+use crate::message::{Channel, Checksum, Message, OrderKey, Received, Request};
 use crate::peer::Reply;
 use crate::router::{ChannelTaken, Router, RouterBuilder};
 
@@ -36,7 +37,7 @@ pub use error::TypedError;
 pub trait TypedMessage: Serialize + DeserializeOwned + Send + 'static {
     /// The channel it is sent to. No other type of message may use it.
     const CHANNEL: Channel;
-    /// How it is encoded. Choose [`Encoding::MessagePack`] if the type may ever change.
+    /// How it is encoded. With [`Encoding::MessagePack`], the type can gain and lose fields.
     const ENCODING: Encoding = Encoding::Postcard;
 
     /// The key by which this message is [ordered](OrderKey), such as that of the actor it is for. Default: none.
@@ -56,7 +57,7 @@ pub trait TypedMessage: Serialize + DeserializeOwned + Send + 'static {
 pub trait TypedRequest: Serialize + DeserializeOwned + Send + 'static {
     /// The channel it is sent to. No other type of request may use it.
     const CHANNEL: Channel;
-    /// How it and its reply are encoded. Choose [`Encoding::MessagePack`] if either type may ever change.
+    /// How it and its reply are encoded. With [`Encoding::MessagePack`], both types can gain and lose fields.
     const ENCODING: Encoding = Encoding::Postcard;
     /// The type of the reply.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
@@ -73,27 +74,56 @@ pub trait TypedRequest: Serialize + DeserializeOwned + Send + 'static {
     }
 }
 
-fn encode<T: Serialize>(encoding: Encoding, value: &T) -> Result<Bytes, TypedError> {
+/// A body, and the checksum of its value if the encoding has one.
+type Encoded = (Bytes, Option<Checksum>);
+
+/// Makes a value of those two.
+pub(crate) type Decode<T> = fn(&[u8], Option<Checksum>) -> Result<T, TypedError>;
+
+fn encode<T: Serialize>(encoding: Encoding, value: &T) -> Result<Encoded, TypedError> {
     encode_after(Vec::new(), encoding, value)
 }
 
 /// Appends the encoded value to `start`.
-fn encode_after<T: Serialize>(start: Vec<u8>, encoding: Encoding, value: &T) -> Result<Bytes, TypedError> {
+fn encode_after<T: Serialize>(start: Vec<u8>, encoding: Encoding, value: &T) -> Result<Encoded, TypedError> {
     let failed = |reason| TypedError::Encode { type_name: name_of::<T>(), reason };
-    encoding.encode(value, start).map(Bytes::from).map_err(failed)
+    encoding.encode(value, start).map(|(bytes, checksum)| (bytes.into(), checksum)).map_err(failed)
 }
 
-fn decode<T: DeserializeOwned>(encoding: Encoding, bytes: &[u8]) -> Result<T, TypedError> {
-    encoding.decode(bytes).map_err(|error| match error {
-        Undecodable::Type => TypedError::NeedsSelfDescribing { type_name: name_of::<T>() },
-        Undecodable::TooDeep(reason) => TypedError::TooDeep { type_name: name_of::<T>(), reason },
-        Undecodable::Bytes(reason) => TypedError::Decode { type_name: name_of::<T>(), len: bytes.len(), reason },
-    })
+fn decode<T: Serialize + DeserializeOwned>(
+    encoding: Encoding,
+    bytes: &[u8],
+    checksum: Option<Checksum>,
+) -> Result<T, TypedError> {
+    encoding.decode_checked(bytes, checksum).map_err(|error| undecodable::<T>(error, bytes))
+}
+
+fn decode_unchecked<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TypedError> {
+    Encoding::UncheckedPostcard.decode(bytes).map_err(|error| undecodable::<T>(error, bytes))
+}
+
+fn undecodable<T>(error: Undecodable, bytes: &[u8]) -> TypedError {
+    let type_name = name_of::<T>();
+    match error {
+        Undecodable::Type => TypedError::NeedsSelfDescribing { type_name },
+        Undecodable::OtherShape => TypedError::OtherShape { type_name },
+        Undecodable::TooDeep(reason) => TypedError::TooDeep { type_name, reason },
+        Undecodable::Bytes(reason) => TypedError::Decode { type_name, len: bytes.len(), reason },
+    }
+}
+
+/// How a handler refuses a body. After a mismatch, a client tries other servers, which may run another version. That
+/// would not help a value that is too deep.
+fn refusal(unreadable: &TypedError) -> HandlerError {
+    match unreadable {
+        TypedError::TooDeep { .. } => HandlerError::TooLarge(unreadable.to_string()),
+        _ => HandlerError::mismatch(unreadable.to_string()),
+    }
 }
 
 /// Decodes a plain value. If that fails, the error tells whether the body begins with the type's mark.
-fn decode_plain<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TypedError> {
-    decode(Encoding::Postcard, bytes).map_err(|error| {
+fn decode_plain<T: DeserializeOwned>(bytes: &[u8], _checksum: Option<Checksum>) -> Result<T, TypedError> {
+    decode_unchecked(bytes).map_err(|error| {
         let name = bare_name_of::<T>();
         let is_marked = |encoding: &Encoding| bytes.starts_with(&mark_in(name, *encoding));
         let sent_in = [Encoding::Postcard, Encoding::MessagePack].into_iter().find(is_marked);
@@ -111,23 +141,24 @@ fn mark(name: &str) -> [u8; 2] {
 /// The two bytes that a body begins with: inverted for MessagePack, so that neither encoding is read as the other. A
 /// third encoding would need a mark of its own here, and a place in `decode_named` and `decode_plain`.
 fn mark_in(name: &str, encoding: Encoding) -> [u8; 2] {
-    mark(name).map(|byte| if encoding == Encoding::Postcard { byte } else { !byte })
+    mark(name).map(|byte| if encoding == Encoding::MessagePack { !byte } else { byte })
 }
 
 /// Encodes a value behind the mark of `name`.
-pub(crate) fn encode_named<T: Serialize>(name: &str, encoding: Encoding, value: &T) -> Result<Bytes, TypedError> {
+pub(crate) fn encode_named<T: Serialize>(name: &str, encoding: Encoding, value: &T) -> Result<Encoded, TypedError> {
     encode_after(mark_in(name, encoding).to_vec(), encoding, value)
 }
 
 /// Checks the mark of `name`, and decodes what follows it.
-pub(crate) fn decode_named<T: DeserializeOwned>(
+pub(crate) fn decode_named<T: Serialize + DeserializeOwned>(
     name: &'static str,
     encoding: Encoding,
     bytes: &[u8],
+    checksum: Option<Checksum>,
 ) -> Result<T, TypedError> {
     let mark = mark_in(name, encoding);
     match bytes.strip_prefix(&mark) {
-        Some(value) => decode(encoding, value),
+        Some(value) => decode(encoding, value, checksum),
         None if bytes.starts_with(&mark.map(|byte| !byte)) => Err(TypedError::OtherEncoding { name, encoding }),
         None => Err(TypedError::OtherType { name, len: bytes.len() }),
     }
@@ -148,7 +179,7 @@ pub(crate) fn bare_name_of<T: ?Sized>() -> &'static str {
 }
 
 impl Message {
-    /// A message with a value in [postcard](Encoding::Postcard), which may be of a type of another crate, for the
+    /// A message with a value in [unchecked postcard](Encoding::UncheckedPostcard), which may be of a type of another crate, for the
     /// [handler](typed_message_fn) of a channel.
     ///
     /// This ignores the encoding and the order key of a [`TypedMessage`]. For such a type, use `Message::of`.
@@ -156,7 +187,7 @@ impl Message {
     /// # Errors
     /// The value cannot be encoded.
     pub fn encode<T: Serialize>(channel: Channel, value: &T) -> Result<Self, TypedError> {
-        Ok(Self::new(channel, encode(Encoding::Postcard, value)?))
+        Ok(Self::new(channel, encode(Encoding::UncheckedPostcard, value)?.0))
     }
 
     /// A typed message with normal priority.
@@ -164,8 +195,8 @@ impl Message {
     /// # Errors
     /// The value cannot be encoded.
     pub fn of<M: TypedMessage>(message: &M) -> Result<Self, TypedError> {
-        let body = encode_named(M::name(), M::ENCODING, message)?;
-        Ok(Self { order_key: message.order_key(), ..Self::new(M::CHANNEL, body) })
+        let (body, checksum) = encode_named(M::name(), M::ENCODING, message)?;
+        Ok(Self { order_key: message.order_key(), checksum, ..Self::new(M::CHANNEL, body) })
     }
 
     /// Decodes a message that was made with [`Message::of`], for a mock that is given one.
@@ -173,7 +204,7 @@ impl Message {
     /// # Errors
     /// The body is not of this type.
     pub fn read<M: TypedMessage>(&self) -> Result<M, TypedError> {
-        decode_named(M::name(), M::ENCODING, &self.body)
+        decode_named(M::name(), M::ENCODING, &self.body, self.checksum)
     }
 }
 
@@ -183,7 +214,7 @@ impl Received {
     /// # Errors
     /// The body cannot be decoded. The caller must check that it came on the type's channel.
     pub fn read<M: TypedMessage>(&self) -> Result<M, TypedError> {
-        decode_named(M::name(), M::ENCODING, &self.body)
+        decode_named(M::name(), M::ENCODING, &self.body, self.checksum)
     }
 }
 
@@ -193,7 +224,13 @@ impl Request {
     /// # Errors
     /// The value cannot be encoded.
     pub fn of<R: TypedRequest>(request: &R, timeout: Duration) -> Result<Self, TypedError> {
-        Ok(Self { order_key: request.order_key(), ..Self::new(R::CHANNEL, request_body(request)?, timeout) })
+        Ok(Self { order_key: request.order_key(), ..Self::without_key(request, timeout)? })
+    }
+
+    /// The same for a client, whose requests have no order.
+    pub(crate) fn without_key<R: TypedRequest>(request: &R, timeout: Duration) -> Result<Self, TypedError> {
+        let (body, checksum) = encode_named(R::name(), R::ENCODING, request)?;
+        Ok(Self { checksum, ..Self::new(R::CHANNEL, body, timeout) })
     }
 
     /// Decodes a request that was made with [`Request::of`], for a mock that is given one.
@@ -201,25 +238,17 @@ impl Request {
     /// # Errors
     /// The body is not of this type.
     pub fn read<R: TypedRequest>(&self) -> Result<R, TypedError> {
-        decode_named(R::name(), R::ENCODING, &self.body)
+        decode_named(R::name(), R::ENCODING, &self.body, self.checksum)
     }
 
-    /// A request with a value in [postcard](Encoding::Postcard), which may be of a type of another crate, for the
+    /// A request with a value in [unchecked postcard](Encoding::UncheckedPostcard), which may be of a type of another crate, for the
     /// [handler](typed_request_fn) of a channel. Read the reply with [`Reply::decode`].
     ///
     /// # Errors
     /// The value cannot be encoded.
     pub fn encode<T: Serialize>(channel: Channel, value: &T, timeout: Duration) -> Result<Self, TypedError> {
-        Ok(Self::new(channel, encode(Encoding::Postcard, value)?, timeout))
+        Ok(Self::new(channel, encode(Encoding::UncheckedPostcard, value)?.0, timeout))
     }
-}
-
-/// The body of a typed request.
-///
-/// # Errors
-/// The request cannot be encoded.
-pub fn request_body<R: TypedRequest>(request: &R) -> Result<Bytes, TypedError> {
-    encode_named(R::name(), R::ENCODING, request)
 }
 
 impl Reply {
@@ -228,15 +257,15 @@ impl Reply {
     /// # Errors
     /// The value cannot be encoded.
     pub fn of<R: TypedRequest>(life: cluster_types::Life, reply: &R::Reply) -> Result<Self, TypedError> {
-        Ok(Self { life, body: encode(R::ENCODING, reply)? })
+        encode(R::ENCODING, reply).map(|(body, checksum)| Self { life, body, checksum })
     }
 
-    /// Decodes the reply from [postcard](Encoding::Postcard).
+    /// Decodes the reply from [unchecked postcard](Encoding::UncheckedPostcard).
     ///
     /// # Errors
     /// The body cannot be decoded.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, TypedError> {
-        decode(Encoding::Postcard, &self.body)
+        decode_unchecked(&self.body)
     }
 
     /// Decodes the reply to a typed request.
@@ -244,7 +273,7 @@ impl Reply {
     /// # Errors
     /// The body cannot be decoded.
     pub fn read<R: TypedRequest>(&self) -> Result<R::Reply, TypedError> {
-        decode(R::ENCODING, &self.body)
+        decode(R::ENCODING, &self.body, self.checksum)
     }
 }
 
@@ -260,18 +289,18 @@ where
     message_handler(decode_plain, handle)
 }
 
-fn message_handler<M, F, D>(read: fn(&[u8]) -> Result<M, TypedError>, handle: F) -> Arc<dyn MessageHandler>
+fn message_handler<M, F, D>(read: Decode<M>, handle: F) -> Arc<dyn MessageHandler>
 where
     M: DeserializeOwned + Send + 'static,
     F: Fn(Context, M) -> D + Send + Sync + 'static,
     D: Future<Output = Result<(), HandlerError>> + Send + 'static,
 {
     message_fn(move |from, received: Received| {
-        let handled = read(&received.body).map(|message| handle(from, message));
+        let handled = read(&received.body, received.checksum).map(|message| handle(from, message));
         async move {
             match handled {
                 Ok(handling) => handling.await,
-                Err(unreadable) => Err(HandlerError::mismatch(unreadable.to_string())),
+                Err(unreadable) => Err(refusal(&unreadable)),
             }
         }
     })
@@ -286,28 +315,26 @@ where
     F: Fn(Context, R) -> D + Send + Sync + 'static,
     D: Future<Output = Result<P, HandlerError>> + Send + 'static,
 {
-    request_handler(Encoding::Postcard, decode_plain, handle)
+    request_handler(Encoding::UncheckedPostcard, decode_plain, handle)
 }
 
-fn request_handler<R, P, F, D>(
-    encoding: Encoding,
-    read: fn(&[u8]) -> Result<R, TypedError>,
-    handle: F,
-) -> Arc<dyn RequestHandler>
+fn request_handler<R, P, F, D>(encoding: Encoding, read: Decode<R>, handle: F) -> Arc<dyn RequestHandler>
 where
     R: DeserializeOwned + Send + 'static,
     P: Serialize + Send + 'static,
     F: Fn(Context, R) -> D + Send + Sync + 'static,
     D: Future<Output = Result<P, HandlerError>> + Send + 'static,
 {
-    request_fn(move |from, body: Bytes| {
-        let handled = read(&body).map(|request| handle(from, request));
+    request_fn(move |from: Context, body: Bytes| {
+        let handled = read(&body, from.request_checksum()).map(|request| handle(from.clone(), request));
         async move {
             let reply = match handled {
                 Ok(handling) => handling.await?,
-                Err(unreadable) => return Err(HandlerError::mismatch(unreadable.to_string())),
+                Err(unreadable) => return Err(refusal(&unreadable)),
             };
-            encode(encoding, &reply).map_err(|e| HandlerError::failed(e.to_string()))
+            let (reply, checksum) = encode(encoding, &reply).map_err(|e| HandlerError::failed(e.to_string()))?;
+            from.note_reply_checksum(checksum);
+            Ok(reply)
         }
     })
 }
@@ -319,7 +346,7 @@ where
     F: Fn(Context, R) -> D + Send + Sync + 'static,
     D: Future<Output = Result<R::Reply, HandlerError>> + Send + 'static,
 {
-    request_handler(R::ENCODING, |body| decode_named(R::name(), R::ENCODING, body), handle)
+    request_handler(R::ENCODING, |body, sum| decode_named(R::name(), R::ENCODING, body, sum), handle)
 }
 
 impl RouterBuilder {
@@ -331,7 +358,10 @@ impl RouterBuilder {
         F: Fn(Context, M) -> D + Send + Sync + 'static,
         D: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        self.on_message(M::CHANNEL, message_handler(|body| decode_named(M::name(), M::ENCODING, body), handle))
+        self.on_message(
+            M::CHANNEL,
+            message_handler(|body, sum| decode_named(M::name(), M::ENCODING, body, sum), handle),
+        )
     }
 
     /// See [`Router::answer`].
@@ -368,7 +398,10 @@ impl Router {
         F: Fn(Context, M) -> D + Send + Sync + 'static,
         D: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        self.on_message(M::CHANNEL, message_handler(|body| decode_named(M::name(), M::ENCODING, body), handle))
+        self.on_message(
+            M::CHANNEL,
+            message_handler(|body, sum| decode_named(M::name(), M::ENCODING, body, sum), handle),
+        )
     }
 
     /// Answers typed requests from now on. Requests that cannot be decoded are rejected with the reason. If the

@@ -36,7 +36,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster_transport::transport::CloseCode;
 use cluster_types::envelope::{self, HEADER_LEN};
 
-use crate::message::{Channel, HEADERS_LEN_MAX, Headers, Priority};
+use crate::message::{Channel, Checksum, HEADERS_LEN_MAX, Headers, Priority};
 use frame::{FrameError, frame_of, head_of};
 pub(crate) use kinds::*;
 
@@ -53,6 +53,9 @@ pub(crate) const CHANNEL_END: usize = 3;
 
 /// Where the timeout ends, which follows the channel.
 pub(crate) const TIMEOUT_END: usize = CHANNEL_END + 4;
+
+/// The length of the frame that [`item_checksum`] appends.
+pub(crate) const CHECKSUM_FRAME_LEN: usize = HEADER_LEN + 1 + size_of::<u64>();
 
 /// The longest text of a refusal, in bytes.
 pub(crate) const REASON_MAX: usize = 1_024;
@@ -104,6 +107,30 @@ fn len_of(headers: &Headers) -> [u8; 2] {
     u16::try_from(headers.as_bytes().len()).expect("the sender has checked its headers").to_le_bytes()
 }
 
+/// The last field of a head before a typed value. Without a checksum it is left out, so a field after this one would
+/// need it written always, as 0.
+struct ChecksumField([u8; 8]);
+
+impl ChecksumField {
+    fn of(checksum: Option<Checksum>) -> Self {
+        Self(checksum.map_or(0, Checksum::raw).to_le_bytes())
+    }
+
+    fn bytes(&self) -> &[u8] {
+        if self.0 == [0; 8] { &[] } else { &self.0 }
+    }
+}
+
+/// Reads that field from the front of the rest of a head.
+fn checksum_in(later: &[u8]) -> Option<Checksum> {
+    Checksum::from_raw(u64::from_le_bytes(*later.first_chunk()?))
+}
+
+/// Appends the checksum of the items that follow in a streaming call.
+pub(crate) fn item_checksum(out: &mut BytesMut, checksum: Option<Checksum>) {
+    numbered(out, KIND_CHECKSUM, &[], checksum.map_or(0, Checksum::raw), &[]);
+}
+
 /// Begins a stream of a large transfer, other than the first.
 pub(crate) fn stripe(index: usize) -> Bytes {
     framed(KIND_STRIPE, &[&[byte(index)]], &[])
@@ -129,15 +156,17 @@ pub(crate) fn add_message(
     kind: u16,
     channel: Channel,
     headers: &Headers,
+    checksum: Option<Checksum>,
     body: &Bytes,
 ) -> Option<Bytes> {
     let ([c0, c1], [h0, h1], headers) = (channel.0.to_le_bytes(), len_of(headers), headers.as_bytes());
-    let head = [c0, c1, h0, h1];
+    let [s0, s1, s2, s3, s4, s5, s6, s7] = ChecksumField::of(checksum).0;
+    let head = &[c0, c1, h0, h1, s0, s1, s2, s3, s4, s5, s6, s7][..if checksum.is_some() { 12 } else { 4 }];
     let before = 1 + head.len() + headers.len();
     out.reserve(HEADER_LEN + before + if body.len() <= COPIED_MAX { body.len() } else { 0 });
     out.extend_from_slice(&envelope::header(kind, before + body.len()));
     out.put_u8(byte(head.len()));
-    out.extend_from_slice(&head);
+    out.extend_from_slice(head);
     out.extend_from_slice(headers);
     if body.len() > COPIED_MAX {
         return Some(body.clone());
@@ -152,15 +181,18 @@ pub(crate) fn request_in_pieces(
     channel: Channel,
     deadline_ms: u32,
     headers: &Headers,
+    checksum: Option<Checksum>,
     body: &Bytes,
 ) -> Pieces {
-    let head = [&channel.0.to_le_bytes()[..], &deadline_ms.to_le_bytes(), &len_of(headers)];
+    let checksum = ChecksumField::of(checksum);
+    let head = [&channel.0.to_le_bytes()[..], &deadline_ms.to_le_bytes(), &len_of(headers), checksum.bytes()];
     in_pieces(kind, &head, headers, body)
 }
 
-/// A reply that is not on a lane, and so has no number.
-pub(crate) fn reply_in_pieces(kind: u16, body: &Bytes) -> Pieces {
-    in_pieces(kind, &[], &Headers::new(), body)
+/// A reply that is not on a lane, and so has no number. Before a checksum, 0 takes the number's place.
+pub(crate) fn reply_in_pieces(kind: u16, checksum: Option<Checksum>, body: &Bytes) -> Pieces {
+    let number: &[u8] = if checksum.is_some() { &[0; 8] } else { &[] };
+    in_pieces(kind, &[number, ChecksumField::of(checksum).bytes()], &Headers::new(), body)
 }
 
 /// Appends a frame with a number at the end of its head.
@@ -220,19 +252,22 @@ pub(crate) fn lane_request(
     channel: Channel,
     deadline_ms: u32,
     headers: &Headers,
+    checksum: Option<Checksum>,
     body: &[u8],
 ) {
-    let mut head = [0; 16];
+    let mut head = [0; 24];
     head[..2].copy_from_slice(&channel.0.to_le_bytes());
     head[2..6].copy_from_slice(&deadline_ms.to_le_bytes());
     head[6..14].copy_from_slice(&number.to_le_bytes());
-    head[14..].copy_from_slice(&len_of(headers));
+    head[14..16].copy_from_slice(&len_of(headers));
+    head[16..].copy_from_slice(&ChecksumField::of(checksum).0);
+    let head = &head[..if checksum.is_some() { 24 } else { 16 }];
     let headers = headers.as_bytes();
     let len = 1 + head.len() + headers.len() + body.len();
     out.reserve(HEADER_LEN + len);
     out.extend_from_slice(&envelope::header(KIND_REQUEST, len));
     out.put_u8(byte(head.len()));
-    out.extend_from_slice(&head);
+    out.extend_from_slice(head);
     out.extend_from_slice(headers);
     out.extend_from_slice(body);
 }
@@ -243,8 +278,11 @@ pub(crate) fn cancel_request(out: &mut BytesMut, number: u64) {
 }
 
 /// Appends a reply for a lane.
-pub(crate) fn lane_reply(out: &mut BytesMut, number: u64, body: &[u8]) {
-    numbered(out, KIND_REPLY, &[], number, body);
+pub(crate) fn lane_reply(out: &mut BytesMut, number: u64, checksum: Option<Checksum>, body: &[u8]) {
+    match checksum {
+        Some(checksum) => numbered(out, KIND_REPLY, &number.to_le_bytes(), checksum.raw(), body),
+        None => numbered(out, KIND_REPLY, &[], number, body),
+    }
 }
 
 /// Appends a refusal for a lane.
@@ -337,11 +375,11 @@ pub(crate) fn read_stripe(body: Bytes) -> Result<usize, FrameError> {
     split("a part of a large transfer", body).map(|([index], _)| usize::from(index))
 }
 
-/// The channel, headers and body of a message.
-pub(crate) fn read_message(body: Bytes) -> Result<(Channel, Headers, Bytes), FrameError> {
+/// The channel, headers, checksum and body of a message.
+pub(crate) fn read_message(body: Bytes) -> Result<(Channel, Headers, Option<Checksum>, Bytes), FrameError> {
     let (channel, mut later, mut payload) = split_head("a message", body)?;
     let headers = take_headers("a message", &mut later, &mut payload)?;
-    Ok((Channel(u16::from_le_bytes(channel)), headers, payload))
+    Ok((Channel(u16::from_le_bytes(channel)), headers, checksum_in(&later), payload))
 }
 
 pub(crate) fn read_stream(body: Bytes) -> Result<StreamHeader, FrameError> {
@@ -357,6 +395,7 @@ pub(crate) struct RequestFrame {
     /// Unlike a stream, a request always has a deadline: 0 means that no time is left.
     pub(crate) deadline_ms: u32,
     pub(crate) headers: Headers,
+    pub(crate) checksum: Option<Checksum>,
     pub(crate) body: Bytes,
 }
 
@@ -364,7 +403,7 @@ pub(crate) fn read_request(body: Bytes) -> Result<RequestFrame, FrameError> {
     let ([c0, c1, d0, d1, d2, d3], mut later, mut body) = split_head("a request", body)?;
     let headers = take_headers("a request", &mut later, &mut body)?;
     let (channel, deadline_ms) = (u16::from_le_bytes([c0, c1]), u32::from_le_bytes([d0, d1, d2, d3]));
-    Ok(RequestFrame { channel: Channel(channel), deadline_ms, headers, body })
+    Ok(RequestFrame { channel: Channel(channel), deadline_ms, headers, checksum: checksum_in(&later), body })
 }
 
 /// A request on a lane, and its number.
@@ -373,15 +412,17 @@ pub(crate) fn read_lane_request(body: Bytes) -> Result<(u64, RequestFrame), Fram
     let ([c0, c1, d0, d1, d2, d3, number @ ..], mut later, mut body) = split_head::<14>(what, body)?;
     let headers = take_headers(what, &mut later, &mut body)?;
     let (channel, deadline_ms) = (u16::from_le_bytes([c0, c1]), u32::from_le_bytes([d0, d1, d2, d3]));
-    Ok((u64::from_le_bytes(number), RequestFrame { channel: Channel(channel), deadline_ms, headers, body }))
+    Ok((
+        u64::from_le_bytes(number),
+        RequestFrame { channel: Channel(channel), deadline_ms, headers, checksum: checksum_in(&later), body },
+    ))
 }
 
 pub(crate) fn read_cancellation(body: Bytes) -> Result<u64, FrameError> {
     split("a request cancellation", body).map(|(number, _)| u64::from_le_bytes(number))
 }
 
-/// The number of a reply or a refusal on a lane. `read_reply` and `read_refusal` read the rest, and skip the number
-/// like any later field.
+/// The number of a reply or a refusal on a lane. `read_reply` and `read_refusal` read the rest, and skip the number.
 pub(crate) fn number_of_answer(kind: u16, body: &[u8]) -> Result<u64, FrameError> {
     let before = if kind == KIND_REFUSAL { size_of::<u32>() } else { 0 };
     let head = body.split_first().and_then(|(len, rest)| rest.get(..usize::from(*len)));
@@ -389,8 +430,14 @@ pub(crate) fn number_of_answer(kind: u16, body: &[u8]) -> Result<u64, FrameError
     number.map(|number| u64::from_le_bytes(*number)).ok_or_else(|| short("an answer on a lane", body.len()))
 }
 
-pub(crate) fn read_reply(body: Bytes) -> Result<Bytes, FrameError> {
-    split::<0>("a reply", body).map(|(_, payload)| payload)
+/// The checksum and the body of a reply. The checksum follows the place of the number.
+pub(crate) fn read_reply(body: Bytes) -> Result<(Option<Checksum>, Bytes), FrameError> {
+    let ([], later, payload) = split_head("a reply", body)?;
+    Ok((later.get(size_of::<u64>()..).and_then(checksum_in), payload))
+}
+
+pub(crate) fn read_item_checksum(body: Bytes) -> Result<Option<Checksum>, FrameError> {
+    split::<8>("a checksum", body).map(|(checksum, _)| checksum_in(&checksum))
 }
 
 /// 0.9.0 sends `MISMATCH` as `REFUSED`, and sets the bit of that pair in the head.

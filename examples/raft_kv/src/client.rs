@@ -5,9 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::pool::typed::request_body;
 use cluster_manager::pool::{ConnectionManager, ManagedConnection};
-use cluster_manager::{Headers, ItemReceiver, NodeId, TypedRequest};
+use cluster_manager::{Headers, ItemReceiver, NodeId, Request};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -190,10 +189,11 @@ impl Client {
     async fn attempt(
         &self,
         connection: &ManagedConnection,
-        body: Bytes,
+        mut request: Request,
         timeout: Duration,
     ) -> Result<Answer, (String, bool)> {
-        let reply = connection.request(Asked::CHANNEL, body, timeout).await;
+        request.timeout = timeout;
+        let reply = connection.call(request).await;
         let reply = reply.map_err(|error| {
             // If it led, the next attempt goes to any node, which knows better.
             self.leader().take_if(|known| known == connection.node());
@@ -231,8 +231,8 @@ impl Client {
             loop {
                 // The leader itself is not asked: it may be dead.
                 let other = self.connections.get_connection().await.ok().filter(|other| other.node() != leader);
-                if let (Some(other), Ok(body)) = (other, request_body(&STATUS)) {
-                    let _noted = self.attempt(&other, body, LOOK_AT_MOST).await;
+                if let (Some(other), Ok(request)) = (other, Request::of(&STATUS, LOOK_AT_MOST)) {
+                    let _noted = self.attempt(&other, request, LOOK_AT_MOST).await;
                 }
                 tokio::time::sleep(LOOK).await;
             }
@@ -256,7 +256,7 @@ impl Client {
         let ends = began + self.timeout;
         let asked = Asked { operation, forwarded: false };
         let given_up = |last, maybe_done| GivenUp { timeout: self.timeout, last, maybe_done };
-        let body = request_body(&asked).map_err(|error| given_up(error.to_string(), false))?;
+        let request = Request::of(&asked, ATTEMPT).map_err(|error| given_up(error.to_string(), false))?;
         let mut maybe_done = false;
         loop {
             let attempt_ends = ends.min(Instant::now() + ATTEMPT);
@@ -270,7 +270,7 @@ impl Client {
                 let connection = connection.map_err(|_late| ("no node answers".to_owned(), false))?;
                 let connection = connection.map_err(|error| (error.to_string(), false))?;
                 // The request ends by its own timeout, which makes the client avoid the node. Dropping it would not.
-                let answer = self.attempt(&connection, body.clone(), attempt_ends - Instant::now());
+                let answer = self.attempt(&connection, request.clone(), attempt_ends - Instant::now());
                 tokio::select! {
                     biased;
                     answer = answer => answer,

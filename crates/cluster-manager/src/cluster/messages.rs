@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_pool::link::LinkStream;
-use cluster_pool::typed::request_body;
 use cluster_pool::{
     Channel, Headers, ItemReceiver, ItemSender, Message, Peer, Priority, Reply, Request, Router, StreamingCall, Ticket,
     TypedMessage, TypedRequest,
@@ -36,13 +35,13 @@ impl Cluster {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Reply, MessageError> {
-        let encode = || request_body(request).map_err(MessageError::from);
+        let encode = || Request::of(request, timeout).map_err(MessageError::from);
         let span = tracing::debug_span!("request", peer = %node, channel = %R::CHANNEL);
         let reply = match self.0.peers.own(node) {
             None if request.order_key().is_none() => {
                 self.0.peers.get(node)?.request_lazily(R::CHANNEL, encode, timeout).instrument(span).await?
             }
-            _ => self.call(node, Request::of(request, timeout)?).await?,
+            _ => self.call(node, encode()?).await?,
         };
         reply.read::<R>().map_err(|source| MessageError::Unreadable { node: node.clone(), source })
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::CallError;
 use crate::message::{Message, Priority, Request, Ticket};
 use crate::peer::Peer;
-use crate::typed::{TypedMessage, TypedRequest, request_body};
+use crate::typed::{TypedMessage, TypedRequest};
 
 impl Peer {
     /// Sends a typed request, which [`Router::answer`](crate::Router::answer) serves, and waits for the reply; see
@@ -25,10 +25,10 @@ impl Peer {
     /// # Cancel safety
     /// As for [`call`](Self::call).
     pub async fn ask<R: TypedRequest + Sync>(&self, request: &R, timeout: Duration) -> Result<R::Reply, CallError> {
-        // `request_body` is the body that `Request::of` makes. Neither way sets headers or compression.
+        let encode = || Request::of(request, timeout).map_err(CallError::from);
         let reply = match request.order_key() {
-            None => self.request_lazily(R::CHANNEL, || request_body(request).map_err(CallError::from), timeout).await?,
-            Some(_) => self.call(Request::of(request, timeout)?).await?,
+            None => self.request_lazily(R::CHANNEL, encode, timeout).await?,
+            Some(_) => self.call(encode()?).await?,
         };
         Ok(reply.read::<R>()?)
     }

@@ -12,7 +12,7 @@ mod for_tests;
 use std::any::Any;
 use std::fmt;
 use std::future::Future;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::finisher::OVERTIME_MAX;
 use crate::flow::handler_lock::HandlerGuard;
 use crate::link::Link;
-use crate::message::{Channel, Headers, TRACE, TraceParent, spans};
+use crate::message::{Channel, Checksum, Headers, TRACE, TraceParent, spans};
 
 tokio::task_local! {
     static CURRENT: Context;
@@ -60,6 +60,10 @@ struct Inner {
     from: Origin,
     channel: Channel,
     headers: Headers,
+    /// The checksum of a typed request, or 0. Handlers take and return bare bytes, so it travels here.
+    request_checksum: AtomicU64,
+    /// The same for its reply.
+    reply_checksum: AtomicU64,
     deadline: Option<Instant>,
     /// Whether the calls that the handler makes inherit no deadline at all.
     is_detached: AtomicBool,
@@ -96,6 +100,8 @@ impl Context {
             from,
             channel,
             headers,
+            request_checksum: AtomicU64::new(0),
+            reply_checksum: AtomicU64::new(0),
             deadline,
             is_detached,
             outlives_caller: AtomicBool::new(false),
@@ -253,6 +259,30 @@ impl Context {
     /// context does not keep the lock.
     pub(crate) fn note_lock(&self, guard: &Arc<HandlerGuard>) {
         self.0.guard.get_or_init(|| Arc::downgrade(guard));
+    }
+
+    /// Records the checksum that its request came with.
+    pub(crate) fn with_request_checksum(self, checksum: Option<Checksum>) -> Self {
+        self.0.request_checksum.store(checksum.map_or(0, Checksum::raw), Ordering::Relaxed);
+        self
+    }
+
+    /// The checksum that its request came with.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn request_checksum(&self) -> Option<Checksum> {
+        Checksum::from_raw(self.0.request_checksum.load(Ordering::Relaxed))
+    }
+
+    /// Records the checksum of the reply that the handler is about to return.
+    #[inline]
+    pub(crate) fn note_reply_checksum(&self, checksum: Option<Checksum>) {
+        self.0.reply_checksum.store(checksum.map_or(0, Checksum::raw), Ordering::Relaxed);
+    }
+
+    pub(crate) fn reply_checksum(&self) -> Option<Checksum> {
+        Checksum::from_raw(self.0.reply_checksum.load(Ordering::Relaxed))
     }
 
     /// Marks the handler as begun, and as over when the result is dropped.

@@ -40,7 +40,7 @@ use cluster_transport::transport::CloseCode;
 use cluster_types::sync::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use crate::message::Detail;
+use crate::message::{Checksum, Detail};
 use crate::wire;
 
 /// How many outcomes other than a normal delivery are remembered. A sender repeats only what it has in flight, by
@@ -212,20 +212,26 @@ impl DeliveryLog {
     }
 
     /// Records the reason or the reply for a message that is about to be settled.
-    pub(crate) fn explain(&self, number: u64, code: CloseCode, detail: &[u8]) {
+    pub(crate) fn explain(&self, number: u64, code: CloseCode, detail: &[u8], checksum: Option<Checksum>) {
         let State { details, is_abandoned, .. } = &mut *self.state.lock();
         // They pile up only while there is no lane to report them.
         if details.len() < DETAILS_MAX && !*is_abandoned {
-            wire::keyed::detail(details, number, code, detail);
+            wire::keyed::detail(details, number, code, detail, checksum);
         }
     }
 
     /// Like [`explain`](Self::explain), but drops nothing: it waits until the next report has room for it.
-    pub(crate) async fn explain_when_next(&self, number: u64, code: CloseCode, detail: &[u8]) {
+    pub(crate) async fn explain_when_next(
+        &self,
+        number: u64,
+        code: CloseCode,
+        detail: &[u8],
+        checksum: Option<Checksum>,
+    ) {
         let class = usize::from(is_long_detail(detail));
         let stage = |state: &mut State| {
             state.staged[class] += detail.len();
-            wire::keyed::detail(&mut state.details, number, code, detail);
+            wire::keyed::detail(&mut state.details, number, code, detail, checksum);
         };
         self.when(|state| state.staged[class] < REPORT_LEN, stage).await;
     }
@@ -326,8 +332,8 @@ impl Handling<'_> {
     /// Settles the message with the detail's code, and records the detail. Without a detail, the message was taken.
     pub(crate) fn ended(mut self, detail: Detail) {
         self.code = CloseCode::DONE;
-        if let Some((code, detail)) = detail.as_deref() {
-            self.deliveries.explain(self.number, *code, detail);
+        if let Some((code, detail, checksum)) = detail.as_deref() {
+            self.deliveries.explain(self.number, *code, detail, *checksum);
             self.code = *code;
         }
     }
@@ -384,7 +390,7 @@ mod tests {
         let log = DeliveryLog::default();
         let is_kept = |len| {
             let before = log.state.lock().details.len();
-            log.explain(1, CloseCode::DONE, &vec![0; len]);
+            log.explain(1, CloseCode::DONE, &vec![0; len], None);
             log.state.lock().details.len() > before
         };
         assert_eq!([(32 << 20) - 100, 100, 1].map(is_kept), [true, true, false]);

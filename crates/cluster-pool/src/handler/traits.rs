@@ -32,6 +32,9 @@ pub enum HandlerError {
     /// There was no room for the request, and nothing was done. For the requester's error, `is_overloaded` is true.
     #[error("overloaded: {0}")]
     Overloaded(String),
+    /// The body is too long, or nested too deeply. Nothing was done, and a client does not repeat the request.
+    #[error("too large: {0}")]
+    TooLarge(String),
 }
 
 impl HandlerError {
@@ -51,7 +54,7 @@ impl HandlerError {
     }
 
     /// The code that the sender gets, from which it learns whether a retry is safe. `FAILED` says that something may
-    /// have been done, and the other three that nothing was. Versions differ in how they read a code that they do not
+    /// have been done, and the others that nothing was. Versions differ in how they read a code that they do not
     /// know, so a new one needs a feature; see `docs/dev/wire.md`.
     pub(crate) const fn code(&self) -> CloseCode {
         match self {
@@ -59,13 +62,18 @@ impl HandlerError {
             Self::Failed(_) => CloseCode::FAILED,
             Self::Mismatch(_) => CloseCode::MISMATCH,
             Self::Overloaded(_) => CloseCode::OVERLOADED,
+            Self::TooLarge(_) => CloseCode::TOO_LARGE,
         }
     }
 
     /// The reason that is sent with the code. At most 1 KiB of it crosses a link.
     pub(crate) fn words(&self) -> &str {
         match self {
-            Self::Rejected(words) | Self::Failed(words) | Self::Mismatch(words) | Self::Overloaded(words) => words,
+            Self::Rejected(words)
+            | Self::Failed(words)
+            | Self::Mismatch(words)
+            | Self::Overloaded(words)
+            | Self::TooLarge(words) => words,
         }
     }
 }

@@ -227,7 +227,7 @@ impl Link {
         now: Instant,
         deadline_ms: u32,
     ) -> Option<PendingRequest<'_>> {
-        let Request { channel, headers, body, .. } = request;
+        let Request { channel, headers, checksum, body, .. } = request;
         if body.len() + headers.size() > REQUEST_LEN_MAX || self.class() == LinkClass::Control {
             return None;
         }
@@ -267,7 +267,7 @@ impl Link {
         if is_wide && state.stamp.replace(stamp) != Some(stamp) {
             wire::stamp(&mut state.out, stamp);
         }
-        wire::lane_request(&mut state.out, number, *channel, deadline_ms, headers, body);
+        wire::lane_request(&mut state.out, number, *channel, deadline_ms, headers, *checksum, body);
         state.queued_bytes += (state.out.len() - before) as u64;
         let end = state.queued_bytes;
         let slot = state.in_flight.insert(InFlight { number, channel: *channel, end, progress: Progress::Waits(None) });

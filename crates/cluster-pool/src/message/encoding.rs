@@ -1,23 +1,28 @@
 //! How typed values become bytes, and why that fails.
 //!
 //! Typed messages, requests and streaming calls name an [`Encoding`] in their trait. Bytes that do not fit the type give an
-//! error. So does a value that is nested too deeply, in either direction.
+//! error. So does a value of another shape, and one that is nested too deeply, in either direction.
 
 // Nodes of different versions read the bytes. So those of an existing encoding never change, and another format for
-// serde becomes a new variant. That also needs a mark of its own in `typed.rs`, whose `mark_in` tells only postcard from
-// all other encodings. `Protobuf` is no variant, but a wrapper that serde sees as bytes.
+// serde becomes a new variant. That also needs a mark of its own in `typed.rs`, whose `mark_in` tells only MessagePack
+// from postcard. `Protobuf` is no variant, but a wrapper that serde sees as bytes.
 
+mod checksum;
 mod guard;
 #[cfg(feature = "protobuf")]
 mod protobuf;
 mod stack;
 
 use std::convert::Infallible;
+use std::marker::PhantomData;
 
 use postcard::{DecodeError, DeserializerError, SerializerError};
 use serde::Serialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::{DeserializeOwned, DeserializeSeed, IgnoredAny};
 
+#[doc(hidden)]
+pub use checksum::Checksum;
+use checksum::{Sum, reading, writing};
 use guard::{Guard, Guarded, Nil};
 #[cfg(feature = "protobuf")]
 pub use protobuf::Protobuf;
@@ -26,8 +31,12 @@ use stack::{Floor, Stop};
 /// How deeply MessagePack may nest, as for JSON in `serde_json`: deeper input could exhaust the stack.
 const DEPTH_MAX: usize = 128;
 
+/// The stack that is provided for each level of MessagePack, where the floor cannot be checked. A struct with a hundred
+/// optional texts takes about 100 KB in an unoptimised build.
+const LEVEL_STACK: usize = 128 << 10;
+
 /// The encoding of a [typed message](crate::TypedMessage), a [request](crate::TypedRequest) and its reply, or the items
-/// of a [call](crate::StreamingCall). Both sides must use the same one, so choose it before a type's first release.
+/// of a [call](crate::StreamingCall). Both sides must use the same one.
 ///
 /// ```
 /// use cluster_pool::{Channel, Encoding, TypedRequest};
@@ -53,19 +62,26 @@ pub enum Encoding {
     /// order. It cannot carry `serde_json::Value`, nor types with `tag`, `untagged`, `flatten` or
     /// `skip_serializing_if`.
     ///
-    /// It can decode another version of a type to wrong values, without an error. Use `MessagePack` for types that may
-    /// change.
+    /// A checksum of the value's shape travels with it. So the receiver refuses a value in which a field or variant has
+    /// another position, name or kind than in its own type. To rename one, keep its old name with `#[serde(rename)]`.
+    /// The checksum cannot tell the fields of a tuple apart if they are of one kind, nor one newtype from another.
     ///
     /// A recursive type may nest as deeply as the [stack budget](Self::set_stack_budget) allows.
     #[default]
     Postcard,
-    /// [MessagePack](https://docs.rs/rmp-serde) with the names of fields and variants. Unknown fields are ignored, and
-    /// missing ones that are optional or have a `default` are filled in. All of serde's attributes work.
+    /// [MessagePack](https://docs.rs/rmp-serde) with the names of fields and variants. Unknown fields are ignored,
+    /// unless the type has `#[serde(deny_unknown_fields)]`, and missing ones that are optional or have a `default` are
+    /// filled in. All of serde's attributes work.
     ///
     /// `Some(None)`, `Some(())` and `Some(Value::Null)` cannot be encoded, because they look like `None`: use an enum
     /// to tell "clear" from "leave". A `Vec<u8>` is written as a list of numbers: use `Bytes`. A value must have fewer
     /// than 128 levels, and fit the [stack budget](Self::set_stack_budget).
     MessagePack,
+    /// postcard without the checksum, so another version of the type can be decoded to wrong values. It is for a type
+    /// that the checksum refuses although it has not changed: one that has both a `#[serde(alias)]` and a conversion
+    /// that changes the value's shape as it is read, for example by dropping duplicates. The other side may use
+    /// `Postcard`.
+    UncheckedPostcard,
 }
 
 /// Why a value cannot be decoded.
@@ -74,17 +90,20 @@ pub(crate) enum Undecodable {
     Type,
     /// These bytes do not fit the type.
     Bytes(String),
+    /// They were written from other fields or variants.
+    OtherShape,
     /// They are nested beyond this limit.
     TooDeep(String),
 }
 
 impl Encoding {
     /// Sets how much stack encoding or decoding one value may take, for the whole process. A value that needs more is
-    /// refused with an error. The default is 1,792 KiB, which suits threads with tokio's 2 MiB.
+    /// refused with an error, as is one that does not fit its thread's stack. The default is 1,792 KiB, which suits
+    /// threads with tokio's 2 MiB.
     ///
     /// With postcard, that allows from several hundred to over ten thousand levels, depending on the type and on the
-    /// build. Before you raise it, give every thread that handles such values at least 256 KiB more than the budget,
-    /// for example with the environment variable `RUST_MIN_STACK`. MessagePack's limit of 128 levels stays.
+    /// build. A higher budget helps only threads with larger stacks, which the environment variable `RUST_MIN_STACK`
+    /// gives, for example. MessagePack's limit of 128 levels stays.
     pub fn set_stack_budget(bytes: usize) {
         stack::set_budget(bytes);
     }
@@ -95,22 +114,23 @@ impl Encoding {
         stack::budget()
     }
 
-    /// Appends a value to `bytes`.
-    pub(crate) fn encode<T: Serialize>(self, value: &T, bytes: Vec<u8>) -> Result<Vec<u8>, String> {
-        match self {
-            Self::Postcard => write_postcard(value, bytes, stack::budget()).map_err(|error| error.to_string()),
-            Self::MessagePack => write_guarded_message_pack(value, bytes, Nil::Unambiguous),
-        }
+    /// Appends a value to `bytes`, and returns them with its checksum if the encoding has one.
+    pub(crate) fn encode<T: Serialize>(self, value: &T, bytes: Vec<u8>) -> Result<(Vec<u8>, Option<Checksum>), String> {
+        let written = match self {
+            Self::Postcard => {
+                write_checked_postcard(value, bytes, stack::budget()).map(|(bytes, sum)| (bytes, Some(sum)))
+            }
+            Self::UncheckedPostcard => write_postcard(value, bytes, stack::budget()).map(|bytes| (bytes, None)),
+            Self::MessagePack => return write_message_pack_strictly(value, bytes).map(|bytes| (bytes, None)),
+        };
+        written.map_err(|error| error.to_string())
     }
 
-    /// Decodes all of `bytes`.
+    /// Decodes all of `bytes`, whatever their shape.
     pub(crate) fn decode<T: DeserializeOwned>(self, mut bytes: &[u8]) -> Result<T, Undecodable> {
         let value = match self {
-            Self::Postcard => take_postcard(&mut bytes, stack::budget()).map_err(explain)?,
-            Self::MessagePack => {
-                check_depth(bytes, DEPTH_MAX)?;
-                read_message_pack(&mut bytes)?
-            }
+            Self::Postcard | Self::UncheckedPostcard => take_postcard(&mut bytes, stack::budget()).map_err(explain)?,
+            Self::MessagePack => read_message_pack(&mut bytes, DEPTH_MAX)?,
         };
         if bytes.is_empty() {
             Ok(value)
@@ -118,14 +138,31 @@ impl Encoding {
             Err(Undecodable::Bytes(format!("{} bytes are left over", bytes.len())))
         }
     }
+
+    /// Decodes all of `bytes`, which must have the shape of `checksum`. A sender of 0.9.0 gives none.
+    pub(crate) fn decode_checked<T: Serialize + DeserializeOwned>(
+        self,
+        bytes: &[u8],
+        checksum: Option<Checksum>,
+    ) -> Result<T, Undecodable> {
+        let (Self::Postcard, Some(checksum)) = (self, checksum) else { return self.decode(bytes) };
+        let mut unread = bytes;
+        let hashed = take_checked_postcard(&mut unread, stack::budget()).ok().filter(|_| unread.is_empty());
+        let checksum_of = |value: T| match write_checked_postcard(&value, Vec::new(), stack::budget()) {
+            Ok((_, checksum)) => Ok(checksum),
+            Err(error @ PostcardError::TooDeep(_)) => Err(explain(error)),
+            Err(_) => Err(Undecodable::OtherShape),
+        };
+        checksum.verify(hashed, || self.decode(bytes), checksum_of)?.ok_or(Undecodable::OtherShape)
+    }
 }
 
-/// Why postcard has failed. `cluster-raft` uses it with the next two functions.
+/// Why postcard has failed. `cluster-raft` uses it with the functions below.
 #[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 pub enum PostcardError {
-    /// It needs more than this budget.
-    #[error("{}, or see `Encoding::set_stack_budget`", stack::too_deep(*.0))]
+    /// It needs more than so many bytes of stack.
+    #[error("{}", stack::too_deep(*.0))]
     TooDeep(usize),
     #[error(
         "postcard must know the length of each map and sequence in advance, which `#[serde(flatten)]` prevents: use \
@@ -134,8 +171,8 @@ pub enum PostcardError {
     LengthUnknown,
     #[error("the type needs field names or kinds of values, which postcard does not write")]
     NotSelfDescribing,
-    #[error("the type does not accept the value")]
-    Refused,
+    #[error("the type does not accept the value: {0}")]
+    Refused(String),
     #[error("the data ends too early")]
     Truncated,
     #[error("a field has an invalid value")]
@@ -145,35 +182,81 @@ pub enum PostcardError {
 /// Appends a value in postcard, with at most `budget` bytes of stack.
 #[doc(hidden)]
 pub fn write_postcard(value: &impl Serialize, bytes: Vec<u8>, budget: usize) -> Result<Vec<u8>, PostcardError> {
-    let output = stack::Output(bytes, Floor::below_here(budget));
-    // Only the output can tell postcard why it stops, so that checks the floor.
-    let value = Guarded(value, Guard { floor: Floor::NONE, nil: Nil::Anywhere });
-    postcard::serialize_with_flavor(&value, output).map_err(|error| match error {
-        SerializerError::PushError(Stop::TooDeep) => PostcardError::TooDeep(budget),
+    write_wrapped(&Guarded(value, Guard { floor: Floor::NONE, nil: Nil::Anywhere }), bytes, budget)
+}
+
+/// Like [`write_postcard`], but refuses what MessagePack would change.
+#[doc(hidden)]
+pub fn write_postcard_strictly(
+    value: &impl Serialize,
+    bytes: Vec<u8>,
+    budget: usize,
+) -> Result<Vec<u8>, PostcardError> {
+    write_wrapped(&Guarded(value, Guard { floor: Floor::NONE, nil: Nil::Unambiguous }), bytes, budget)
+}
+
+/// Like [`write_postcard`], and also returns the value's checksum.
+#[doc(hidden)]
+pub fn write_checked_postcard(
+    value: &impl Serialize,
+    bytes: Vec<u8>,
+    budget: usize,
+) -> Result<(Vec<u8>, Checksum), PostcardError> {
+    let sum = Sum::default();
+    Ok((write_wrapped(&writing::Hashed(value, sum.root()), bytes, budget)?, sum.checksum()))
+}
+
+/// Only the output can tell postcard why it stops, so that checks the floor, and not the value's wrapper.
+fn write_wrapped(value: &impl Serialize, bytes: Vec<u8>, budget: usize) -> Result<Vec<u8>, PostcardError> {
+    let allowance = stack::allowance(budget);
+    let output = stack::Output(bytes, Floor::below_here(allowance));
+    postcard::serialize_with_flavor(value, output).map_err(|error| match error {
+        SerializerError::PushError(Stop::TooDeep) => PostcardError::TooDeep(allowance),
         SerializerError::SeqLengthUnknown => PostcardError::LengthUnknown,
-        _ => PostcardError::Refused,
+        SerializerError::Custom(own) => PostcardError::Refused(own.message().unwrap_or_default().to_owned()),
+        _ => PostcardError::Invalid,
     })
 }
 
 /// Takes a value in postcard from the front, with at most `budget` bytes of stack.
 #[doc(hidden)]
 pub fn take_postcard<T: DeserializeOwned>(bytes: &mut &[u8], budget: usize) -> Result<T, PostcardError> {
-    let input = stack::Input(postcard::de_flavors::Slice::new(bytes), Floor::below_here(budget));
+    take_seeded(PhantomData, bytes, budget)
+}
+
+/// Like [`take_postcard`], and also returns the checksum of what the type has read, for [`Checksum::verify`].
+#[doc(hidden)]
+pub fn take_checked_postcard<T: DeserializeOwned>(
+    bytes: &mut &[u8],
+    budget: usize,
+) -> Result<(T, Checksum), PostcardError> {
+    let sum = Sum::default();
+    Ok((take_seeded(reading::Hashed(PhantomData, sum.root()), bytes, budget)?, sum.checksum()))
+}
+
+#[inline]
+fn take_seeded<'de, S: DeserializeSeed<'de>>(
+    seed: S,
+    bytes: &mut &'de [u8],
+    budget: usize,
+) -> Result<S::Value, PostcardError> {
+    let allowance = stack::allowance(budget);
+    let input = stack::Input(postcard::de_flavors::Slice::new(bytes), Floor::below_here(allowance));
     let mut reader = postcard::Deserializer::from_flavor(input);
-    let value = T::deserialize(&mut reader).map_err(|error| unread(error, budget))?;
-    *bytes = reader.finalize().map_err(|error| unread(error, budget))?;
+    let value = seed.deserialize(&mut reader).map_err(|error| unread(error, allowance))?;
+    *bytes = reader.finalize().map_err(|error| unread(error, allowance))?;
     Ok(value)
 }
 
 /// postcard's own errors print only the names of their variants.
-fn unread(error: DeserializerError<Stop, Infallible>, budget: usize) -> PostcardError {
+fn unread(error: DeserializerError<Stop, Infallible>, allowance: usize) -> PostcardError {
     match error {
-        DeserializerError::Decode(DecodeError::Pop(Stop::TooDeep)) => PostcardError::TooDeep(budget),
+        DeserializerError::Decode(DecodeError::Pop(Stop::TooDeep)) => PostcardError::TooDeep(allowance),
         DeserializerError::Decode(DecodeError::Pop(Stop::End)) => PostcardError::Truncated,
         DeserializerError::UnsupportedDeserAny
         | DeserializerError::UnsupportedDeserIdent
         | DeserializerError::UnsupportedDeserIgnoredAny => PostcardError::NotSelfDescribing,
-        DeserializerError::Custom(_) => PostcardError::Refused,
+        DeserializerError::Custom(own) => PostcardError::Refused(own.message().unwrap_or_default().to_owned()),
         _ => PostcardError::Invalid,
     }
 }
@@ -185,12 +268,21 @@ pub fn write_message_pack(value: &impl Serialize, bytes: Vec<u8>) -> Result<Vec<
     write_guarded_message_pack(value, bytes, Nil::Anywhere)
 }
 
+/// Like [`write_message_pack`], but refuses what would be read as another value.
+#[doc(hidden)]
+pub fn write_message_pack_strictly(value: &impl Serialize, bytes: Vec<u8>) -> Result<Vec<u8>, String> {
+    write_guarded_message_pack(value, bytes, Nil::Unambiguous)
+}
+
 fn write_guarded_message_pack(value: &impl Serialize, mut bytes: Vec<u8>, nil: Nil) -> Result<Vec<u8>, String> {
     // Inside `tag`, `untagged` and `flatten`, serde always reads the human-readable form of types that have two, such
     // as addresses. So that form is written everywhere.
     let mut writer = rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable();
-    let value = Guarded(value, Guard { floor: Floor::below_here(stack::budget()), nil });
-    value.serialize(&mut writer).map_err(|error| error.to_string())?;
+    let allowance = stack::allowance(stack::budget());
+    let value = Guarded(value, Guard { floor: Floor::below_here(allowance), nil });
+    value
+        .serialize(&mut writer)
+        .map_err(|error| error.to_string().replace(stack::TOO_DEEP, &stack::too_deep(allowance)))?;
     Ok(bytes)
 }
 
@@ -198,9 +290,9 @@ fn write_guarded_message_pack(value: &impl Serialize, mut bytes: Vec<u8>, nil: N
 /// stored data with this.
 #[doc(hidden)]
 pub fn take_message_pack<T: DeserializeOwned>(bytes: &mut &[u8], depth_max: usize) -> Result<T, String> {
-    check_depth(bytes, depth_max).and_then(|()| read_message_pack(bytes)).map_err(|error| match error {
+    read_message_pack(bytes, depth_max).map_err(|error| match error {
         Undecodable::TooDeep(reason) | Undecodable::Bytes(reason) => reason,
-        Undecodable::Type => PostcardError::NotSelfDescribing.to_string(),
+        Undecodable::Type | Undecodable::OtherShape => unreachable!("only postcard fails like this"),
     })
 }
 
@@ -218,13 +310,28 @@ fn check_depth(bytes: &[u8], depth_max: usize) -> Result<(), Undecodable> {
     })
 }
 
+/// Inside `tag`, `untagged` and `flatten`, serde reads everything into a buffer first. It then makes the value without
+/// reading a byte, so no floor can stop it. A value whose levels might not fit the thread's stack therefore gets one that
+/// they fit.
+fn read_message_pack<T: DeserializeOwned>(bytes: &mut &[u8], depth_max: usize) -> Result<T, Undecodable> {
+    let allowance = stack::allowance(stack::budget());
+    let levels_that_fit = allowance / LEVEL_STACK;
+    match check_depth(bytes, depth_max.min(levels_that_fit)) {
+        Ok(()) => read_above_floor(bytes, allowance),
+        Err(Undecodable::TooDeep(_)) if levels_that_fit < depth_max => {
+            check_depth(bytes, depth_max)?;
+            stacker::grow(allowance + depth_max * LEVEL_STACK, || read_above_floor(bytes, allowance))
+        }
+        Err(error) => Err(error),
+    }
+}
+
 /// The limit on levels is not enough, because a level of a wide struct takes tens of kilobytes.
-fn read_message_pack<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, Undecodable> {
-    let budget = stack::budget();
-    let mut reader = stack::Reader { bytes, floor: Floor::below_here(budget), has_reached_floor: false };
+fn read_above_floor<T: DeserializeOwned>(bytes: &mut &[u8], allowance: usize) -> Result<T, Undecodable> {
+    let mut reader = stack::Reader { bytes, floor: Floor::below_here(allowance), has_reached_floor: false };
     let read = T::deserialize(&mut rmp_serde::Deserializer::new(&mut reader).with_human_readable());
     if reader.has_reached_floor {
-        return Err(Undecodable::TooDeep(format!("{}, or see `Encoding::set_stack_budget`", stack::too_deep(budget))));
+        return Err(Undecodable::TooDeep(stack::too_deep(allowance)));
     }
     read.map_err(|error| Undecodable::Bytes(error.to_string()))
 }
@@ -234,7 +341,7 @@ fn explain(error: PostcardError) -> Undecodable {
     match error {
         PostcardError::TooDeep(_) => Undecodable::TooDeep(error.to_string()),
         PostcardError::NotSelfDescribing => Undecodable::Type,
-        PostcardError::Refused => Undecodable::Bytes(error.to_string()),
+        PostcardError::Refused(_) => Undecodable::Bytes(error.to_string()),
         // A reader cannot tell a field that was skipped from one that the sender does not have.
         other => Undecodable::Bytes(format!(
             "{other} (postcard fails like this if `skip_serializing_if` left a field out, or if a field was added or \

@@ -18,6 +18,8 @@ use cluster_transport::transport::CloseCode;
 use cluster_types::Life;
 use tokio::sync::oneshot;
 
+use super::Checksum;
+
 /// Why a message was certainly not handled by the receiver. It is safe to send it again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -142,8 +144,8 @@ impl fmt::Display for Receipt {
     }
 }
 
-/// The receiver's code, with its reason or its reply. Boxed, because most messages have none.
-pub(crate) type Detail = Option<Box<(CloseCode, Bytes)>>;
+/// The receiver's code, with its reason, or with its reply and the checksum of that. Boxed, because most messages have none.
+pub(crate) type Detail = Option<Box<(CloseCode, Bytes, Option<Checksum>)>>;
 
 /// Resolves to the outcome of one message. Dropping it does not affect the message.
 ///
@@ -196,7 +198,7 @@ impl Ticket {
         let (mut sender, ticket) = Self::new();
         let resolve = move |receipt: Receipt| {
             // Only a request with an order key reads the code, and such a ticket belongs to none.
-            sender.detail = receipt.reason.map(|reason| Box::new((CloseCode::FAILED, Bytes::from(reason))));
+            sender.detail = receipt.reason.map(|reason| Box::new((CloseCode::FAILED, Bytes::from(reason), None)));
             sender.resolve(receipt.outcome);
         };
         (ticket, resolve)

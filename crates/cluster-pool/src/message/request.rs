@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Channel;
 use super::compression::Compression;
 use super::headers::Headers;
 use super::order_key::OrderKey;
+use super::{Channel, Checksum};
 
 /// A request, with its headers and settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,13 +33,32 @@ pub struct Request {
     pub order_key: Option<OrderKey>,
     /// Whether dropping its future drops its handler too.
     pub cancel_on_drop: bool,
+    /// That of the typed value in `body`.
+    pub(crate) checksum: Option<Checksum>,
 }
 
 impl Request {
     /// A request without headers.
     pub fn new(channel: Channel, body: impl Into<Bytes>, timeout: Duration) -> Self {
         let (body, headers) = (body.into(), Headers::new());
-        Self { channel, body, headers, timeout, compression: None, order_key: None, cancel_on_drop: false }
+        Self {
+            channel,
+            body,
+            headers,
+            timeout,
+            compression: None,
+            order_key: None,
+            cancel_on_drop: false,
+            checksum: None,
+        }
+    }
+
+    /// Sends this checksum with it, which its handler finds in its context.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_checksum(mut self, checksum: Option<Checksum>) -> Self {
+        self.checksum = checksum;
+        self
     }
 
     /// Replaces the headers.

@@ -278,6 +278,7 @@ impl Blamed for PeerError {
             | Self::Closed { .. }
             | Self::TooLong { .. }
             | Self::HeadersTooLong { .. }
+            | Self::Refused { code: CloseCode::TOO_LARGE, .. }
             | Self::ReplyTooLong { .. } => Blame::CallerMisused,
             Self::BreakerOpen { .. }
             | Self::NotConnected { .. }

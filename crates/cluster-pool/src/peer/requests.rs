@@ -98,11 +98,11 @@ impl Peer {
         .await
     }
 
-    /// Like [`call`](Self::call), but the body is made only once the request is the next to be admitted: callers that
-    /// wait behind it hold none.
+    /// Like [`call`](Self::call), but the request is made only once it is the next to be admitted: callers that wait
+    /// behind it hold no body. It must be for `channel`, and have neither headers nor an order key.
     ///
     /// # Errors
-    /// That of `body`, or as for [`request`](Self::request).
+    /// That of `encode`, or as for [`request`](Self::request).
     ///
     /// # Cancel safety
     /// As for [`request`](Self::request).
@@ -110,24 +110,18 @@ impl Peer {
     pub async fn request_lazily<E: From<PeerError>>(
         &self,
         channel: Channel,
-        body: impl FnOnce() -> Result<Bytes, E>,
+        encode: impl Fn() -> Result<Request, E>,
         timeout: Duration,
     ) -> Result<Reply, E> {
         anywhere(pin!(async {
             let call = Call::begin(self, channel, timeout)?;
-            // `at_once` would need the length now. `admit` may call `len` twice, and the first call makes the body.
-            let mut make = Some(body);
-            let mut made = Ok(Bytes::new());
-            let len = || {
-                if let Some(make) = make.take() {
-                    made = make();
-                }
-                made.as_ref().map_or(0, Bytes::len)
-            };
+            // `at_once` would need the length now. `admit` may call `len` twice, and the first call makes the request.
+            let mut made = None;
+            let len = || made.get_or_insert_with(&encode).as_ref().map_or(0, |request| request.body.len());
             let admitted = call.admit(None, len).await?;
-            let body = made?;
-            call.check_len(&body)?;
-            Ok(call.send(&mut Request::new(channel, body, timeout), admitted).await?)
+            let mut request = made.unwrap_or_else(&encode)?;
+            call.check_len(&request.body)?;
+            Ok(call.send(&mut request, admitted).await?)
         }))
         .await
     }

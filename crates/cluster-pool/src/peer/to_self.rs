@@ -332,7 +332,7 @@ impl Own {
         let deadline = context::inherit_deadline(after(Instant::now(), request.timeout));
         context::inherit_trace(&mut request.headers);
         let channel = request.channel;
-        let context = self.context(channel, request.headers, Some(deadline));
+        let context = self.context(channel, request.headers, Some(deadline)).with_request_checksum(request.checksum);
         let answer = async {
             match request.order_key {
                 Some(key) => {
@@ -354,7 +354,7 @@ impl Own {
             }
         };
         match anywhere(pin!(answer)).await? {
-            Answer::Reply(body) => Ok(Reply { life: self.life, body }),
+            Answer::Reply(body, checksum) => Ok(Reply { life: self.life, body, checksum }),
             Answer::Refusal(code, words) => Err(refused(&self.node, code, words)),
             Answer::NoHandler => Err(unserved(NodeId::clone(&self.node), channel)),
             Answer::Late => Err(PeerError::Timeout { node: NodeId::clone(&self.node), timeout: request.timeout }),
@@ -430,9 +430,9 @@ impl Own {
         };
         let Ok(slot) = self.messages.try_reserve() else { return Err(reject(RejectReason::Closed, message)) };
         let expires_at = message.time_to_live.map(|ttl| after(Instant::now(), ttl));
-        let Message { channel, headers, body, priority, .. } = message;
+        let Message { channel, headers, body, priority, checksum, .. } = message;
         let context = self.context(channel, headers.clone(), None);
-        let received = Received { channel, headers, body, priority, life: self.life };
+        let received = Received { channel, headers, body, priority, life: self.life, checksum };
         let (outcome, mut ticket) = Ticket::new();
         let queued = self.queued(flow, context, Item::Message(received, outcome), expires_at, room);
         // The caller is a handler that holds the handler lock, which this message may need.

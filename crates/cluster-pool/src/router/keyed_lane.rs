@@ -227,7 +227,7 @@ impl Receiver<'_> {
         (memory, mut reservation): ([OwnedGaugeGuard; 2], Option<Reservation>),
     ) {
         let Self { router, link, deliveries, reporter } = self;
-        let Item { channel, priority, deadline_ms, headers, mut body, .. } = item;
+        let Item { channel, priority, deadline_ms, headers, checksum, mut body, .. } = item;
         if item.is_packed {
             (body, reservation) =
                 match decompression::unpack(router.0.unpacked_budget.of(link, Share::Keyed), body, reservation).await {
@@ -238,7 +238,7 @@ impl Receiver<'_> {
         }
         // Only a request has a deadline.
         if deadline_ms > 0 {
-            let request = wire::RequestFrame { channel, deadline_ms, headers, body };
+            let request = wire::RequestFrame { channel, deadline_ms, headers, checksum, body };
             let intake = Intake { cancel_on_drop: item.is_withdrawable, ..Intake::on(link, due) };
             // Whichever ends later, the handler or this future, lets go of them.
             let (turn, memory) = (Arc::new((position, reservation)), Arc::new(memory));
@@ -252,7 +252,7 @@ impl Receiver<'_> {
             return reporter.reply(handling, channel, after_ms(due, deadline_ms), detail).await;
         }
         let context = router.context(link, channel, headers.clone(), None);
-        let received = Received { channel, headers, body, priority, life: link.life() };
+        let received = Received { channel, headers, body, priority, life: link.life(), checksum };
         // Without an inbox, `handle_message` also refuses a message that has no handler.
         let Some(inbox) = router.inbox(link).filter(|_| !router.0.messages.takes(channel, &received.headers)) else {
             return handling.ended(router.handle_message(&context, received, Some(&link.credit().start_limit)).await);
@@ -280,11 +280,11 @@ impl Receiver<'_> {
 /// error here, because the sender would end the whole lane on reading it.
 fn detail_of(answer: Answer, reply_len_max: usize) -> Detail {
     match answer {
-        Answer::Reply(reply) if reply.len() > reply_len_max => {
+        Answer::Reply(reply, _) if reply.len() > reply_len_max => {
             let reason = format!("{} bytes, but at most {reply_len_max} are accepted here", reply.len());
             refusal(CloseCode::REPLY_TOO_LARGE, &reason)
         }
-        Answer::Reply(reply) => Some(Box::new((CloseCode::DONE, reply))),
+        Answer::Reply(reply, checksum) => Some(Box::new((CloseCode::DONE, reply, checksum))),
         Answer::Refusal(code, reason) => refusal(code, &reason),
         Answer::NoHandler => refusal(CloseCode::UNSUPPORTED, ""),
         Answer::Late => refusal(CloseCode::DEADLINE, ""),

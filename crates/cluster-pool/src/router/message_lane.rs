@@ -196,7 +196,7 @@ impl Lane<'_> {
             add(&self.router.0.counters.unknown);
             return Ok(());
         }
-        let (channel, headers, mut body) = wire::read_message(body)?;
+        let (channel, headers, checksum, mut body) = wire::read_message(body)?;
         let is_packed = kind == wire::KIND_PACKED_MESSAGE;
         let len = if is_packed { decompression::len_of(&body)? } else { body.len() };
         if len > self.router.0.read_budget.limits.message_len_max {
@@ -215,7 +215,7 @@ impl Lane<'_> {
                 decompression::unpack(self.router.0.unpacked_budget.of(self.link, Share::Messages), body, reservation);
             (body, reservation) = self.while_reporting(unpacked).await??;
         }
-        let received = Received { channel, headers, body, priority: self.priority, life: self.link.life() };
+        let received = Received { channel, headers, body, priority: self.priority, life: self.link.life(), checksum };
         // `takes` is also true for any message with the `ADMIN_HEADER` of operators' tools, which must not reach the
         // inbox. `handle_message` refuses it if it has no handler.
         if self.router.0.messages.takes(channel, &received.headers) {

@@ -36,6 +36,7 @@ use super::requests::{Answer, Intake, send_answer};
 use super::{Router, add, after_ms};
 use crate::link::request_lane::{ANSWER_LEN_MAX, IN_FLIGHT_MAX};
 use crate::link::{InUse, Link, LinkStream};
+use crate::message::Checksum;
 use crate::wire;
 use crate::wire::frame::{FrameBuffer, FrameError};
 
@@ -186,7 +187,7 @@ impl Lane<'_> {
     /// Encodes an answer for the next write. `None` means that it went on a stream of its own.
     fn write_answer(&mut self, number: u64, answer: Option<Answer>) {
         match answer {
-            Some(Answer::Reply(reply)) => wire::lane_reply(&mut self.encoded, number, &reply),
+            Some(Answer::Reply(reply, checksum)) => wire::lane_reply(&mut self.encoded, number, checksum, &reply),
             Some(Answer::Refusal(code, words)) => wire::lane_refusal(&mut self.encoded, number, code, &words),
             Some(Answer::NoHandler) => wire::lane_refusal(&mut self.encoded, number, CloseCode::UNSUPPORTED, ""),
             Some(Answer::Late) => wire::lane_refusal(&mut self.encoded, number, CloseCode::DEADLINE, ""),
@@ -254,8 +255,8 @@ impl Lane<'_> {
             // Charges a long reply while it is sent on its own stream. Without memory, a refusal replaces it.
             let _unsent = router.hold_reply(link, channel, &mut answer);
             match answer {
-                Answer::Reply(reply) if reply.len() > ANSWER_LEN_MAX => {
-                    (number, Box::pin(send_on_own_stream(link, number, reply, deadline)).await)
+                Answer::Reply(reply, checksum) if reply.len() > ANSWER_LEN_MAX => {
+                    (number, Box::pin(send_on_own_stream(link, number, reply, checksum, deadline)).await)
                 }
                 answer => (number, Some(answer)),
             }
@@ -311,10 +312,16 @@ enum RequestBacklog {
 /// Sends a long answer on a stream of its own. Returns what to send on the lane if that fails. The stream is one-way,
 /// begins with the request's number, and can be opened while the link winds down. If the write fails, the stream is
 /// reset, the lane carries nothing, and the requester gets a timeout.
-async fn send_on_own_stream(link: &Link, number: u64, reply: Bytes, deadline: Instant) -> Option<Answer> {
+async fn send_on_own_stream(
+    link: &Link,
+    number: u64,
+    reply: Bytes,
+    checksum: Option<Checksum>,
+    deadline: Instant,
+) -> Option<Answer> {
     let opened = tokio::time::timeout_at(deadline, link.open_answer(number)).await;
     let Ok(Ok(mut stream)) = opened else { return Some(Answer::Late) };
-    let pieces = wire::reply_in_pieces(wire::KIND_REPLY, &reply);
+    let pieces = wire::reply_in_pieces(wire::KIND_REPLY, checksum, &reply);
     drop(reply);
     send_answer(link, &mut *stream.half, pieces, deadline).await;
     None

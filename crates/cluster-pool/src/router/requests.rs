@@ -40,7 +40,7 @@ use crate::handler::finisher::{Finisher, OVERTIME_MAX};
 use crate::handler::placement::{RUNTIME_ENDED, Running, begin_here, in_task};
 use crate::handler::traits::Handled;
 use crate::link::{Link, LinkStream};
-use crate::message::{CANCEL_ON_DROP, Channel, Compression, compression};
+use crate::message::{CANCEL_ON_DROP, Channel, Checksum, Compression, compression};
 use crate::sync::deadline::is_stale;
 use crate::wire;
 use crate::wire::frame::note_end;
@@ -48,7 +48,7 @@ use crate::wire::frame::note_end;
 /// The result of a request.
 #[derive(Debug)]
 pub(crate) enum Answer {
-    Reply(Bytes),
+    Reply(Bytes, Option<Checksum>),
     Refusal(CloseCode, String),
     /// No handler serves the channel.
     NoHandler,
@@ -160,7 +160,9 @@ impl Router {
         // A client must not be able to cut a handler in half.
         intake.cancel_on_drop |= request.headers.remove(CANCEL_ON_DROP) && !link.remote().client;
         let deadline = after_ms(due, request.deadline_ms);
-        let context = self.context(link, request.channel, request.headers, Some(deadline));
+        let context = self
+            .context(link, request.channel, request.headers, Some(deadline))
+            .with_request_checksum(request.checksum);
         self.handle_request(&context, request.body, intake, held).await
     }
 
@@ -322,7 +324,7 @@ impl Router {
                 tracing::warn!(peer = %context.node(), %channel, "a reply is too long: {words}");
                 Answer::Refusal(CloseCode::REPLY_TOO_LARGE, words)
             }
-            Ok(Ok(reply)) => Answer::Reply(reply),
+            Ok(Ok(reply)) => Answer::Reply(reply, context.reply_checksum()),
             Ok(Err(error)) => {
                 self.note_handler_error(&error);
                 Answer::Refusal(error.code(), error.words().to_owned())
@@ -337,7 +339,7 @@ impl Router {
     /// Counts a long reply until the result is dropped, or replaces it with a refusal if there is no memory for it. The
     /// result is `None` if nothing is counted.
     pub(super) fn hold_reply<'a>(&'a self, link: &'a Link, channel: Channel, answer: &mut Answer) -> HeldReply<'a> {
-        let Answer::Reply(reply) = answer else { return None };
+        let Answer::Reply(reply, _) = answer else { return None };
         self.0.memory.hold_reply(link, channel, reply.len()).unwrap_or_else(|reason| {
             add(&self.0.counters.replies_too_long);
             *answer = Answer::Refusal(CloseCode::REPLY_TOO_LARGE, reason);
@@ -378,14 +380,15 @@ impl Router {
             }
         };
         // `dispatch` refuses a request that waits for memory only after this count has stood still for a second.
-        if is_reserved && matches!(answer, Answer::Reply(_)) {
+        if is_reserved && matches!(answer, Answer::Reply(..)) {
             link.credit().replied.fetch_add(1, Ordering::Relaxed);
         }
         let _unsent = self.hold_reply(link, channel, &mut answer);
         let pieces = match answer {
-            Answer::Reply(reply) => match compression::pack(&reply, reply_compression, link.remote().unpacks) {
-                Some(packed) => wire::reply_in_pieces(wire::KIND_PACKED_REPLY, &packed),
-                None => wire::reply_in_pieces(wire::KIND_REPLY, &reply),
+            Answer::Reply(reply, checksum) => match compression::pack(&reply, reply_compression, link.remote().unpacks)
+            {
+                Some(packed) => wire::reply_in_pieces(wire::KIND_PACKED_REPLY, checksum, &packed),
+                None => wire::reply_in_pieces(wire::KIND_REPLY, checksum, &reply),
             },
             Answer::Refusal(code, words) => [wire::refusal(code, &words), Bytes::new()],
             Answer::NoHandler => return stream.end(CloseCode::UNSUPPORTED),

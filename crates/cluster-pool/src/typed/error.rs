@@ -42,6 +42,15 @@ pub enum TypedError {
         /// The error from the encoding.
         reason: String,
     },
+    /// The two sides have different versions of the type, and postcard would have read the bytes as another value.
+    #[error(
+        "a {type_name} was sent with other fields or variants than this side has, or with them in another order: add \
+         variants only at the end, and keep a former name with `#[serde(rename)]`"
+    )]
+    OtherShape {
+        /// The expected type.
+        type_name: &'static str,
+    },
     /// The value is nested more deeply than its encoding or the [stack budget](Encoding::set_stack_budget) allows.
     #[error("a {type_name} cannot be decoded: {reason}")]
     TooDeep {
@@ -88,9 +97,11 @@ impl Blamed for TypedError {
             Self::Encode { .. } | Self::NeedsSelfDescribing { .. } | Self::NeedsTypedHandler { .. } => {
                 Blame::CallerMisused
             }
-            Self::OtherType { .. } | Self::OtherEncoding { .. } | Self::Decode { .. } | Self::TooDeep { .. } => {
-                Blame::PeerIncompatible
-            }
+            Self::OtherType { .. }
+            | Self::OtherEncoding { .. }
+            | Self::Decode { .. }
+            | Self::OtherShape { .. }
+            | Self::TooDeep { .. } => Blame::PeerIncompatible,
         }
     }
 }

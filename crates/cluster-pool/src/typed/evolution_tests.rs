@@ -15,8 +15,9 @@ use super::*;
 use Encoding::{MessagePack, Postcard};
 
 /// What a receiver that expects `To` makes of the value.
-fn carried<To: DeserializeOwned>(encoding: Encoding, value: &impl Serialize) -> Result<To, TypedError> {
-    decode_named("Job", encoding, &encode_named("Job", encoding, value)?)
+fn carried<To: Serialize + DeserializeOwned>(encoding: Encoding, value: &impl Serialize) -> Result<To, TypedError> {
+    let (body, checksum) = encode_named("Job", encoding, value)?;
+    decode_named("Job", encoding, &body, checksum)
 }
 
 /// MessagePack carries the value, and postcard's error contains `cause`.
@@ -87,6 +88,24 @@ fn optional_fields_come_and_go_in_both_directions() {
     assert!(required.contains("missing field `id`"), "{required}");
 }
 
+#[test]
+fn a_type_that_denies_unknown_fields_refuses_a_new_one_only_if_it_is_set() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Old {
+        id: u32,
+    }
+    #[derive(Serialize)]
+    struct New {
+        id: u32,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        filter: Option<u32>,
+    }
+    assert_eq!(carried(MessagePack, &New { id: 1, filter: None }), Ok(Old { id: 1 }));
+    let refused = carried::<Old>(MessagePack, &New { id: 1, filter: Some(2) }).unwrap_err().to_string();
+    assert!(refused.contains("unknown field `filter`"), "{refused}");
+}
+
 /// By the specifications of both formats; the mark of `Order` is 0x9ad0.
 #[test]
 fn the_bytes_of_both_encodings_are_fixed_and_neither_is_read_as_the_other() {
@@ -95,11 +114,11 @@ fn the_bytes_of_both_encodings_are_fixed_and_neither_is_read_as_the_other() {
         n: u16,
     }
     let [short, named] =
-        [Postcard, MessagePack].map(|encoding| encode_named("Order", encoding, &Order { n: 300 }).unwrap());
+        [Postcard, MessagePack].map(|encoding| encode_named("Order", encoding, &Order { n: 300 }).unwrap().0);
     assert_eq!(short[..], [0xd0, 0x9a, 0xac, 0x02]);
     assert_eq!(named[..], [0x2f, 0x65, 0x81, 0xa1, b'n', 0xcd, 0x01, 0x2c]);
     for (encoding, bytes) in [(Postcard, named), (MessagePack, short)] {
-        let error = decode_named::<Order>("Order", encoding, &bytes).unwrap_err();
+        let error = decode_named::<Order>("Order", encoding, &bytes, None).unwrap_err();
         assert_eq!(error, TypedError::OtherEncoding { name: "Order", encoding });
     }
 }
@@ -110,9 +129,9 @@ fn malformed_message_pack_is_an_error() {
     // never used in MessagePack, and `[1, 2]` is a value with a byte left over.
     let (deep, long_text, long_list) =
         (vec![0x91; 100_000], vec![0xdb, 255, 255, 255, 255], vec![0xdd, 255, 255, 255, 255]);
-    assert!(matches!(decode::<serde_json::Value>(MessagePack, &deep), Err(TypedError::TooDeep { .. })));
+    assert!(matches!(decode::<serde_json::Value>(MessagePack, &deep, None), Err(TypedError::TooDeep { .. })));
     for bytes in [long_text, long_list, vec![], vec![0xc1], vec![1, 2]] {
-        assert!(matches!(decode::<serde_json::Value>(MessagePack, &bytes), Err(TypedError::Decode { .. })));
+        assert!(matches!(decode::<serde_json::Value>(MessagePack, &bytes, None), Err(TypedError::Decode { .. })));
     }
 }
 
@@ -133,7 +152,7 @@ fn protobuf_evolves_by_its_own_rules() {
         note: Option<String>,
     }
     // The first example of protobuf's guide to its encoding, after its length.
-    assert_eq!(encode(Postcard, &Protobuf(Old { id: 150 })).unwrap()[..], [3, 0x08, 0x96, 0x01]);
+    assert_eq!(encode(Postcard, &Protobuf(Old { id: 150 })).unwrap().0[..], [3, 0x08, 0x96, 0x01]);
     for encoding in [Postcard, MessagePack] {
         assert_eq!(carried(encoding, &Protobuf(Old { id: 1 })), Ok(Protobuf(New { id: 1, note: None })));
         assert_eq!(carried(encoding, &Protobuf(New { id: 2, note: Some("x".into()) })), Ok(Protobuf(Old { id: 2 })));

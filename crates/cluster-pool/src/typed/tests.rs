@@ -18,8 +18,7 @@ impl TypedMessage for Order {
 }
 
 fn received(body: impl Into<Bytes>) -> Received {
-    let (channel, priority) = (Channel(7), crate::message::Priority::Normal);
-    Received { channel, headers: crate::peer::Headers::new(), body: body.into(), priority, life: Life::new(1, 1) }
+    Received::new(Life::new(1, 1), Channel(7), body)
 }
 
 #[test]
@@ -79,7 +78,7 @@ fn a_typed_body_has_the_bytes_of_0_9_0() {
     let order = Order { item: "nuts".into(), pieces: 12 };
     for (name, encoding) in [("typed, postcard", Encoding::Postcard), ("typed, MessagePack", Encoding::MessagePack)] {
         let recorded = crate::wire::recorded::of_0_9_0(name);
-        assert_eq!(encode_named("Order", encoding, &order).unwrap(), recorded, "{name}");
-        assert_eq!(decode_named::<Order>("Order", encoding, &recorded).unwrap(), order, "{name}");
+        assert_eq!(encode_named("Order", encoding, &order).unwrap().0, recorded, "{name}");
+        assert_eq!(decode_named::<Order>("Order", encoding, &recorded, None).unwrap(), order, "{name}");
     }
 }

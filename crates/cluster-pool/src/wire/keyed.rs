@@ -3,7 +3,7 @@
 //!
 //! The lane begins with [`lane`], and then carries one [`item`] after the other. Items are numbered implicitly, like
 //! messages. The receiver writes back each outcome on the same stream, after its [`detail`] if it has one. [`item`] and
-//! [`read_item`] must list the fields in the same order, and a new one goes after the length of the headers. The
+//! [`read_item`] must list the fields in the same order, and a new one goes after the checksum. The
 //! previous release skips it and does not send it, so read it from `later`, after `take_headers`, with a default.
 //! `HEAD_LEN` must stay, because a shorter head is an error.
 
@@ -12,10 +12,10 @@ use cluster_transport::transport::CloseCode;
 
 use super::frame::FrameError;
 use super::{
-    KIND_DETAIL, KIND_KEYED, KIND_KEYED_LANE, KIND_WITHDRAWAL, Pieces, byte, framed, in_pieces, len_of, numbered,
-    split, split_head, take_headers, truncate_reason,
+    ChecksumField, KIND_DETAIL, KIND_KEYED, KIND_KEYED_LANE, KIND_WITHDRAWAL, Pieces, byte, checksum_in, framed,
+    in_pieces, len_of, numbered, split_head, take_headers, truncate_reason,
 };
-use crate::message::{Channel, Headers, OrderKey, Priority};
+use crate::message::{Channel, Checksum, Headers, OrderKey, Priority};
 
 /// The head of an item, without the length of its headers.
 const HEAD_LEN: usize = 28;
@@ -42,6 +42,7 @@ pub(crate) struct Item {
     /// The longest reply that the sender reads. A longer one is refused by the receiver, because it would end the lane.
     pub(crate) reply_len_max: u32,
     pub(crate) headers: Headers,
+    pub(crate) checksum: Option<Checksum>,
     pub(crate) body: Bytes,
 }
 
@@ -60,7 +61,12 @@ pub(crate) fn item(item: &Item) -> Pieces {
     rest.put_u64_le(item.stamp);
     rest.put_u32_le(item.deadline_ms);
     rest.put_u32_le(item.reply_len_max);
-    in_pieces(KIND_KEYED, &[&head, &len_of(&item.headers)], &item.headers, &item.body)
+    in_pieces(
+        KIND_KEYED,
+        &[&head, &len_of(&item.headers), ChecksumField::of(item.checksum).bytes()],
+        &item.headers,
+        &item.body,
+    )
 }
 
 pub(crate) fn read_item(body: Bytes) -> Result<Item, FrameError> {
@@ -79,6 +85,7 @@ pub(crate) fn read_item(body: Bytes) -> Result<Item, FrameError> {
         deadline_ms: head.get_u32_le(),
         reply_len_max: head.get_u32_le(),
         headers: take_headers(what, &mut later, &mut body)?,
+        checksum: checksum_in(&later),
         body,
     })
 }
@@ -94,12 +101,16 @@ pub(crate) fn reason(text: &str) -> Bytes {
 }
 
 /// Appends the reply to an item, or the reason why it was not taken.
-pub(crate) fn detail(out: &mut BytesMut, number: u64, code: CloseCode, payload: &[u8]) {
-    numbered(out, KIND_DETAIL, &code.0.to_le_bytes(), number, payload);
+pub(crate) fn detail(out: &mut BytesMut, number: u64, code: CloseCode, payload: &[u8], checksum: Option<Checksum>) {
+    let Some(checksum) = checksum else { return numbered(out, KIND_DETAIL, &code.0.to_le_bytes(), number, payload) };
+    let mut head = [0; 12];
+    head[..4].copy_from_slice(&code.0.to_le_bytes());
+    head[4..].copy_from_slice(&number.to_le_bytes());
+    numbered(out, KIND_DETAIL, &head, checksum.raw(), payload);
 }
 
-/// The number of the message or item, its code, and the reply or reason.
-pub(crate) fn read_detail(body: Bytes) -> Result<(u64, CloseCode, Bytes), FrameError> {
-    let ([c0, c1, c2, c3, number @ ..], payload) = split::<12>("the detail of an outcome", body)?;
-    Ok((u64::from_le_bytes(number), CloseCode(u32::from_le_bytes([c0, c1, c2, c3])), payload))
+/// The number of the message or item, its code, the reply or reason, and the checksum of a reply.
+pub(crate) fn read_detail(body: Bytes) -> Result<(u64, CloseCode, Bytes, Option<Checksum>), FrameError> {
+    let ([c0, c1, c2, c3, number @ ..], later, payload) = split_head::<12>("the detail of an outcome", body)?;
+    Ok((u64::from_le_bytes(number), CloseCode(u32::from_le_bytes([c0, c1, c2, c3])), payload, checksum_in(&later)))
 }

@@ -3,7 +3,8 @@
 //! that must be understood goes only to peers whose hello says that they know it.
 //!
 //! The kind is a field of each frame's envelope. The comments below list the fields in their order on the wire. The
-//! number 69 is not in use, so `is_known` leaves it out.
+//! number 69 is not in use, so `is_known` leaves it out. The head of a frame with a typed value may end with that
+//! value's checksum.
 
 /// Begins a lane of messages: its priority and its series.
 pub(crate) const KIND_LANE: u16 = 64;
@@ -62,9 +63,11 @@ pub(crate) const KIND_WITHDRAWAL: u16 = 85;
 /// Before a client's request: the client sends only a part of it until this frame comes back, which says that the
 /// server has the memory for it. It has no fields.
 pub(crate) const KIND_ADMISSION: u16 = 86;
+/// In a streaming call: the checksum of the items that follow.
+pub(crate) const KIND_CHECKSUM: u16 = 87;
 
 /// Whether this version knows a kind. An unknown kind belongs to a later version; a known one is a protocol error where
 /// it is not expected.
 pub(crate) const fn is_known(kind: u16) -> bool {
-    matches!(kind, KIND_LANE..=KIND_NUMBER | KIND_REQUEST..=KIND_ADMISSION)
+    matches!(kind, KIND_LANE..=KIND_NUMBER | KIND_REQUEST..=KIND_CHECKSUM)
 }

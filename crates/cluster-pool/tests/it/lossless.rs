@@ -112,3 +112,19 @@ fn a_display_that_fails_halfway_sends_nothing() {
     assert_arrives(&Plain(Price("19.99 $".into())));
     assert_arrives(&Packed(Price("19.99 $".into())));
 }
+
+#[test]
+fn postcard_passes_on_the_reason_of_a_type() {
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(try_from = "u16")]
+    struct Port(u16);
+    impl TryFrom<u16> for Port {
+        type Error = &'static str;
+        fn try_from(number: u16) -> Result<Self, Self::Error> {
+            if number == 0 { Err("a port must not be 0") } else { Ok(Self(number)) }
+        }
+    }
+    let error = Request::of(&Plain(Port(0)), S).unwrap().read::<Plain<Port>>().unwrap_err().to_string();
+    assert!(error.contains("a port must not be 0"), "{error}");
+    assert!(refusal(&Plain(Price("19.99 ?".into()))).contains("`Display` has failed"));
+}

@@ -44,6 +44,7 @@ mod refusals;
 mod reuses;
 mod seam;
 mod services;
+mod shapes;
 mod silence;
 mod small_limits;
 mod speakers;

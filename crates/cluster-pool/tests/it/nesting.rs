@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_pool::client::{ClientHost, RetryError};
 use cluster_pool::{
-    Channel, Encoding, Headers, Message, Outcome, PeerConfig, PoolConfig, Request, Router, StreamingCall, TypedMessage,
-    TypedRequest, streaming_fn,
+    Channel, ConnectionConfig, ConnectionManager, Encoding, Fate, Headers, Message, Outcome, PeerConfig, Policy,
+    PoolConfig, Request, Retry, Router, StreamingCall, SystemResolver, TypedError, TypedMessage, TypedRequest,
+    streaming_fn,
 };
 use cluster_testkit::{LinkModel, TestCluster, Wire};
 use outside_tools::in_child_process;
@@ -176,7 +179,7 @@ impl<'de> Deserialize<'de> for Wide {
 #[test]
 fn a_receiver_refuses_wide_levels_of_message_pack_that_would_overflow_its_stack() {
     with_server(async |peer| {
-        let nested = |levels| WideRequest((1..levels).fold(Wide(Vec::new()), |inner, _| Wide(vec![inner])));
+        let nested = |levels| WideRequest(wide(levels));
         let error = peer.call(Request::of(&nested(110), S).unwrap()).await.unwrap_err();
         assert!(error.to_string().contains(STACK) && error.is_mismatch(), "{error}");
         peer.ask(&nested(20), S).await.unwrap();
@@ -195,4 +198,97 @@ fn a_program_with_larger_stacks_may_raise_the_budget() {
         let thread = std::thread::Builder::new().stack_size(401 << 20).spawn(encode).unwrap();
         assert_eq!(thread.join().unwrap(), (true, true));
     });
+}
+
+#[derive(Serialize, Deserialize)]
+struct Plain<T>(T);
+
+impl<T: Serialize + for<'de> Deserialize<'de> + Send + 'static> TypedRequest for Plain<T> {
+    const CHANNEL: Channel = Channel(6);
+    type Reply = ();
+}
+
+fn wide(levels: usize) -> Wide {
+    (1..levels).fold(Wide(Vec::new()), |inner, _| Wide(vec![inner]))
+}
+
+#[test]
+fn a_thread_with_a_small_stack_refuses_what_does_not_fit_it() {
+    fn is_too_deep<R: TypedRequest>(request: &R) -> bool {
+        match Request::of(request, S).unwrap().read::<R>() {
+            Ok(_) => false,
+            Err(TypedError::TooDeep { .. }) => true,
+            Err(other) => panic!("{other}"),
+        }
+    }
+    in_child_process(|| {
+        for stack_kib in [1_024, 512, 256] {
+            let check = || {
+                assert!(is_too_deep(&Plain(wide(40))) && is_too_deep(&Packed(wide(40))));
+                assert!(!is_too_deep(&Plain(wide(2))) && !is_too_deep(&Packed(wide(2))));
+                let deep = Packed(Leaked(Some(filter(200_000))));
+                assert!(Request::of(&deep, S).is_err() && Request::of(&Plain(deep.0), S).is_err());
+            };
+            std::thread::Builder::new().stack_size(stack_kib << 10).spawn(check).unwrap().join().unwrap();
+        }
+    });
+}
+
+/// serde reads these into a buffer first, and then makes the value without reading another byte.
+#[test]
+fn wide_levels_inside_tag_untagged_and_flatten_overflow_no_stack() {
+    #[derive(Serialize, Deserialize)]
+    struct Holder {
+        wide: Wide,
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "kind")]
+    enum Tagged {
+        Has(Holder),
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Untagged {
+        Has(Holder),
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Flattened {
+        #[serde(flatten)]
+        has: Holder,
+    }
+    fn carried<T: Serialize + for<'de> Deserialize<'de> + Send + 'static>(value: T) -> T {
+        Request::of(&Packed(value), S).unwrap().read::<Packed<T>>().unwrap().0
+    }
+    in_child_process(|| {
+        let holder = || Holder { wide: wide(120) };
+        let (Tagged::Has(tagged), Untagged::Has(untagged)) =
+            (carried(Tagged::Has(holder())), carried(Untagged::Has(holder())));
+        for holder in [tagged, untagged, carried(Flattened { has: holder() }).has] {
+            assert_eq!(std::iter::successors(Some(&holder.wide), |wide| wide.0.first()).count(), 120);
+        }
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_does_not_retry_a_request_that_is_too_deep_nor_avoid_its_server() {
+    let mut cluster = TestCluster::new(Wire::memory());
+    let servers = [0_usize, 1, 2].map(|number| {
+        let router = Router::builder().answer(async |_, _: Packed<Filter>| Ok(())).build().unwrap();
+        cluster.node(&format!("s{number}"), router, PoolConfig::default())
+    });
+    let credentials = cluster.client_credentials("app");
+    let (transport, spawner) = cluster.transport(&credentials);
+    let host = ClientHost { transport, spawner, resolver: Arc::new(SystemResolver), seed: 1 };
+    let mut config = ConnectionConfig::new(servers.iter().map(|server| server.addr.to_string()));
+    config.policy = Policy::RoundRobin;
+    let client = ConnectionManager::start_on(host, &credentials, config).await.unwrap();
+    let ask = async |ids| client.ask(&Packed(filter(ids)), Retry::Always, S).await;
+    let error = ask(64).await.unwrap_err();
+    assert!(matches!(error, RetryError::Operation { attempts: 1, .. }) && error.fate() == Fate::NotSent, "{error}");
+    let handled = || servers.each_ref().map(|server| server.router.stats().requests);
+    let before = handled();
+    for _ in 0..30 {
+        ask(1).await.unwrap();
+    }
+    assert_eq!(handled(), before.map(|requests| requests + 10));
 }

@@ -30,7 +30,14 @@ impl Context {
 impl Received {
     /// A message from this life of a peer, without headers and of the default priority, for a test of a handler.
     pub fn new(life: Life, channel: Channel, body: impl Into<Bytes>) -> Self {
-        Self { channel, headers: Headers::new(), body: body.into(), priority: Priority::default(), life }
+        Self {
+            channel,
+            headers: Headers::new(),
+            body: body.into(),
+            priority: Priority::default(),
+            life,
+            checksum: None,
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt::{Display, Write as _};
 
 use serde::ser::{self, Serialize, Serializer};
 
-use super::stack::{Floor, budget, too_deep};
+use super::stack::{Floor, TOO_DEEP};
 
 const AMBIGUOUS: &str =
     "MessagePack would deliver `Some(None)`, `Some(())` or `Some(Value::Null)` as `None`: use an enum";
@@ -52,10 +52,17 @@ impl<T: Serialize + ?Sized> Serialize for Guarded<&T> {
     #[inline]
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.1.floor.is_reached() {
-            return Err(ser::Error::custom(too_deep(budget())));
+            return Err(ser::Error::custom(TOO_DEEP));
         }
         self.0.serialize(Guarded(serializer, self.1))
     }
+}
+
+/// The text for `collect_str`. If `Display` fails, postcard writes the text so far, and serde's default panics.
+pub(super) fn text_of<E: ser::Error>(value: &(impl Display + ?Sized)) -> Result<String, E> {
+    let mut text = String::new();
+    write!(text, "{value}").map_err(|std::fmt::Error| E::custom("a field's `Display` has failed"))?;
+    Ok(text)
 }
 
 /// Passes methods of `Serializer` on: those without a nested value, and those with a compound as their result.
@@ -124,13 +131,8 @@ impl<S: Serializer> Serializer for Guarded<S> {
         self.0.serialize_newtype_variant(name, index, variant, &Guarded(value, self.1.in_compound()))
     }
 
-    /// If `Display` fails, postcard writes the text so far, and serde's default panics.
     fn collect_str<T: Display + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
-        let mut text = String::new();
-        match write!(text, "{value}") {
-            Ok(()) => self.0.serialize_str(&text),
-            Err(std::fmt::Error) => Err(ser::Error::custom("a field's `Display` has failed")),
-        }
+        self.0.serialize_str(&text_of(value)?)
     }
 
     forward! { compound:

@@ -2,7 +2,8 @@
 //!
 //! Counting levels would refuse values that fit, because types differ tenfold in what a level takes. So a [`Floor`]
 //! compares the address of a local variable with that at the start. Both decoders read a byte at each level, and
-//! postcard writes one, so they are checked there. MessagePack's encoder may buffer whole levels, so it is checked at each nested value instead.
+//! postcard writes one, so they are checked there. MessagePack's encoder may buffer whole levels, so it is checked at
+//! each nested value instead.
 
 use std::convert::Infallible;
 use std::io::{self, Read};
@@ -13,10 +14,20 @@ use postcard::{UnexpectedEnd, de_flavors, ser_flavors};
 /// Seven eighths of the stack of one of tokio's threads. The rest is for the callers.
 static BUDGET: AtomicUsize = AtomicUsize::new(1_792 << 10);
 
+/// What is left free at the end of a thread's stack: for the level that reaches the floor, and for making the error.
+const RESERVE: usize = 128 << 10;
+
+/// What a value may take however little seems to be left. musl reports only the part of the main thread's stack that
+/// has been used so far.
+const ALLOWANCE_MIN: usize = 64 << 10;
+
+/// The error of a serializer that has reached its floor. Whoever has set the floor replaces it with [`too_deep`].
+pub(super) const TOO_DEEP: &str = "the stack budget is used up";
+
 /// Why a flavor stops postcard.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Stop {
-    #[error("the stack budget is used up")]
+    #[error("{TOO_DEEP}")]
     TooDeep,
     #[error("the input has ended")]
     End,
@@ -30,11 +41,22 @@ pub(super) fn set_budget(bytes: usize) {
     BUDGET.store(bytes, Ordering::Relaxed);
 }
 
+/// The part of a budget that this thread's stack has room for.
+#[inline]
+pub(super) fn allowance(budget: usize) -> usize {
+    match stacker::remaining_stack() {
+        // Nothing seems to be left on the stack of a coroutine, if that lies below the thread's own.
+        None | Some(0) => budget,
+        Some(left) => left.saturating_sub(RESERVE).max(ALLOWANCE_MIN).min(budget),
+    }
+}
+
 /// Why a value is refused that needs more than so many bytes.
-pub(super) fn too_deep(budget: usize) -> String {
+pub(super) fn too_deep(allowance: usize) -> String {
     format!(
-        "it is nested so deeply that it needs more than {} KiB of stack: use a list instead of a chain",
-        budget >> 10
+        "it is nested so deeply that it needs more than {} KiB of stack: use a list instead of a chain, or see \
+         `Encoding::set_stack_budget`",
+        allowance >> 10
     )
 }
 
@@ -47,8 +69,8 @@ impl Floor {
     pub(super) const NONE: Self = Self(0);
 
     #[inline]
-    pub(super) fn below_here(budget: usize) -> Self {
-        Self(stack_address().saturating_sub(budget))
+    pub(super) fn below_here(allowance: usize) -> Self {
+        Self(stack_address().saturating_sub(allowance))
     }
 
     #[inline]

@@ -23,7 +23,7 @@ use cluster_transport::transport::CloseCode;
 use cluster_types::Instant;
 
 use crate::link::LinkStream;
-use crate::message::{Message, Priority, compression};
+use crate::message::{Checksum, Message, Priority, compression};
 use crate::peer::config::{PeerConfig, Window};
 use crate::peer::queue::QueuedMessage;
 use crate::sync::deadline::millis;
@@ -133,7 +133,7 @@ impl Lane {
     /// Starts to write a message. Its number must be higher than all before it, or the receiver takes it for a
     /// duplicate. `stamp` is `now` on the link's clock, and is sent only on the keyed lane.
     pub(super) fn write(&mut self, queued: QueuedMessage, number: u64, now: Instant, stamp: u64) {
-        let Message { channel, body, headers, is_packed, .. } = &queued.message;
+        let Message { channel, body, headers, checksum, is_packed, .. } = &queued.message;
         // The receiver counts messages itself, so only a gap is announced.
         if number != self.next_number {
             let frame = wire::number(number);
@@ -163,12 +163,13 @@ impl Lane {
                 deadline_ms: timeout.map_or(0, |timeout| millis(timeout.saturating_sub(now.since(queued.queued_at)))),
                 reply_len_max: u32::try_from(self.reply_len_max).unwrap_or(u32::MAX),
                 headers: headers.clone(),
+                checksum: *checksum,
                 body: payload.clone(),
             });
             self.batch.extend_from_slice(&head);
             (!long.is_empty()).then_some(long)
         } else {
-            wire::add_message(&mut self.batch, kind, *channel, headers, payload)
+            wire::add_message(&mut self.batch, kind, *channel, headers, *checksum, payload)
         };
         self.bytes_buffered += (self.batch.len() - before) as u64;
         if let Some(long) = long {
@@ -292,13 +293,13 @@ impl Lane {
     }
 
     /// Keeps a reason or a reply with its message, whose outcome follows.
-    fn note_detail(&mut self, (number, code, detail): (u64, CloseCode, Bytes)) {
+    fn note_detail(&mut self, (number, code, detail, checksum): (u64, CloseCode, Bytes, Option<Checksum>)) {
         let queued = match self.in_flight.binary_search_by_key(&number, |(number, _)| *number) {
             Ok(at) => Some(&mut self.in_flight[at].1),
             Err(_) => self.writing.iter_mut().find(|writing| writing.number == number).map(|it| &mut it.queued),
         };
         if let Some(Some(queued)) = queued {
-            queued.outcome.detail = Some(Box::new((code, detail)));
+            queued.outcome.detail = Some(Box::new((code, detail, checksum)));
         }
     }
 

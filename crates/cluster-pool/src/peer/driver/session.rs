@@ -269,7 +269,7 @@ impl<'a> Session<'a> {
         let outcome = if refused { refusal } else { Outcome::MaybeDelivered(Unknown::LinkLost) };
         let explain = |mut queued: QueuedMessage| {
             if refused && index == KEYED_LANE {
-                queued.outcome.detail = Some(Box::new((CloseCode::UNSUPPORTED, NO_KEYS.into())));
+                queued.outcome.detail = Some(Box::new((CloseCode::UNSUPPORTED, NO_KEYS.into(), None)));
             }
             queued
         };

@@ -184,7 +184,12 @@ impl<'a> Call<'a> {
         let message = async {
             counted = self.count(held).await?;
             let message = Message::new(self.channel, request.body).with_headers(request.headers).with_order_key(key);
-            Ok::<_, PeerError>(Message { compression: request.compression, is_request: true, ..message })
+            Ok::<_, PeerError>(Message {
+                compression: request.compression,
+                checksum: request.checksum,
+                is_request: true,
+                ..message
+            })
         };
         let queueing = self.peer.queue(Flow::Key(key), Some(self.deadline), withdrawal, message);
         let result = match tokio::time::timeout_at(self.deadline, queueing).await {
@@ -210,14 +215,18 @@ impl<'a> Call<'a> {
     fn reply_of(&self, outcome: Outcome, detail: Detail) -> Result<Reply, PeerError> {
         let node = self.node();
         Err(match (outcome, detail.map(|detail| *detail)) {
-            (Outcome::Delivered { life }, Some((_, body))) => return Ok(Reply { life, body }),
-            (_, Some((CloseCode::DEADLINE, _))) => self.timed_out(),
-            (_, Some((CloseCode::UNSUPPORTED, reason))) if reason.is_empty() => exchange::unserved(node, self.channel),
+            (Outcome::Delivered { life }, Some((_, body, checksum))) => return Ok(Reply { life, body, checksum }),
+            (_, Some((CloseCode::DEADLINE, ..))) => self.timed_out(),
+            (_, Some((CloseCode::UNSUPPORTED, reason, _))) if reason.is_empty() => {
+                exchange::unserved(node, self.channel)
+            }
             // The reply or the outcome was lost with a link, so the handler may have run.
-            (_, Some((CloseCode::DONE, _))) | (Outcome::Delivered { .. } | Outcome::MaybeDelivered(_), None) => {
+            (_, Some((CloseCode::DONE, ..))) | (Outcome::Delivered { .. } | Outcome::MaybeDelivered(_), None) => {
                 PeerError::LinkLost { node, source: io::Error::from(io::ErrorKind::NotConnected).into() }
             }
-            (_, Some((code, reason))) => exchange::refused(&node, code, String::from_utf8_lossy(&reason).into_owned()),
+            (_, Some((code, reason, _))) => {
+                exchange::refused(&node, code, String::from_utf8_lossy(&reason).into_owned())
+            }
             (Outcome::NotSent(why), None) => match why {
                 NotSent::Refused(code) => {
                     exchange::refused(&node, code, "the link broke before the reason arrived".to_owned())

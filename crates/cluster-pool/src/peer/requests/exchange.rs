@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use crate::link::Link;
 use crate::link::request_lane::Answer;
-use crate::message::{Channel, Request, compression, means_unhandled};
+use crate::message::{Channel, Checksum, Request, compression, means_unhandled};
 use crate::peer::error::PeerError;
 use crate::sync::deadline::millis;
 use crate::wire;
@@ -35,12 +35,14 @@ pub struct Reply {
     pub life: Life,
     /// The reply's body.
     pub body: Bytes,
+    /// That of the typed value in `body`.
+    pub(crate) checksum: Option<Checksum>,
 }
 
 impl Reply {
     /// A reply from this life of a peer, for a mock to return.
     pub fn new(life: Life, body: impl Into<Bytes>) -> Self {
-        Self { life, body: body.into() }
+        Self { life, body: body.into(), checksum: None }
     }
 }
 
@@ -85,15 +87,14 @@ async fn send_request(link: &Link, request: &Request, deadline: Instant, len_max
             finish_on_lane(link, answer, timeout, len_max).await
         };
         let timed = tokio::time::timeout_at(deadline, exchange).await;
-        let body = timed.unwrap_or_else(|_elapsed| Err(PeerError::Timeout { node: link.node().clone(), timeout }))?;
-        return Ok(Reply { life: link.life(), body });
+        return timed.unwrap_or_else(|_elapsed| Err(PeerError::Timeout { node: link.node().clone(), timeout }));
     }
     // Boxed, so that the futures of short requests stay small.
     Box::pin(own_stream::exchange(link, request, packed, deadline, len_max)).await
 }
 
 /// The result of a request on a lane.
-async fn finish_on_lane(link: &Link, answer: Answer, timeout: Duration, len_max: usize) -> Result<Bytes, PeerError> {
+async fn finish_on_lane(link: &Link, answer: Answer, timeout: Duration, len_max: usize) -> Result<Reply, PeerError> {
     let (kind, body) = match answer {
         Answer::Frame(kind, body) => (kind, body),
         Answer::OwnStream(mut stream) => {
@@ -101,7 +102,7 @@ async fn finish_on_lane(link: &Link, answer: Answer, timeout: Duration, len_max:
             let answer = Box::pin(read_answer(&mut reader, &mut *stream.half, len_max)).await;
             note_end(&mut *stream.half).await;
             let answer = answer.map_err(|e| read_error(link.node(), e, timeout))?;
-            return decode_answer(link.node(), answer, timeout, len_max);
+            return decode_answer(link, answer, timeout, len_max);
         }
         Answer::Lost { written: false, .. } => {
             let reason = "the link ended".to_owned();
@@ -115,7 +116,7 @@ async fn finish_on_lane(link: &Link, answer: Answer, timeout: Duration, len_max:
             return Err(read_error(link.node(), FrameError::Io(error), timeout));
         }
     };
-    decode_answer(link.node(), Some((kind, body)), timeout, len_max)
+    decode_answer(link, Some((kind, body)), timeout, len_max)
 }
 
 /// Reads the reply or refusal, and skips frames of a later version before it. A reply is not charged to the read
@@ -181,24 +182,27 @@ fn too_long(node: &NodeId, len: usize, max: usize) -> PeerError {
     PeerError::ReplyTooLong { node: node.clone(), words: format!("{len} bytes, but at most {max} are accepted here") }
 }
 
-/// The body of a reply, or the error for a refusal.
+/// The reply, or the error for a refusal.
 fn decode_answer(
-    node: &NodeId,
+    link: &Link,
     answer: Option<(u16, Bytes)>,
     timeout: Duration,
     len_max: usize,
-) -> Result<Bytes, PeerError> {
+) -> Result<Reply, PeerError> {
+    let (node, life) = (link.node(), link.life());
     let malformed = |source| PeerError::Malformed { node: node.clone(), source };
     match answer {
         Some((wire::KIND_PACKED_REPLY, body)) => {
-            let packed = wire::read_reply(body).map_err(malformed)?;
+            let (checksum, packed) = wire::read_reply(body).map_err(malformed)?;
             let unreadable = |reason| malformed(FrameError::Body { what: "a reply", reason });
             match compression::len_of(&packed).map_err(unreadable)? {
                 len if len > len_max => Err(too_long(node, len, len_max)),
-                _ => compression::unpack(&packed).map_err(unreadable),
+                _ => Ok(Reply { life, body: compression::unpack(&packed).map_err(unreadable)?, checksum }),
             }
         }
-        Some((wire::KIND_REPLY, body)) => wire::read_reply(body).map_err(malformed),
+        Some((wire::KIND_REPLY, body)) => {
+            wire::read_reply(body).map(|(checksum, body)| Reply { life, body, checksum }).map_err(malformed)
+        }
         Some((wire::KIND_REFUSAL, body)) => match wire::read_refusal(body).map_err(malformed)? {
             // The peer knows the deadline, too, and its clock ran a little faster. Only a lane says so with a refusal:
             // a stream of its own is ended with the code.

@@ -89,12 +89,12 @@ impl<'a> Reporter<'a> {
     ///
     /// `detail` is `DONE` with the reply, or another code with the reason; `None` stands for a bare `DONE`.
     pub(super) async fn reply(&self, handling: Handling<'_>, channel: Channel, deadline: Instant, detail: Detail) {
-        let Some((code, reply)) = detail.as_deref() else { return handling.ended(None) };
+        let Some((code, reply, checksum)) = detail.as_deref() else { return handling.ended(None) };
         let position = self.queues.enter((channel, is_long_detail(reply)));
         let explain = async {
             position.first().await;
             // If this is cancelled, it has added nothing.
-            self.deliveries.explain_when_next(handling.number(), *code, reply).await;
+            self.deliveries.explain_when_next(handling.number(), *code, reply, *checksum).await;
         };
         let stale_at = deadline - deadline.saturating_duration_since(Instant::now()) / 5;
         match self.ended.run_until_cancelled(timeout_at(stale_at, explain)).await {

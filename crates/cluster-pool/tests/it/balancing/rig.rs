@@ -6,10 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_pool::client::ClientHost;
-use cluster_pool::typed::request_body;
 use cluster_pool::{
-    Channel, ConnectionConfig, ConnectionManager, Credentials, HandlerError, ManagedConnection, PoolConfig, Resolver,
-    Retry, Router, TypedRequest,
+    Channel, ConnectionConfig, ConnectionManager, Credentials, HandlerError, ManagedConnection, PoolConfig, Request,
+    Resolver, Retry, Router, TypedRequest,
 };
 use cluster_testkit::links::Killed;
 use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
@@ -67,7 +66,7 @@ impl Way {
 }
 
 pub(super) async fn request(connection: &ManagedConnection, query: Query, timeout: Duration) -> Option<usize> {
-    let reply = connection.request(Query::CHANNEL, request_body(&query).unwrap(), timeout).await.ok()?;
+    let reply = connection.call(Request::of(&query, timeout).unwrap()).await.ok()?;
     Some(reply.read::<Query>().unwrap())
 }
 

@@ -44,9 +44,7 @@ pub(super) async fn exchange(
     // Kept outside the future, so that after a timeout they tell how far the request has got.
     let (mut opened, mut exchange) = (None, Exchange { link, request, deadline, len_max, reader, waits_for: None });
     match tokio::time::timeout_at(deadline, exchange.run(packed, &mut opened)).await {
-        Ok(answer) => {
-            decode_answer(link.node(), answer?, timeout, len_max).map(|body| Reply { life: link.life(), body })
-        }
+        Ok(answer) => decode_answer(link, answer?, timeout, len_max),
         Err(_elapsed) => {
             opened.into_iter().for_each(|stream: LinkStream| stream.end(CloseCode::DEADLINE));
             Err(match exchange.waits_for {
@@ -139,8 +137,14 @@ impl<'a> Exchange<'a> {
             wire::stamp(&mut stamp, link.clock().stamp(sent_at));
             self.write(stream, [stamp.freeze()]).await?;
         }
-        let mut frame =
-            wire::request_in_pieces(kind, request.channel, millis(deadline - sent_at), &request.headers, body);
+        let mut frame = wire::request_in_pieces(
+            kind,
+            request.channel,
+            millis(deadline - sent_at),
+            &request.headers,
+            request.checksum,
+            body,
+        );
         let len = frame.iter().map(Bytes::len).sum();
         let mut unadmitted = None;
         if requester == Requester::Client && len > HEADER_LEN + SHORT_LEN_MAX {
