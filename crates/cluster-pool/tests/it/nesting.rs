@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_pool::client::{ClientHost, RetryError};
 use cluster_pool::{
-    Channel, ConnectionConfig, ConnectionManager, Encoding, Fate, Headers, Message, Outcome, PeerConfig, Policy,
-    PoolConfig, Request, Retry, Router, StreamingCall, SystemResolver, TypedError, TypedMessage, TypedRequest,
-    streaming_fn,
+    Channel, CloseCode, ConnectionConfig, ConnectionManager, Encoding, Fate, Headers, Message, Outcome, PeerConfig,
+    PeerError, Policy, PoolConfig, Request, Retry, Router, StreamingCall, SystemResolver, TypedError, TypedMessage,
+    TypedRequest, streaming_fn,
 };
 use cluster_testkit::{LinkModel, TestCluster, Wire};
 use outside_tools::in_child_process;
@@ -89,6 +89,10 @@ impl StreamingCall for Filters {
     type Reply = ();
 }
 
+fn is_too_large(error: &PeerError) -> bool {
+    matches!(error, PeerError::Refused { code: CloseCode::TOO_LARGE, .. })
+}
+
 /// Runs on the test's own thread, which has 2 MiB like one of tokio's.
 fn with_server(test: impl AsyncFnOnce(&cluster_pool::Peer)) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
@@ -115,7 +119,7 @@ fn a_receiver_refuses_a_request_or_a_message_that_would_overflow_its_stack() {
         let start = Request::of(&Filter::Nothing, S).unwrap().body;
         let request = |ids| Request::new(Channel(1), encoded(&start, ids), 10 * S);
         let error = peer.call(request(200_000)).await.unwrap_err();
-        assert!(error.to_string().contains(STACK) && error.is_mismatch(), "{error}");
+        assert!(error.to_string().contains(STACK) && is_too_large(&error), "{error}");
         let outcome = peer.send(Message::new(Channel(1), encoded(&start, 200_000))).await.unwrap().await;
         assert!(matches!(outcome, Outcome::NotSent(_)), "{outcome:?}");
         // Without the limit, an unoptimised build overflows at about 3,700.
@@ -181,7 +185,7 @@ fn a_receiver_refuses_wide_levels_of_message_pack_that_would_overflow_its_stack(
     with_server(async |peer| {
         let nested = |levels| WideRequest(wide(levels));
         let error = peer.call(Request::of(&nested(110), S).unwrap()).await.unwrap_err();
-        assert!(error.to_string().contains(STACK) && error.is_mismatch(), "{error}");
+        assert!(error.to_string().contains(STACK) && is_too_large(&error), "{error}");
         peer.ask(&nested(20), S).await.unwrap();
     });
 }
