@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_manager::pool::encoding::Checksum;
 use futures_util::future::poll_immediate;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
@@ -63,8 +64,13 @@ impl<C: RaftTypeConfig<NodeId = RaftId>, M: RaftStateMachine<C>> Answering<C, M>
         Self { raft, group, handovers, turns: Turns::default() }
     }
 
-    pub(crate) async fn answer(&self, speaker: RaftId, body: &[u8]) -> Result<Bytes, Failed> {
-        let asked: Asked<C> = Asked::read(body)?;
+    pub(crate) async fn answer(
+        &self,
+        speaker: RaftId,
+        body: &[u8],
+        checksum: Option<Checksum>,
+    ) -> Result<Bytes, Failed> {
+        let asked: Asked<C> = Asked::read(body, checksum)?;
         if asked.speaker().is_some_and(|named| named != speaker) {
             return Err(Unreadable::NotItsVote { speaker }.into());
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::pool::PeerError;
+use cluster_manager::pool::encoding::Checksum;
 use cluster_manager::{MessageError, NodeId, Request};
 
 use crate::failed::Failed;
@@ -20,13 +21,25 @@ const AGAIN_MAX: Duration = Duration::from_millis(500);
 pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends a request as a message, or as a stream if it is too long for a message.
-pub(crate) async fn ask(group: Arc<Group>, node: NodeId, body: Bytes, timeout: Duration) -> Result<Bytes, Failed> {
-    let request = Request::new(group.channel, body.clone(), timeout);
+pub(crate) async fn ask(
+    group: Arc<Group>,
+    node: NodeId,
+    body: Bytes,
+    checksum: Option<Checksum>,
+    timeout: Duration,
+) -> Result<Bytes, Failed> {
+    let request = Request::new(group.channel, body.clone(), timeout).with_checksum(checksum);
     let reply = match group.cluster()?.call(&node, request).await {
         Ok(reply) => Ok(reply.body),
         Err(MessageError::Peer(PeerError::TooLong { .. })) => {
-            let stream = group.cluster()?.open_bulk(&node, group.channel, timeout).await?;
-            tokio::time::timeout(timeout, transfer::ask(stream, &body)).await.map_err(std::io::Error::from)?
+            let (group, node, body) = (&group, &node, &body);
+            let ask = |checksum| async move {
+                let stream = group.cluster()?.open_bulk(node, group.channel, timeout).await?;
+                tokio::time::timeout(timeout, transfer::ask(stream, body, checksum))
+                    .await
+                    .map_err(std::io::Error::from)?
+            };
+            transfer::checked_if_known(checksum, ask).await
         }
         Err(error) => Err(error.into()),
     };

@@ -2,13 +2,15 @@
 //!
 //! Openraft asks only that they implement serde's traits. Postcard is short and fast, but a reader must know exactly
 //! what was written: it cannot read a tagged enum or a `serde_json::Value`, nor skip a field. MessagePack with field
-//! names can.
+//! names can. A checksum of their shape travels with values in postcard, so a member that would misread them asks for
+//! MessagePack instead.
 #![deny(clippy::cast_possible_truncation)]
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_manager::pool::encoding::{
-    PostcardError, take_message_pack, take_postcard, write_message_pack, write_postcard,
+    Checksum, PostcardError, take_checked_postcard, take_message_pack, take_postcard, write_checked_postcard,
+    write_message_pack, write_message_pack_strictly, write_postcard, write_postcard_strictly,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,10 +31,8 @@ const DEPTH_MAX: usize = 256;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Encoding {
-    /// Postcard, and MessagePack for a member once postcard has failed with it.
-    ///
-    /// Postcard has no field names. If fields are skipped, reordered or changed between versions, the bytes may happen
-    /// to be readable as other values: choose [`MessagePack`](Self::MessagePack) for such types.
+    /// Postcard, and MessagePack for a member once postcard has failed with it. That includes a member whose type has
+    /// other fields or variants, which a checksum of their names and positions reveals.
     #[default]
     Auto,
     /// MessagePack with field names, in which types may change as they may in JSON.
@@ -45,8 +45,9 @@ pub enum Encoding {
 pub struct UnreadableEntry(String);
 
 impl Encoding {
-    /// Checks that the other members can read an entry with this data. Call it before `client_write`, unless the type's
-    /// nesting is bounded. An entry that they cannot read stays in the leader's log, and nothing after it commits.
+    /// Checks that the other members can read an entry with this data. An entry that they cannot read stays in the
+    /// leader's log, and nothing after it commits. The [writes](crate::RaftNode::client_write) of a `RaftNode` call this
+    /// by themselves, so it is needed only before those of a bare [`Raft`](openraft::Raft).
     ///
     /// It encodes and decodes the data once. In postcard it allows half of the
     /// [stack budget](cluster_manager::Encoding::set_stack_budget), because the other members may have another build.
@@ -63,11 +64,12 @@ impl Encoding {
     /// ```
     ///
     /// # Errors
-    /// The data is nested too deeply, or does not come back from its encoding.
+    /// The data is nested too deeply, or does not come back from its encoding. `Some(None)`, `Some(())` and
+    /// `Some(Value::Null)` are refused in both encodings, because MessagePack would deliver them as `None`.
     pub fn check_entry<D: Serialize + DeserializeOwned>(self, data: &D) -> Result<(), UnreadableEntry> {
         let budget = stack_budget() / 2;
         let is_read_whole = || {
-            let mut unread = &*write_postcard(data, Vec::new(), budget)?;
+            let mut unread = &*write_postcard_strictly(data, Vec::new(), budget)?;
             take_postcard::<D>(&mut unread, budget).map(|_| unread.is_empty())
         };
         match (self == Self::Auto).then(is_read_whole) {
@@ -76,7 +78,7 @@ impl Encoding {
             Some(Ok(false) | Err(_)) | None => {}
         }
         // openraft's entry, and the variant of its payload, are two more levels.
-        let entry = Format::MessagePack.write(&((data,),), Vec::new());
+        let entry = write_message_pack_strictly(&((data,),), Vec::new()).map_err(FormatError::MessagePack);
         let read = entry.and_then(|entry| Format::MessagePack.read::<((D,),)>(&entry));
         read.map(drop).map_err(|error| UnreadableEntry(error.to_string()))
     }
@@ -100,6 +102,8 @@ pub(crate) enum FormatError {
     MessagePack(String),
     #[error("its parts do not fit together")]
     Misread,
+    #[error("it was written from other fields or variants")]
+    OtherShape,
 }
 
 impl Format {
@@ -109,6 +113,40 @@ impl Format {
             return Ok(write_postcard(value, bytes, stack_budget())?);
         }
         write_message_pack(value, bytes).map_err(FormatError::MessagePack)
+    }
+
+    /// Appends a value of the application, and returns its checksum if the format needs one.
+    pub(crate) fn write_checked(
+        self,
+        value: &impl Serialize,
+        bytes: Vec<u8>,
+    ) -> Result<(Vec<u8>, Option<Checksum>), FormatError> {
+        if self == Self::Postcard {
+            let (bytes, checksum) = write_checked_postcard(value, bytes, stack_budget())?;
+            return Ok((bytes, Some(checksum)));
+        }
+        Ok((self.write(value, bytes)?, None))
+    }
+
+    /// Reads values to the end of the bytes. Together they must have the checksum, which a member of 0.9.0 does not send.
+    pub(crate) fn read_checked<T: Serialize + DeserializeOwned>(
+        self,
+        bytes: &[u8],
+        checksum: Option<Checksum>,
+    ) -> Result<Vec<T>, FormatError> {
+        let read = || take_all(bytes, |bytes| self.take(bytes));
+        let (Self::Postcard, Some(checksum)) = (self, checksum) else { return read() };
+        let mut sum = None;
+        let hashed = take_all(bytes, |bytes| {
+            let (value, checksum) = take_checked_postcard(bytes, stack_budget())?;
+            sum = joined(sum, Some(checksum));
+            Ok(value)
+        });
+        let checksum_of = |values: Vec<T>| {
+            let add = |sum, value| Ok::<_, FormatError>(joined(sum, self.write_checked(value, Vec::new())?.1));
+            values.iter().try_fold(None, add)?.ok_or(FormatError::Misread)
+        };
+        checksum.verify(hashed.ok().zip(sum), read, checksum_of)?.ok_or(FormatError::OtherShape)
     }
 
     /// Takes a value from the front.
@@ -124,6 +162,25 @@ impl Format {
         let value = self.take(&mut bytes)?;
         if bytes.is_empty() { Ok(value) } else { Err(FormatError::Misread) }
     }
+}
+
+/// The checksum of the values so far, and of one more.
+pub(crate) fn joined(before: Option<Checksum>, next: Option<Checksum>) -> Option<Checksum> {
+    before.into_iter().chain(next).reduce(Checksum::and)
+}
+
+fn take_all<T>(
+    mut bytes: &[u8],
+    mut take: impl FnMut(&mut &[u8]) -> Result<T, FormatError>,
+) -> Result<Vec<T>, FormatError> {
+    let mut values = Vec::new();
+    while let before @ 1.. = bytes.len() {
+        values.push(take(&mut bytes)?);
+        if bytes.len() == before {
+            return Err(FormatError::Misread);
+        }
+    }
+    Ok(values)
 }
 
 /// The format in use for one member.

@@ -95,7 +95,7 @@ impl Failed {
         match self {
             Self::Unwritten(_) => true,
             Self::Message(MessageError::Peer(PeerError::Refused { words, .. })) => words.starts_with(UNDECODABLE),
-            Self::Stream(error) => stream_code(error) == Some(CloseCode::PROTOCOL),
+            Self::Stream(error) => matches!(stream_code(error), Some(CloseCode::PROTOCOL | CloseCode::MISMATCH)),
             _ => false,
         }
     }

@@ -22,11 +22,11 @@ openraft::declare_raft_types!(Types: D = Data, R = (), NodeId = RaftId, Node = (
 /// Returns whether the bytes are accepted as a request. An append must survive a round trip in both formats.
 #[must_use]
 pub fn request(bytes: &[u8]) -> bool {
-    let Ok(asked) = Asked::<Types>::read(bytes) else { return false };
+    let Ok(asked) = Asked::<Types>::read(bytes, None) else { return false };
     if let Asked::Append { request, behind } = asked {
         for format in [Format::Postcard, Format::MessagePack] {
             let written = wire::append(&request, format, behind).expect("it was read");
-            let Ok(Asked::<Types>::Append { request: again, behind }) = Asked::read(&written.0) else {
+            let Ok(Asked::<Types>::Append { request: again, behind }) = Asked::read(&written.0, written.2) else {
                 panic!("{format:?}")
             };
             assert_eq!(wire::append(&again, format, behind).expect("it was read"), written);

@@ -32,6 +32,7 @@ mod traffic;
 mod transfer;
 mod watch;
 mod wire;
+mod writes;
 
 pub use encoding::{Encoding, UnreadableEntry};
 pub use id::RaftId;
@@ -40,6 +41,7 @@ pub use node::{RaftBuilder, RaftNode, StartError, config};
 pub use runtime::{Draws, Runtime, Task, TaskError};
 pub use traffic::TrafficReport;
 pub use transfer::SnapshotData;
+pub use writes::WriteError;
 
 /// The whole of openraft, in the version that this crate is built on.
 pub use openraft;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::NodeId;
+use cluster_manager::pool::encoding::Checksum;
 use openraft::RaftTypeConfig;
 use openraft::errors::{NetworkError, RPCError, Timeout, Unreachable};
 use openraft::network::RPCTypes;
@@ -36,10 +37,11 @@ impl Member {
     pub(crate) fn send<T: DeserializeOwned>(
         &self,
         body: Bytes,
+        checksum: Option<Checksum>,
         timeout: Duration,
     ) -> impl Future<Output = Result<T, Failed>> + Send + use<T> {
         let (group, node) = (Arc::clone(&self.group), self.node());
-        async move { wire::read_reply(&asking::ask(group, node?, body, timeout).await?) }
+        async move { wire::read_reply(&asking::ask(group, node?, body, checksum, timeout).await?) }
     }
 
     pub(crate) async fn ask<T: DeserializeOwned>(
@@ -48,7 +50,7 @@ impl Member {
         request: &(impl Serialize + Sync),
         timeout: Duration,
     ) -> Result<T, Failed> {
-        self.send(wire::request(kind, request)?, timeout).await
+        self.send(wire::request(kind, request)?, None, timeout).await
     }
 
     pub(crate) fn failed<C>(&self, failed: &Failed, action: RPCTypes, timeout: Duration) -> RPCError<C>

@@ -168,7 +168,7 @@ pub fn config() -> Config {
     }
 }
 
-/// This node's part in its group. It dereferences to openraft's [`Raft`], which writes, reads, and changes who votes.
+/// This node's part in its group. It dereferences to openraft's [`Raft`], which reads, and changes who votes.
 /// Cheap to clone.
 ///
 /// You decide who votes: a member that fails is not removed, and a member that joins is not added. Membership can be
@@ -206,6 +206,10 @@ impl<C: RaftTypeConfig<NodeId = RaftId>, M: RaftStateMachine<C>> RaftNode<C, M> 
     #[must_use]
     pub fn id(&self) -> RaftId {
         self.network.group.id
+    }
+
+    pub(crate) fn encoding(&self) -> Encoding {
+        self.network.group.settings.encoding
     }
 
     /// The cluster handle of this node. `None` once all other handles are gone: a `RaftNode`, for example in a handler,

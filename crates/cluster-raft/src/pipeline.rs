@@ -181,7 +181,7 @@ impl<'a, C: RaftTypeConfig<NodeId = RaftId>> Pipeline<'a, C> {
         let group = &self.to.group;
         group.hearing.may_lead(group.id)?;
         let behind = self.flights.iter().any(|flight| flight.last != flight.previous);
-        let (body, entries) = wire::append(&request, self.abilities.choice.format(), behind)?;
+        let (body, entries, checksum) = wire::append(&request, self.abilities.choice.format(), behind)?;
         group.traffic.note_append(entries, body.len());
         let previous = request.prev_log_id.clone();
         let last =
@@ -189,10 +189,10 @@ impl<'a, C: RaftTypeConfig<NodeId = RaftId>> Pipeline<'a, C> {
         self.flights.push_back(Flight { previous, last: last.clone(), len: body.len(), behind });
         self.replies.push_back(if entries == 0 && !self.answered {
             // A heartbeat is given up early, but a late reply still shows that the member hears this node.
-            let reply = self.to.send(body, self.timeout.max(in_flight::BEAT_TIMEOUT));
+            let reply = self.to.send(body, checksum, self.timeout.max(in_flight::BEAT_TIMEOUT));
             in_flight::begin(&*group.cluster()?.spawner(), reply).boxed()
         } else {
-            self.to.send(body, APPEND_TIMEOUT).boxed()
+            self.to.send(body, checksum, APPEND_TIMEOUT).boxed()
         });
         if !request.entries.is_empty() {
             self.held = Some((AppendEntriesRequest { prev_log_id: last, ..request }, None));

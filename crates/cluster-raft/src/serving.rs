@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster_manager::pool::encoding::Checksum;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::router::{ChannelTaken, Handled};
 use cluster_manager::pool::{CloseCode, RequestHandler, StreamHandler};
@@ -15,7 +16,6 @@ use futures_util::FutureExt;
 use futures_util::future::Fuse;
 use openraft::storage::RaftStateMachine;
 use openraft::{Raft, RaftTypeConfig};
-use tokio::io::AsyncReadExt;
 
 use crate::answering::Answering;
 use crate::encoding::Format;
@@ -100,15 +100,20 @@ where
         }
     }
 
-    async fn serve(&self, speaker: RaftId, stream: &mut LinkStream) -> Result<(), Failed> {
-        match stream.read_u8().await? {
-            kind @ (wire::SNAPSHOT | wire::SNAPSHOT_MESSAGE_PACK) => {
+    async fn serve(
+        &self,
+        speaker: RaftId,
+        stream: &mut LinkStream,
+        (kind, checksum): (u8, Option<Checksum>),
+    ) -> Result<(), Failed> {
+        match kind {
+            wire::SNAPSHOT | wire::SNAPSHOT_MESSAGE_PACK => {
                 let format = if kind == wire::SNAPSHOT { Format::Postcard } else { Format::MessagePack };
-                self.snapshots.receive(&self.raft, &self.group.traffic, (stream, format), speaker).await
+                self.snapshots.receive(&self.raft, &self.group.traffic, (stream, format, checksum), speaker).await
             }
             wire::REQUEST => {
                 let body = transfer::read_request(stream).await?;
-                let reply = self.answering.answer(speaker, &body).await?;
+                let reply = self.answering.answer(speaker, &body, checksum).await?;
                 transfer::reply(stream, &reply).await
             }
             unknown => Err(Unreadable::UnknownKind(unknown).into()),
@@ -123,7 +128,7 @@ where
     M: RaftStateMachine<C, SnapshotData: SnapshotData>,
 {
     async fn handle_request(&self, context: &Context, body: Bytes) -> Handled {
-        let answered = self.answering.answer(RaftId::from(context.node()), &body).await;
+        let answered = self.answering.answer(RaftId::from(context.node()), &body, context.request_checksum()).await;
         answered.map_err(|failed| HandlerError::rejected(failed.to_string()))
     }
 }
@@ -135,10 +140,18 @@ where
     M: RaftStateMachine<C, SnapshotData: SnapshotData>,
 {
     async fn handle_stream(&self, context: &Context, mut stream: LinkStream) {
-        if let Err(error) = self.serve(RaftId::from(context.node()), &mut stream).await {
+        let mut code = CloseCode::PROTOCOL;
+        let served = async {
+            let beginning @ (_, checksum) = transfer::read_kind(&mut stream).await?;
+            if checksum.is_some() {
+                code = CloseCode::MISMATCH;
+            }
+            self.serve(RaftId::from(context.node()), &mut stream, beginning).await
+        };
+        if let Err(error) = served.await {
             if let Failed::Unreadable(_) = error {
-                stream.recv.stop(CloseCode::PROTOCOL);
-                stream.send.reset(CloseCode::PROTOCOL);
+                stream.recv.stop(code);
+                stream.send.reset(code);
             }
             tracing::info!(from = %context.node(), %error, "a transfer was interrupted");
         }

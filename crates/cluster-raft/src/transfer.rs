@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::NodeId;
+use cluster_manager::pool::encoding::Checksum;
 use cluster_manager::pool::link::LinkStream;
-use cluster_manager::pool::transport::stream_code;
+use cluster_manager::pool::transport::{CloseCode, stream_code};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt, AsyncWrite, AsyncWriteExt};
@@ -115,9 +116,41 @@ async fn hear<T: DeserializeOwned>(stream: &mut LinkStream) -> Result<T, Failed>
     Ok(wire::read(&read_frame(stream, FRAME_MAX).await?)?)
 }
 
+/// Makes an exchange on a new stream with the checksum, and again without it if the member runs 0.9.0.
+pub(crate) async fn checked_if_known<T, F: Future<Output = Result<T, Failed>>>(
+    checksum: Option<Checksum>,
+    exchange: impl Fn(Option<Checksum>) -> F,
+) -> Result<T, Failed> {
+    match exchange(checksum).await {
+        Err(Failed::Stream(error)) if checksum.is_some() && stream_code(&error) == Some(CloseCode::PROTOCOL) => {}
+        outcome => return outcome,
+    }
+    exchange(None).await
+}
+
+/// Writes what a stream begins with.
+async fn write_kind(stream: &mut LinkStream, kind: u8, checksum: Option<Checksum>) -> io::Result<()> {
+    if let Some(checksum) = checksum {
+        stream.write_u8(wire::CHECKED).await?;
+        stream.write_u64_le(checksum.raw()).await?;
+    }
+    stream.write_u8(kind).await
+}
+
+/// Reads what a stream begins with.
+pub(crate) async fn read_kind(stream: &mut LinkStream) -> io::Result<(u8, Option<Checksum>)> {
+    match stream.read_u8().await? {
+        wire::CHECKED => {
+            let checksum = Checksum::from_raw(stream.read_u64_le().await?);
+            Ok((stream.read_u8().await?, checksum))
+        }
+        kind => Ok((kind, None)),
+    }
+}
+
 /// Sends a request that is too long for a message, and returns the reply.
-pub(crate) async fn ask(mut stream: LinkStream, body: &[u8]) -> Result<Bytes, Failed> {
-    stream.write_u8(wire::REQUEST).await?;
+pub(crate) async fn ask(mut stream: LinkStream, body: &[u8], checksum: Option<Checksum>) -> Result<Bytes, Failed> {
+    write_kind(&mut stream, wire::REQUEST, checksum).await?;
     write_frame(&mut stream, body).await?;
     Ok(read_frame(&mut stream, FRAME_MAX).await?.into())
 }
@@ -154,12 +187,16 @@ async fn announce<V: DeserializeOwned>(
     offer: &(impl Serialize + Sync),
     format: Format,
 ) -> Result<(LinkStream, Begin<V>), Failed> {
-    let offer = format.write(offer, Vec::new())?;
-    let mut stream = group.cluster()?.open_bulk(node, group.channel, CONNECT).await?;
-    stream.write_u8(if format == Format::Postcard { wire::SNAPSHOT } else { wire::SNAPSHOT_MESSAGE_PACK }).await?;
-    write_frame(&mut stream, &offer).await?;
-    let begin = hear(&mut stream).await?;
-    Ok((stream, begin))
+    let (offer, checksum) = format.write_checked(offer, Vec::new())?;
+    let (offer, kind) = (&offer, if format == Format::Postcard { wire::SNAPSHOT } else { wire::SNAPSHOT_MESSAGE_PACK });
+    let exchange = |checksum| async move {
+        let mut stream = group.cluster()?.open_bulk(node, group.channel, CONNECT).await?;
+        write_kind(&mut stream, kind, checksum).await?;
+        write_frame(&mut stream, offer).await?;
+        let begin = hear(&mut stream).await?;
+        Ok((stream, begin))
+    };
+    checked_if_known(checksum, exchange).await
 }
 
 /// Why a write has failed. A receiver that stops reading has sent its reason first.

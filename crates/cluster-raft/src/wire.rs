@@ -17,6 +17,11 @@
 //! that is too long for a message, 2 by a snapshot that is announced in MessagePack. A stream that cannot be read is
 //! ended with the code `PROTOCOL`.
 //!
+//! Entries and announcements in postcard have a checksum. That of an append travels in its request's head, like that of
+//! a typed request. A stream begins with the byte 3 and the checksum (u64, little-endian), and goes on with its usual
+//! first byte. If it cannot be read, it is ended with `MISMATCH`. So `PROTOCOL` means that the member runs 0.9.0, and the
+//! stream is repeated without its checksum.
+//!
 //! A member of 0.9.0 may run one of two older versions of openraft. On 0.9, it refuses kinds 3 to 6 as unknown, and its
 //! request for a vote ends after the log id. On the alpha of 0.10, that request says only whether a leader has asked.
 #![deny(clippy::cast_possible_truncation)]
@@ -25,6 +30,7 @@
 mod tests;
 
 use bytes::Bytes;
+use cluster_manager::pool::encoding::Checksum;
 use openraft::alias::{LogIdOf, VoteOf};
 use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest};
@@ -34,7 +40,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::RaftId;
-use crate::encoding::{Format, FormatError};
+use crate::encoding::{Format, FormatError, joined};
 use crate::failed::{Failed, Unreadable};
 use crate::fatal::Fatal;
 use crate::mandate::Mandate;
@@ -53,6 +59,8 @@ pub(crate) const SNAPSHOT: u8 = 0;
 pub(crate) const REQUEST: u8 = 1;
 /// The first byte of a stream with a snapshot that is announced in MessagePack.
 pub(crate) const SNAPSHOT_MESSAGE_PACK: u8 = 2;
+/// The first byte of a stream that begins with a checksum.
+pub(crate) const CHECKED: u8 = 3;
 
 /// An append takes no more entries after this many bytes. The rest goes with the next one: on a slow link, one large
 /// append would take longer than the group waits for a sign of its leader.
@@ -99,12 +107,12 @@ pub(crate) enum Asked<C: RaftTypeConfig> {
 }
 
 impl<C: RaftTypeConfig<NodeId = RaftId>> Asked<C> {
-    pub(crate) fn read(bytes: &[u8]) -> Result<Self, Unreadable> {
+    pub(crate) fn read(bytes: &[u8], checksum: Option<Checksum>) -> Result<Self, Unreadable> {
         Ok(match bytes {
             [] => return Err(Unreadable::Empty),
-            [BEHIND, kind @ (APPEND | APPEND_MESSAGE_PACK), body @ ..] => Self::append(*kind, body, true)?,
+            [BEHIND, kind @ (APPEND | APPEND_MESSAGE_PACK), body @ ..] => Self::append(*kind, body, checksum, true)?,
             [BEHIND, ..] => return Err(FormatError::Misread.into()),
-            [kind @ (APPEND | APPEND_MESSAGE_PACK), body @ ..] => Self::append(*kind, body, false)?,
+            [kind @ (APPEND | APPEND_MESSAGE_PACK), body @ ..] => Self::append(*kind, body, checksum, false)?,
             [VOTE, body @ ..] => Self::vote(body)?,
             [PRE_VOTE, body @ ..] => Self::PreVote(take_vote(&mut &*body)?),
             [WOULD_LEAD, ..] => Self::WouldLead,
@@ -113,17 +121,13 @@ impl<C: RaftTypeConfig<NodeId = RaftId>> Asked<C> {
         })
     }
 
-    fn append(kind: u8, mut bytes: &[u8], behind: bool) -> Result<Self, FormatError> {
+    fn append(kind: u8, mut bytes: &[u8], checksum: Option<Checksum>, behind: bool) -> Result<Self, FormatError> {
         let format = if kind == APPEND { Format::Postcard } else { Format::MessagePack };
         let (vote, prev_log_id, leader_commit): (_, Option<LogIdOf<C>>, _) = Format::Postcard.take(&mut bytes)?;
-        let mut entries = Vec::new();
-        while !bytes.is_empty() {
-            let entry: C::Entry = format.take(&mut bytes)?;
-            // Postcard reads on in the middle of an entry if the sender's type has other fields.
-            if entry.index().checked_sub(prev_log_id.next_index()) != Some(entries.len() as u64) {
-                return Err(FormatError::Misread);
-            }
-            entries.push(entry);
+        let entries: Vec<C::Entry> = format.read_checked(bytes, checksum)?;
+        // Without a checksum, postcard reads on in the middle of an entry if the sender's type has other fields.
+        if (0..).zip(&entries).any(|(at, entry)| entry.index().checked_sub(prev_log_id.next_index()) != Some(at)) {
+            return Err(FormatError::Misread);
         }
         Ok(Self::Append { request: AppendEntriesRequest { vote, prev_log_id, entries, leader_commit }, behind })
     }
@@ -158,26 +162,29 @@ pub(crate) fn chosen<C: RaftTypeConfig<NodeId = RaftId>>(vote: &VoteOf<C>) -> Ra
     *vote.leader_id().node_id()
 }
 
-/// Encodes as many entries as fit, but at least one if there are any. Returns how many there are.
+/// Encodes as many entries as fit, but at least one if there are any. Returns how many there are, and their
+/// checksum.
 pub(crate) fn append<C: RaftTypeConfig>(
     request: &AppendEntriesRequest<C>,
     format: Format,
     behind: bool,
-) -> Result<(Bytes, usize), FormatError> {
+) -> Result<(Bytes, usize, Option<Checksum>), FormatError> {
     let kind = if format == Format::Postcard { APPEND } else { APPEND_MESSAGE_PACK };
     let kinds = if behind { vec![BEHIND, kind] } else { vec![kind] };
     let mut bytes = Format::Postcard.write(&(&request.vote, &request.prev_log_id, &request.leader_commit), kinds)?;
-    let mut taken = 0;
+    let (mut taken, mut sum) = (0, None);
     for entry in &request.entries {
         let before = bytes.len();
-        bytes = format.write(entry, bytes)?;
+        let checksum;
+        (bytes, checksum) = format.write_checked(entry, bytes)?;
         if taken > 0 && bytes.len() > APPEND_BYTES {
             bytes.truncate(before);
             break;
         }
         taken += 1;
+        sum = joined(sum, checksum);
     }
-    Ok((bytes.into(), taken))
+    Ok((bytes.into(), taken, sum))
 }
 
 pub(crate) fn write_reply(reply: Result<impl Serialize, impl ToString>) -> Result<Bytes, Failed> {

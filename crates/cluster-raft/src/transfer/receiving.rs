@@ -2,6 +2,7 @@
 
 use std::io::{self, SeekFrom};
 
+use cluster_manager::pool::encoding::Checksum;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::types::sync::Mutex;
 use futures_util::future::BoxFuture;
@@ -13,7 +14,7 @@ use openraft::{Raft, RaftTypeConfig, Snapshot};
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
 use super::{Begin, End, FRAME_MAX, Offer, PIECE, SnapshotData, read_frame, write_frame};
-use crate::encoding::Format;
+use crate::encoding::{Format, FormatError};
 use crate::failed::{Failed, Unreadable};
 use crate::fatal::Fatal;
 use crate::traffic::Traffic;
@@ -63,11 +64,13 @@ impl<D: SnapshotData> Receiver<D> {
         &self,
         raft: &Raft<C, M>,
         traffic: &Traffic,
-        (stream, format): (&mut LinkStream, Format),
+        (stream, format, checksum): (&mut LinkStream, Format, Option<Checksum>),
         speaker: RaftId,
     ) -> Result<(), Failed> {
-        let Offer::<VoteOf<C>, SnapshotMetaOf<C>> { vote, meta, len } =
-            format.read(&read_frame(stream, FRAME_MAX).await?).map_err(Unreadable::from)?;
+        let offers = format.read_checked(&read_frame(stream, FRAME_MAX).await?, checksum).map_err(Unreadable::from)?;
+        let Ok([Offer::<VoteOf<C>, SnapshotMetaOf<C>> { vote, meta, len }]) = <[_; 1]>::try_from(offers) else {
+            return Err(Unreadable::from(FormatError::Misread).into());
+        };
         if wire::chosen::<C>(&vote) != speaker {
             return Err(Unreadable::NotItsVote { speaker }.into());
         }

@@ -71,7 +71,7 @@ fn appends() {
         for openraft in writers {
             let bytes = recorded(openraft, name);
             assert_eq!(append(sent, format, is_behind).unwrap().0, bytes, "{openraft} {name}");
-            let Ok(Asked::<Types>::Append { request, behind }) = Asked::read(&bytes) else {
+            let Ok(Asked::<Types>::Append { request, behind }) = Asked::read(&bytes, None) else {
                 panic!("{openraft} {name}")
             };
             assert_eq!((format!("{request:?}"), behind), (format!("{sent:?}"), is_behind));
@@ -79,10 +79,49 @@ fn appends() {
     }
 }
 
+/// postcard alone would read `List(7)` as `Get(7)`.
+#[test]
+fn an_append_of_a_type_with_other_variants_is_refused_unless_it_has_names() {
+    macro_rules! release {
+        ($types:ident, $op:ident: $($variant:tt)*) => {
+            #[derive(Debug, Serialize, Deserialize)]
+            enum $op { $($variant)* }
+            impl std::fmt::Display for $op {
+                fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                    std::fmt::Debug::fmt(self, f)
+                }
+            }
+            openraft::declare_raft_types!($types: D = $op, R = (), NodeId = RaftId, Node = String, AsyncRuntime = crate::Runtime);
+        };
+    }
+    release!(Old, OldOp: #[serde(alias = "Ping0")] Ping, Get(u32), Delete(u32));
+    release!(New, NewOp: Ping, List(u32), Get(u32));
+    let carried = |ops: [NewOp; 2], format| {
+        let entries = (0..)
+            .zip(ops)
+            .map(|(index, op)| EntryOf::<New> { log_id: at(index).unwrap(), payload: EntryPayload::Normal(op) });
+        let request = AppendEntriesRequest::<New> {
+            vote: leader(),
+            prev_log_id: None,
+            leader_commit: None,
+            entries: entries.collect(),
+        };
+        let (bytes, _, checksum) = append(&request, format, false).unwrap();
+        Asked::<Old>::read(&bytes, checksum).map(|asked| match asked {
+            Asked::Append { request, .. } => format!("{:?}", request.entries[1].payload),
+            _ => unreachable!("it is an append"),
+        })
+    };
+    assert!(carried([NewOp::Ping, NewOp::Ping], Format::Postcard).is_ok());
+    let refused = carried([NewOp::Ping, NewOp::List(7)], Format::Postcard);
+    assert!(matches!(refused, Err(Unreadable::Damaged(FormatError::OtherShape))), "{refused:?}");
+    assert!(carried([NewOp::Ping, NewOp::Get(7)], Format::MessagePack).unwrap().contains("Get(7)"));
+}
+
 #[test]
 fn requests_for_votes() {
     let plain = VoteRequest::<Types>::new(candidate(), at(302));
-    let read = |openraft, name| Asked::<Types>::read(&recorded(openraft, name)).unwrap();
+    let read = |openraft, name| Asked::<Types>::read(&recorded(openraft, name), None).unwrap();
     for openraft in ALL {
         assert!(matches!(read(openraft, "vote"), Asked::Vote(vote, None) if vote == plain), "{openraft}");
     }
@@ -105,10 +144,10 @@ fn requests_of_a_handover() {
     for openraft in ON_0_10 {
         let bytes = recorded(openraft, "would-lead");
         assert_eq!(request(WOULD_LEAD, &()).unwrap(), bytes);
-        assert!(matches!(Asked::<Types>::read(&bytes), Ok(Asked::WouldLead)));
+        assert!(matches!(Asked::<Types>::read(&bytes, None), Ok(Asked::WouldLead)));
         let bytes = recorded(openraft, "lead");
         assert_eq!(request(LEAD, &lead).unwrap(), bytes);
-        assert!(matches!(Asked::read(&bytes), Ok(Asked::Lead(read)) if read == lead));
+        assert!(matches!(Asked::read(&bytes, None), Ok(Asked::Lead(read)) if read == lead));
     }
 }
 

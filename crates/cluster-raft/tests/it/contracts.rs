@@ -5,7 +5,8 @@ use std::io::{Cursor, Read, Seek};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::{Context, HandlerError, request_fn};
+use cluster_manager::pool::CloseCode;
+use cluster_manager::{Context, HandlerError, LinkStream, request_fn, stream_fn};
 use cluster_raft::openraft::alias::VoteOf;
 use cluster_raft::openraft::errors::StreamingError;
 use cluster_raft::openraft::network::RPCOption;
@@ -14,8 +15,9 @@ use cluster_raft::openraft::testing::log_id;
 use cluster_raft::openraft::{
     Config, Entry, EntryPayload, Membership, RaftNetworkFactory, RaftNetworkV2, Snapshot, StoredMembership, Vote,
 };
-use cluster_raft::{Encoding, RaftId, Target, config};
+use cluster_raft::{Encoding, RaftId, Target, WriteError, config};
 use serde_json::{Value, json};
+use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, timeout};
 
 use crate::memory::{Command, File, Flattened, GROUP, Loose, Member, Meta, Tagged, members};
@@ -201,9 +203,67 @@ async fn a_voter_that_must_not_stand_does_not_stand_early() {
 
 /// Postcard would read these bytes without an error, as other values.
 #[tokio::test]
-async fn message_pack_can_be_chosen_for_types_that_postcard_misreads() {
-    let all = voters(|builder| founder_stays(builder).encoding(Encoding::MessagePack), None).await;
-    reaches_all(&all, Command::Sparse { first: None, second: Some(0) }).await;
+async fn an_entry_that_postcard_misreads_reaches_all_as_it_is() {
+    let named: Settings = |builder| founder_stays(builder).encoding(Encoding::MessagePack);
+    for (settings, len) in [(founder_stays as Settings, 0), (founder_stays, MESSAGE_LEN_MAX), (named, 0)] {
+        let all = voters(settings, None).await;
+        reaches_all(&all, Command::Sparse { text: "x".repeat(len), first: None, second: Some(0) }).await;
+    }
+}
+
+#[tokio::test]
+async fn an_entry_that_the_others_could_not_read_is_refused_when_it_is_proposed() {
+    let named: Settings = |builder| founder_stays(builder).encoding(Encoding::MessagePack);
+    for settings in [founder_stays, named] {
+        let all = voters(settings, None).await;
+        let deep = Command::Json((0..300).fold(json!(null), |inner, _| json!([inner])));
+        for (command, words) in [(Command::Nested(Some(None)), "as `None`"), (deep, "256 levels")] {
+            let written = timeout(TIMEOUT, all[0].raft.client_write(command)).await.expect("an answer");
+            let error = written.expect_err("it is not proposed").to_string();
+            assert!(error.contains(words), "{error}");
+        }
+        reaches_all(&all, Command::Nested(Some(Some(1)))).await;
+        assert!(all.iter().all(|member| member.memory.state().commands.len() == 1));
+    }
+}
+
+#[tokio::test]
+async fn every_way_of_writing_checks_its_data() {
+    let all = voters(founder_stays, None).await;
+    let (raft, unreadable) = (&all[0].raft, || Command::Nested(Some(None)));
+    let batch = || [Command::Plain(1), unreadable()];
+    assert!(matches!(raft.client_write_ff(unreadable(), None).await, Err(WriteError::Unreadable(_))));
+    assert!(matches!(raft.client_write_many(batch(), Default::default()).await, Err(WriteError::Unreadable(_))));
+    assert!(raft.write(unreadable()).is_err() && raft.write_many(batch().map(|data| (data, None))).is_err());
+
+    raft.client_write_ff(Command::Plain(2), None).await.expect("proposed");
+    drop(raft.client_write_many([Command::Plain(3)], Default::default()).await.expect("proposed"));
+    raft.write(Command::Plain(4)).expect("readable").await.expect("proposed");
+    raft.write_many([(Command::Plain(5), None)]).expect("readable").await.expect("proposed");
+    reaches_all(&all, Command::Plain(6)).await;
+    assert_eq!(all[1].memory.state().commands, [2, 3, 4, 5, 6].map(Command::Plain));
+}
+
+/// 0.9.0 ends a stream with `PROTOCOL` if it does not know its first byte. A later member ends it with `MISMATCH` if it
+/// has other types.
+#[tokio::test]
+async fn a_stream_is_repeated_without_its_checksum_only_for_a_member_of_0_9_0() {
+    for (code, first_bytes) in [(CloseCode::PROTOCOL, &[3, 0, 2][..]), (CloseCode::MISMATCH, &[3, 2])] {
+        let all = members::<2>(|builder| builder).await;
+        all[1].raft.stop().await;
+        let (kinds, mut opened) = tokio::sync::mpsc::channel(8);
+        let refusing = stream_fn(move |_context, mut stream: LinkStream| {
+            let kinds = kinds.clone();
+            async move {
+                kinds.try_send(stream.read_u8().await.expect("a kind")).expect("there is room");
+                stream.recv.stop(code);
+                stream.send.reset(code);
+            }
+        });
+        all[1].cluster.router().on_stream(GROUP, refusing).expect("it is free");
+        send((&all[0], &mut target(&all[0], &all[1]).await), 100, None).await.expect_err("refused");
+        assert_eq!(std::iter::from_fn(|| opened.try_recv().ok()).collect::<Vec<_>>(), first_bytes);
+    }
 }
 
 #[tokio::test]

@@ -24,7 +24,7 @@ use crate::{Settings, clusters};
 
 pub(crate) const GROUP: Channel = Channel(20);
 
-/// Postcard can read back only the first.
+/// Postcard can read back only the first and the last.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Command {
     Plain(u32),
@@ -45,10 +45,12 @@ pub(crate) enum Command {
     },
     /// In postcard, `None` and `Some(0)` have the bytes of `Some(Flag)` and `None`.
     Sparse {
+        text: String,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         first: Option<Flag>,
         second: Option<u8>,
     },
+    Nested(Option<Option<u8>>),
 }
 
 impl fmt::Display for Command {

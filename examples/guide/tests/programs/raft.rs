@@ -60,7 +60,6 @@ async fn main() -> Result<(), Failure> {
     let first = leader(&nodes).await;
     let change = Change::Put("colour".into(), "blue".into());
     let batch = Batch(vec![Write { ticket: Ticket::default(), change }]);
-    cluster_raft::Encoding::Auto.check_entry(&batch)?; // refuses what the other nodes could not read
     nodes[first].raft.client_write(batch).await?;
 
     let gone = nodes.remove(first);
