@@ -24,6 +24,8 @@ pub(crate) struct Options {
 struct Build {
     /// A script that changes those files first.
     edit: Option<&'static str>,
+    /// Files of this tree that are added to them, each with its path there.
+    added: &'static [(&'static str, &'static str)],
     workspace: &'static str,
     args: &'static str,
     /// What it leaves in cargo's folder `debug`, and the name under which the tests look for it.
@@ -33,9 +35,13 @@ struct Build {
 const OF_LAST: [Build; 3] = [
     Build {
         edit: None,
+        added: &[(
+            "crates/cluster-agent/tests/programs/typed_calls.rs",
+            "crates/cluster-agent/examples/typed_calls.rs",
+        )],
         workspace: ".",
         args: "-p cluster-agent -p wallet -p cluster-durable -p raft_kv --bins --example shard_server --example streamer \
-               --features cluster-agent/process-tests,cluster-durable/tool",
+               --example typed_calls --features cluster-agent/process-tests,cluster-durable/tool",
         programs: &[
             ("cluster", "cluster"),
             ("wallet", "wallet"),
@@ -43,10 +49,12 @@ const OF_LAST: [Build; 3] = [
             ("raft_kv", "raft_kv"),
             ("examples/shard_server", "shard_server"),
             ("examples/streamer", "streamer"),
+            ("examples/typed_calls", "typed_calls"),
         ],
     },
     Build {
         edit: None,
+        added: &[],
         workspace: "stable",
         args: "-p raft_kv_stable --bins",
         programs: &[("raft_kv_stable", "raft_kv_stable")],
@@ -54,6 +62,7 @@ const OF_LAST: [Build; 3] = [
     // The release's library also has a node on openraft 0.9, which none of its programs runs.
     Build {
         edit: Some("sed -i s/Replica/Node/g examples/raft_kv/src/cli/serve.rs examples/raft_kv/src/cli/http.rs"),
+        added: &[],
         workspace: "stable",
         args: "-p raft_kv_stable --bins",
         programs: &[("raft_kv_stable", "raft_kv_openraft_0_9")],
@@ -62,6 +71,7 @@ const OF_LAST: [Build; 3] = [
 
 const OF_REFUSED: [Build; 1] = [Build {
     edit: None,
+    added: &[],
     workspace: ".",
     args: "-p cluster-agent -p wallet --bins",
     programs: &[("cluster", "cluster"), ("wallet", "wallet")],
@@ -94,6 +104,11 @@ fn build(root: &Path, releases: &Path, release: &Release, builds: &[Build]) -> O
     for build in builds {
         if let Some(script) = build.edit {
             shell::run(&source, "sh", &["-c", script])?;
+        }
+        for (ours, theirs) in build.added {
+            let theirs = source.join(theirs);
+            theirs.parent().map_or(Ok(()), fs::create_dir_all).map_err(failed)?;
+            fs::copy(root.join(ours), theirs).map_err(failed)?;
         }
         let mut args = vec!["build", "--quiet", "--locked", "--target-dir", shell::text_of(&target)?];
         args.extend(build.args.split_whitespace());

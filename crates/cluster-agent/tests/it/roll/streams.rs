@@ -1,4 +1,4 @@
-//! Long streams and requests between 0.9.0 and this version, with each as the caller.
+//! Long streams, requests and typed calls between 0.9.0 and this version, with each as the caller.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -19,6 +19,17 @@ fn streams_and_long_requests_pass_between_the_versions() {
     call(&new, &old, "127.0.0.1:7001");
     call(&old, &new, "127.0.0.1:7002");
     checked(2, "members and clients of either version get their streams, transfers and requests back from the other");
+}
+
+#[test]
+#[ignore = "needs the released programs: cargo xtask suite roll"]
+fn typed_calls_pass_between_the_versions() {
+    let _loopback = Lan::new(0);
+    let old = previous().with_file_name("typed_calls");
+    let new = current().with_file_name("examples/typed_calls");
+    call(&new, &old, "127.0.0.1:7001");
+    call(&old, &new, "127.0.0.1:7002");
+    checked(2, "members of either version get their typed requests, messages and items through to the other");
 }
 
 fn call(caller: &Path, server: &Path, addr: &str) {
