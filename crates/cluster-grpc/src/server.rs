@@ -106,7 +106,7 @@ impl Services {
     /// Lets every client of the cluster call the service of this name, such as `greeter_server::SERVICE_NAME`. For any
     /// other service, a client gets `PERMISSION_DENIED`, and no layer or interceptor runs.
     ///
-    /// A client may have the name of a member. To tell callers apart, use [`Link::remote_identity`] of [`Context::link`].
+    /// A client may have the name of a member. To tell callers apart, use [`Context::is_client`].
     #[must_use]
     pub fn open_to_clients(mut self, service: &str) -> Self {
         self.0.open_to_clients.insert(service.to_owned());
@@ -124,7 +124,7 @@ impl Services {
         let path = context.headers().text(metadata::PATH).unwrap_or_default();
         let name = path.trim_start_matches('/').split('/').next().unwrap_or_default();
         // Before the look-up, so that a client does not learn which services the members have.
-        if context.link().is_some_and(|link| link.remote().client) && !self.0.open_to_clients.contains(name) {
+        if context.is_client() && !self.0.open_to_clients.contains(name) {
             let words = format!("only members may call this: the server needs `Services::open_to_clients({name:?})`");
             return Status::permission_denied(words).into_http();
         }

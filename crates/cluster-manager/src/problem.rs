@@ -167,4 +167,6 @@ impl ProblemKind {
     pub const KEYS_UNVERIFIED: Self = Self("keys_unverified");
     /// Messages or requests make no progress.
     pub const CHANNEL_STALLED: Self = Self("channel_stalled");
+    /// A client has called a handler that is only for members.
+    pub const CLIENT_REFUSED: Self = Self("client_refused");
 }

@@ -72,7 +72,7 @@ async fn server() {
             Ok(name)
         }
     });
-    let cluster = builder.router(router.build().unwrap()).start().await.unwrap();
+    let cluster = builder.router(router.open_to_clients(Name::CHANNEL).build().unwrap()).start().await.unwrap();
     if let Ok(seed) = std::env::var(SEED) {
         cluster.join([seed.parse::<SocketAddr>().unwrap()]).await.unwrap();
     }
@@ -237,7 +237,8 @@ async fn a_server_that_shuts_down_finishes_its_repeatable_calls() {
             Ok("a".to_owned())
         }
     });
-    let a = builder(&keys.pki(), "a").router(router.build().unwrap()).start().await.unwrap();
+    let a =
+        builder(&keys.pki(), "a").router(router.open_to_clients(Name::CHANNEL).build().unwrap()).start().await.unwrap();
     let client = keys.client(ConnectionConfig::new([a.local_addr().to_string()])).await;
     hold_lifelines(&client, &["a"]).await;
     let shutdown = async {

@@ -34,7 +34,7 @@ use tokio::time::Instant;
 
 use crate::client::{ConnectionManager, ManagedConnection, Need, Retry, RetryError};
 use crate::handler::context::Context;
-use crate::handler::traits::{HandlerError, StreamHandler, stream_fn};
+use crate::handler::traits::{CallHandler, HandlerError, StreamHandler, stream_fn};
 use crate::link::LinkStream;
 use crate::message::encoding::Encoding;
 use crate::message::{Channel, Checksum, Headers, Request, means_unhandled};
@@ -401,7 +401,7 @@ where
     F: Fn(Context, ItemReceiver<C::Request>, ItemSender<C::Reply>) -> D + Send + Sync + 'static,
     D: Future<Output = Result<(), HandlerError>> + Send + 'static,
 {
-    stream_fn(move |context: Context, LinkStream { send, recv }| {
+    let handler = stream_fn(move |context: Context, LinkStream { send, recv }| {
         let half = CallSend::new(send);
         let requests = ItemReceiver::new::<C>(recv, None, false);
         let handled = handle(context, requests, ItemSender::new::<C>(half.clone(), false));
@@ -426,7 +426,8 @@ where
                 half.stopped().await;
             }
         }
-    })
+    });
+    Arc::new(CallHandler(handler))
 }
 
 impl Router {

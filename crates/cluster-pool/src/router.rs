@@ -16,7 +16,7 @@
 // | the application's own bytes | | `streams` |
 //
 // `table` has the handlers, `lane_order` keeps messages in order across reconnects, and `memory` and `decompression`
-// account for memory.
+// account for memory. `clients` knows which handlers a client may call.
 //
 // # Terms
 // - A link's `credit()` has its flow-control state, such as its unsent replies and its *start limit*. That limits the
@@ -69,6 +69,7 @@
 
 mod admission;
 mod builder;
+mod clients;
 mod decompression;
 mod dispatch;
 mod keyed_lane;
@@ -120,6 +121,8 @@ use crate::sync::deadline::after;
 use crate::sync::rate_limited_log::RateLimitedLog;
 use crate::wire;
 pub use builder::RouterBuilder;
+#[doc(hidden)]
+pub use clients::RefusedClient;
 use memory::Memory;
 pub(crate) use requests::{Answer, Intake};
 use table::Handlers;
@@ -150,14 +153,23 @@ struct Messages {
     placement: Placement,
 }
 
+/// The handler of a channel's streams.
+#[derive(Debug)]
+struct Streams {
+    handler: Arc<dyn StreamHandler>,
+    /// Whether it serves a streaming call, whose caller can read a refusal.
+    is_call: bool,
+}
+
 /// What all clones of a router share.
 #[derive(Debug, Default)]
 struct Table {
     messages: Handlers<Messages>,
     requests: Handlers<Requests>,
-    streams: Handlers<dyn StreamHandler>,
     /// The channels whose request handlers are dropped with their callers. Locked to add a handler or a channel.
     cancel_on_drop: Mutex<BTreeSet<Channel>>,
+    streams: Handlers<Streams>,
+    open_channels: clients::OpenChannels,
     /// Where handlers run, if not in the links' own tasks.
     handler_spawner: Option<Arc<dyn Spawner>>,
     /// The messages that no handler serves, for each node that has a `Peer` here.
@@ -178,6 +190,8 @@ struct Table {
 }
 
 /// Serves what peers send. Cheap to clone; clones are the same router.
+///
+/// Only members reach a handler, until its channel is [opened to clients](Router::open_to_clients).
 ///
 /// # Where handlers run
 /// Handlers run on the runtime of the links, which is yours unless you set `[links] threads`. One sender's requests
@@ -336,13 +350,12 @@ impl Router {
     /// # Errors
     /// The channel already has a handler for streams.
     pub fn on_stream(&self, channel: Channel, handler: Arc<dyn StreamHandler>) -> Result<(), ChannelTaken> {
-        self.0.streams.add(
-            channel,
-            match &self.0.handler_spawner {
-                Some(there) => Arc::new(Spawned::new(handler, Arc::clone(there))),
-                None => handler,
-            },
-        )
+        let is_call = handler.is_call();
+        let handler = match &self.0.handler_spawner {
+            Some(there) => Arc::new(Spawned::new(handler, Arc::clone(there))),
+            None => handler,
+        };
+        self.0.streams.add(channel, Arc::new(Streams { handler, is_call }))
     }
 
     /// Whether a channel has a handler for streams. A service that adds several handlers can ask first, so that a
@@ -372,12 +385,13 @@ impl Router {
     ///
     /// Operators' tools set that header. It selects a second table of handlers, and never falls back to the
     /// application's. This replaces that table with a copy, which the `on_` methods and `remove` do not touch. Any
-    /// sender can set the header, so these handlers must check the sender themselves.
+    /// member can set the header, and so can any client on the channels that `admin` has opened to clients.
     #[doc(hidden)]
     pub fn set_admin_handlers(&self, admin: &Self) {
         self.0.messages.set_admin(&admin.0.messages);
         self.0.requests.set_admin(&admin.0.requests);
         self.0.streams.set_admin(&admin.0.streams);
+        self.0.open_channels.set_admin(&admin.0.open_channels);
     }
 
     /// The same router with an owner, such as the handle of the node it belongs to. Handlers reached through the
@@ -397,9 +411,7 @@ impl Router {
     /// Operators' calls pass, because they may be what tells the node to join. Only a header marks them, and they share a
     /// lane with other requests, so each call is held by itself.
     fn is_held(&self, context: &Context) -> bool {
-        self.2.client_hold.is_on()
-            && context.link().is_some_and(|link| link.remote().client)
-            && context.headers().get(ADMIN_HEADER).is_none()
+        self.2.client_hold.is_on() && context.is_client() && context.headers().get(ADMIN_HEADER).is_none()
     }
 
     /// Drops the replies that are kept for the next link of members' processes which have ended.

@@ -60,6 +60,9 @@ pub(crate) const CHECKSUM_FRAME_LEN: usize = HEADER_LEN + 1 + size_of::<u64>();
 /// The longest text of a refusal, in bytes.
 pub(crate) const REASON_MAX: usize = 1_024;
 
+/// How the reason begins for which a client is kept from a handler. Clients compare it, so it must not change.
+pub(crate) const ONLY_MEMBERS: &str = "only members may call";
+
 /// The length of a head, or the index of a priority or a stripe.
 fn byte(number: usize) -> u8 {
     u8::try_from(number).expect("the wire format keeps it below 256")

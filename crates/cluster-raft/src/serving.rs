@@ -128,7 +128,10 @@ where
     M: RaftStateMachine<C, SnapshotData: SnapshotData>,
 {
     async fn handle_request(&self, context: &Context, body: Bytes) -> Handled {
-        let answered = self.answering.answer(RaftId::from(context.node()), &body, context.request_checksum()).await;
+        let Some(speaker) = speaker_of(context) else {
+            return Err(HandlerError::rejected("only members take part in Raft: send the request to a handler of one"));
+        };
+        let answered = self.answering.answer(speaker, &body, context.request_checksum()).await;
         answered.map_err(|failed| HandlerError::rejected(failed.to_string()))
     }
 }
@@ -140,13 +143,17 @@ where
     M: RaftStateMachine<C, SnapshotData: SnapshotData>,
 {
     async fn handle_stream(&self, context: &Context, mut stream: LinkStream) {
+        let Some(speaker) = speaker_of(context) else {
+            stream.recv.stop(CloseCode::REFUSED);
+            return stream.send.reset(CloseCode::REFUSED);
+        };
         let mut code = CloseCode::PROTOCOL;
         let served = async {
             let beginning @ (_, checksum) = transfer::read_kind(&mut stream).await?;
             if checksum.is_some() {
                 code = CloseCode::MISMATCH;
             }
-            self.serve(RaftId::from(context.node()), &mut stream, beginning).await
+            self.serve(speaker, &mut stream, beginning).await
         };
         if let Err(error) = served.await {
             if let Failed::Unreadable(_) = error {
@@ -156,4 +163,9 @@ where
             tracing::info!(from = %context.node(), %error, "a transfer was interrupted");
         }
     }
+}
+
+/// `None` for a client, which may have a member's name. It gets here if the program has opened the group's channel.
+fn speaker_of(context: &Context) -> Option<RaftId> {
+    (!context.is_client()).then(|| RaftId::from(context.node()))
 }

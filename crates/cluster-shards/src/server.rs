@@ -116,7 +116,7 @@ fn admit_suspect<S: Service>(slots: &Slots<S>, shard: u32, suspect: Suspect) -> 
 
 /// A service cannot see who asks, and a client's certificate may be meant only for watching the cluster.
 fn require_member(from: &Context) -> Result<(), HandlerError> {
-    if from.link().is_some_and(|link| link.remote().client) {
+    if from.is_client() {
         return Err(HandlerError::rejected("only members can use shards: send the request to a handler of one"));
     }
     Ok(())

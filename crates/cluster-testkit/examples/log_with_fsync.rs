@@ -53,7 +53,12 @@ async fn replica(node: SimNode, fsync: bool) -> Result<(), Box<dyn Error + Send 
         let log = reading.clone();
         async move { log.file.read().await.map(Bytes::from).map_err(|e| HandlerError::failed(e.to_string())) }
     });
-    let router = Router::builder().on_request(APPEND, append).on_request(READ, read).build()?;
+    let router = Router::builder()
+        .on_request(APPEND, append)
+        .on_request(READ, read)
+        .open_to_clients(APPEND)
+        .open_to_clients(READ)
+        .build()?;
     node.start(node.builder().router(router)).await?;
     Ok(())
 }

@@ -116,6 +116,8 @@ impl Replica {
         cluster
             .router()
             .on_call::<Watched, _, _>(move |context, asked, seen| watched(machine.watch(), context, asked, seen))?;
+        cluster.router().open_to_clients(Asked::CHANNEL);
+        cluster.router().open_to_clients(Watched::CHANNEL);
         Ok(())
     }
 

@@ -62,7 +62,8 @@ async fn handle(body: Bytes) -> Result<Bytes, &'static str> {
 
 async fn serve_links(settings: &Settings, mut terminate: Signal) {
     let router = Router::builder().answer(|_, Echo(body)| async { handle(body).await.map_err(HandlerError::failed) });
-    let cluster = builder(settings).router(router.build().expect("one handler")).start().await.expect("it starts");
+    let router = router.open_to_clients(Echo::CHANNEL).build().expect("one handler");
+    let cluster = builder(settings).router(router).start().await.expect("it starts");
     println!("ready");
     let others = settings.addrs.iter().copied().filter(|addr| *addr != cluster.local_addr());
     cluster.join_retrying(others).await.expect("it joins");

@@ -101,11 +101,8 @@ async fn answer(from: &Context, call: AskLayer, operator: Option<String>) -> Res
     Ok(Some(layer.answer(request).await.map(|answer| answer.to_string())))
 }
 
-/// A member has checked its visitor's role. A client must ask over HTTP, where its own is checked.
+/// A member has checked its visitor's role. These channels are closed to clients, whose roles are checked over HTTP.
 fn layers_for(from: &Context, name: &str) -> Result<(Cluster, Vec<Arc<dyn Layer>>), HandlerError> {
-    if from.link().is_some_and(|link| link.remote().client) {
-        return Err(HandlerError::rejected("only members can ask a layer: use the routes below /layers"));
-    }
     let cluster = Cluster::of(from).ok_or_else(|| HandlerError::rejected("this node is shutting down"))?;
     let layers = Layers::of(&cluster).all().into_iter().filter(|layer| layer.name() == name).collect();
     Ok((cluster, layers))

@@ -50,11 +50,11 @@ pub(crate) fn serve(router: &Router, operators: Vec<NodeId>, parts: Parts) -> Re
             }
         }
     };
+    router.open_to_clients(ADMIN);
     router.on_stream(ADMIN, stream_fn(answer))
 }
 
 fn visitor(context: &Context, operators: &[NodeId]) -> Visitor {
-    let is_client = context.link().is_some_and(|link| link.remote().client);
-    let is_operator = is_client && operators.contains(context.node());
+    let is_operator = context.is_client() && operators.contains(context.node());
     Visitor::Client(context.clone(), if is_operator { Role::Operate } else { Role::Read })
 }

@@ -76,6 +76,8 @@ async fn serve(cluster: Cluster) -> Outcome {
     cluster.router().on_stream(ECHO, echo)?;
     cluster.router().on_stream(UNREAD, keep)?;
     cluster.router().on_request(ECHO, request_fn(|_, body| async { Ok(body) }))?;
+    cluster.router().open_to_clients(ECHO);
+    cluster.router().open_to_clients(UNREAD);
     io::Write::write_all(&mut io::stdout(), b"ready\n")?;
     tokio::task::spawn_blocking(|| io::copy(&mut io::stdin(), &mut io::sink())).await??;
     Ok(())

@@ -33,7 +33,7 @@ pub(super) fn serve(cluster: &Cluster) {
     let answer = move |from: Context, body: Bytes| {
         let cluster = weak.upgrade();
         async move {
-            let link = from.link().filter(|link| body == REQUEST && !link.remote().client);
+            let link = from.link().filter(|_| body == REQUEST && !from.is_client());
             let Some((cluster, link)) = cluster.zip(link) else { return Ok(Bytes::new()) };
             Ok(Bytes::from_static(if is_dialable(&cluster, link).await { REACHED } else { UNREACHED }))
         }

@@ -232,6 +232,7 @@ impl Cluster {
             outdated_lists: certificate.outdated_lists(),
             unverified_list: certificate.unverified_list(),
             stalls: self.0.peers.router().stalls(),
+            refused_clients: self.0.peers.router().refused_clients(),
             too_old: self.0.pool.too_old_peers(),
             data_links_down: self.0.peers.links_down(),
             keys: self.0.keys.status(),

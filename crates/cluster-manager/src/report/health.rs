@@ -184,6 +184,8 @@ pub struct Health {
     pub(crate) members_unheard: Vec<NodeId>,
     /// Messages and requests that have made no progress for ten seconds, by member and channel.
     pub stalls: Vec<Stall>,
+    /// The handlers that have lately refused a client, because their channels are closed to clients.
+    pub(crate) refused_clients: Vec<cluster_pool::router::RefusedClient>,
     /// Counters of the membership core.
     pub stats: SwimStats,
     /// Members that are ignored for a while, because they kept making false claims about others.

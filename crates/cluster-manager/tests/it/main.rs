@@ -5,6 +5,7 @@ mod balance;
 mod blocked;
 mod breaker;
 mod calls;
+mod client_access;
 mod clocks;
 mod discovery;
 mod early_leaves;

@@ -50,7 +50,7 @@ fn counting() -> Router {
         let node = Cluster::of(&context).expect("it runs");
         Ok((node.node().to_string(), node.live_members().len()))
     };
-    Router::builder().answer(count).build().unwrap()
+    Router::builder().answer(count).open_to_clients(Count::CHANNEL).open_to_clients(Newer::CHANNEL).build().unwrap()
 }
 
 /// A node with the role `store`, in the zone `north` or `south` by its name.
@@ -161,7 +161,8 @@ async fn clients_wait_for_two_seconds_in_all_and_operators_do_not() {
     let [_a, _b, c] = stores(&net, 0).await;
     let (c, client) = restart_cut_off(&net, c).await;
     let status = request_fn(async |_, _| Ok("joining".into()));
-    c.router().set_admin_handlers(&Router::builder().on_request(Count::CHANNEL, status).build().unwrap());
+    let admin = Router::builder().on_request(Count::CHANNEL, status).open_to_clients(Count::CHANNEL);
+    c.router().set_admin_handlers(&admin.build().unwrap());
     let began = Instant::now();
     let ask = async |after| {
         sleep(after).await;

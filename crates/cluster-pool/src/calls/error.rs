@@ -15,6 +15,7 @@ use crate::client::{ClientError, MaybeUnsent};
 use crate::handler::traits::HandlerError;
 use crate::peer::{Fate, PeerError, Rejected};
 use crate::typed::TypedError;
+use crate::wire::ONLY_MEMBERS;
 
 /// How the reason begins for which a streaming call without a handler is refused.
 const NO_HANDLER: &str = "the peer has no handler for";
@@ -75,7 +76,7 @@ impl CallError {
         match self {
             Self::Peer(error) => error.is_unsupported(),
             // The README shows this variant with only its text, so it has no room for a code.
-            Self::Refused(reason) => reason.starts_with(NO_HANDLER),
+            Self::Refused(reason) => reason.starts_with(NO_HANDLER) || reason.starts_with(ONLY_MEMBERS),
             _ => false,
         }
     }
@@ -117,12 +118,13 @@ impl From<CallError> for HandlerError {
 }
 
 /// Translates the error of a call's stream, by the code with which the other side has ended it. `name` is that of the
-/// call. The router sends `UNSUPPORTED`, and a node that shuts down `DRAINING`, before any handler runs, so these two
-/// are refusals. There is no code if the whole link has ended, or the error has another cause.
+/// call. The router sends `UNSUPPORTED` and `ONLY_MEMBERS`, and a node that shuts down `DRAINING`, before any handler
+/// runs, so these are refusals. There is no code if the whole link has ended, or the error has another cause.
 pub(super) fn cut_short(name: &str, error: io::Error) -> CallError {
     match stream_code(&error) {
         Some(CloseCode::DEADLINE) => CallError::Late,
         Some(CloseCode::UNSUPPORTED) => CallError::Refused(format!("{NO_HANDLER} {name}")),
+        Some(code @ CloseCode::ONLY_MEMBERS) => CallError::Refused(code.to_string()),
         Some(CloseCode::DRAINING) => CallError::Refused("the peer is shutting down".into()),
         Some(code) => CallError::CutShort(code.to_string()),
         None => CallError::CutShort(error.to_string()),

@@ -5,14 +5,17 @@
 //! their waits by them. One that is too low leaves a deadlock in place, and one that is too high refuses work that is
 //! only slow.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster_types::NodeId;
+use cluster_types::sync::Mutex;
+use tokio::time::Instant;
 
 use super::client_hold::ClientHold;
 use super::key_order::KeyOrder;
 use super::stalls::Stalls;
-use crate::message::OrderKey;
+use crate::message::{Channel, OrderKey};
 use crate::sync::gauge::Gauge;
 
 /// Shared by a node's router and its peers. `Router::owned_by` begins a new one, so nodes that share handlers do not
@@ -35,4 +38,6 @@ pub(crate) struct Activity {
     /// The work that makes no progress, as the router and the peers have reported it.
     pub(crate) stalls: Stalls,
     pub(crate) client_hold: Arc<ClientHold>,
+    /// The last client that each handler was closed to, and when. The key is its channel, and what it takes.
+    pub(crate) refused_clients: Mutex<BTreeMap<(Channel, &'static str), (NodeId, Instant)>>,
 }

@@ -118,6 +118,13 @@ impl Context {
         &self.0.node
     }
 
+    /// Whether the sender is a client, which is possible only on a channel that is
+    /// [open to clients](crate::Router::open_to_clients). A client may have the same [name](Self::node) as a member.
+    #[must_use]
+    pub fn is_client(&self) -> bool {
+        self.link().is_some_and(|link| link.remote().client)
+    }
+
     /// The link it came on, or `None` if the node sent it to itself.
     #[must_use]
     pub fn link(&self) -> Option<&Link> {

@@ -219,11 +219,45 @@ pub trait RequestHandler: Send + Sync + fmt::Debug {
 /// # Ok(())
 /// # }
 /// ```
-#[cfg_attr(feature = "mock", mockall::automock)]
 #[async_trait]
 pub trait StreamHandler: Send + Sync + fmt::Debug {
     /// Handles one stream to its end. If the stream is dropped unfinished, its halves are reset.
     async fn handle_stream(&self, context: &Context, stream: LinkStream);
+
+    /// Whether it serves a streaming call. Its caller reads frames, so the router can tell it why it is refused.
+    #[doc(hidden)]
+    fn is_call(&self) -> bool {
+        false
+    }
+}
+
+// Not `automock`, whose mock would need an expectation for `is_call`.
+#[cfg(feature = "mock")]
+mockall::mock! {
+    /// A mock of [`StreamHandler`].
+    #[derive(Debug)]
+    pub StreamHandler {}
+
+    #[async_trait]
+    impl StreamHandler for StreamHandler {
+        /// Handles one stream to its end.
+        async fn handle_stream(&self, context: &Context, stream: LinkStream);
+    }
+}
+
+/// Marks the handler of a streaming call.
+#[derive(Debug)]
+pub(crate) struct CallHandler(pub(crate) std::sync::Arc<dyn StreamHandler>);
+
+#[async_trait]
+impl StreamHandler for CallHandler {
+    async fn handle_stream(&self, context: &Context, stream: LinkStream) {
+        self.0.handle_stream(context, stream).await;
+    }
+
+    fn is_call(&self) -> bool {
+        true
+    }
 }
 
 /// A function that acts as a handler.

@@ -261,7 +261,8 @@ impl PeerError {
     }
 
     /// Whether the peer has no handler for the request, for example because it runs an older version of your program.
-    /// The request was not handled, and another peer may take it.
+    /// For a client, a handler that is not [open to it](crate::Router::open_to_clients) counts as none. The request was
+    /// not handled, and another peer may take it.
     #[must_use]
     pub const fn is_unsupported(&self) -> bool {
         matches!(self, Self::Refused { code: CloseCode::UNSUPPORTED, .. })

@@ -21,6 +21,7 @@ pub struct RouterBuilder {
     requests: Vec<(Channel, Arc<dyn RequestHandler>, usize)>,
     streams: Vec<(Channel, Arc<dyn StreamHandler>)>,
     cancel_on_drop: Vec<Channel>,
+    open_to_clients: Vec<Channel>,
     limits: ReadLimits,
     handler_spawner: Option<Arc<dyn Spawner>>,
 }
@@ -78,6 +79,13 @@ impl RouterBuilder {
         self
     }
 
+    /// See [`Router::open_to_clients`].
+    #[must_use]
+    pub fn open_to_clients(mut self, channel: Channel) -> Self {
+        self.open_to_clients.push(channel);
+        self
+    }
+
     /// Builds the router.
     ///
     /// # Errors
@@ -99,6 +107,9 @@ impl RouterBuilder {
         self.streams.into_iter().try_for_each(|(channel, handler)| router.on_stream(channel, handler))?;
         for channel in self.cancel_on_drop {
             router.cancel_on_drop(channel);
+        }
+        for channel in self.open_to_clients {
+            router.open_to_clients(channel);
         }
         Ok(router)
     }

@@ -38,6 +38,9 @@ impl Router {
         let Some(messages) = self.0.messages.get(context.channel(), context.headers()) else {
             return self.unserved(context.node(), context.channel());
         };
+        if let Some(reason) = self.refusal_of_client(context, Work::Message) {
+            return refusal(CloseCode::UNSUPPORTED, &reason);
+        }
         let Some(start_limit) = start_limit.filter(|_| has_threads()) else {
             return self.handle_message_inline(&messages, context, received).await;
         };

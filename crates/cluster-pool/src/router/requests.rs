@@ -188,6 +188,9 @@ impl Router {
             add(&self.0.counters.refused);
             return Answer::NoHandler;
         };
+        if let Some(reason) = self.refusal_of_client(context, Work::Request) {
+            return Answer::Refusal(CloseCode::MISMATCH, reason);
+        }
         let Intake { queued, start_limit, finisher, cancel_on_drop } = intake;
         let outlives_caller = !cancel_on_drop && !requests.cancel_on_drop.load(Ordering::Relaxed);
         let bytes = ITEM_OVERHEAD + body.len();

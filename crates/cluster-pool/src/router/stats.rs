@@ -42,8 +42,8 @@ pub struct RouterStats {
     pub cancelled: u64,
     /// Handlers of requests that were dropped because they still ran 30 s after their callers had gone.
     pub cut_short: u64,
-    /// Messages, requests and streams that were refused: they had no handler, a handler rejected them, or they were too
-    /// long.
+    /// Messages, requests and streams that were refused: they had no handler, a handler rejected them, they were too
+    /// long, or a client sent them to a channel that is closed to clients.
     pub refused: u64,
     /// Messages and requests whose handler returned [`HandlerError::Failed`](crate::HandlerError::Failed).
     pub failures: u64,

@@ -12,6 +12,7 @@ use std::time::Duration;
 use cluster_transport::transport::{CloseCode, StreamPriority};
 
 use super::Router;
+use super::clients::refuse_call;
 use super::read_ahead::ReadAhead;
 use super::stats::add;
 use crate::handler::context::{Context, Work};
@@ -56,11 +57,16 @@ impl Router {
         if self.is_held(context) {
             Box::pin(self.activity().client_hold.wait(context.deadline())).await;
         }
-        let Some(handler) = self.0.streams.get(context.channel(), context.headers()) else {
+        let Some(streams) = self.0.streams.get(context.channel(), context.headers()) else {
             add(&self.0.counters.refused);
             return stream.end(CloseCode::UNSUPPORTED);
         };
-        let handled = self.run_handler(context, Work::Stream, None, handler.handle_stream(context, stream));
+        match self.refusal_of_client(context, Work::Stream) {
+            Some(reason) if streams.is_call => return Box::pin(refuse_call(stream, &reason)).await,
+            Some(_) => return stream.end(CloseCode::ONLY_MEMBERS),
+            None => {}
+        }
+        let handled = self.run_handler(context, Work::Stream, None, streams.handler.handle_stream(context, stream));
         let ended = match context.deadline() {
             Some(deadline) => tokio::time::timeout_at(deadline, handled).await,
             None => Ok(handled.await),

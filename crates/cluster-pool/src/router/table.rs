@@ -2,7 +2,8 @@
 //!
 //! Operators' tools have a second table, which a header selects, so they take no channel from the application. It is
 //! only ever replaced as a whole, and an empty one switches the tools off. Any member or client can set the header, so
-//! a handler in that table must check its sender itself, as `admin/links.rs` of `cluster-admin` does.
+//! a handler there that is open to clients must check its sender itself, as `admin/links.rs` of
+//! `cluster-admin` does.
 //!
 //! The router has one [`Handlers`] each for messages, requests and streams. A look-up clones the handler's `Arc`, so no
 //! lock is held while a handler runs. Only `get`, `takes` and the methods with `admin` in their names concern the

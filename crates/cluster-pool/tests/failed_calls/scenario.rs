@@ -175,7 +175,7 @@ impl Scenario {
                 Ok(Bytes::new())
             }
         });
-        Router::builder().on_request(WORK, handler).build().unwrap()
+        Router::builder().on_request(WORK, handler).open_to_clients(WORK).build().unwrap()
     }
 
     async fn act_out_faults(self, server: usize, call: u32, now: Duration) -> Result<(), HandlerError> {

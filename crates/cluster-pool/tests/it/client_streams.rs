@@ -39,7 +39,7 @@ fn router(name: &'static str) -> Router {
         .on_request(ECHO, request_fn(|_, body: Bytes| async move { Ok(body) }))
         .answer(move |_, _: Who| async move { Ok(name.to_owned()) })
         .on_stream(ECHO, echo);
-    builder.build().unwrap()
+    builder.open_to_clients(ECHO).open_to_clients(Who::CHANNEL).build().unwrap()
 }
 
 struct Rig {

@@ -143,6 +143,8 @@ impl Settings {
             .on_request_limited(ECHO, request_fn(|_, body| async { Ok(body) }), self.at_once)
             .answer_limited(self.at_once, |_, _: Ping| async { Ok(()) })
             .on_stream(ECHO, streaming_fn::<Ping, _, _>(|_, _, _| async { Ok(()) }))
+            .open_to_clients(ECHO)
+            .open_to_clients(<Ping as TypedRequest>::CHANNEL)
             .build()
             .unwrap()
     }

@@ -12,7 +12,11 @@ use crate::speakers::{ECHO, Speaker};
 #[cfg_attr(not(long_tests), ignore = "long")]
 async fn only_a_timeout_of_a_second_counts_against_a_host_and_only_once() {
     let prod = authority("prod");
-    let silent = Router::builder().on_request(ECHO, request_fn(|_, _| std::future::pending())).build().unwrap();
+    let silent = Router::builder()
+        .on_request(ECHO, request_fn(|_, _| std::future::pending()))
+        .open_to_clients(ECHO)
+        .build()
+        .unwrap();
     let host = Speaker::new(&credentials(&prod, "a"), silent);
     let config = ConnectionConfig::new([host.node.addr.to_string()]);
     let manager = ConnectionManager::start(&client(&prod, "app"), config).await.unwrap();

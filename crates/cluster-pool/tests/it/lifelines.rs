@@ -60,8 +60,11 @@ impl Rig {
                 }
             });
             let (mut cluster, port) = (TestCluster::new(Wire::Loopback), Arc::<Port>::default());
-            let server =
-                cluster.node("a", Router::builder().on_request(ECHO, echo).build().unwrap(), PoolConfig::new());
+            let server = cluster.node(
+                "a",
+                Router::builder().on_request(ECHO, echo).open_to_clients(ECHO).build().unwrap(),
+                PoolConfig::new(),
+            );
             server.pool.offer_lifelines(Arc::<Port>::downgrade(&port));
             listen(&server).map(|listener| (Self { cluster, server, port, has_begun, may_answer }, listener))
         })

@@ -33,7 +33,7 @@ fn router(handled: &Arc<AtomicUsize>) -> Router {
             }),
         )
         .on_stream(CHANNEL, stream_fn(move |_, _| std::future::ready(_ = stream())));
-    router.build().unwrap()
+    router.open_to_clients(CHANNEL).build().unwrap()
 }
 
 fn collected(name: &str, value_len: usize, count: usize) -> Headers {

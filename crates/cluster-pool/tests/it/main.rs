@@ -6,6 +6,7 @@ mod balancing;
 mod blocking;
 mod bystanders;
 mod calls;
+mod client_access;
 mod client_servers;
 mod client_streams;
 mod clients;

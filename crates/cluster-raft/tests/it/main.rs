@@ -1,5 +1,6 @@
 //! Groups of real nodes over loopback, and over slow networks in the simulated world.
 
+mod clients;
 mod contracts;
 mod elections;
 mod group;

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 const S: Duration = Duration::from_secs(1);
 
 fn echo() -> Router {
-    Router::builder().on_request(ECHO, request_fn(|_, body| async { Ok(body) })).build().unwrap()
+    Router::builder().on_request(ECHO, request_fn(|_, body| async { Ok(body) })).open_to_clients(ECHO).build().unwrap()
 }
 
 /// The life that answers.

@@ -105,8 +105,8 @@ fn a_system_that_starts_late_is_not_missed_before() {
 fn a_client_asks_members_and_one_that_never_ends_is_told_so() {
     const ECHO: Channel = Channel(1);
     let served = |node: SimNode| async move {
-        let router = Router::builder().on_request(ECHO, request_fn(|_from: Context, body| async { Ok(body) })).build();
-        let router = router.map_err(|e| e.to_string())?;
+        let router = Router::builder().on_request(ECHO, request_fn(|_from: Context, body| async { Ok(body) }));
+        let router = router.open_to_clients(ECHO).build().map_err(|e| e.to_string())?;
         node.start(node.builder().router(router)).await.map(drop).map_err(|e| e.to_string())
     };
     let answers = Arc::new(AtomicUsize::new(0));

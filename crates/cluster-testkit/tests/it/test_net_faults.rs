@@ -18,7 +18,11 @@ const WORK: Channel = Channel(2);
 type Fault = fn(&TestNet, &str);
 
 fn member(net: &TestNet, name: &str) -> Cluster {
-    let router = Router::builder().on_request(ECHO, request_fn(|_, body| async { Ok(body) })).build().unwrap();
+    let router = Router::builder()
+        .on_request(ECHO, request_fn(|_, body| async { Ok(body) }))
+        .open_to_clients(ECHO)
+        .build()
+        .unwrap();
     net.start(name, |node| node.router(router).seeds(["a"]).state("state")).unwrap()
 }
 

@@ -65,6 +65,8 @@ impl CloseCode {
     pub const MISMATCH: Self = Self(18);
     /// This side has declared the other one failed.
     pub const DECLARED_FAILED: Self = Self(19);
+    /// A client has opened a stream to a handler that is only for members. Nothing was done.
+    pub const ONLY_MEMBERS: Self = Self(20);
 }
 
 impl fmt::Debug for CloseCode {
@@ -90,6 +92,7 @@ impl fmt::Debug for CloseCode {
             Self::EXPIRED => "EXPIRED",
             Self::MISMATCH => "MISMATCH",
             Self::DECLARED_FAILED => "DECLARED_FAILED",
+            Self::ONLY_MEMBERS => "ONLY_MEMBERS",
             Self(code @ 0x1_0000..=0x1_ffff) => return write!(f, "CloseCode::application({})", code & 0xffff),
             Self(code) => return write!(f, "CloseCode({code})"),
         };
@@ -120,6 +123,7 @@ impl fmt::Display for CloseCode {
             Self::EXPIRED => "certificate no longer valid",
             Self::MISMATCH => "type mismatch",
             Self::DECLARED_FAILED => "the member was declared failed",
+            Self::ONLY_MEMBERS => "only members may call this channel: the server needs `Router::open_to_clients`",
             Self(code) => return write!(f, "code {code}"),
         })
     }

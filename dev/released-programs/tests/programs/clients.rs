@@ -118,6 +118,8 @@ fn router(name: &'static str, state: &Arc<Mutex<State>>) -> Result<Router, Chann
                 _ => Taken::TooFew,
             }))
         })
+        .open_to_clients(Count::CHANNEL)
+        .open_to_clients(Take::CHANNEL)
         .build()
 }
 

@@ -72,6 +72,7 @@ impl Health {
                 self.links(),
                 self.key_problems(),
                 self.stall_problems(),
+                self.client_problems(),
                 reported_last,
             ]
             .concat(),
@@ -321,6 +322,11 @@ impl Health {
         let (shown, rest) = self.stalls.split_at(self.stalls.len().min(STALLS_SHOWN));
         let more = (!rest.is_empty()).then(|| format!("{} more channels are stuck: the log names them", rest.len()));
         shown.iter().map(ToString::to_string).chain(more).map(|text| Kind::CHANNEL_STALLED.with(text)).collect()
+    }
+
+    /// There is at most one for each handler of the application.
+    fn client_problems(&self) -> Vec<Problem> {
+        self.refused_clients.iter().map(|refused| Kind::CLIENT_REFUSED.with(refused.to_string())).collect()
     }
 
     fn certificate_problem(&self) -> Option<Problem> {

@@ -21,8 +21,8 @@ pub(super) const S: Duration = Duration::from_secs(1);
 pub(super) const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 7946);
 
 #[derive(Serialize, Deserialize)]
-struct Name {
-    after_ms: u32,
+pub(super) struct Name {
+    pub(super) after_ms: u32,
 }
 
 impl TypedRequest for Name {
@@ -63,7 +63,8 @@ impl Rig {
             sleep(asked.after_ms * MS).await;
             Ok(name.to_owned())
         });
-        let router = router.build().expect("two channels");
+        let router =
+            router.open_to_clients(Name::CHANNEL).open_to_clients(Echo::CHANNEL).build().expect("two channels");
         let node = self.net.start(name, |node| build(node.router(router).seeds(self.nodes.keys())));
         self.nodes.insert(name, node.expect("a node"));
         sleep(2 * S).await;

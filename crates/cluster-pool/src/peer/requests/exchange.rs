@@ -58,6 +58,10 @@ pub(crate) async fn exchange(
 ) -> Result<Reply, PeerError> {
     match send_request(link, request, deadline, len_max).await {
         Err(PeerError::Refused { node, code: CloseCode::UNSUPPORTED, .. }) => Err(unserved(node, request.channel)),
+        // For a client, a handler that is closed to it is like a missing one: another server may have opened it.
+        Err(PeerError::Refused { node, code: CloseCode::MISMATCH, words }) if words.starts_with(wire::ONLY_MEMBERS) => {
+            Err(PeerError::Refused { node, code: CloseCode::UNSUPPORTED, words })
+        }
         exchange => exchange,
     }
 }

@@ -23,7 +23,8 @@ fn start_at(rig: &Rig, net: &MemoryNet, server: usize, addr: SocketAddr) -> Succ
     let credentials = rig.cluster.credentials(&format!("s{server}"));
     let life = Life::new(2_000, 1);
     let hello = Hello::of(credentials.identity(), life, Incarnation::from_raw(2), addr);
-    let router = Router::builder().answer(move |_, _: Query| async move { Ok(server) }).build().unwrap();
+    let router = Router::builder().answer(move |_, _: Query| async move { Ok(server) });
+    let router = router.open_to_clients(<Query as cluster_pool::TypedRequest>::CHANNEL).build().unwrap();
     let serving = Serving { streams: Arc::new(router), ..Serving::default() };
     let (spawner, transport) = (Arc::new(RuntimeSpawner::current()), Arc::new(net.transport_at(addr, &credentials)));
     let (pool, _events) = ConnectionPool::start_on(spawner, transport, hello, PoolConfig::new(), serving);

@@ -25,6 +25,9 @@ fn reporting(servers: usize) -> Rig {
         };
         rig.server(server).router.on_request(TIME_LEFT, request_fn(time_left)).unwrap();
         rig.server(server).router.on_request(TRACE_ID, request_fn(trace_id)).unwrap();
+        for channel in [TIME_LEFT, TRACE_ID, RELAY] {
+            rig.server(server).router.open_to_clients(channel);
+        }
     }
     rig
 }

@@ -82,6 +82,7 @@ async fn a_request_may_have_headers_but_no_order_key() {
     let tenant =
         request_fn(|from: Context, _| async move { Ok(Bytes::copy_from_slice(from.headers().get("tenant").unwrap())) });
     rig.server(0).router.on_request(Channel(2), tenant).unwrap();
+    rig.server(0).router.open_to_clients(Channel(2));
     let client = rig.client(|_| {}).await;
     let mut headers = Headers::default();
     headers.insert("tenant", "acme").unwrap();

@@ -160,7 +160,7 @@ impl Rig {
                 Ok(server)
             }
         };
-        Router::builder().answer(answer).build().unwrap()
+        Router::builder().answer(answer).open_to_clients(Query::CHANNEL).build().unwrap()
     }
 
     pub(super) async fn client(&mut self, change: impl FnOnce(&mut ConnectionConfig)) -> ConnectionManager {

@@ -69,7 +69,9 @@ impl World {
             .on_message(QUICK, message_fn(|_, _| async { Ok(()) }))
             .on_stream(QUICK, echo)
             .on_request(DOWNLOAD, request_fn(|_, _| async { Ok(vec![7; 4 * MIB].into()) }))
-            .on_stream(DOWNLOAD, download);
+            .on_stream(DOWNLOAD, download)
+            .open_to_clients(QUICK)
+            .open_to_clients(DOWNLOAD);
         for channel in ALL_SLOW {
             let [of_request, of_message, of_stream] = [(); 3].map(|()| released.clone());
             let begun = Arc::clone(&begun);
@@ -88,6 +90,7 @@ impl World {
             });
             let message = message_fn(move |_, _| of_message.clone().cancelled_owned().map(Ok));
             router = router.on_request(channel, request).on_stream(channel, stream).on_message(channel, message);
+            router = router.open_to_clients(channel);
         }
         let mut cluster = TestCluster::new(Wire::simulated(seed, paths));
         let server = cluster.node("server", router.build().unwrap(), PoolConfig::default());

@@ -49,7 +49,7 @@ fn router(limits: ReadLimits) -> Router {
         .on_stream(ECHO, echo)
         .on_stream(ENDLESS, endless)
         .on_stream(ONCE, stream_fn(|_, mut stream: LinkStream| async move { stream.send.finish() }));
-    builder.build().unwrap()
+    builder.open_to_clients(SLOW).build().unwrap()
 }
 
 struct Pair {

@@ -85,6 +85,7 @@ async fn a_flooding_client_fills_only_its_own_share_of_memory() {
     let serving = Router::builder()
         .on_request(ECHO, request_fn(|_, body: Bytes| async move { Ok(body) }))
         .on_request(NEVER, request_fn(|_, _| std::future::pending()))
+        .open_to_clients(NEVER)
         .build()
         .unwrap();
     let (victim, member) = (

@@ -32,7 +32,7 @@ pub(super) async fn serve(node: SimNode) -> Ended {
         let (handled, place) = (handle(Arc::clone(&shared), Arc::clone(&worker), server, id), own_place.get().cloned());
         async move { handled.await.map(|server| (server, place)) }
     });
-    let router = Router::builder().on_request(WORK, handler).build()?;
+    let router = Router::builder().on_request(WORK, handler).open_to_clients(WORK).build()?;
     let cluster = node.start_joining(node.builder().router(router))?;
     place.get_or_init(|| (cluster.node().to_string(), cluster.local_addr()));
     for fault in ledger.plan.faults_of(server).filter(|fault| fault.kind == Kind::RefusesDials) {

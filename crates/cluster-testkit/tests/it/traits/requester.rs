@@ -38,7 +38,13 @@ impl Server {
             }
         });
         let double = |_from, Double(number)| async move { Ok(2 * number) };
-        Router::builder().on_request(OBEY, obey).answer(double).build().unwrap()
+        Router::builder()
+            .on_request(OBEY, obey)
+            .answer(double)
+            .open_to_clients(OBEY)
+            .open_to_clients(<Double as cluster_pool::TypedRequest>::CHANNEL)
+            .build()
+            .unwrap()
     }
 
     fn take_handled(&self) -> u32 {
