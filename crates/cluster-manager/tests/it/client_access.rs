@@ -191,7 +191,13 @@ async fn members_keep_their_links(max_total: usize) {
 
 #[tokio::test(start_paused = true)]
 async fn members_keep_their_links_while_clients_hold_all_their_connections() {
-    for max_total in [1, 4] {
+    for max_total in [2, 5] {
         members_keep_their_links(max_total).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn members_keep_their_links_while_1024_clients_hold_streams() {
+    members_keep_their_links(1_024).await;
 }

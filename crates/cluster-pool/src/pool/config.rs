@@ -42,8 +42,9 @@ pub struct PoolConfig {
     /// round trips, so that lost packets can be retransmitted.
     /// Default: `3s`. Range: above `0s`, up to `365d`.
     pub first_frame_timeout: Duration,
-    /// How many data connections may be open, whichever side dialled them. At the limit, a new one replaces the one
-    /// that has been idle longest, or is refused if none is idle. The default is a node's; `PoolConfig::new` has 50.
+    /// How many data connections may be open with members, whichever side dialled them. Clients may have as many again.
+    /// At the limit, a new one replaces the one of its kind that has been idle longest, or is refused if none is idle.
+    /// The default is a node's; `PoolConfig::new` has 50.
     /// Default: `1024`. Range: `0` to `1048576`.
     pub max_total: usize,
     /// How many data connections may be open to one peer: the shared one, and those from
@@ -167,7 +168,7 @@ impl PoolConfig {
         self
     }
 
-    /// Sets the limit of data connections in all.
+    /// Sets the limit of data connections with all members, and that with all clients.
     #[must_use]
     pub const fn with_max_total(mut self, max: usize) -> Self {
         self.max_total = max;

@@ -194,12 +194,12 @@ pub trait ClientLifelines: Send + Sync + fmt::Debug {
 /// };
 /// use std::sync::{Arc, OnceLock};
 ///
-/// /// Reserves the last ten of fifty places for members.
+/// /// Lets clients in only while the pool has fewer than forty connections.
 /// #[derive(Debug, Default)]
-/// struct MembersFirst(OnceLock<WeakPool>);
+/// struct WhileQuiet(OnceLock<WeakPool>);
 ///
 /// #[async_trait::async_trait]
-/// impl Admission for MembersFirst {
+/// impl Admission for WhileQuiet {
 ///     async fn admit(&self, hello: &Hello, _class: LinkClass) -> Result<(), Refusal> {
 ///         let places = self.0.get().and_then(WeakPool::upgrade).map_or(0, |pool| pool.stats().places);
 ///         if hello.client && places >= 40 { Err(Refusal::Full { limit: None }) } else { Ok(()) }
@@ -207,7 +207,7 @@ pub trait ClientLifelines: Send + Sync + fmt::Debug {
 /// }
 ///
 /// # fn example(transport: Arc<dyn cluster_pool::Transport>, hello: Hello) {
-/// let admission = Arc::new(MembersFirst::default());
+/// let admission = Arc::new(WhileQuiet::default());
 /// let serving = Serving { streams: Arc::new(NoStreams), admission: admission.clone(), links: None };
 /// let (pool, events) = ConnectionPool::start(transport, hello, PoolConfig::new(), serving);
 /// admission.0.set(pool.downgrade()).expect("set once");

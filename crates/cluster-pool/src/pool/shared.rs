@@ -26,7 +26,7 @@ use super::shutdown::Shutdown;
 use super::stats::{Counters, PeerCounter};
 use super::table::addresses::Addresses;
 use super::table::handshake_limits::HandshakeLimits;
-use super::table::permits::{Full, Limits};
+use super::table::permits::{Full, Holders, Limits};
 use super::table::registry::Registry;
 use super::table::slots::Slots;
 use super::too_old::TooOldLog;
@@ -138,17 +138,17 @@ impl Shared {
         }
     }
 
-    /// Calls `take`, which tries to take a permit. If the pool is full, evicts the connection that has been idle
-    /// longest, and calls it again. Fails if none is idle, or the limit reached is that of one peer.
+    /// Calls `take`, which tries to take a permit. If the pool is full, evicts the connection under the same
+    /// total that has been idle longest, and calls it again. Fails if none is idle, or the limit is that of one peer.
     pub(super) fn evicting<T>(&self, take: impl Fn() -> Result<T, Full>) -> Result<T, Full> {
         loop {
             let full = match take() {
                 Ok(taken) => return Ok(taken),
                 // Evicting another peer's connection does not help a peer that has reached its own limit.
-                Err(full) if full.of_peer => return Err(full),
+                Err(full) if full.of == Holders::Peer => return Err(full),
                 Err(full) => full,
             };
-            let Some(idle) = self.longest_idle() else {
+            let Some(idle) = self.longest_idle(full.of) else {
                 reachable!(sites::POOL_FULL);
                 return Err(full);
             };
@@ -177,11 +177,11 @@ impl Shared {
 
     /// Chooses for `evicting`, its only caller: a dead link, or else the one that has been idle longest.
     /// It must not keep returning a link that `evict` leaves alone, or that loop would never end.
-    pub(super) fn longest_idle(&self) -> Option<Link> {
+    pub(super) fn longest_idle(&self, of: Holders) -> Option<Link> {
+        let links = if of == Holders::Clients { self.open.of_clients() } else { self.data.all() };
         // A client's link gives up its permit when it dies or is evicted, but stays in `open` for a while.
         // `holds_permit` is false only for such a link.
-        let idle =
-            self.evictable().into_iter().filter(|link| link.holds_permit() && (link.is_dead() || link.is_idle()));
+        let idle = links.into_iter().filter(|link| link.holds_permit() && (link.is_dead() || link.is_idle()));
         idle.min_by_key(|link| (!link.is_dead(), link.last_used()))
     }
 

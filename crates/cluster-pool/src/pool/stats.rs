@@ -71,7 +71,8 @@ pub struct PeerStats {
 pub struct PoolStats {
     /// Sums over all peers; its `rtt` is not set.
     pub total: PeerStats,
-    /// The permits that connections and dials have taken: at most [`PoolConfig::max_total`](super::PoolConfig).
+    /// The permits that connections and dials have taken: at most [`PoolConfig::max_total`](super::PoolConfig)
+    /// for members, and as many for clients.
     pub places: usize,
     /// By peer: up to 4,096 for which dials, reuses or evictions were counted, and in addition all that have a shared
     /// connection now.

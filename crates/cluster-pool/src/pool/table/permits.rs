@@ -10,8 +10,11 @@
 //! of all locks, so nothing here may call into a slot. A [`Permit`] locks them in its drop, and must not be dropped
 //! while they are held.
 //!
-//! Each permit counts against the total, and against the limit of exactly one [`PermitOwner`]. A new kind of owner also
-//! needs a field in [`Max`], and a name in `tasks/accept.rs`, which tells a refused peer which limit it has reached.
+//! Members and clients each have a total of their own, so that no number of clients can keep a member out.
+//!
+//! Each permit counts against one of the totals, and against the limit of exactly one [`PermitOwner`]. A new kind of
+//! owner also needs a field in [`Max`], and a name in `tasks/accept.rs`, which tells a refused peer which limit it has
+//! reached.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,8 +32,16 @@ pub(crate) struct Full {
     /// The permits that are taken under the limit that was reached.
     pub(crate) current: usize,
     pub(crate) max: usize,
-    /// The limit reached is that of the [`PermitOwner`], and not the total.
-    pub(crate) of_peer: bool,
+    pub(crate) of: Holders,
+}
+
+/// Whose permits a limit counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Holders {
+    /// Those of one [`PermitOwner`].
+    Peer,
+    Members,
+    Clients,
 }
 
 impl From<Full> for PoolError {
@@ -50,6 +61,13 @@ pub(crate) enum PermitOwner {
     Client(Fingerprint),
     /// The node that will answer at an address that is being dialled.
     At(SocketAddr),
+}
+
+impl PermitOwner {
+    /// The total that its permits count against. Only members answer a dial.
+    const fn holders(&self) -> Holders {
+        if matches!(self, Self::Client(_)) { Holders::Clients } else { Holders::Members }
+    }
 }
 
 /// The limits, from the `max_` fields of `PoolConfig`.
@@ -75,21 +93,28 @@ impl Max {
 
 #[derive(Debug, Default)]
 struct Counts {
-    total: usize,
+    members: usize,
+    clients: usize,
     by_owner: BTreeMap<PermitOwner, usize>,
 }
 
 impl Counts {
+    fn total_for(&mut self, owner: &PermitOwner) -> &mut usize {
+        if owner.holders() == Holders::Clients { &mut self.clients } else { &mut self.members }
+    }
+
     fn of(&self, owner: &PermitOwner) -> usize {
         self.by_owner.get(owner).copied().unwrap_or(0)
     }
 
     fn add(&mut self, owner: &PermitOwner) {
+        *self.total_for(owner) += 1;
         *self.by_owner.entry(owner.clone()).or_insert(0) += 1;
     }
 
-    /// Subtracts one from the owner's count. An owner without permits has no entry.
+    /// Subtracts one from the owner's count and its total. An owner without permits has no entry.
     fn take(&mut self, owner: &PermitOwner) {
+        *self.total_for(owner) -= 1;
         if let Some(count) = self.by_owner.get_mut(owner) {
             *count -= 1;
             if *count == 0 {
@@ -128,19 +153,20 @@ impl Limits {
         let mut counts = self.0.counts.lock();
         let (of_owner, max) = (counts.of(&owner), self.0.max.of(&owner));
         if of_owner >= max {
-            return Err(Full { current: of_owner, max, of_peer: true });
+            return Err(Full { current: of_owner, max, of: Holders::Peer });
         }
-        if counts.total >= self.0.max.total {
-            return Err(Full { current: counts.total, max: self.0.max.total, of_peer: false });
+        let total = *counts.total_for(&owner);
+        if total >= self.0.max.total {
+            return Err(Full { current: total, max: self.0.max.total, of: owner.holders() });
         }
-        counts.total += 1;
         counts.add(&owner);
         Ok(Permit { limits: self.clone(), owner })
     }
 
     /// The number of permits taken.
     pub(crate) fn taken(&self) -> usize {
-        self.0.counts.lock().total
+        let counts = self.0.counts.lock();
+        counts.members + counts.clients
     }
 }
 
@@ -151,7 +177,7 @@ impl Permit {
         let mut counts = self.limits.0.counts.lock();
         let (of_owner, max) = (counts.of(&owner), self.limits.0.max.of(&owner));
         if of_owner >= max {
-            return Err(Full { current: of_owner, max, of_peer: true });
+            return Err(Full { current: of_owner, max, of: Holders::Peer });
         }
         counts.take(&self.owner);
         counts.add(&owner);
@@ -163,9 +189,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut counts = self.limits.0.counts.lock();
-        counts.total -= 1;
-        counts.take(&self.owner);
+        self.limits.0.counts.lock().take(&self.owner);
     }
 }
 
@@ -188,23 +212,25 @@ mod tests {
         let at = PermitOwner::At("127.0.0.1:9".parse().unwrap());
         let first = limits.reserve(at.clone()).unwrap().pass_to(node(1)).unwrap();
         let second = limits.reserve(at.clone()).unwrap();
-        assert_eq!(second.pass_to(node(1)).unwrap_err(), Full { current: 1, max: 1, of_peer: true });
+        assert_eq!(second.pass_to(node(1)).unwrap_err(), Full { current: 1, max: 1, of: Holders::Peer });
         assert_eq!(limits.taken(), 1, "what is not passed on is given back");
         drop(first);
         assert_eq!(limits.taken(), 0);
         let clients: Vec<_> =
             (0..3).map(|_| limits.reserve(PermitOwner::Client(Fingerprint::from_bytes([1; 32])))).collect();
         assert!(clients.iter().all(Result::is_ok), "a client has a limit of its own");
-        assert!(limits.reserve(at).is_err());
+        let another = PermitOwner::Client(Fingerprint::from_bytes([2; 32]));
+        assert_eq!(limits.reserve(another).unwrap_err(), Full { current: 3, max: 3, of: Holders::Clients });
+        assert!(limits.reserve(at).is_ok(), "clients take no place from members");
     }
 
     #[test]
     fn the_peers_own_limit_is_named_before_that_of_all() {
         let limits = limits(3, 2);
         let held = [limits.reserve(node(0)).unwrap(), limits.reserve(node(0)).unwrap()];
-        assert_eq!(limits.reserve(node(0)).unwrap_err(), Full { current: 2, max: 2, of_peer: true });
+        assert_eq!(limits.reserve(node(0)).unwrap_err(), Full { current: 2, max: 2, of: Holders::Peer });
         let third = limits.reserve(node(1)).unwrap();
-        assert_eq!(limits.reserve(node(2)).unwrap_err(), Full { current: 3, max: 3, of_peer: false });
+        assert_eq!(limits.reserve(node(2)).unwrap_err(), Full { current: 3, max: 3, of: Holders::Members });
         drop(third);
         assert!(limits.reserve(node(2)).is_ok());
         drop(held);

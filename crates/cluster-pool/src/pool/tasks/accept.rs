@@ -22,7 +22,7 @@ use crate::link::{AnyGuard, Link};
 use crate::pool::limit_counters::Limit;
 use crate::pool::shared::Shared;
 use crate::pool::table::handshake_limits::HandshakeGuard;
-use crate::pool::table::permits::{Permit, PermitOwner};
+use crate::pool::table::permits::{Holders, Permit, PermitOwner};
 use crate::pool::table::slots::SlotReservation;
 use crate::sites;
 use crate::wire::hello::{Admission, ConnectionLimit, Hello, HelloError, Refusal, greet_as_server};
@@ -180,7 +180,7 @@ impl Admission for PoolAdmission {
         sometimes!(sites::REFUSED_FULL, permit.is_err());
         let permit = permit.map_err(|full| {
             let limit = match class {
-                _ if !full.of_peer => ConnectionLimit::Total,
+                _ if full.of != Holders::Peer => ConnectionLimit::Total,
                 _ if hello.client => ConnectionLimit::PerClient,
                 LinkClass::Bulk => ConnectionLimit::BulkPerPeer,
                 _ => ConnectionLimit::PerPeer,
