@@ -53,7 +53,7 @@ pub use builder::ClusterBuilder;
 pub use leaders::LeaderWatch;
 pub use live::{Change, Watch};
 pub use members::MemberInfo;
-pub use observer::{FollowConfig, Observer, follow_members, follow_members_with};
+pub use observer::{Observer, follow_members};
 pub use quorum::{NoQuorum, OtherOutcomes, QuorumCaller, QuorumReplies};
 pub use seats::PLACE_KEY;
 pub use service::MemberService;

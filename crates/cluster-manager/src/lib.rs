@@ -47,9 +47,8 @@ pub use state::state_file;
 
 #[doc(inline)]
 pub use cluster::{
-    Change, Cluster, ClusterBuilder, Events, FollowConfig, LeaderWatch, MemberInfo, MemberService, NoQuorum, Observer,
-    OtherOutcomes, Outcomes, PLACE_KEY, QuorumCaller, QuorumReplies, Replies, View, ViewChanges, Watch, WeakCluster,
-    follow_members, follow_members_with,
+    Change, Cluster, ClusterBuilder, Events, LeaderWatch, MemberInfo, MemberService, NoQuorum, Observer, OtherOutcomes,
+    Outcomes, PLACE_KEY, QuorumCaller, QuorumReplies, Replies, View, ViewChanges, Watch, WeakCluster, follow_members,
 };
 #[doc(inline)]
 pub use config::{ClusterConfig, InvalidConfig, Profile};

@@ -31,6 +31,7 @@ mod error;
 mod further_links;
 mod health;
 mod lifeline;
+mod need;
 mod options;
 mod outlier;
 mod report;
@@ -70,8 +71,8 @@ use crate::pool::{ConnectionPool, NoStreams, PoolStats, Serving};
 use crate::resolver::{Resolver, SystemResolver};
 use crate::wire::hello::Hello;
 use attempts::Attempts;
-pub(crate) use driver::Need;
 use driver::{Driver, sleep_until_some};
+pub(crate) use need::Need;
 use options::CallOptions;
 use retry_budget::RetryAccount;
 use table::HostId;
@@ -129,7 +130,7 @@ struct Inner {
 /// skips a step that would leave none. The [`Policy`] chooses among the rest.
 ///
 /// 1. It keeps the hosts that are not avoided for a failure. If all are avoided, all share the load.
-/// 2. It prefers followed members, then configured hosts, and then departed members.
+/// 2. It prefers followed members, then configured addresses that lead to one, and then departed members.
 /// 3. It keeps the hosts that it has not tried. On the second and later retries, and on the last one, it prefers such a
 ///    host even if that is avoided.
 /// 4. It keeps the hosts that do not look stuck. A host with five unanswered calls and 250 ms of silence gets one call
@@ -139,8 +140,9 @@ struct Inner {
 /// 6. It keeps the hosts whose connection has room for another stream. `ask` needs none, and skips this step.
 /// 7. It keeps the hosts that are not avoided for failing a clearly larger share of their calls than others do.
 ///
-/// Calls start all dials and look-ups, and these go on if the caller gives up. A host whose dial has failed is dialled
-/// again with a back-off, while calls go elsewhere. With no usable host, calls wait for one shared dial of each.
+/// A new member is dialled at once. Calls start all other dials and look-ups, and these go on if the caller gives up. A
+/// host whose dial has failed is dialled again with a back-off, while calls go elsewhere. With no usable host, calls
+/// wait for one shared dial of each.
 ///
 /// # Avoided hosts
 /// [`AvoidReason`] lists why a host is avoided. A successful trial call restores the host. So does a new process at its
@@ -294,13 +296,32 @@ impl ConnectionManager {
         self.0.inner.connect(Some(node), &[], Need::Stream, self.0.deadline()).await
     }
 
+    /// A connection for an observer, which may lead to a member that gets no calls. The nodes in `passed_over` come last,
+    /// and the more often one is named, the later.
+    ///
+    /// # Errors
+    /// As for [`get_connection`](Self::get_connection).
+    #[doc(hidden)]
+    pub async fn get_connection_to_observe(&self, passed_over: &[NodeId]) -> Result<ManagedConnection, ClientError> {
+        self.0.check_has_time()?;
+        let tried = self.0.inner.driver.update(|table, _| table.hosts_of(passed_over));
+        self.0.inner.connect(self.0.options.preferred.as_ref(), &tried, Need::Observation, self.0.deadline()).await
+    }
+
+    /// Waits until no dial is running.
+    #[doc(hidden)]
+    pub async fn dials_ended(&self) {
+        self.0.inner.driver.dials_ended().await;
+    }
+
     /// Takes the hosts from a stream, each item of which lists all servers that calls should go to. `cluster-manager`
     /// builds on this to follow a cluster's members. `source` gets a handle that does not keep the client open, and the
     /// stream is read until the client is closed or dropped. If it ends or panics, its last list stays.
     ///
-    /// The configured hosts, and the last 16 that have left the list, remain the last resort. When a process leaves the
-    /// list, its calls with [`Retry::Always`] are repeated elsewhere at once, if they have a retry left. All others go
-    /// on.
+    /// From the first list on, calls go only to processes that a list has named, and a new one is dialled at once. The
+    /// last 16 that have left the list remain the last resort, unless they are [rejected](MemberHost::rejected). When a
+    /// process leaves the list, its calls with [`Retry::Always`] are repeated elsewhere at once, if they have a retry
+    /// left. All others go on.
     ///
     /// # Errors
     /// The client already follows a stream.

@@ -5,7 +5,7 @@
 
 mod follow;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,12 +24,13 @@ use tokio::time::Instant;
 use super::live::{Change, LiveSet};
 use super::{Cluster, MemberInfo};
 use crate::services::keys::{ObserveKeys, PREFIX_HEADER, send_changes};
-pub use follow::{FollowConfig, follow_members, follow_members_with};
+pub use follow::follow_members;
 
 /// The channel that serves observers; the application cannot use it.
 const OBSERVE: Channel = ObserveKeys::CHANNEL;
 
-/// The header of an observer that wants no list from an isolated node. Its value is empty.
+/// The header of an observer that wants no list from an isolated node. Its value is empty. Only observers of 0.9.0 may
+/// lack it.
 const IN_TOUCH_HEADER: &str = "members-in-touch";
 
 /// The header of an observer that wants the failed members too. Its value is empty.
@@ -43,6 +44,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 
 /// How long a newly connected node may take to learn of the latest members: gossip takes a few tenths of a second.
 const CATCHES_UP: Duration = Duration::from_secs(1);
+
+/// How many streams that have ended an observer remembers, to try other nodes first.
+const ENDED_MAX: usize = 16;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -202,7 +206,8 @@ async fn send(updates: &mut ItemSender<(u64, Update)>, number: u64, news: Update
 /// Follows the membership of a cluster without being a member.
 ///
 /// When its node ends, it continues with another one. That node may know less for a moment; this neither removes
-/// members nor reverts their metadata.
+/// members nor reverts their metadata. It takes no list from a node that is [out of touch](Cluster::contact_epoch) with
+/// its cluster, or has yet to join it. A node that still hears any other member is in touch, even in a minority.
 ///
 /// ```no_run
 /// use cluster_manager::pool::{ConnectionConfig, ConnectionManager};
@@ -233,6 +238,8 @@ pub struct Observer {
     /// The pause after the present stream. Without it, a server that refuses observers would be asked in a loop.
     pause: Duration,
     paused_until: Option<Instant>,
+    /// The nodes whose streams have ended since the last complete list, the latest last.
+    ended: Vec<NodeId>,
     known: Known,
     /// The number of changes returned to the application.
     taken: u64,
@@ -243,22 +250,15 @@ impl Observer {
     pub fn new(connections: ConnectionManager) -> Self {
         Self {
             connections,
-            headers: Headers::new(),
+            headers: Headers::from_iter([(IN_TOUCH_HEADER, &[][..])]),
             observed: None,
             connecting: None,
             pause: Duration::ZERO,
             paused_until: None,
+            ended: Vec::new(),
             known: Known::default(),
             taken: 0,
         }
-    }
-
-    /// Sets whether it [takes no list from an isolated node](FollowConfig::ignore_isolated). Call this before the first
-    /// read, which then waits for a node that is in touch with its cluster. Default: `false`.
-    pub fn with_ignore_isolated(mut self, ignore_isolated: bool) -> Self {
-        let had_failed_members = self.headers.get(WITH_FAILED_HEADER).is_some();
-        self.headers = FollowConfig::new().with_ignore_isolated(ignore_isolated).headers();
-        if had_failed_members { self.with_failed() } else { self }
     }
 
     /// Keeps a failed member until it is forgotten or reaped, for [`Placement::with_failed`](crate::Placement::with_failed).
@@ -268,9 +268,9 @@ impl Observer {
         self
     }
 
-    /// All members. The first call waits until a node has sent everything it knows, for as long as no node can be
-    /// reached; later calls return what has arrived by then, without waiting. [`next`](Self::next) then gives only
-    /// later changes.
+    /// All members. The first call waits until a node has sent everything it knows, for as long as none that is in
+    /// touch can be reached; later calls return what has arrived by then, without waiting. [`next`](Self::next) then
+    /// gives only later changes.
     ///
     /// After the observed node has ended, it takes a few calls to reach another one, and the members stay as they were
     /// meanwhile. If the calls can be further apart than the client's idle timeout, await `next` between them.
@@ -326,10 +326,16 @@ impl Observer {
                 self.known.lose_unnamed();
                 self.pause = Duration::ZERO;
             }
-            Some(Ok(Some((_, update)))) => self.known.take(Instant::now(), update),
+            Some(Ok(Some((_, update)))) => {
+                if update == Update::Complete {
+                    self.ended.clear();
+                }
+                self.known.take(Instant::now(), update);
+            }
             Some(ended) => {
                 tracing::debug!(?ended, "the observed node stopped, or its link closed");
-                self.observed = None;
+                self.ended.extend(self.observed.take().map(|observed| observed.node));
+                self.ended.drain(..self.ended.len().saturating_sub(ENDED_MAX));
                 self.paused_until = (!self.pause.is_zero()).then(|| Instant::now() + self.pause);
                 self.pause = (2 * self.pause).clamp(PAUSE_MIN, AGAIN);
             }
@@ -346,9 +352,9 @@ impl Observer {
             tokio::time::sleep_until(until).await;
         }
         let connecting = self.connecting.get_or_insert_with(|| {
-            let (connections, headers) = (self.connections.clone(), self.headers.clone());
+            let (connections, headers, ended) = (self.connections.clone(), self.headers.clone(), self.ended.clone());
             Mutex::new(Box::pin(async move {
-                let connection = connections.get_connection().await.map_err(|e| e.to_string())?;
+                let connection = connections.get_connection_to_observe(&ended).await.map_err(|e| e.to_string())?;
                 Observed::open(connection, headers).await.map_err(|e| e.to_string())
             }))
         });
@@ -392,6 +398,9 @@ struct Known {
     named: Option<BTreeSet<NodeId>>,
     /// When members that it has not named count as gone.
     named_by: Option<Instant>,
+    /// The processes that it has named instead of ones that seem later. They count if it has not caught up by then,
+    /// because a cluster that restarts with its clocks behind never does.
+    earlier: BTreeMap<NodeId, MemberInfo>,
     /// Whether any node has sent everything it knew.
     is_complete: bool,
 }
@@ -400,6 +409,7 @@ impl Known {
     /// Another node reports from now on.
     fn begin_anew(&mut self) {
         (self.named, self.named_by) = (Some(BTreeSet::new()), None);
+        self.earlier.clear();
     }
 
     fn take(&mut self, now: Instant, update: Update) {
@@ -409,6 +419,7 @@ impl Known {
             Update::Gone(node, life) => {
                 let Ok(node) = node.parse() else { return };
                 self.named.iter_mut().for_each(|named| _ = named.remove(&node));
+                self.earlier.remove(&node);
                 // The end of an earlier process than the known one does not matter.
                 if self.set.members().any(|known| known.node == node && known.life.get() == life) {
                     self.set.lose(&node);
@@ -421,8 +432,14 @@ impl Known {
     fn see(&mut self, seen: Seen, state: State) {
         let Some(member) = seen.read(state) else { return };
         self.named.iter_mut().for_each(|named| _ = named.insert(member.node.clone()));
-        if !self.set.members().any(|known| known.node == member.node && is_before(&member, known)) {
-            self.set.see(member);
+        self.earlier.remove(&member.node);
+        let later = self.set.members().find(|known| known.node == member.node && is_before(&member, known));
+        match later.map(|later| later.life) {
+            None => self.set.see(member),
+            Some(life) if life != member.life && self.named.is_some() => {
+                self.earlier.insert(member.node.clone(), member);
+            }
+            Some(_) => {}
         }
     }
 
@@ -432,6 +449,7 @@ impl Known {
         if let Some(named) = self.named.take() {
             self.set.lose_others(|node| named.contains(node));
         }
+        std::mem::take(&mut self.earlier).into_values().for_each(|member| self.set.see(member));
     }
 }
 
@@ -497,6 +515,20 @@ mod tests {
             Change::Down(member) => format!("{} down", member.node),
         };
         std::iter::from_fn(|| known.set.take_change()).map(words).collect()
+    }
+
+    #[test]
+    fn a_process_that_seems_earlier_counts_once_its_node_has_had_time_to_catch_up() {
+        let (mut known, now) = (Known::default(), Instant::now());
+        let lives = |known: &Known| Vec::from_iter(known.set.members().map(|member| member.life.get()));
+        for life in [7, 6] {
+            known.begin_anew();
+            known.take(now, seen("a", life, 1));
+            known.take(now, Update::Complete);
+            assert_eq!(lives(&known), [7]);
+            known.lose_unnamed();
+            assert_eq!(lives(&known), [life]);
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! A client that follows the members, on a simulated network.
 
+mod filters;
 mod isolation;
 mod panics;
 mod rig;
@@ -25,6 +26,24 @@ async fn one_address_leads_to_all_members_and_to_newcomers() {
     rig.join("d", |node| node).await;
     assert_eq!(in_use(&client).await, "abcd");
     assert!(matches!(follow_members(&client, |_| true).await, Err(ClientError::Config { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_burst_is_spread_over_all_members() {
+    // The last pause is longer than the idle timeout of the links.
+    for pause in [0, 5, 100] {
+        let mut rig = Rig::of("abc").await;
+        let client = rig.follower().await;
+        let burst = async || {
+            let answers = join_all((0..60).map(|_| call(&client, Retry::WhenUnsent, 20, S))).await;
+            let answers = String::from_iter(answers.into_iter().map(Result::unwrap));
+            ["a", "b", "c", "d"].map(|name| answers.matches(name).count())
+        };
+        sleep(pause * S).await;
+        assert_eq!(burst().await, [20, 20, 20, 0], "after {pause} s");
+        rig.join("d", |node| node).await;
+        assert_eq!(burst().await, [15; 4], "after {pause} s");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,9 +16,10 @@ use cluster_failure::Backoff;
 use cluster_types::Instant;
 
 use super::connection::ManagedConnection;
-use super::driver::{Need, sleep_until_some};
+use super::driver::sleep_until_some;
 use super::error::{ClientError, RetryError};
 use super::health::CallOutcome;
+use super::need::Need;
 use super::retry::{MaybeUnsent, Retry};
 use super::table::HostId;
 use super::{Handle, Inner};

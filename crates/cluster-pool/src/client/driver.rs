@@ -28,11 +28,11 @@ use super::config::ConnectionConfig;
 use super::error::ClientError;
 use super::further_links::FurtherLinks;
 use super::lifeline;
+use super::need::Need;
 use super::report::{AvoidReason, HostHealth};
 use super::table::{Choice, Chosen, Found, HostId, HostTable, MemberHost, Output};
 use crate::link::Link;
 use crate::link::lifeline::LifelineState;
-use crate::message::Channel;
 use crate::pool::{ConnectionPool, Lease, WeakPool};
 use crate::resolver::Resolver;
 
@@ -57,24 +57,6 @@ pub(super) struct Driver {
     changed: Notify,
     /// Ends all tasks and waits.
     pub(super) closed: CancellationToken,
-}
-
-/// What a call may need of its host's link.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Need {
-    /// It makes only requests on this channel. A link always has room for them.
-    Requests(Channel),
-    /// It may open a stream to a handler, as each gRPC call does, and so prefers a link that has one free.
-    Stream,
-}
-
-impl Need {
-    pub(crate) const fn channel(self) -> Option<Channel> {
-        match self {
-            Self::Requests(channel) => Some(channel),
-            Self::Stream => None,
-        }
-    }
 }
 
 /// Returns a host to the table when it is dropped. The table counts a caller as a user of each host that its `Choice`
@@ -168,15 +150,14 @@ impl Driver {
             let changed = self.changed.notified();
             let choice = self.update(|table, now| {
                 // The search remembers, across the waits, when this caller began and which dials have failed since.
-                let search = search.get_or_insert_with(|| {
-                    table.begin_search(now, preferred, tried, time_left).on_channel(need.channel())
-                });
+                let search =
+                    search.get_or_insert_with(|| table.begin_search(now, preferred, tried, time_left).needing(need));
                 table.choose(now, search)
             });
             match choice {
                 Choice::Use(chosen) => {
                     if let Some(lease) = pool.lease(&chosen.node) {
-                        let is_full = need == Need::Stream && lease.is_at_stream_limit();
+                        let is_full = need.channel().is_none() && lease.is_at_stream_limit();
                         if is_full && search.as_mut().is_some_and(|search| search.note_full(chosen.host)) {
                             drop(used(chosen.host));
                             continue;
@@ -197,12 +178,21 @@ impl Driver {
                         () = sleep_until_some(until.map(|until| self.origin + until.since(Instant::ORIGIN))) => {}
                     }
                 }
-                Choice::AllFailed => {
-                    return Err(ClientError::AllFailed { failures: self.update(|table, _| table.failures()) });
-                }
+                Choice::AllFailed => return Err(self.update(|table, _| table.exhausted())),
             }
         }
         Err(ClientError::Closed)
+    }
+
+    /// Returns when no dial is running, or the client is closed.
+    pub(super) async fn dials_ended(self: &Arc<Self>) {
+        loop {
+            let changed = self.changed.notified();
+            if !self.update(|table, _| table.is_dialling()) || self.closed.run_until_cancelled(changed).await.is_none()
+            {
+                return;
+            }
+        }
     }
 
     pub(super) fn set_members(self: &Arc<Self>, members: &[MemberHost]) {

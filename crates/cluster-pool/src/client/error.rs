@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use cluster_identity::PkiError;
 use cluster_identity::words::counted;
 use cluster_transport::quic::BindError;
-use cluster_types::{Blame, Blamed};
+use cluster_types::{Blame, Blamed, NodeId};
 
 use super::retry::MaybeUnsent;
 use crate::peer::Fate;
@@ -121,6 +121,18 @@ pub enum ClientError {
         /// Each host and its failure.
         failures: Vec<HostFailure>,
     },
+    /// Only servers that are not among the followed members could be reached. Safe to retry.
+    #[error(
+        "no followed member can be reached: {}; the filter of `follow_members` has not admitted {}",
+        all_of(failures),
+        Vec::from_iter(left_out.iter().map(NodeId::as_str)).join(", ")
+    )]
+    NoneListed {
+        /// The nodes that answer, but get no calls.
+        left_out: Vec<NodeId>,
+        /// Each other host and its failure.
+        failures: Vec<HostFailure>,
+    },
     /// The manager was closed.
     #[error("the manager was closed")]
     Closed,
@@ -148,6 +160,7 @@ impl Blamed for ClientError {
             | Self::Bind(_)
             | Self::Randomness { .. }
             | Self::AllFailed { .. }
+            | Self::NoneListed { .. }
             | Self::Deadline { .. } => Blame::EnvironmentFailed,
         }
     }

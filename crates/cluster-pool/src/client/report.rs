@@ -58,7 +58,7 @@ pub enum AvoidReason {
     Marked,
     /// It is no longer among the members that the client follows.
     Departed,
-    /// It is a configured address that none of the followed members advertises.
+    /// It is a configured address that none of the followed members advertises, or its process is not among them.
     Unlisted,
     /// Its kernel has reported the end of its process, through a [lifeline](super::ConnectionConfig::lifelines).
     ProcessEnded,

@@ -1,8 +1,8 @@
 //! The table of a client's hosts, which makes all its decisions. It is pure: it takes events and the time, and puts out
 //! the dials and look-ups to begin. `driver` owns it, and carries out [`HostTable::take_outputs`] after every event.
 //!
-//! There is no timer. Only a call begins a dial or a look-up, so an idle client is silent. The driver's tasks finish
-//! them, so nothing is lost when a caller gives up.
+//! There is no timer. Only a call or a new member begins a dial, and only a call a look-up, so an idle client is silent.
+//! The driver's tasks finish them, so nothing is lost when a caller gives up.
 //!
 //! This file has the events of dials and links, and `outcomes` those of calls. `host` is one row, `sources` adds and
 //! removes rows, and `choice` picks one for a call. A row may be removed while a dial or a call is running, so every
@@ -22,7 +22,7 @@ use std::net::SocketAddr;
 use cluster_types::{Instant, Life, NodeId, Seed};
 
 use super::config::Rules;
-use super::error::HostFailure;
+use super::error::{ClientError, HostFailure};
 use super::report::{AvoidReason, HostHealth};
 use crate::pool::PoolError;
 pub(super) use choice::{Choice, Chosen};
@@ -51,6 +51,8 @@ pub(super) struct HostTable {
     hosts: Vec<Host>,
     /// The processes of the members that are followed, once they are known.
     members: Option<BTreeSet<(NodeId, Life)>>,
+    /// The members that the last list has left out on purpose.
+    rejected: BTreeSet<NodeId>,
     look_up: LookUp,
     /// When the last look-up ended.
     looked_up_at: Instant,
@@ -75,6 +77,7 @@ impl HostTable {
             seed,
             hosts: Vec::new(),
             members: None,
+            rejected: BTreeSet::new(),
             look_up: LookUp::Running,
             looked_up_at: now,
             address_lost_at: None,
@@ -99,14 +102,41 @@ impl HostTable {
     /// Why there is no connection, for an error message. A host of the subset without a failed dial is listed as not
     /// answering.
     pub(super) fn failures(&self) -> Vec<HostFailure> {
-        self.hosts.iter().filter(|host| host.dial_error.is_some() || host.is_in_subset).map(Host::failure).collect()
+        let has_failed = |host: &&Host| host.dial_error.is_some() || host.is_in_subset && !host.is_barred();
+        self.hosts.iter().filter(has_failed).map(Host::failure).collect()
+    }
+
+    /// The error of a call that has tried every host.
+    pub(super) fn exhausted(&self) -> ClientError {
+        let barred = self.hosts.iter().filter(|host| host.is_barred());
+        let left_out = Vec::from_iter(BTreeSet::from_iter(barred.filter_map(Host::node).cloned()));
+        let failures = self.failures();
+        if left_out.is_empty() {
+            ClientError::AllFailed { failures }
+        } else {
+            ClientError::NoneListed { left_out, failures }
+        }
+    }
+
+    /// The hosts of these nodes, each as often as its node is named.
+    pub(super) fn hosts_of(&self, nodes: &[NodeId]) -> Vec<HostId> {
+        let of = |node| self.hosts.iter().filter(move |host| host.node() == Some(node)).map(|host| host.id);
+        nodes.iter().flat_map(of).collect()
+    }
+
+    pub(super) fn is_dialling(&self) -> bool {
+        self.hosts.iter().any(Host::is_dialling)
     }
 
     /// A dial has ended, with the process that answered or with an error. Either may change the subset.
     pub(super) fn handle_dialled(&mut self, now: Instant, id: HostId, result: Result<(NodeId, Life), PoolError>) {
         self.dials_ended += 1;
         let dial = self.dials_ended;
-        self.change(now, id, |host, rules| host.handle_dialled(now, dial, result, rules));
+        if let Some(host) = self.hosts.iter_mut().find(|host| host.id == id) {
+            host.handle_dialled(now, dial, result, &self.rules);
+            host.judge(self.members.as_ref(), &self.rejected);
+            self.outputs.extend(change_to_log(host, now));
+        }
         self.choose_subset();
     }
 

@@ -16,66 +16,33 @@ use futures_util::stream;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{AGAIN, CONNECT_TIMEOUT, IN_TOUCH_HEADER, Observed, Observer, Update};
+use super::{AGAIN, CONNECT_TIMEOUT, Observed, Observer, Update};
 use crate::cluster::MemberInfo;
 
 /// How long [`follow_members`] waits for the first list.
 const FIRST_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long it then waits for the dials of the members, without which a first burst of calls would all go to one.
+const FIRST_DIALS_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// How often the health of the client's hosts is read. That sends nothing.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
-
-/// Settings of [`follow_members_with`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct FollowConfig {
-    /// Whether the client takes no list from a node that is [out of touch](crate::Cluster::contact_epoch) with its
-    /// cluster, or has yet to join it. The client then keeps the list that it has, and observes another node if one
-    /// answers. Without this, an isolated node reports all other members as failed, and gets every call.
-    ///
-    /// A node that still hears any other member is not isolated, even in a minority. Default: `false`.
-    pub ignore_isolated: bool,
-}
-
-impl FollowConfig {
-    /// The settings of [`follow_members`].
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Sets whether the client [takes no list from an isolated node](Self::ignore_isolated).
-    #[must_use]
-    pub const fn with_ignore_isolated(mut self, ignore_isolated: bool) -> Self {
-        self.ignore_isolated = ignore_isolated;
-        self
-    }
-
-    /// What the observed node is told of these settings.
-    pub(super) fn headers(self) -> Headers {
-        let mut headers = Headers::new();
-        if self.ignore_isolated {
-            headers.insert(IN_TOUCH_HEADER, "").expect("the name is valid, and the header short");
-        }
-        headers
-    }
-}
 
 /// Lets a client use the live members that `filter` admits, until the client is closed or dropped. One configured address
 /// is enough to find them. The filter sees a member once its metadata has arrived, and again when that changes. If it
 /// panics, that member is left out.
 ///
-/// The client sees the members as one node sees them, and that node cannot report its own crash. If it is cut off, it
-/// reports all others as failed, unless [`follow_members_with`] asks it not to.
+/// Returns when the client has the first list and has dialled its members, for which it waits half a second at most. Or
+/// it returns after 5 s without a list. Following goes on in both cases, and until a list arrives, calls go to the
+/// configured hosts.
 ///
-/// Returns when the client has the first list, or after 5 s without one. Following goes on in both cases, and calls go to
-/// the configured hosts until a node answers.
+/// From then on, only processes that the filter has admitted get calls, which fail while none can be reached. The list
+/// is the view of one node that is [in touch](crate::Cluster::contact_epoch) with its cluster, and that node cannot
+/// report its own crash. So admitted members that have departed remain the last resort, and only calls with
+/// [`Retry::Always`](crate::Retry::Always) are taken from a member that has gone.
 ///
-/// The list is one node's view. So configured hosts and departed members remain the last resort, even if the filter does
-/// not admit them, and only calls with [`Retry::Always`](crate::Retry::Always) are taken from a member that has gone.
-///
-/// A filter that admits no member is not an error. A member that is away for a restart stays listed, but gets no calls
-/// while there is no link to it. If a member's address cannot be dialled, the client uses its second address.
+/// A member that is away for a restart stays listed, but gets no calls while there is no link to it. If a member's
+/// address cannot be dialled, the client uses its second address.
 ///
 /// When the client avoids the node that it observes, it observes a better one, if one is connected. A second later, the
 /// members that the new node has not named count as departed.
@@ -99,36 +66,13 @@ pub async fn follow_members(
     client: &ConnectionManager,
     filter: impl Fn(&MemberInfo) -> bool + Send + 'static,
 ) -> Result<(), ClientError> {
-    follow_members_with(client, FollowConfig::new(), filter).await
-}
-
-/// Like [`follow_members`], with settings.
-///
-/// ```no_run
-/// use cluster_manager::{ConnectionManager, FollowConfig, follow_members_with};
-///
-/// # async fn example(client: ConnectionManager) -> Result<(), Box<dyn std::error::Error>> {
-/// follow_members_with(&client, FollowConfig::new().with_ignore_isolated(true), |_| true).await?;
-/// # Ok(())
-/// # }
-/// ```
-///
-/// # Errors
-/// As for [`follow_members`].
-///
-/// # Cancel safety
-/// As for [`follow_members`].
-pub async fn follow_members_with(
-    client: &ConnectionManager,
-    config: FollowConfig,
-    filter: impl Fn(&MemberInfo) -> bool + Send + 'static,
-) -> Result<(), ClientError> {
     let (started, has_started) = oneshot::channel();
     client.follow_hosts(|client| {
         let follower = Follower {
-            observer: Observer::new(client).with_ignore_isolated(config.ignore_isolated),
+            observer: Observer::new(client),
             filter: Box::new(filter),
             admitted: Vec::new(),
+            rejected: Vec::new(),
             listed: None,
             started: Some(started),
             review_at: Instant::now(),
@@ -137,7 +81,11 @@ pub async fn follow_members_with(
         stream::unfold(follower, |mut follower| async move { Some((follower.next_list().await, follower)) })
     })?;
     match timeout(FIRST_LIST_TIMEOUT, has_started).await {
-        Ok(started) => started.map_err(|_ended| ClientError::Closed),
+        Ok(Ok(())) => {
+            let _some_are_slow = timeout(FIRST_DIALS_TIMEOUT, client.dials_ended()).await;
+            Ok(())
+        }
+        Ok(Err(_ended)) => Err(ClientError::Closed),
         Err(_elapsed) => {
             tracing::warn!("no node has listed the members yet: the client uses its configured hosts until one does");
             Ok(())
@@ -149,6 +97,8 @@ struct Follower {
     observer: Observer,
     filter: Box<dyn Fn(&MemberInfo) -> bool + Send>,
     admitted: Vec<MemberInfo>,
+    /// The live members that the filter has turned down.
+    rejected: Vec<MemberHost>,
     /// The last list that the client was given.
     listed: Option<Vec<MemberHost>>,
     started: Option<oneshot::Sender<()>>,
@@ -171,11 +121,13 @@ impl Follower {
             if self.observer.known.set.pending() > 0 {
                 let members = self.observer.snapshot().await;
                 self.admitted = admit(members, &self.admitted, &self.filter);
+                self.rejected = rejected(self.observer.members(), &self.admitted);
             }
-            let list = hosts_of(&self.admitted, &self.observer.connections.hosts());
+            let mut list = hosts_of(&self.admitted, &self.observer.connections.hosts());
+            list.extend_from_slice(&self.rejected);
             if self.listed.as_ref() != Some(&list) {
-                if list.is_empty() {
-                    tracing::warn!("the filter admits no live member: calls go to configured and departed hosts");
+                if self.admitted.is_empty() {
+                    tracing::warn!("the filter admits no live member: calls fail, unless a former member answers");
                 }
                 return self.listed.insert(list).clone();
             }
@@ -230,6 +182,12 @@ fn admit(mut members: Vec<MemberInfo>, before: &[MemberInfo], filter: impl Fn(&M
     members
 }
 
+fn rejected<'a>(members: impl Iterator<Item = &'a MemberInfo>, admitted: &[MemberInfo]) -> Vec<MemberHost> {
+    let admitted = BTreeSet::from_iter(admitted.iter().map(|member| &member.node));
+    let rejected = members.filter(|member| member.metadata_arrived && !admitted.contains(&member.node));
+    rejected.map(|member| MemberHost::new(member.node.clone(), member.life, member.addr).rejected()).collect()
+}
+
 /// A second address is listed only while the first cannot be dialled. Otherwise its member would get a double share.
 fn hosts_of(members: &[MemberInfo], hosts: &[HostHealth]) -> Vec<MemberHost> {
     let is_unreachable = |host: &&HostHealth| host.avoided_because == Some(AvoidReason::Unreachable);
@@ -253,7 +211,8 @@ fn better_than<'a>(observed: &NodeId, hosts: &'a [HostHealth]) -> Option<&'a Nod
 /// Returns a node's stream with its first update. A failure returns only after a pause, which paces the attempts.
 async fn try_observing(client: ConnectionManager, node: NodeId, headers: Headers) -> Option<(Observed, Update)> {
     let answered = async {
-        let connection = client.get_connection_preferring(&node).await.ok().filter(|got| *got.node() == node)?;
+        let connection =
+            client.preferring(&node).get_connection_to_observe(&[]).await.ok().filter(|got| *got.node() == node)?;
         let mut observed = Observed::open(connection, headers).await.ok()?;
         let (_, first) = observed.updates.next().await.ok()??;
         Some((observed, first))

@@ -171,7 +171,7 @@ impl KeyObserver {
         let called = async {
             let mut headers = Headers::new();
             headers.insert(PREFIX_HEADER, &self.prefix).map_err(|e| e.to_string())?;
-            let connection = self.connections.get_connection().await.map_err(|e| e.to_string())?;
+            let connection = self.connections.get_connection_to_observe(&[]).await.map_err(|e| e.to_string())?;
             connection.open_call::<ObserveKeys>(headers, None, CONNECT_TIMEOUT).await.map_err(|e| e.to_string())
         };
         match called.await {

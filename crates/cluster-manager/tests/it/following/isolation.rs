@@ -1,24 +1,16 @@
-//! The observed node loses the other members, but not the client, which has chosen to keep its list.
+//! The observed node loses the other members, but not the client.
 
 use cluster_manager::pool::client::AvoidReason;
-use cluster_manager::{ConnectionManager, FollowConfig, follow_members_with};
 use tokio::time::sleep;
 
 use super::rig::{Rig, S, in_use, load, reason};
 
 const OTHERS: [&str; 4] = ["b", "c", "d", "e"];
 
-/// It observes `a`.
-async fn follower(rig: &Rig) -> ConnectionManager {
-    let (client, config) = (rig.client().await, FollowConfig::new().with_ignore_isolated(true));
-    follow_members_with(&client, config, |_| true).await.unwrap();
-    client
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_client_stays_with_the_majority_when_its_observed_node_is_isolated() {
     let rig = Rig::of("abcde").await;
-    let client = follower(&rig).await;
+    let client = rig.follower().await;
     assert_eq!(in_use(&client).await, "abcde");
     rig.net.partition(&["a"], &OTHERS);
     rig.wait_until(&["a"], |members| members.len() == 1).await;
@@ -35,7 +27,7 @@ async fn a_client_stays_with_the_majority_when_its_observed_node_is_isolated() {
 #[tokio::test(start_paused = true)]
 async fn an_idle_client_observes_another_node_before_the_isolated_one_reaches_a_verdict() {
     let mut rig = Rig::of("abcde").await;
-    let client = follower(&rig).await;
+    let client = rig.follower().await;
     assert_eq!(in_use(&client).await, "abcde");
     rig.net.partition(&["a"], &OTHERS);
     let a = rig.nodes.remove("a").unwrap();
@@ -49,7 +41,7 @@ async fn an_idle_client_observes_another_node_before_the_isolated_one_reaches_a_
 #[tokio::test(start_paused = true)]
 async fn a_client_keeps_its_list_while_only_an_isolated_node_answers() {
     let rig = Rig::of("abc").await;
-    let client = follower(&rig).await;
+    let client = rig.follower().await;
     assert_eq!(in_use(&client).await, "abc");
     rig.net.partition(&["a", "app"], &["b", "c"]);
     rig.wait_until(&["a"], |members| members.len() == 1).await;
@@ -61,7 +53,7 @@ async fn a_client_keeps_its_list_while_only_an_isolated_node_answers() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_restarts_while_it_is_cut_off_takes_no_member_from_the_list() {
     let mut rig = Rig::of("abc").await;
-    let client = follower(&rig).await;
+    let client = rig.follower().await;
     rig.net.partition(&["a", "app"], &["b", "c"]);
     rig.kill("a");
     rig.join("a", |node| node).await;
@@ -73,7 +65,7 @@ async fn a_node_that_restarts_while_it_is_cut_off_takes_no_member_from_the_list(
 #[tokio::test(start_paused = true)]
 async fn the_last_node_still_reports_members_that_were_killed_or_have_left() {
     let mut rig = Rig::of("abc").await;
-    let client = follower(&rig).await;
+    let client = rig.follower().await;
     assert_eq!(in_use(&client).await, "abc");
     rig.nodes.remove("b").unwrap().shutdown(S).await;
     rig.kill("c");

@@ -1,6 +1,6 @@
 //! An observer that is read only through its snapshots.
 
-use cluster_manager::{FollowConfig, Observer, follow_members_with};
+use cluster_manager::Observer;
 use tokio::time::{Instant, sleep};
 
 use super::rig::{Rig, S};
@@ -45,15 +45,10 @@ async fn snapshots_alone_make_a_client_dial_again_after_an_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_observer_ignores_an_isolated_node_only_if_it_is_told_to() {
-    for (ignore_isolated, names) in [(false, "a"), (true, "bc")] {
-        let rig = Rig::of("abc").await;
-        let client = rig.client().await;
-        follow_members_with(&client, FollowConfig::new().with_ignore_isolated(true), |_| true).await.unwrap();
-        let mut observer =
-            Observer::new(client.preferring(&"a".parse().unwrap())).with_ignore_isolated(ignore_isolated);
-        assert_eq!(observer.snapshot().await.len(), 3);
-        rig.net.partition(&["a"], &["b", "c"]);
-        assert_eq!(after_snapshots(&mut observer, 12).await, names);
-    }
+async fn an_observer_ignores_an_isolated_node() {
+    let rig = Rig::of("abc").await;
+    let mut observer = Observer::new(rig.follower().await.preferring(&"a".parse().unwrap()));
+    assert_eq!(observer.snapshot().await.len(), 3);
+    rig.net.partition(&["a"], &["b", "c"]);
+    assert_eq!(after_snapshots(&mut observer, 12).await, "bc");
 }

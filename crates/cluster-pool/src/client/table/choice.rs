@@ -1,6 +1,7 @@
 //! Chooses the host for a call: the usable hosts are ranked, and the policy chooses among the best.
 //!
-//! No rank excludes a host. So when all are avoided, all share the load.
+//! No rank excludes a host. So when all are avoided, all share the load. Only a process that the followed lists have
+//! not admitted is never chosen, except by an observer, which needs it for the next list.
 //!
 //! If the chosen host has no link yet, the call waits briefly for its dial, and then chooses again. If no host is
 //! usable, it dials each once before it fails.
@@ -20,6 +21,7 @@ use super::outcomes::Aim;
 use super::sources::LookUp;
 use super::{HostTable, Output};
 use crate::client::config::{AVOID_MAX, Policy, Rules};
+use crate::client::need::Need;
 use crate::message::Channel;
 use crate::planted::Bug;
 
@@ -36,6 +38,8 @@ pub(crate) struct Search<'a> {
     preferred: Option<&'a NodeId>,
     /// `None` if the call is an operation, which may use any.
     channel: Option<Channel>,
+    /// Whether the call only observes, which it may do at any process.
+    observes: bool,
     /// The hosts of the call's earlier attempts.
     tried: &'a [HostId],
     /// From its second retry on, or in its last, a call tries an avoided host rather than one that has failed it.
@@ -114,8 +118,10 @@ enum Preference {
 }
 
 impl Search<'_> {
-    pub(crate) fn on_channel(self, channel: Option<Channel>) -> Self {
-        Self { channel, ..self }
+    /// An observer leaves a host that has sent it nothing for any other, or it would stay with an isolated one.
+    pub(crate) fn needing(self, need: Need) -> Self {
+        let observes = need == Need::Observation;
+        Self { channel: need.channel(), observes, needs_untried_host: self.needs_untried_host || observes, ..self }
     }
 
     /// Whether the host has refused the call's channel. It may serve it by now, so first attempts soon try it again.
@@ -138,6 +144,9 @@ impl Search<'_> {
 
     /// `None` if the call cannot use the host now.
     fn rank(&self, now: Instant, host: &Host, rules: &Rules) -> Option<Rank> {
+        if host.is_barred() && !self.observes {
+            return None;
+        }
         // A call has had its try at a host once a dial has failed during its search, or two have ended.
         let may_wait = now < self.began + self.wait_max && !host.has_failed_after(self.dials_before);
         let is_usable = host.link == LinkState::Connected || may_wait && host.is_usable(now, self.wait_max);
@@ -178,7 +187,8 @@ impl HostTable {
         time_left: Option<Duration>,
     ) -> Search<'a> {
         let has_look_up_failed = matches!(self.look_up, LookUp::Failed { .. });
-        let has_begun_look_up = self.look_up_if_due(now, self.hosts.iter().any(|host| host.is_usable(now, WAIT_MAX)));
+        let has_usable_host = self.hosts.iter().any(|host| host.is_usable(now, WAIT_MAX) && !host.is_barred());
+        let has_begun_look_up = self.look_up_if_due(now, has_usable_host);
         for host in &mut self.hosts {
             // A host that this call has a special use for counts as reachable again if it is `Down` and its back-off
             // ended at least a second ago.
@@ -194,6 +204,7 @@ impl HostTable {
         Search {
             preferred,
             channel: None,
+            observes: false,
             tried,
             needs_untried_host: tried.len() >= self.rules.max_retries.min(2) as usize,
             began: now,
@@ -241,7 +252,7 @@ impl HostTable {
                 aim,
             })
         };
-        let is_last_resort = host.avoid_reason().is_some();
+        let is_last_resort = host.avoid_reason().is_some() || search.observes && search.tried.contains(&host.id);
         self.reconnect(now, is_last_resort);
         choice
     }
@@ -296,10 +307,15 @@ impl HostTable {
         search.awaited = None;
         let free =
             self.rules.connections_max.saturating_sub(self.hosts.iter().filter(|host| host.is_dialling()).count());
-        let mut untried =
-            Vec::from_iter(self.hosts.iter_mut().filter(|host| !host.has_failed_after(search.dials_before)));
+        let awaits_list_until =
+            self.hosts.iter().filter_map(Host::awaits_list_until).max().filter(|until| now < *until);
+        let is_untried = |host: &&mut Host| !host.has_failed_after(search.dials_before) && !host.is_barred();
+        let mut untried = Vec::from_iter(self.hosts.iter_mut().filter(is_untried));
         let expects_addresses = search.has_begun_look_up && self.look_up == LookUp::Running;
         if untried.is_empty() && !expects_addresses {
+            if awaits_list_until.is_some() {
+                return Choice::Wait { host: None, until: awaits_list_until };
+            }
             // The addresses may have changed, so the next search looks them up again.
             if let LookUp::Succeeded { .. } = self.look_up {
                 self.look_up = LookUp::Outdated;

@@ -1,10 +1,11 @@
 //! One row of the table: where a host's address came from, the state of its link, its load and its health.
 //!
-//! Three things about a host change independently. Its [`Listing`] comes from look-ups and lists of members, its
-//! [`LinkState`] from dials and the ends of links, and its [`Health`] from calls and failed dials. The table reports
-//! the events, and ranks the hosts by the queries here. Nothing here does I/O or reads a clock.
+//! Four things about a host change independently. Its [`Listing`] comes from look-ups and lists of members, its
+//! [`Verdict`] from lists and dials, its [`LinkState`] from dials and the ends of links, and its [`Health`] from calls
+//! and failed dials. The table reports the events, and ranks the hosts by the queries here. Nothing here does I/O or
+//! reads a clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,10 @@ const URGENT_DIAL_PAUSE: Duration = Duration::from_millis(250);
 
 /// How long the failure of a dial counts after the next one was due.
 const DIAL_OVERDUE: Duration = Duration::from_secs(1);
+
+/// How long calls without another host wait for a list to name a new process. An observer that has found no node tries
+/// again after a second.
+const LIST_WAIT: Duration = Duration::from_secs(2);
 
 /// Names a row. An address that leaves the table and returns gets another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +63,18 @@ pub(super) enum Listing {
     Departed,
 }
 
+/// What the followed lists have said of a host's process. An address says nothing, because another process may answer
+/// there at any time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// It is listed, or was until it left the members. So is any process of a client that has no list.
+    Admitted,
+    /// It is a member that the list leaves out on purpose, or was when it was last seen.
+    Rejected,
+    /// No list has named it yet.
+    Unknown,
+}
+
 #[derive(Debug)]
 pub(super) struct Host {
     pub(super) id: HostId,
@@ -74,6 +91,7 @@ pub(super) struct Host {
     pub(super) process: Option<(NodeId, Life)>,
     /// Whether that process has left the followed members.
     pub(super) is_process_gone: bool,
+    pub(super) verdict: Verdict,
     pub(super) link: LinkState,
     /// Why its last dial failed. `choice` and `sources` may clear it, to give the host another chance.
     pub(super) dial_error: Option<PoolError>,
@@ -110,6 +128,7 @@ impl Host {
             is_in_subset: true,
             process: None,
             is_process_gone: false,
+            verdict: Verdict::Admitted,
             link: LinkState::Idle,
             dial_error: None,
             backoff: Backoff::new(BackoffConfig::heal(), seed),
@@ -136,7 +155,31 @@ impl Host {
     /// The listing by which the host is ranked. It counts as departed while its link leads to a process that has gone,
     /// even if a successor is listed at its address: a link to a killed process looks healthy for some seconds.
     pub(super) fn listing(&self) -> Listing {
-        if self.is_process_gone && self.link == LinkState::Connected { Listing::Departed } else { self.listing }
+        match self.listing {
+            _ if self.is_process_gone && self.link == LinkState::Connected => Listing::Departed,
+            Listing::Listed if self.is_barred() => Listing::Unlisted,
+            listing => listing,
+        }
+    }
+
+    /// Whether its link leads to a process that may be observed, but gets no calls. Without a link, nobody knows.
+    pub(super) fn is_barred(&self) -> bool {
+        self.link == LinkState::Connected && self.verdict != Verdict::Admitted
+    }
+
+    /// Takes over what the last list says of its process. One that the list does not name keeps its verdict.
+    pub(super) fn judge(&mut self, admitted: Option<&BTreeSet<(NodeId, Life)>>, rejected: &BTreeSet<NodeId>) {
+        let Some(process) = &self.process else { return };
+        if admitted.is_none_or(|admitted| admitted.contains(process)) {
+            self.verdict = Verdict::Admitted;
+        } else if rejected.contains(&process.0) {
+            self.verdict = Verdict::Rejected;
+        }
+    }
+
+    /// Until when a list may still be expected to name the process that its last dial has found.
+    pub(super) fn awaits_list_until(&self) -> Option<Instant> {
+        (self.is_barred() && self.verdict == Verdict::Unknown).then(|| self.dial_ended_at + LIST_WAIT)
     }
 
     /// Of two random hosts of the best rank, the one with less load gets the call, unless the policy is round robin.
@@ -210,6 +253,7 @@ impl Host {
                 if is_new_process {
                     self.error_rate = ErrorRate::default();
                     self.unserved.clear();
+                    self.verdict = Verdict::Unknown;
                 }
                 self.is_process_gone &= !is_new_process;
                 self.process = Some(process);

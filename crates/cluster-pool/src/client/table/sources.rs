@@ -8,8 +8,8 @@
 //! [`HostTable::refresh_subset_and_log`] does.
 //!
 //! A row for a configured address begins as `Idle`, and is dialled only when a call chooses it. A row for a member
-//! begins as `Down`, so the next call dials it in the background, if it is in the subset. Removing a row closes no link
-//! and ends no call.
+//! begins as `Down`, and is dialled at once if it is in the subset. So a first burst finds its link, and no call waits
+//! for a member that cannot be reached. Removing a row closes no link and ends no call.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use cluster_types::{Instant, Life, NodeId};
 
-use super::host::{Host, HostId, LinkState, Listing};
+use super::host::{Host, HostId, LinkState, Listing, Verdict};
 use super::{HostTable, Output, change_to_log};
 
 /// The pause between look-ups while they fail, or no host is usable.
@@ -43,13 +43,21 @@ pub struct MemberHost {
     pub life: Life,
     /// The address to dial.
     pub addr: SocketAddr,
+    is_rejected: bool,
 }
 
 impl MemberHost {
     /// This process of a node, at that address.
     #[must_use]
     pub const fn new(node: NodeId, life: Life, addr: SocketAddr) -> Self {
-        Self { node, life, addr }
+        Self { node, life, addr, is_rejected: false }
+    }
+
+    /// Marks it as a live server that must get no calls. One that is merely dropped from the list stays the last resort.
+    #[must_use]
+    pub const fn rejected(mut self) -> Self {
+        self.is_rejected = true;
+        self
     }
 }
 
@@ -149,9 +157,14 @@ impl HostTable {
 
     /// Takes a complete list of the followed members.
     pub(crate) fn handle_members(&mut self, now: Instant, members: &[MemberHost]) {
+        let (rejected, members): (Vec<_>, Vec<_>) = members.iter().partition(|member| member.is_rejected);
+        self.rejected = rejected.into_iter().map(|member| member.node.clone()).collect();
         let present = BTreeSet::from_iter(members.iter().map(|member| (member.node.clone(), member.life)));
         let before = self.members.take();
         for host in &mut self.hosts {
+            if before.is_none() {
+                host.verdict = Verdict::Unknown;
+            }
             // Every host loses its listing here, and those that are still members get it back below.
             if host.listing == Listing::Listed {
                 host.listing = if before.is_some() { Listing::Departed } else { Listing::Unlisted };
@@ -162,28 +175,37 @@ impl HostTable {
                 host.is_process_gone = (host.is_process_gone || before.contains(process)) && !present.contains(process);
             }
         }
-        for MemberHost { node, life, addr } in members {
+        let mut newcomers = Vec::new();
+        for MemberHost { node, life, addr, .. } in members {
             let host = self.host_at(*addr, node.as_str(), Listing::Listed, LinkState::Down);
             host.listing = Listing::Listed;
             let is_newcomer = before.as_ref().is_none_or(|before| !before.contains(&(node.clone(), *life)));
             // The failed dials of an earlier process must not delay the dial of a new one.
             if is_newcomer {
                 host.backoff.reset();
+                newcomers.push(host.id);
             }
             // A known process stays, because the link may still lead to it. A dial that reaches another one replaces
             // it, and clears `is_process_gone`.
             host.process.get_or_insert_with(|| (node.clone(), *life));
         }
+        self.hosts.iter_mut().for_each(|host| host.judge(Some(&present), &self.rejected));
         self.members = Some(present);
         self.forget_departed();
         self.refresh_subset_and_log(now);
+        for host in &mut self.hosts {
+            if host.link == LinkState::Down && host.is_in_subset && newcomers.contains(&host.id) {
+                self.outputs.push(Output::Dial(host.begin_dial(now)));
+            }
+        }
     }
 
     /// Whether a call on this host would be better off at another: its process has left the members, and another host
     /// can take calls.
     pub(crate) fn should_leave(&self, now: Instant, id: HostId) -> bool {
         let can_take_over = |host: &Host| {
-            host.listing() != Listing::Departed && host.dial_error.is_none() && host.health.admits_call(now)
+            let is_wanted = host.listing() != Listing::Departed && host.verdict == Verdict::Admitted;
+            is_wanted && host.dial_error.is_none() && host.health.admits_call(now)
         };
         self.host(id).is_some_and(|host| host.is_process_gone) && self.hosts.iter().any(can_take_over)
     }
@@ -196,6 +218,7 @@ impl HostTable {
             let mut host = Host::new(HostId(self.hosts_added), name.to_owned(), addr, self.seed);
             host.listing = listing;
             host.link = link;
+            host.verdict = if self.members.is_some() { Verdict::Unknown } else { Verdict::Admitted };
             self.hosts.push(host);
         }
         &mut self.hosts[index]

@@ -1,0 +1,23 @@
+//! What a call asks of its host, which the table takes into account when it chooses one.
+
+use crate::message::Channel;
+
+/// What a call may need of its host's link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// It makes only requests on this channel. A link always has room for them.
+    Requests(Channel),
+    /// It may open a stream to a handler, as each gRPC call does, and so prefers a link that has one free.
+    Stream,
+    /// It opens a stream to observe the cluster, which any member can serve, whether or not it is among those followed.
+    Observation,
+}
+
+impl Need {
+    pub(crate) const fn channel(self) -> Option<Channel> {
+        match self {
+            Self::Requests(channel) => Some(channel),
+            Self::Stream | Self::Observation => None,
+        }
+    }
+}
