@@ -54,13 +54,15 @@ async fn the_filter_follows_the_metadata() {
     follow_members(&client, |member| member.metadata.value("role") == Some("store")).await.unwrap();
     assert_eq!(call(&client, Retry::Always, 0, S).await.unwrap(), "c");
     assert_eq!(reason(&client, "a"), Some(AvoidReason::Unlisted));
-    // With no store left, the configured host is the last resort.
-    for (node, role, used) in [("b", "store", "bc"), ("c", "spare", "b"), ("b", "spare", "a"), ("c", "store", "c")] {
+    for (node, role, used) in [("b", "store", "bc"), ("c", "spare", "b"), ("b", "spare", ""), ("c", "store", "c")] {
         rig.nodes[node].set_metadata(Metadata::new([("role", role)]).unwrap()).await;
         let has_role =
             |member: &MemberInfo| member.node.as_str() == node && member.metadata.value("role") == Some(role);
         rig.wait_until(&["a", "b", "c"], |members| members.iter().any(has_role)).await;
-        assert_eq!(in_use(&client).await, used);
+        match used {
+            "" => assert_eq!(call(&client, Retry::Always, 0, S).await.ok(), None),
+            _ => assert_eq!(in_use(&client).await, used),
+        }
     }
 }
 
@@ -153,21 +155,20 @@ async fn an_idle_client_outlives_its_first_address_and_every_member() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_takes_all_others_for_dead_is_left_when_it_fails_calls() {
+async fn a_minority_that_takes_the_others_for_dead_is_left_when_it_fails_calls() {
     for is_killed in [false, true] {
-        let mut rig = Rig::of("abc").await;
+        let mut rig = Rig::of("abcde").await;
         let client = rig.follower().await;
-        rig.net.partition(&["a"], &["b", "c"]);
-        rig.wait_until(&["a"], |members| members.len() == 1).await;
-        assert_eq!(in_use(&client).await, "a");
-        if is_killed {
-            rig.kill("a")
-        } else {
-            rig.reject_calls("a")
+        rig.net.partition(&["a", "e"], &["b", "c", "d"]);
+        rig.wait_until(&["a"], |members| members.len() == 2).await;
+        assert_eq!(in_use(&client).await, "ae");
+        for node in ["a", "e"] {
+            if is_killed { rig.kill(node) } else { rig.reject_calls(node) }
         }
-        load(&client, 5 * S).await;
+        // The observer may first try the other dead node, for up to five seconds.
+        load(&client, 12 * S).await;
         assert_eq!(["a", "b", "c"].map(|node| reason(&client, node)), [Some(AvoidReason::Departed), None, None]);
-        assert_eq!(in_use(&client).await, "bc");
+        assert_eq!(in_use(&client).await, "bcd");
     }
 }
 
@@ -185,8 +186,9 @@ async fn the_first_address_serves_while_no_advertised_one_can_be_reached() {
 #[tokio::test(start_paused = true)]
 async fn members_that_only_the_client_cannot_reach_delay_no_call() {
     let rig = Rig::of("abc").await;
-    let client = rig.follower().await;
+    let client = rig.client().await;
     rig.net.partition(&["app"], &["b", "c"]);
+    follow_members(&client, |_| true).await.unwrap();
     assert!(load(&client, 12 * S).await < 50 * MS);
     assert_eq!(reason(&client, "b"), Some(AvoidReason::Unreachable));
 }

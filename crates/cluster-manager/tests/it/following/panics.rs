@@ -27,11 +27,11 @@ async fn a_member_at_which_the_filter_panics_is_left_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_configured_hosts_serve_if_the_filter_always_panics() {
+async fn no_host_serves_if_the_filter_always_panics() {
     let rig = Rig::of("ab").await;
     let client = rig.client().await;
     follow_members(&client, |_| panic!("a bug in the filter")).await.unwrap();
-    assert_eq!(in_use(&client).await, "a");
+    assert!(matches!(client.get_connection().await, Err(cluster_manager::pool::ClientError::NoneListed { .. })));
     assert_eq!(reason(&client, "a"), Some(AvoidReason::Unlisted));
 }
 

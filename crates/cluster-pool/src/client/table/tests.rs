@@ -250,17 +250,42 @@ fn an_unreachable_host_gives_its_place_in_the_subset_to_another_and_gets_it_back
 }
 
 #[test]
-fn members_come_before_configured_addresses_and_those_before_departed_ones() {
+fn members_come_before_departed_ones_and_a_process_that_was_never_listed_gets_no_call() {
     let mut rig = Rig::connected(3);
     rig.table.handle_members(rig.now, &[member(1), member(2)]);
     assert_eq!(rig.in_use(), [1, 2]);
     rig.table.handle_members(rig.now, &[member(1)]);
     assert!(rig.table.should_leave(rig.now, HostId(2)) && !rig.table.should_leave(rig.now, HostId(3)));
-    for host in [1, 3, 2] {
+    for host in [1, 2] {
         assert_eq!(rig.in_use(), [host]);
         rig.call(host.into(), CallOutcome::LinkLost);
     }
+    assert_eq!(rig.in_use(), [1]);
     assert!(!rig.table.should_leave(rig.now, HostId(2)), "no host is better");
+}
+
+#[test]
+fn a_rejected_member_is_no_last_resort_even_after_it_has_gone() {
+    let mut rig = Rig::connected(2);
+    rig.table.handle_members(rig.now, &[member(1), member(2)]);
+    rig.call(1, CallOutcome::LinkLost);
+    for list in [&[member(1), member(2).rejected()][..], &[member(1)]] {
+        rig.table.handle_members(rig.now, list);
+        assert_eq!(rig.in_use(), [1]);
+    }
+}
+
+#[test]
+fn a_call_waits_two_seconds_for_a_list_to_name_the_new_process_at_a_listed_address() {
+    let mut rig = Rig::connected(1);
+    rig.table.handle_members(rig.now, &[member(1)]);
+    rig.connect(1, 2);
+    let mut search = rig.table.begin_search(rig.now, None, &[], None);
+    assert_eq!(rig.table.choose(rig.now, &mut search), Choice::Wait { host: None, until: Some(rig.now + 2 * S) });
+    rig.pass(2 * S);
+    assert_eq!(rig.table.choose(rig.now, &mut search), Choice::AllFailed);
+    rig.table.handle_members(rig.now, &[MemberHost::new(member(1).node, Life::new(2, 1), member(1).addr)]);
+    assert_eq!(rig.in_use(), [1]);
 }
 
 #[test]
