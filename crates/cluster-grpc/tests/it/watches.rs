@@ -33,6 +33,8 @@ fn server(net: &TestNet, name: &str) -> Cluster {
     });
     node.router().on_request(ECHO, request_fn(|_, body: Bytes| async move { Ok(body) })).unwrap();
     node.router().on_request(SLOW, slow).unwrap();
+    node.router().open_to_clients(ECHO);
+    node.router().open_to_clients(SLOW);
     node
 }
 

@@ -1,9 +1,10 @@
 //! A server that has only a pool and a router, and a client with the name of one of its members.
 
+use cluster_pool::peer::NotSent;
 use cluster_pool::service::{Inbound, service_handler};
 use cluster_pool::{
-    Channel, CloseCode, ConnectionConfig, ConnectionManager, Context, Message, NotSent, Outcome, Peer, PeerConfig,
-    PoolConfig, Router, message_fn, request_fn,
+    Channel, CloseCode, ConnectionConfig, ConnectionManager, Context, Message, Outcome, Peer, PeerConfig, PoolConfig,
+    Router, message_fn, request_fn,
 };
 use cluster_testkit::links::{TestCluster, Wire};
 use tokio::io::AsyncReadExt;
