@@ -12,7 +12,6 @@ mod links;
 mod log;
 pub(crate) mod metadata_change;
 mod reach;
-mod rejoin_warning;
 pub(crate) mod seal;
 pub(crate) mod standing;
 mod whereabouts;
@@ -44,7 +43,6 @@ pub(crate) use lease_keeper::LeaseKeeper;
 use lifeline_set::{LifelineSet, Report};
 use log::log;
 use reach::Reach;
-pub(crate) use rejoin_warning::RejoinWarning;
 use seal::CertificateSeal;
 use standing::OwnStanding;
 pub(crate) use whereabouts::Whereabouts;
@@ -127,7 +125,6 @@ pub(crate) struct Driver {
     reach: Reach,
     whereabouts: Whereabouts,
     join_progress: JoinProgress,
-    rejoin_warning: RejoinWarning,
     /// The number of dials of seeds whose outcome has not come.
     seed_dials: usize,
     tasks: TaskTracker,
@@ -159,7 +156,6 @@ pub(crate) struct DriverContext {
     pub(crate) is_second_spare: bool,
     pub(crate) whereabouts: Whereabouts,
     pub(crate) join_progress: JoinProgress,
-    pub(crate) rejoin_warning: RejoinWarning,
     pub(crate) name_lost: Arc<SetOnce<SocketAddr>>,
 }
 
@@ -200,7 +196,6 @@ impl Driver {
             reach: Reach::new(own),
             whereabouts: context.whereabouts,
             join_progress: context.join_progress,
-            rejoin_warning: context.rejoin_warning,
             seed_dials: 0,
             tasks: TaskTracker::new(),
             joining: Vec::new(),
@@ -260,7 +255,6 @@ impl Driver {
             self.reach.look_at_own(now, |ip| self.clock.has_address(ip));
             self.leases.follow(now, &mut self.engine);
             self.standing.follow(now, &mut self.engine);
-            self.rejoin_warning.follow(now, &self.engine, &self.whereabouts.absentees);
             self.look_at_lifelines();
             self.report_leave();
             if self.abandoned_until.is_some_and(|until| now >= until || self.finished_leave().is_some()) {

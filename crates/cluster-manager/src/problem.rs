@@ -69,8 +69,6 @@ impl ProblemKind {
     pub const JOINING: Self = Self("joining");
     /// Its seeds have led only to itself.
     pub const ALONE: Self = Self("alone");
-    /// It is alone, and was not told to join the members in its state file.
-    pub const NOT_REJOINING: Self = Self("not_rejoining");
     /// It hears no other member.
     pub const ISOLATED: Self = Self("isolated");
     /// It reaches no majority.

@@ -22,7 +22,7 @@ use tracing::Instrument;
 use crate::config::ClusterConfig;
 use crate::discovery::{Discovery, Searches};
 use crate::driver::standing::OwnStanding;
-use crate::driver::{COMMANDS_MAX, Command, Driver, DriverContext, Ended, JoinProgress, RejoinWarning};
+use crate::driver::{COMMANDS_MAX, Command, Driver, DriverContext, Ended, JoinProgress};
 use crate::error::StartError;
 use crate::joining::address_search::Found;
 use crate::joining::first_join::FirstJoin;
@@ -82,7 +82,7 @@ pub(crate) struct Options {
     pub(crate) revoked: Revoked,
     pub(crate) source: Option<Arc<dyn CredentialsSource>>,
     pub(crate) state: Option<PathBuf>,
-    /// If the node joins by itself: through these, and through the members in its state file.
+    /// The node joins through these, and through the members in its state file. `None` if a simulation joins it.
     pub(crate) seeds: Option<Vec<JoinSeed>>,
     pub(crate) first_join: Arc<FirstJoin>,
     /// The address to advertise, with the bound port, unless the settings name one.
@@ -221,7 +221,6 @@ pub(crate) fn assemble(
     let remembers_members = peer_cache.remembered().iter().any(|member| !member.left);
     let holds = (Arc::clone(&options.first_join), options.router.client_hold());
     let join_progress = JoinProgress::new(holds, base.config.expect, options.discoveries.len(), remembers_members);
-    let joins_by_itself = options.seeds.is_some() || !options.discoveries.is_empty();
     let (whereabouts, watched) = base.begin_joining(&mut engine, options.seeds, &peer_cache);
     let keys_of = |space| base.keys(space, &pool, &seal, &options.first_join);
     let (leading, leases) = base.lease(&mut engine, &mut peer_cache, keys_of(KeySpace::FABRIC));
@@ -251,7 +250,6 @@ pub(crate) fn assemble(
         is_second_spare: base.is_second_spare,
         whereabouts,
         join_progress,
-        rejoin_warning: RejoinWarning::new(base.clock.now(), joins_by_itself),
         name_lost: Arc::clone(&name_lost),
     });
     // Publish this node first, so that its handle finds it among the members.

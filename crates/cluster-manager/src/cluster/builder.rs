@@ -61,6 +61,8 @@ pub struct ClusterBuilder {
     source: Option<Arc<dyn CredentialsSource>>,
     state: Option<PathBuf>,
     seeds: Option<Result<Vec<Seed>, SeedError>>,
+    /// Whether a node without seeds joins through its state file.
+    rejoins: bool,
     /// If the node is to find its address: what to route to, besides the seeds.
     towards: Option<Vec<Seed>>,
     found_ip: Option<Found>,
@@ -157,6 +159,7 @@ impl ClusterBuilder {
             source: None,
             state: None,
             seeds: None,
+            rejoins: true,
             towards: None,
             found_ip: None,
             metadata_error: None,
@@ -353,15 +356,19 @@ impl ClusterBuilder {
         Ok(self.towards.clone().filter(|_| is_open).map(|towards| AddressSearch::new(bound, [seeds, towards].concat())))
     }
 
-    /// Saves the addresses of all members in this file; see [`Cluster::remembered`]. A file that is damaged or belongs
-    /// to another node is set aside and reported.
-    ///
-    /// The node rejoins the saved members only if you also call [`seeds`](Self::seeds). An empty list is enough.
-    /// A node that stays alone for want of that call is ready, and after ten seconds reports
-    /// [a problem](crate::ProblemKind::NOT_REJOINING) and logs a warning.
+    /// Saves the addresses of all members in this file. After a restart, the node joins through them as it does through
+    /// [seeds](Self::seeds). A file that is damaged or belongs to another node is set aside and reported.
     #[must_use]
     pub fn state(mut self, path: impl Into<PathBuf>) -> Self {
         self.state = Some(path.into());
+        self
+    }
+
+    /// For the testkit, whose schedules decide when a node without seeds joins, although every machine has a state file.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn without_rejoining(mut self) -> Self {
+        self.rejoins = false;
         self
     }
 
@@ -391,11 +398,12 @@ impl ClusterBuilder {
             source,
             state,
             seeds,
+            rejoins,
             found_ip,
             metadata_error,
             ..
         } = self;
-        let seeds = seeds.transpose()?;
+        let seeds = seeds.transpose()?.or_else(|| rejoins.then(Vec::new));
         let first_join = Arc::default();
         metadata_error.map_or(Ok(()), Err)?;
         config.check()?;
@@ -427,7 +435,7 @@ impl ClusterBuilder {
         ))
     }
 
-    /// Starts the node: it binds its port and begins to accept members. It is alone until it joins.
+    /// Starts the node: it binds its port and begins to accept members. It does not wait for its join.
     ///
     /// Membership runs on a thread of its own, so that an application that blocks cannot delay acknowledgements. The
     /// links that carry messages run on the runtime in which this is called, next to the code that uses them, which

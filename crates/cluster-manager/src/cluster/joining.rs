@@ -80,12 +80,9 @@ impl Cluster {
         self.join_with(seeds, true).await
     }
 
-    /// The addresses of members when this node last ran, from its [state file](crate::ClusterBuilder::state): worth joining
-    /// through, in addition to the seeds. They include members that had left by then: if every seed is either this node
+    /// The addresses of members when this node last ran, from its [state file](crate::ClusterBuilder::state). The node
+    /// joins through them by itself. They include members that had left by then: if every seed is either this node
     /// itself or one of those, and none answers for ten seconds, this node is the first of its cluster, and ready.
-    ///
-    /// [`ClusterBuilder::seeds`](crate::ClusterBuilder::seeds) joins through them by itself. Prefer it: a join that is
-    /// given these addresses keeps waiting for a member that is forgotten meanwhile.
     #[must_use]
     pub fn remembered(&self) -> Vec<JoinSeed> {
         let others =

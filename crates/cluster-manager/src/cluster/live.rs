@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
+use std::sync::Arc;
 
 use cluster_gossip::MemberTable;
 use cluster_types::{Delivery, Event, Member, NodeId, State};
@@ -12,6 +13,7 @@ use super::member_changes::{MemberChange, MemberChanges};
 use super::seats::{by_place, placement_of};
 use super::{Cluster, Events, MemberInfo};
 use crate::error::PlacementError;
+use crate::joining::first_join::FirstJoin;
 use crate::services::placement::Placement;
 
 /// A change of the live set. A test makes one from [`MemberInfo::new`].
@@ -85,7 +87,8 @@ impl LiveSet {
 }
 
 /// The live members, or some of them, and every change. The first changes report the members that are already there. A
-/// slow reader may miss intermediate steps, but always learns the outcome.
+/// slow reader may miss intermediate steps, but always learns the outcome. A node reports nothing while its first join is
+/// pending.
 ///
 /// A watch does not keep the node alive. Its members have no round-trip times, because these change all the time.
 #[must_use = "nothing happens unless it is read"]
@@ -94,6 +97,8 @@ pub struct Watch {
     changes: Option<MemberChanges>,
     filter: Filter,
     has_failed_members: bool,
+    /// If set, no change is reported while this join is pending, because a reader would find the placement empty.
+    first_join: Option<Arc<FirstJoin>>,
     set: LiveSet,
 }
 
@@ -105,7 +110,7 @@ impl std::fmt::Debug for Watch {
 
 impl Watch {
     fn new(changes: Option<MemberChanges>, filter: Filter) -> Self {
-        Self { changes, filter, has_failed_members: false, set: LiveSet::default() }
+        Self { changes, filter, has_failed_members: false, first_join: None, set: LiveSet::default() }
     }
 
     /// Keeps a failed member until it is forgotten or reaped, as [`Placement::with_failed`] does. Call this before the
@@ -137,6 +142,9 @@ impl Watch {
     /// Safe: no change is lost.
     pub async fn next(&mut self) -> Option<Change> {
         loop {
+            if let Some(first_join) = &self.first_join {
+                first_join.over().await;
+            }
             if let Some(change) = self.set.take_change() {
                 return Some(change);
             }
@@ -196,7 +204,13 @@ impl Cluster {
     /// For a moment, a restarted member has the metadata of its former process. So a filter that reads metadata should
     /// also require [`MemberInfo::metadata_arrived`].
     pub fn watch_where(&self, filter: impl Fn(&MemberInfo) -> bool + Send + Sync + 'static) -> Watch {
-        Watch::new(Some(self.member_changes()), Box::new(filter))
+        let first_join = Some(Arc::clone(&self.0.first_join));
+        Watch { first_join, ..Watch::new(Some(self.member_changes()), Box::new(filter)) }
+    }
+
+    /// A watch that waits for nothing. Observers get the members as this node has them, and decide for themselves.
+    pub(super) fn watch_at_once(&self) -> Watch {
+        Watch::new(Some(self.member_changes()), Box::new(|_| true))
     }
 
     /// A snapshot of the members, then every later event, numbered. A slow subscriber is told how many events it missed
@@ -222,7 +236,8 @@ impl Cluster {
         MemberChanges::new(self.0.registry.clone())
     }
 
-    /// Waits until there are at least `count` live members, including this node. Returns `false` if the node has ended.
+    /// Waits until there are at least `count` live members, including this node, and its first join is not pending.
+    /// Returns `false` if the node has ended.
     ///
     /// # Cancel safety
     /// Safe.
@@ -230,7 +245,8 @@ impl Cluster {
         self.wait_until(|members| members.len() >= count).await
     }
 
-    /// Waits until a condition holds for the live members. Returns `false` if the node has ended.
+    /// Waits until a condition holds for the live members, and this node's first join is not pending. Returns `false` if
+    /// the node has ended.
     ///
     /// # Cancel safety
     /// Safe.
@@ -240,7 +256,13 @@ impl Cluster {
             let mut members = self.members();
             members.retain(|member| member.state.is_live());
             if holds(&members) {
-                return true;
+                if !self.0.first_join.is_pending() {
+                    return true;
+                }
+                if !self.0.first_join.over().await {
+                    return false;
+                }
+                continue;
             }
             // Any event wakes it, because the condition may also read round-trip times or the node.
             let has_ended = tokio::select! {
@@ -263,13 +285,14 @@ impl Cluster {
     /// know the same members agree. A node that other members only tell of owns no key until there is proof of it.
     /// Keep weights small: a lookup takes time in proportion to their sum.
     ///
-    /// A node that has yet to join knows only itself, and so owns every key: wait until it is [`ready`](Self::ready).
+    /// No key has an owner while this node's first join is pending. A node that has nobody to join is a cluster of its own.
     ///
     /// If `weight` checks [`MemberInfo::metadata_arrived`], a member has weight 0 for a moment after its restart.
     /// Otherwise it keeps its keys, by the metadata of its former process.
     #[must_use]
     pub fn placement(&self, weight: impl Fn(&MemberInfo) -> u32) -> Placement {
-        placement_of(by_place(self.members()), weight)
+        let members = if self.0.first_join.is_pending() { Vec::new() } else { self.members() };
+        placement_of(by_place(members), weight)
     }
 
     /// As [`placement`](Self::placement), but a failed member keeps its keys until it is [forgotten](Self::forget) or
@@ -290,7 +313,6 @@ mod tests {
     use cluster_gossip::registry::Statement;
     use cluster_types::{Claim, Facts, Incarnation, Instant, Life, Metadata};
     use futures_util::FutureExt;
-    use std::sync::Arc;
 
     /// A registry that hears of members, and a watch of those whose role is not "spare".
     struct Scene {

@@ -157,7 +157,8 @@ async fn send_updates(
     is_wanted: impl Fn() -> bool,
 ) -> Result<(), HandlerError> {
     // The call must not keep the node alive.
-    let mut watch = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this node is shutting down"))?.watch();
+    let mut watch =
+        Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this node is shutting down"))?.watch_at_once();
     let has_failed_members = context.headers().get(WITH_FAILED_HEADER).is_some();
     if has_failed_members {
         watch = watch.with_failed();

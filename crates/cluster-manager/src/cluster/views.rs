@@ -1,5 +1,6 @@
 //! The membership as a whole: the current view with its id, and its changes in batches.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_gossip::views::{ViewBatcher, ViewChange, ViewId};
@@ -7,6 +8,7 @@ use cluster_pool::any_executor::anywhere;
 
 use super::member_changes::{MemberChange, MemberChanges};
 use super::{Cluster, MemberInfo};
+use crate::joining::first_join::FirstJoin;
 use crate::machine::clock::Clock;
 
 /// The default time for which changes are collected.
@@ -25,7 +27,7 @@ pub struct View {
 }
 
 /// The changes of the view, in batches. The first one has all present members as `joined`. A slow reader gets fewer and
-/// larger batches. This does not keep the node alive.
+/// larger batches. None comes while the node's first join is pending. This does not keep the node alive.
 ///
 /// ```
 /// use cluster_manager::{Cluster, View, ViewChange, ViewChanges, ViewId};
@@ -55,6 +57,7 @@ pub struct ViewChanges {
     changes: MemberChanges,
     batcher: ViewBatcher,
     clock: Clock,
+    first_join: Arc<FirstJoin>,
 }
 
 impl ViewChanges {
@@ -64,6 +67,7 @@ impl ViewChanges {
     /// Safe: no change is lost.
     pub async fn next(&mut self) -> Option<ViewChange> {
         loop {
+            self.first_join.over().await;
             if let Some(change) = self.batcher.poll_change(self.clock.now()) {
                 return Some(change);
             }
@@ -101,6 +105,7 @@ impl Cluster {
     /// As [`view_changes`](Self::view_changes), collected for `window`.
     pub fn view_changes_within(&self, window: Duration) -> ViewChanges {
         let batcher = ViewBatcher::new(window, self.0.config.swim.budget.period() * 2);
-        ViewChanges { changes: self.member_changes(), batcher, clock: self.0.clock.clone() }
+        let (clock, first_join) = (self.0.clock.clone(), Arc::clone(&self.0.first_join));
+        ViewChanges { changes: self.member_changes(), batcher, clock, first_join }
     }
 }

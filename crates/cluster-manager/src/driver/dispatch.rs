@@ -50,6 +50,7 @@ impl Driver {
     /// Carries out all outputs of the engine.
     pub(crate) fn dispatch(&mut self) {
         self.join_progress.note_isolation(&self.engine);
+        let mut ended_joins = Vec::new();
         while let Some(output) = self.engine.poll_output() {
             let now = self.clock.now();
             match output {
@@ -103,16 +104,12 @@ impl Driver {
                 }),
                 Output::FindRival { addr } => self.spawn_visit(addr),
                 Output::PortProbe { node, life, addr } => self.spawn_port_probe(node, life, addr),
-                // The caller may have gone away.
                 Output::RoundFailed(report) => {
-                    for (_, joining) in self.joining.extract_if(.., |(retries, _)| !*retries) {
-                        let _ = joining.send(report.clone());
-                    }
+                    let tried_once = self.joining.extract_if(.., |(retries, _)| !*retries);
+                    ended_joins.extend(tried_once.map(|(_, caller)| (caller, report.clone())));
                 }
                 Output::JoinDone(report) => {
-                    for (_, joining) in self.joining.drain(..) {
-                        let _ = joining.send(report.clone());
-                    }
+                    ended_joins.extend(self.joining.drain(..).map(|(_, caller)| (caller, report.clone())));
                 }
                 Output::NameLost { addr } => {
                     // Callers that wait for a join learn that there will be none.
@@ -126,6 +123,11 @@ impl Driver {
             }
         }
         self.join_progress.follow(&self.engine, [&self.keys, self.leases.announcements()]);
+        // Only now, so that a caller on another thread does not find its join still pending.
+        for (caller, report) in ended_joins {
+            // The caller may have gone away.
+            let _ = caller.send(report);
+        }
     }
 }
 

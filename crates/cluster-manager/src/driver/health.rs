@@ -22,7 +22,6 @@ impl Driver {
             without_lifeline,
             detours,
             remembers_others: !self.whereabouts.absentees.places().is_empty(),
-            is_not_rejoining: self.rejoin_warning.applies(self.clock.now(), &self.engine, &self.whereabouts.absentees),
             address_gone: self.reach.own_gone(),
             not_reached: self.reach.not_reached(),
             unreached_by: self.reach.unreached_by(),

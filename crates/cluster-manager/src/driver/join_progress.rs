@@ -75,3 +75,9 @@ impl JoinProgress {
         }
     }
 }
+
+impl Drop for JoinProgress {
+    fn drop(&mut self) {
+        self.first_join.note_loop_ended();
+    }
+}

@@ -48,14 +48,6 @@ impl Engine {
         !self.has_joined && self.awaits_seeds()
     }
 
-    /// Whether this node has met no other, and has no seed to try or wait for.
-    pub(crate) fn has_nowhere_to_join(&self) -> bool {
-        !self.has_joined
-            && self.joined_through.is_empty()
-            && !self.awaits_seeds()
-            && self.swim.leave_progress().is_none()
-    }
-
     /// Whether this node cannot speak for the other members, because it is or was cut off.
     pub(crate) fn is_out_of_touch(&self) -> bool {
         !self.swim.config().go_on_alone && self.swim.is_out_of_touch(self.last_turn)

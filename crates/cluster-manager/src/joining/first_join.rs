@@ -22,6 +22,7 @@ pub(crate) struct FirstJoin {
     /// Notified when either of the two above has changed.
     changed: Notify,
     calls_released: CancellationToken,
+    loop_ended: CancellationToken,
 }
 
 impl FirstJoin {
@@ -37,6 +38,23 @@ impl FirstJoin {
             self.changed.notify_waiters();
         }
         is_change
+    }
+
+    /// Waits until no first join is pending. Returns `false` if the node has ended before that. Cancel safe.
+    pub(crate) async fn over(&self) -> bool {
+        loop {
+            let changed = self.changed.notified();
+            if !self.is_pending() {
+                return true;
+            }
+            if self.loop_ended.run_until_cancelled(changed).await.is_none() {
+                return false;
+            }
+        }
+    }
+
+    pub(crate) fn note_loop_ended(&self) {
+        self.loop_ended.cancel();
     }
 
     pub(crate) fn contact_epoch(&self) -> Option<u64> {

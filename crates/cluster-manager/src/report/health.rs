@@ -21,7 +21,6 @@ use crate::services::keys::KeyStatus;
 use crate::services::shards::{ShardGroup, ShardStats};
 pub use discovery::DiscoveryStatus;
 pub(crate) use discovery::{NameFailure, SERVER_SILENT};
-pub(crate) use problems::NOT_REJOINING;
 pub use quorum::Quorum;
 
 /// A node's health. Its `Display` is one line, followed by one for each problem.
@@ -103,8 +102,6 @@ pub struct Health {
     pub(crate) other_source: Option<(IpAddr, IpAddr)>,
     /// Whether its state file names members that it has not heard of since its start.
     pub remembers_others: bool,
-    /// Whether it is alone, and nothing looks for those members.
-    pub(crate) is_not_rejoining: bool,
     /// A seed that seems to be this node itself but may stand for others, while this node has met none.
     pub only_itself_at: Option<String>,
     /// The new name of a state file that could not be read: the members listed in it are unknown to this node.

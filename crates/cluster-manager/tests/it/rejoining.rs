@@ -1,50 +1,14 @@
-//! A node that remembers members, and was not told to join them, says so.
+//! A node with a state file rejoins the members in it, and places no key before it knows its cluster.
 
-use std::io::Write;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_manager::{Cluster, ClusterBuilder};
+use cluster_manager::{Cluster, ClusterBuilder, FixedDiscovery, JoinSeed};
 use cluster_testkit::TestNet;
-use tokio::time::sleep;
-use tracing::subscriber::DefaultGuard;
+use tokio::time::{sleep, timeout};
 
 const S: Duration = Duration::from_secs(1);
-const KIND: &str = "not_rejoining";
 
-/// The warnings of this thread, on which all nodes of a `TestNet` run.
-#[derive(Debug, Clone, Default)]
-struct Warnings(Arc<Mutex<Vec<u8>>>);
-
-impl Write for Warnings {
-    fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().write(line)
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Warnings {
-    fn collect() -> (Self, DefaultGuard) {
-        let warnings = Self::default();
-        let writer = warnings.clone();
-        let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
-        (warnings, tracing::subscriber::set_default(subscriber.with_writer(move || writer.clone()).finish()))
-    }
-
-    /// How many name the call that rejoins.
-    fn count(&self) -> usize {
-        String::from_utf8_lossy(&self.0.lock().unwrap()).matches("`ClusterBuilder::seeds`").count()
-    }
-}
-
-async fn is_reported(node: &Cluster) -> bool {
-    node.health().await.diagnose().iter().any(|problem| problem.kind.as_str() == KIND)
-}
-
-/// `a` runs, and has forgotten `b`, whose state file names `a`.
+/// `a` runs, and has forgotten `b`, whose state file names `a`. So only `b` can bring them together.
 async fn forgotten() -> (TestNet, Cluster) {
     let net = TestNet::new();
     let [a, b] = ["a", "b"].map(|name| net.start(name, |node| node.seeds(["a"]).state("state")).unwrap());
@@ -57,72 +21,98 @@ async fn forgotten() -> (TestNet, Cluster) {
     (net, a)
 }
 
-fn restart(net: &TestNet, build: fn(ClusterBuilder) -> ClusterBuilder) -> Cluster {
+fn restart(net: &TestNet, build: impl FnOnce(ClusterBuilder) -> ClusterBuilder) -> Cluster {
     net.start("b", |node| build(node.state("state"))).unwrap()
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_node_with_a_state_file_and_no_seeds_says_that_it_does_not_rejoin() {
-    let (warnings, _collecting) = Warnings::collect();
-    let (net, a) = forgotten().await;
-    let b = restart(&net, |node| node);
-    sleep(5 * S).await;
-    assert_eq!((is_reported(&b).await, warnings.count()), (false, 0), "its program may still call `join`");
-    sleep(7 * S).await;
-    assert_eq!(warnings.count(), 1, "logged although nobody has asked for the health");
-    sleep(60 * S).await;
-    assert_eq!((is_reported(&b).await, warnings.count()), (true, 1));
-    let health = b.health().await;
-    assert!(health.is_ready() && health.to_string().contains("`ClusterBuilder::seeds`"), "{health}");
+fn nobody() -> JoinSeed {
+    "10.9.9.9:7946".parse().unwrap()
+}
 
-    b.join(b.remembered()).await.unwrap();
-    assert_eq!((is_reported(&b).await, a.live_members().len()), (false, 2));
+fn places(node: &Cluster) -> usize {
+    node.placement(|_| 1).len()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_whose_only_join_has_failed_says_so_until_the_members_are_forgotten() {
-    let (_warnings, _collecting) = Warnings::collect();
-    let (net, a) = forgotten().await;
-    let b = restart(&net, |node| node);
-    b.join(["10.9.9.9:7946"]).await.unwrap_err();
-    sleep(15 * S).await;
-    assert!(is_reported(&b).await);
-    b.forget(a.node()).await.unwrap();
-    assert!(!is_reported(&b).await);
+async fn a_state_file_is_enough_to_rejoin() {
+    let builds: [fn(ClusterBuilder) -> ClusterBuilder; 3] =
+        [|node| node, |node| node.seeds([nobody()]), |node| node.discover(FixedDiscovery::new([nobody()]))];
+    for build in builds {
+        let (net, _a) = forgotten().await;
+        let b = restart(&net, build);
+        timeout(5 * S, b.ready()).await.unwrap().unwrap();
+        assert_eq!(b.live_members().len(), 2);
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_empty_list_of_seeds_rejoins_and_does_not_warn_while_it_tries() {
-    let (warnings, _collecting) = Warnings::collect();
+async fn a_node_goes_on_looking_for_its_members_after_a_join_of_its_program_has_failed() {
     let (net, a) = forgotten().await;
     net.partition(&["a"], &["b"]);
-    let b = restart(&net, |node| node.seeds(Vec::<String>::new()).configure(|config| config.expect = Some(1)));
+    let b = restart(&net, |node| node);
+    b.join([nobody()]).await.unwrap_err();
     sleep(30 * S).await;
-    assert_eq!((is_reported(&b).await, warnings.count()), (false, 0));
+    let health = b.health().await;
+    assert!(!health.is_ready() && health.to_string().contains("the members in its state file"), "{health}");
     net.heal();
-    sleep(10 * S).await;
+    timeout(30 * S, b.ready()).await.unwrap().unwrap();
     assert_eq!(a.live_members().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_new_or_the_last_or_found_by_the_others_does_not_warn() {
-    let (warnings, _collecting) = Warnings::collect();
-    let net = TestNet::new();
-    let start = |name, seed| net.start(name, |node| node.seeds([seed]).state("state")).unwrap();
-    let (last, left) = (start("last", "last"), start("left", "last"));
-    let (_finder, found) = (start("finder", "finder"), start("found", "finder"));
-    sleep(3 * S).await;
-    left.shutdown(S).await;
-    last.shutdown(S).await;
-    net.kill("found");
-    drop(found);
-    sleep(S).await;
-
-    let nodes = ["new", "last", "found"].map(|name| net.start(name, |node| node.state("state")).unwrap());
-    assert_eq!(nodes.each_ref().map(|node| node.remembered().len()), [0, 1, 1]);
-    sleep(30 * S).await;
-    for node in &nodes {
-        assert!(!is_reported(node).await, "{}", node.node());
+async fn a_node_stops_waiting_for_members_that_are_forgotten_or_not_expected() {
+    for is_expected in [true, false] {
+        let (net, a) = forgotten().await;
+        net.partition(&["a"], &["b"]);
+        let b = restart(&net, |node| node.configure(|config| config.expect = (!is_expected).then_some(1)));
+        if is_expected {
+            b.forget(a.node()).await.unwrap();
+        }
+        timeout(30 * S, b.ready()).await.unwrap().unwrap();
+        assert_eq!(places(&b), 1);
     }
-    assert_eq!(warnings.count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nobody_owns_a_key_while_the_first_join_is_pending() {
+    let builds: [fn(ClusterBuilder) -> ClusterBuilder; 2] =
+        [|node| node.seeds(["a"]), |node| node.configure(|config| config.expect = Some(2)).seeds(["a"])];
+    for build in builds {
+        let net = TestNet::new();
+        let a = net.start("a", |node| node).unwrap();
+        assert_eq!(places(&a), 1, "it has nobody to join");
+        let b = net.start("b", build).unwrap();
+        assert_eq!(b.placement(|_| 1).owner("key"), None);
+        timeout(5 * S, b.ready()).await.unwrap().unwrap();
+        assert_eq!(places(&b), 2);
+    }
+    let (net, _a) = forgotten().await;
+    assert_eq!(places(&restart(&net, |node| node)), 0, "it joins through its state file");
+}
+
+/// A program that places keys when it is told of members must not be left with the empty placement.
+#[tokio::test(start_paused = true)]
+async fn keys_have_owners_once_a_wait_for_members_is_over() {
+    let net = TestNet::new();
+    let _a = net.start("a", |node| node).unwrap();
+    let [b, c, d] = ["b", "c", "d"].map(|name| net.start(name, |node| node.seeds(["a"])).unwrap());
+    let alone = net.start("alone", |node| node.seeds(["alone"])).unwrap();
+    let waits = async {
+        tokio::join!(
+            async { (b.wait_for(2).await, places(&b) >= 2) },
+            async { (c.watch().next().await.is_some(), places(&c) >= 2) },
+            async { (d.view_changes_within(Duration::ZERO).next().await.is_some(), places(&d) >= 2) },
+            async { (alone.watch().next().await.is_some(), places(&alone) == 1) },
+        )
+    };
+    assert_eq!(<[_; 4]>::from(timeout(30 * S, waits).await.unwrap()), [(true, true); 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waits_for_members_end_with_a_node_that_has_never_joined() {
+    let net = TestNet::new();
+    let b = net.start("b", |node| node.seeds([nobody()])).unwrap();
+    let mut watch = b.watch();
+    let waits = async { tokio::join!(b.wait_for(2), async { while watch.next().await.is_some() {} }, b.shutdown(S)) };
+    assert!(!timeout(30 * S, waits).await.unwrap().0);
 }

@@ -139,7 +139,7 @@ impl Machine {
             storage: Arc::new(self.disk.clone()),
             seed: self.seed.draw(0),
         };
-        let cluster = builder.start_on(host)?;
+        let cluster = builder.without_rejoining().start_on(host)?;
         self.lives.lock().push(cluster.life());
         let subscriber = self.observe(&cluster);
         let starts = &self.witness.starts;

@@ -34,10 +34,6 @@ const MAY_BE_CACHED: &str = "if the name is new, that answer may be cached, ofte
 
 const AND_ITS_ADDRESS: &str = "and its address in /etc/resolv.conf";
 
-/// The same words go to the log.
-pub(crate) const NOT_REJOINING: &str = "this node is alone, and does not look for the members in its state file: call \
-    `ClusterBuilder::seeds` at its start, even with an empty list, or forget the members that will not return";
-
 impl Health {
     /// What keeps it from being live or ready, and other problems worth a look; empty if all is well.
     #[must_use]
@@ -97,7 +93,6 @@ impl Health {
             self.only_itself_at.as_ref().filter(|_| !self.joining).map(|seed| {
                 Kind::ALONE.with(format!("this node is alone, and its seed {seed} has led to no other: it keeps polling the seed; if there are others, check the seed and the address that this node advertises; if not, set `expect` to 1"))
             }),
-            self.is_not_rejoining.then(|| Kind::NOT_REJOINING.with(NOT_REJOINING)),
             self.partition_problem(),
             self.state_set_aside.as_ref().filter(|_| self.live_others == 0).map(|kept| {
                 let kept = kept.display();
