@@ -40,6 +40,12 @@ impl Change {
 
 type Filter = Box<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
 
+/// Until its own metadata arrives, a restarted member has that of its former process. That of a member that has failed
+/// may never arrive, so it counts with what is known, as it does in a placement.
+fn by_own_metadata(filter: impl Fn(&MemberInfo) -> bool + Send + Sync + 'static) -> Filter {
+    Box::new(move |member| (member.metadata_arrived || member.state == State::Failed) && filter(member))
+}
+
 /// The members that are there, and the changes not yet delivered.
 #[derive(Debug, Default)]
 pub(crate) struct LiveSet {
@@ -88,7 +94,7 @@ impl LiveSet {
 
 /// The live members, or some of them, and every change. The first changes report the members that are already there. A
 /// slow reader may miss intermediate steps, but always learns the outcome. A node reports nothing while its first join is
-/// pending.
+/// pending, and a member comes up only once the metadata of its present process has arrived.
 ///
 /// A watch does not keep the node alive. Its members have no round-trip times, because these change all the time.
 #[must_use = "nothing happens unless it is read"]
@@ -200,12 +206,9 @@ impl Cluster {
 
     /// As [`watch`](Self::watch), for the members that match `filter`, for example by their metadata. A member that
     /// begins to match comes up; one that no longer matches goes down.
-    ///
-    /// For a moment, a restarted member has the metadata of its former process. So a filter that reads metadata should
-    /// also require [`MemberInfo::metadata_arrived`].
     pub fn watch_where(&self, filter: impl Fn(&MemberInfo) -> bool + Send + Sync + 'static) -> Watch {
         let first_join = Some(Arc::clone(&self.0.first_join));
-        Watch { first_join, ..Watch::new(Some(self.member_changes()), Box::new(filter)) }
+        Watch { first_join, ..Watch::new(Some(self.member_changes()), by_own_metadata(filter)) }
     }
 
     /// A watch that waits for nothing. Observers get the members as this node has them, and decide for themselves.
@@ -287,8 +290,7 @@ impl Cluster {
     ///
     /// No key has an owner while this node's first join is pending. A node that has nobody to join is a cluster of its own.
     ///
-    /// If `weight` checks [`MemberInfo::metadata_arrived`], a member has weight 0 for a moment after its restart.
-    /// Otherwise it keeps its keys, by the metadata of its former process.
+    /// A restarted member keeps its keys, by the metadata of its former process, until its own has arrived.
     #[must_use]
     pub fn placement(&self, weight: impl Fn(&MemberInfo) -> u32) -> Placement {
         let members = if self.0.first_join.is_pending() { Vec::new() } else { self.members() };
@@ -324,7 +326,7 @@ mod tests {
     impl Scene {
         fn new() -> Self {
             let registry = SharedNodeRegistry::new("me".parse().unwrap());
-            let filter = Box::new(|member: &MemberInfo| member.metadata.value("role") != Some("spare"));
+            let filter = by_own_metadata(|member| member.metadata.value("role") != Some("spare"));
             let watch = Watch::new(Some(MemberChanges::new(registry.clone())), filter);
             Self { registry, heard: 0, watch }
         }
@@ -394,17 +396,18 @@ mod tests {
 
     /// Metadata arrives later, and may be the same as before.
     #[test]
-    fn a_watcher_gets_an_update_when_metadata_arrives() {
-        let mut scene = Scene::new();
-        scene.hear("a", 1, State::Alive, "store");
-        assert_eq!(scene.changes(), "a up");
-        let back = scene.claim("a", 2, State::Alive);
-        scene.registry.apply(Instant::ORIGIN, Statement::about(back, Instant::ORIGIN, None));
-        assert_eq!(scene.changes(), "a down, a up", "another process");
-        assert!(scene.watch.members().all(|member| !member.metadata_arrived));
-        scene.hear("a", 2, State::Alive, "store");
-        assert_eq!(scene.changes(), "a updated");
-        assert!(scene.watch.members().all(|member| member.metadata_arrived));
+    fn a_restarted_member_comes_up_when_its_metadata_arrives_and_matches() {
+        for (role, then) in [("store", "a up"), ("cache", "a up"), ("spare", "")] {
+            let mut scene = Scene::new();
+            scene.hear("a", 1, State::Alive, "store");
+            assert_eq!(scene.changes(), "a up");
+            let back = scene.claim("a", 2, State::Alive);
+            scene.registry.apply(Instant::ORIGIN, Statement::about(back, Instant::ORIGIN, None));
+            assert_eq!(scene.changes(), "a down", "another process");
+            scene.hear("a", 2, State::Alive, role);
+            assert_eq!(scene.changes(), then, "{role}");
+            assert!(scene.watch.members().all(|member| member.metadata.value("role") == Some(role)));
+        }
     }
 
     /// Even if so much happens that events are lost, the outcome is reported.

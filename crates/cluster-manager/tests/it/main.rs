@@ -39,6 +39,7 @@ mod refused;
 mod rejoining;
 mod released;
 mod restarts;
+mod roles;
 mod simulated_keys;
 mod small_clusters;
 mod stack;
