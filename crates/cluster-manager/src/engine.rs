@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use cluster_gossip::{BroadcastError, ForgetError, Output as SwimOutput, Swim, SwimConfig};
 use cluster_pool::DialTarget;
-use cluster_types::{Claim, ClusterName, EventKind, Instant, JoinFailure, Metadata, NodeId, Seed};
+use cluster_types::{Claim, ClusterName, EventKind, Features, Instant, JoinFailure, Metadata, NodeId, Seed};
 
 pub use leases::{LEASES, LeaseSetup};
 pub use output::{DialFailure, Output};
@@ -76,6 +76,8 @@ pub struct Engine {
     swim: Swim,
     links: LinkPlan,
     features: FeatureWatch,
+    /// Whether the driver knows of others to find that the engine does not: by `expect`, or by a discovery.
+    expects_others: bool,
     leases: Leases,
     join: Option<Join>,
     /// The seeds of the last join: where this node looks when it has lost all others.
@@ -136,6 +138,7 @@ impl Engine {
             swim,
             links,
             features,
+            expects_others: false,
             join: None,
             joined_through: Vec::new(),
             seeds_to_dial: SeedDials::new(),
@@ -203,6 +206,7 @@ impl Engine {
             stats: swim.stats(),
             muted: swim.muted().cloned().collect(),
             places_left_out: self.places_left_out,
+            feature_blocks: if self.is_settled() { self.features.blocks() } else { Vec::new() },
             ..Health::default()
         }
         .with_roster_problems(self.leases.problems(self.last_turn, swim))
@@ -340,6 +344,23 @@ impl Engine {
         self.drain_swim(now);
     }
 
+    /// A member of the state file keeps off the features that it did not support, until it is heard of.
+    pub(crate) fn remember_features(&mut self, node: &NodeId, supported: Features) {
+        self.features.remember(node, supported);
+    }
+
+    /// Sets what else keeps features off: others that the node has yet to find, and the members still in its state file.
+    pub(crate) fn hold_features(&mut self, expects_others: bool, is_remembered: impl Fn(&NodeId) -> bool) {
+        self.expects_others = expects_others;
+        self.features.retain_remembered(is_remembered);
+    }
+
+    /// Whether this node is neither looking for its cluster nor leaving it.
+    fn is_settled(&self) -> bool {
+        let is_looking = self.is_joining() || (self.expects_others && !self.swim.has_whole_view());
+        !is_looking && self.swim.leave_progress().is_none()
+    }
+
     /// Ends the handling of an input: converts the core's outputs and updates the link plan.
     fn drain_swim(&mut self, now: Instant) {
         while let Some(output) = self.swim.poll_output() {
@@ -347,7 +368,8 @@ impl Engine {
                 SwimOutput::Datagram { to, bytes } => Output::Datagram { to, bytes },
                 SwimOutput::Request { to, token, kind, body } => Output::Request { to, token, kind, body },
                 SwimOutput::Publish(statement) => {
-                    self.features.note_member(&statement.member);
+                    // A feature goes off before the member that lacks it is listed.
+                    self.outputs.extend(self.features.note_member(&statement.member).into_iter().map(Output::Event));
                     self.leases.note_statement(now, &statement);
                     // A member's address, and whether it is lost, decide which members to dial.
                     if self.swim.is_neighbour(statement.member.node()) || self.leases.is_peer(statement.member.node()) {
@@ -398,7 +420,7 @@ impl Engine {
         self.has_joined |= self.swim.live_others() > 0;
         self.most_seen = self.most_seen.max(self.swim.live_others() + 1);
         self.step_join(now);
-        let settled = !self.is_joining() && self.swim.leave_progress().is_none();
+        let settled = self.is_settled();
         self.outputs.extend(self.features.step(now, settled).into_iter().map(Output::Event));
         self.step_links(now);
     }

@@ -163,6 +163,8 @@ impl ProblemKind {
     pub const KEYS_NO_ROOM: Self = Self("keys_no_room");
     /// Some members' keys cannot be verified.
     pub const KEYS_UNVERIFIED: Self = Self("keys_unverified");
+    /// A member that is missing keeps a feature off.
+    pub const FEATURE_BLOCKED: Self = Self("feature_blocked");
     /// Messages or requests make no progress.
     pub const CHANNEL_STALLED: Self = Self("channel_stalled");
     /// A client has called a handler that is only for members.

@@ -175,13 +175,13 @@ pub enum EventKind {
         /// What this means for this node, as text.
         reason: String,
     },
-    /// Every live member supports a feature that this node supports, so it may be used. Reported again only after a
-    /// `FeatureOff`.
+    /// Every member that has not left supports a feature that this node supports, so it may be used. Reported again only
+    /// after a `FeatureOff`.
     FeatureOn {
         /// Which feature.
         feature: Feature,
     },
-    /// A live member does not support a feature that was on, so it must not be used any more.
+    /// A member does not support a feature that was on, so it must not be used any more.
     FeatureOff {
         /// Which feature.
         feature: Feature,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_types::{EventKind, Features, Member, NodeId, State};
+use cluster_types::{EventKind, Features, Member, NodeId};
 
 /// A persistent map: while a reader holds a snapshot, a change copies one path of the tree, and not all members.
 type ByName<T> = immutable_chunkmap::map::Map<NodeId, T, 16>;
@@ -20,19 +20,10 @@ pub(super) struct Table {
 }
 
 impl MemberTable {
-    /// The features that are safe to use: every live member supports them, and so does this node.
+    /// The features that are safe to use: this node supports them, and so does every member that has not left.
     #[must_use]
     pub fn features_on(&self) -> Features {
         self.0.features_on
-    }
-
-    /// Those of the [features that are on](Self::features_on) which the failed members support too, as far as they are
-    /// [proven](Member::is_proven).
-    #[must_use]
-    pub fn features_on_with_failed(&self) -> Features {
-        // A member that has come back counts too, because it is listed a moment before its feature goes off.
-        let counted = self.iter().filter(|member| member.is_proven && member.state() != State::Left);
-        counted.fold(self.0.features_on, |on, member| on.without(on.without(member.claim.facts.features())))
     }
 
     /// Events that change no member may still switch a feature on or off.

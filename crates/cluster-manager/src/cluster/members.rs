@@ -111,24 +111,17 @@ impl Cluster {
         self.0.registry.snapshot().member(node).map(|member| self.info(member))
     }
 
-    /// The features that may be used: those that this node [supports](crate::ClusterBuilder::features) and that every live
+    /// The features that may be used: those that this node [supports](crate::ClusterBuilder::features) and that every
     /// member has supported for one failure timeout. The event `feature_on` announces each one once;
     /// `feature_off` withdraws it when a member appears that does not support it. Each node decides for itself, within
     /// about a second of the others.
+    ///
+    /// A member that has failed may only be cut off, so it counts until it is [forgotten](Self::forget) or reaped. So does
+    /// one that this node knows only from its [state file](crate::ClusterBuilder::state). If such a member keeps a feature
+    /// off, [health](crate::ProblemKind::FEATURE_BLOCKED) names it.
     #[must_use]
     pub fn features_on(&self) -> Features {
         self.0.registry.snapshot().features_on()
-    }
-
-    /// As [`features_on`](Self::features_on), but a failed member that lacks a feature keeps it off too, until that member
-    /// is [forgotten](Self::forget) or reaped. It may only be cut off, and later get what was written meanwhile. A member
-    /// that is not [proven](MemberInfo::is_proven) does not count. No feature is on while
-    /// [`placement_with_failed`](Self::placement_with_failed) fails.
-    ///
-    /// No event announces these features, so call this wherever you decide.
-    #[must_use]
-    pub fn features_on_with_failed(&self) -> Features {
-        self.all_members().map_or(Features::NONE, |members| members.features_on_with_failed())
     }
 
     /// The members, unless this node knows that it lacks some.

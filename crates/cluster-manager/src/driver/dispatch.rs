@@ -123,6 +123,7 @@ impl Driver {
             }
         }
         self.join_progress.follow(&self.engine, [&self.keys, self.leases.announcements()]);
+        self.engine.hold_features(self.join_progress.is_pending(), |node| self.whereabouts.absentees.has(node));
         // Only now, so that a caller on another thread does not find its join still pending.
         for (caller, report) in ended_joins {
             // The caller may have gone away.

@@ -31,6 +31,10 @@ impl JoinProgress {
         Self { first_join, clients, expect, remembers_members, untried, unanswered, is_done: false }
     }
 
+    pub(super) fn is_pending(&self) -> bool {
+        self.first_join.is_pending()
+    }
+
     /// A discovery that had no answer before has ended a query.
     pub(super) fn note_query(&mut self, is_first: bool, is_answered: bool) {
         self.untried -= usize::from(is_first);

@@ -1,9 +1,9 @@
 //! Decides which features may be used: those of this node's own features that every member supports, also those
-//! that are away.
+//! that are away, have failed or are known only from the state file.
 //!
 //! During an upgrade, a cluster contains nodes of two versions. A feature is turned on when the last member without it
-//! has left, failed or come back with it, and nothing has changed about that for the length of the failure timeout: a
-//! node that restarts is gone for a moment, and a newcomer does not know all members yet.
+//! has left, is forgotten or has come back with it, and nothing has changed about that for the length of the failure
+//! timeout: a node that restarts is gone for a moment, and a newcomer does not know all members yet.
 //!
 //! It is turned off at once when a member without it appears. Each member decides from its own view, and the views
 //! differ at any moment: there is no vote, so no feature is on "for good" for all. An application must not start
@@ -14,9 +14,10 @@ use std::time::Duration;
 
 use cluster_gossip::keys::KEYS;
 use cluster_gossip::seal::PROOFS;
-use cluster_types::{EventKind, Facts, Feature, Features, Instant, Member, NodeId};
+use cluster_types::{EventKind, Facts, Feature, Features, Instant, Member, NodeId, State};
 
 use super::leases::LEASES;
+use crate::report::health::FeatureBlock;
 use crate::services::keys::ANNOUNCEMENTS;
 
 /// The features of a node as the application sees them. [`PROOFS`] is not among them: if it went off when a member
@@ -32,11 +33,27 @@ pub(super) struct FeatureWatch {
     own: Features,
     /// How long all members must have supported a feature before it is on.
     hold: Duration,
-    /// Members that keep their place and lack features of this node, and which ones. Empty except during an upgrade.
-    lacking: BTreeMap<NodeId, Features>,
+    /// Members that have not left and lack features of this node. Empty except during an upgrade.
+    lacking: BTreeMap<NodeId, Lack>,
     on: Features,
     /// Features that all members support but that are not on yet, with the time when they will be. At most 64.
     due: BTreeMap<Feature, Instant>,
+}
+
+/// What one member lacks.
+#[derive(Debug)]
+struct Lack {
+    features: Features,
+    /// `None` if the member is known only from the state file.
+    state: Option<State>,
+    is_logged: bool,
+}
+
+impl Lack {
+    /// Whether an upgrade of the running nodes will not end it.
+    fn is_stuck(&self) -> bool {
+        !self.state.is_some_and(State::keeps_its_place)
+    }
 }
 
 impl FeatureWatch {
@@ -44,14 +61,41 @@ impl FeatureWatch {
         Self { own, hold, lacking: BTreeMap::new(), on: Features::NONE, due: BTreeMap::new() }
     }
 
-    /// Takes over the present claim of a member.
-    pub(super) fn note_member(&mut self, member: &Member) {
-        let lacks = self.own.without(member.claim.facts.features());
-        if member.state().keeps_its_place() && !lacks.is_empty() {
-            self.lacking.insert(member.node().clone(), lacks);
-        } else {
-            self.forget(member.node());
+    /// Takes over the present claim of a member, and returns the features that this turns off.
+    ///
+    /// A failed member counts even if it is not proven: the proof of a real one can take longer than the hold.
+    pub(super) fn note_member(&mut self, member: &Member) -> Vec<EventKind> {
+        let (node, state) = (member.node(), member.state());
+        let features = self.own.without(member.claim.facts.features());
+        if state == State::Left || features.is_empty() {
+            self.forget(node);
+            return Vec::new();
         }
+        let is_logged = self.lacking.get(node).is_some_and(|lack| lack.is_logged && lack.state == Some(state));
+        self.lacking.insert(node.clone(), Lack { features, state: Some(state), is_logged });
+        let lost = self.on.iter().filter(|feature| features.has(*feature));
+        let events = lost.map(|feature| EventKind::FeatureOff { feature, node: node.clone() }).collect();
+        self.on = self.on.without(features);
+        events
+    }
+
+    /// Takes over a member of the state file. Call it at the start, when no feature is on.
+    pub(super) fn remember(&mut self, node: &NodeId, supported: Features) {
+        let features = self.own.without(supported);
+        if !features.is_empty() {
+            self.lacking.entry(node.clone()).or_insert(Lack { features, state: None, is_logged: false });
+        }
+    }
+
+    /// Drops the members that were known only from the state file, and are no longer in it.
+    pub(super) fn retain_remembered(&mut self, is_remembered: impl Fn(&NodeId) -> bool) {
+        self.lacking.retain(|node, lack| lack.state.is_some() || is_remembered(node));
+    }
+
+    /// The members that keep features off, and are not running as far as this node knows.
+    pub(super) fn blocks(&self) -> Vec<FeatureBlock> {
+        let stuck = self.lacking.iter().filter(|(_, lack)| lack.is_stuck());
+        stuck.map(|(node, lack)| FeatureBlock { node: node.clone(), features: lack.features }).collect()
     }
 
     pub(super) fn forget(&mut self, node: &NodeId) {
@@ -63,16 +107,18 @@ impl FeatureWatch {
         self.due.values().min().copied().unwrap_or(Instant::END)
     }
 
-    /// Returns the features turned on or off now. A node that is not `settled`, because it is joining or leaving, turns
+    /// Returns the features turned on now. A node that is not `settled`, because it is joining or leaving, turns
     /// nothing on.
     pub(super) fn step(&mut self, now: Instant, settled: bool) -> Vec<EventKind> {
         if self.own.is_empty() {
             return Vec::new();
         }
-        let lacked = self.lacking.values().fold(Features::NONE, |all, lacks| all.union(*lacks));
-        let mut events: Vec<EventKind> =
-            self.on.iter().filter(|feature| lacked.has(*feature)).filter_map(|feature| self.off(feature)).collect();
-        self.on = self.on.without(lacked);
+        for (node, lack) in self.lacking.iter_mut().filter(|(_, lack)| settled && lack.is_stuck() && !lack.is_logged) {
+            lack.is_logged = true;
+            tracing::warn!("{}", FeatureBlock { node: node.clone(), features: lack.features });
+        }
+        let lacked = self.lacking.values().fold(Features::NONE, |all, lack| all.union(lack.features));
+        let mut events = Vec::new();
         let waiting = if settled { self.own.without(lacked).without(self.on) } else { Features::NONE };
         self.due.retain(|feature, _| waiting.has(*feature));
         for feature in waiting.iter() {
@@ -85,17 +131,12 @@ impl FeatureWatch {
         }
         events
     }
-
-    fn off(&self, feature: Feature) -> Option<EventKind> {
-        let (node, _) = self.lacking.iter().find(|(_, lacks)| lacks.has(feature))?;
-        Some(EventKind::FeatureOff { feature, node: node.clone() })
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_types::{Claim, Incarnation, Life, State};
+    use cluster_types::{Claim, Incarnation, Life};
 
     fn at(ms: u64) -> Instant {
         Instant::after_origin(Duration::from_millis(ms))
@@ -140,8 +181,9 @@ mod tests {
         watch.note_member(&member("mid", State::Alive, both));
         assert_eq!(words(&watch.step(at(60_000), true)), "");
         assert_eq!(words(&watch.step(at(65_000), true)), "application-1 on");
-        watch.note_member(&member("old", State::Alive, Features::NONE));
-        assert_eq!(words(&watch.step(at(65_001), true)), "application-0 off for old, application-1 off for old");
+        let off = watch.note_member(&member("old", State::Alive, Features::NONE));
+        assert_eq!(words(&off), "application-0 off for old, application-1 off for old");
+        assert_eq!(words(&watch.step(at(65_001), true)), "");
         watch.forget(&"old".parse().unwrap());
         assert_eq!(words(&watch.step(at(70_000), true)), "");
         assert_eq!(words(&watch.step(at(75_000), true)), "application-0 on, application-1 on");
@@ -156,11 +198,11 @@ mod tests {
         let hear = |watch: &mut FeatureWatch, state| watch.note_member(&member("old", state, Features::NONE));
         assert_eq!(words(&watch.step(at(0), false)), "");
         assert_eq!(watch.next_deadline(), Instant::END);
-        hear(&mut watch, State::Failed);
+        hear(&mut watch, State::Left);
         assert_eq!(words(&watch.step(at(1_000), true)), "");
         hear(&mut watch, State::Alive);
         assert_eq!(words(&watch.step(at(5_999), true)), "");
-        hear(&mut watch, State::Failed);
+        hear(&mut watch, State::Left);
         assert_eq!(words(&watch.step(at(6_001), true)), "");
         assert_eq!(words(&watch.step(at(11_001), true)), "fabric-0 on");
         assert_eq!(words(&watch.step(at(12_000), false)), "", "what is on stays on while it leaves");
@@ -174,6 +216,18 @@ mod tests {
         assert_eq!([0, 60_000].map(|ms| words(&watch.step(at(ms), true))), ["", ""]);
         watch.note_member(&member("old", State::Alive, one));
         assert_eq!([60_000, 65_000].map(|ms| words(&watch.step(at(ms), true))), ["", "application-0 on"]);
+    }
+
+    #[test]
+    fn a_failed_member_keeps_off_only_what_it_lacks_even_if_it_is_unproven() {
+        let mut watch = FeatureWatch::new(Features::from_bits(0, 0b11), Duration::ZERO);
+        let mut failed = member("old", State::Failed, Features::from_bits(0, 0b01));
+        failed.is_proven = false;
+        watch.note_member(&failed);
+        watch.retain_remembered(|_| false);
+        assert_eq!(words(&watch.step(at(0), true)), "application-0 on");
+        let block = FeatureBlock { node: failed.node().clone(), features: Features::from_bits(0, 0b10) };
+        assert_eq!(watch.blocks(), [block]);
     }
 
     #[test]

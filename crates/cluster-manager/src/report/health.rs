@@ -1,6 +1,7 @@
 //! A node's health: whether it works, whether it is ready for work, and what is wrong if not.
 
 mod discovery;
+mod features;
 mod problems;
 mod quorum;
 
@@ -21,6 +22,7 @@ use crate::services::keys::KeyStatus;
 use crate::services::shards::{ShardGroup, ShardStats};
 pub use discovery::DiscoveryStatus;
 pub(crate) use discovery::{NameFailure, SERVER_SILENT};
+pub(crate) use features::FeatureBlock;
 pub use quorum::Quorum;
 
 /// A node's health. Its `Display` is one line, followed by one for each problem.
@@ -179,6 +181,7 @@ pub struct Health {
     /// Whether a watch of keys waits for this node to be in touch again.
     pub(crate) are_keys_awaited: bool,
     pub(crate) members_unheard: Vec<NodeId>,
+    pub(crate) feature_blocks: Vec<FeatureBlock>,
     /// Messages and requests that have made no progress for ten seconds, by member and channel.
     pub stalls: Vec<Stall>,
     /// The handlers that have lately refused a client, because their channels are closed to clients.

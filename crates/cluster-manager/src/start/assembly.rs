@@ -152,6 +152,9 @@ impl Assembly {
     ) -> (Whereabouts, Whereabouts) {
         engine.set_left_addrs(peer_cache.left_addrs());
         engine.set_own_addrs(self.own_addrs.clone(), peer_cache.last_seen_at(engine.swim().own().addr));
+        for member in peer_cache.remembered().iter().filter(|member| !member.left) {
+            engine.remember_features(&member.node, member.features);
+        }
         let told = Whereabouts { seeds: Arc::default(), absentees: peer_cache.absentees() };
         let Some(mut seeds) = seeds else { return (told.clone(), Whereabouts { absentees: Arc::default(), ..told }) };
         told.seeds.add(seeds.clone());

@@ -32,6 +32,10 @@ impl Absentees {
         Self { all: Mutex::new(all), ..Self::default() }
     }
 
+    pub(crate) fn has(&self, node: &NodeId) -> bool {
+        self.all.lock().contains_key(node)
+    }
+
     /// The addresses of those that had not left.
     pub(crate) fn places(&self) -> Vec<SocketAddr> {
         self.all.lock().values().filter(|saved| !saved.left).flat_map(Remembered::places).collect()
@@ -86,7 +90,7 @@ impl Absentees {
 mod tests {
     use cluster_gossip::Statement;
     use cluster_gossip::traits::NodeRegistry;
-    use cluster_types::{Claim, Incarnation, Instant, Life};
+    use cluster_types::{Claim, Features, Incarnation, Instant, Life};
 
     use super::*;
 
@@ -94,8 +98,14 @@ mod tests {
     fn an_absentee_is_kept_unless_a_process_that_knew_it_no_longer_does() {
         let (addr, own): (SocketAddr, NodeId) = ("10.0.0.3:7".parse().unwrap(), "a".parse().unwrap());
         let is_kept = |others: &[(&str, u64)], is_overdue| {
-            let member =
-                Remembered { node: "c".parse().unwrap(), addr, also_at: None, left: false, known_by_ms: Some(100) };
+            let member = Remembered {
+                node: "c".parse().unwrap(),
+                addr,
+                also_at: None,
+                left: false,
+                known_by_ms: Some(100),
+                features: Features::NONE,
+            };
             let registry = SharedNodeRegistry::new(own.clone());
             for (name, boot) in [("a", 1)].iter().chain(others) {
                 let claim = Claim::alive(name.parse().unwrap(), Life::new(*boot, 1), Incarnation::from_raw(1), addr);

@@ -244,7 +244,7 @@ impl Writer {
         members.extend(others().map(|member| {
             let (node, left) = (member.node().clone(), member.state() == State::Left);
             let (addr, also_at) = (member.claim.addr, member.claim.facts.also_at());
-            Remembered { node, addr, also_at, left, known_by_ms }
+            Remembered { node, addr, also_at, left, known_by_ms, features: member.claim.facts.features() }
         }));
         members.sort_by(|a, b| a.node.cmp(&b.node));
         state_file::State { addr: Some(self.addr), members, lease: self.lease.clone() }

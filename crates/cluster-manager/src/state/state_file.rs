@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use cluster_failure::lease::Record;
 use cluster_pool::input;
-use cluster_types::{ClusterName, NodeId};
+use cluster_types::{ClusterName, Features, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::machine::storage::{self, Storage, SystemStorage};
@@ -43,6 +43,15 @@ struct Peer {
     left: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     known_by_ms: Option<u64>,
+    /// One bit for each feature. Older releases ignore both fields, and drop them when they write the file.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    fabric_features: u32,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    application_features: u32,
+}
+
+fn is_zero(bits: &u32) -> bool {
+    *bits == 0
 }
 
 /// All that a file says.
@@ -69,6 +78,8 @@ pub struct Remembered {
     /// The members whose processes started no later than this have known it; in milliseconds since 1970. If one of them
     /// no longer does, the cluster has forgotten it.
     pub known_by_ms: Option<u64>,
+    /// The features that it is known to support. It keeps all others off until it is heard of or forgotten.
+    pub features: Features,
 }
 
 impl Remembered {
@@ -84,15 +95,15 @@ impl Remembered {
 /// the node is down, or write the first one:
 ///
 /// ```
-/// use cluster_manager::StateFile;
+/// use cluster_manager::{Features, StateFile};
 /// use cluster_manager::state_file::{Loaded, Remembered};
 ///
 /// let directory = tempfile::tempdir()?;
 /// let file = StateFile::new(directory.path().join("members.json"), "production".parse()?, "db-1".parse()?);
 /// assert_eq!(file.load()?, Loaded::Fresh);
 ///
-/// let addr = "10.0.0.2:7946".parse()?;
-/// let db_2 = Remembered { node: "db-2".parse()?, addr, also_at: None, left: false, known_by_ms: None };
+/// let (node, addr) = ("db-2".parse()?, "10.0.0.2:7946".parse()?);
+/// let db_2 = Remembered { node, addr, also_at: None, left: false, known_by_ms: None, features: Features::NONE };
 /// file.save([db_2.clone()])?;
 /// assert_eq!(file.load()?, Loaded::Peers(vec![db_2]));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -198,9 +209,10 @@ impl StateFile {
                 self.node, self.cluster
             ));
         }
-        let named = |Peer { node, addr, also_at, left, known_by_ms }| {
+        let named = |Peer { node, addr, also_at, left, known_by_ms, fabric_features, application_features }| {
             let node = NodeId::new(&node).map_err(|e| e.to_string())?;
-            Ok(Remembered { node, addr, also_at, left, known_by_ms })
+            let features = Features::from_bits(fabric_features, application_features);
+            Ok(Remembered { node, addr, also_at, left, known_by_ms, features })
         };
         Ok(State {
             addr: contents.addr,
@@ -238,12 +250,14 @@ impl StateFile {
     }
 
     fn contents(&self, State { addr, members, lease }: State) -> io::Result<Vec<u8>> {
-        let written = |Remembered { node, addr, also_at, left, known_by_ms }| Peer {
+        let written = |Remembered { node, addr, also_at, left, known_by_ms, features }| Peer {
             node: node.to_string(),
             addr,
             also_at,
             left,
             known_by_ms,
+            fabric_features: features.fabric_bits(),
+            application_features: features.application_bits(),
         };
         let peers = members.into_iter().map(written).collect();
         let (cluster, node, lease) = (self.cluster.to_string(), self.node.to_string(), SavedLease::of(&lease));
@@ -272,6 +286,7 @@ mod tests {
             also_at: None,
             left,
             known_by_ms: left.then_some(7),
+            features: if left { Features::NONE } else { Features::from_bits(1, u32::MAX) },
         };
         let peers = vec![peer("b", false), peer("c", true)];
         state.save(peers.clone()).unwrap();

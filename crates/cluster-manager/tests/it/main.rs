@@ -13,6 +13,7 @@ mod engine;
 mod events;
 mod extremes;
 mod failed_members;
+mod features;
 mod first_join;
 mod following;
 mod handle;

@@ -7,7 +7,7 @@ use cluster_manager::failure::{BackoffConfig, BreakerConfig, Jitter};
 use cluster_manager::pool::identity::Validity;
 use cluster_manager::pool::{Congestion, OverTcp, Overflow, Role};
 use cluster_manager::state_file::{Loaded, Remembered};
-use cluster_manager::{ClusterConfig, NodeId, Pki, Readiness, Roster, StateFile, Token, TokenSource, Tokens};
+use cluster_manager::{ClusterConfig, Features, NodeId, Pki, Readiness, Roster, StateFile, Token, TokenSource, Tokens};
 
 /// Those that have frozen every kind of file. Later ones keep only what they add.
 const RELEASES: [&str; 3] = ["0.1", "0.2.0", "0.3.0"];
@@ -48,6 +48,7 @@ fn state_files_open() {
         also_at: None,
         left: false,
         known_by_ms: None,
+        features: Features::NONE,
     };
     let (first, second) = (at("db-1", "127.0.0.1:27101"), at("db-2", "127.0.0.1:27102"));
     let with_more = vec![
@@ -61,6 +62,16 @@ fn state_files_open() {
         let file = StateFile::new(dir.path().join("state.json"), "prod".parse().unwrap(), node("db-3"));
         assert_eq!(file.load().unwrap(), Loaded::Peers(peers), "{release}");
     }
+}
+
+/// Of the two members, `db-2` had the application's features 0 and 5.
+#[test]
+fn a_state_file_of_0_10_0_has_the_features_of_its_members() {
+    let dir = copy_of("0.10.0");
+    let file = StateFile::new(dir.path().join("state.json"), "prod".parse().unwrap(), node("db-3"));
+    let Loaded::Peers(peers) = file.load().unwrap() else { panic!("it was set aside") };
+    let features = Vec::from_iter(peers.iter().map(|peer| (peer.node.as_str(), peer.features.application_bits())));
+    assert_eq!(features, [("db-1", 0), ("db-2", 0b10_0001)]);
 }
 
 #[test]

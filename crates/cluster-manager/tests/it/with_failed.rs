@@ -1,9 +1,7 @@
-//! The placement and the features that count failed members.
+//! The placement that counts failed members.
 
 use cluster_manager::cluster::traits::NodeRegistry;
-use cluster_manager::{
-    Cluster, ConnectionConfig, Feature, Observer, PLACE_KEY, Placement, PlacementError, PlacementId, State,
-};
+use cluster_manager::{Cluster, ConnectionConfig, Observer, PLACE_KEY, Placement, PlacementError, PlacementId, State};
 use cluster_testkit::TestNet;
 use tokio::time::{sleep, timeout};
 
@@ -187,39 +185,11 @@ async fn a_replacement_gets_the_keys_of_a_failed_member_once_that_is_forgotten()
     assert_eq!(owners(&a), before.replace('c', "e"));
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_old_node_that_is_cut_off_keeps_a_feature_off_until_it_is_forgotten() {
-    const TOMBSTONES: Feature = Feature::application(0).unwrap();
-    let net = TestNet::new();
-    let new = |name| net.start(name, |node| node.features([TOMBSTONES]).seeds(["a", "b"])).unwrap();
-    let (a, b, old) = (new("a"), new("b"), net.start("c", |node| node.seeds(["a"])).unwrap());
-    let on = |node: &Cluster| (node.features_on().has(TOMBSTONES), node.features_on_with_failed().has(TOMBSTONES));
-    sleep(20 * S).await;
-    assert_eq!(on(&a), (false, false));
-
-    net.isolate("c");
-    sleep(20 * S).await;
-    assert_eq!(on(&a), (true, false));
-    b.shutdown_to_restart(120 * S, 5 * S).await;
-    let b = new("b");
-    for _ in 0..600 {
-        assert!(!on(&b).1, "on a node that has never met the old one");
-        sleep(S / 10).await;
-    }
-    assert_eq!(on(&b), (true, false));
-
-    a.forget(old.node()).await.unwrap();
-    assert_eq!(on(&a), (true, true));
-}
-
 /// No running node that they reach knows the others, so only the state files do.
 #[tokio::test(start_paused = true)]
 async fn nodes_that_restart_without_the_members_that_they_remember_refuse_to_place_keys() {
-    const NEW: Feature = Feature::application(0).unwrap();
     let net = TestNet::new();
-    let start = |name| {
-        net.start(name, |node| store(name, 0, node).features([NEW]).state("state.json").seeds(["a", "b"])).unwrap()
-    };
+    let start = |name| net.start(name, |node| store(name, 0, node).state("state.json").seeds(["a", "b"])).unwrap();
     let [a, _b, _c, d] = ["a", "b", "c", "d"].map(start);
     sleep(10 * S).await;
     let four = id(&a);
@@ -230,7 +200,6 @@ async fn nodes_that_restart_without_the_members_that_they_remember_refuse_to_pla
     sleep(30 * S).await;
     let error = a.placement_with_failed(share).unwrap_err();
     assert!(error.to_string().contains("(c, d)"), "{error}");
-    assert!(a.features_on().has(NEW) && !a.features_on_with_failed().has(NEW));
     let is_reported =
         async || a.health().await.diagnose().iter().any(|problem| problem.kind.as_str() == "members_unheard");
     assert!(is_reported().await);
@@ -241,7 +210,6 @@ async fn nodes_that_restart_without_the_members_that_they_remember_refuse_to_pla
     until(&a, |live| live.len() == 4).await;
     sleep(10 * S).await;
     assert_eq!((id(&a), id(&b), is_reported().await), (four, four, false));
-    assert!(a.features_on_with_failed().has(NEW));
 }
 
 #[tokio::test(start_paused = true)]

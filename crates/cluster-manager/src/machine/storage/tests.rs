@@ -183,6 +183,7 @@ fn saved(members: u16) -> (Loaded, Vec<u8>) {
         also_at: None,
         left: n == 1,
         known_by_ms: None,
+        features: cluster_types::Features::NONE,
     };
     let directory = tempfile::tempdir().unwrap();
     let state = state_file(directory.path());

@@ -67,6 +67,7 @@ impl Health {
                 self.paths(),
                 self.links(),
                 self.key_problems(),
+                self.feature_problems(),
                 self.stall_problems(),
                 self.client_problems(),
                 reported_last,
@@ -311,6 +312,13 @@ impl Health {
                 ))
             }),
         ])
+    }
+
+    fn feature_problems(&self) -> Vec<Problem> {
+        let (shown, rest) = self.feature_blocks.split_at(self.feature_blocks.len().min(NAMES_SHOWN));
+        let more =
+            (!rest.is_empty()).then(|| format!("{} more members keep features off: the log names them", rest.len()));
+        shown.iter().map(ToString::to_string).chain(more).map(|text| Kind::FEATURE_BLOCKED.with(text)).collect()
     }
 
     fn stall_problems(&self) -> Vec<Problem> {
