@@ -31,7 +31,8 @@ pub enum Profile {
     Lan,
     /// A wide-area network. Tolerates pauses of 10 s; a silent member is declared failed after 15 s.
     Wan,
-    /// One machine, or a test. Tolerates pauses of 1.5 s; a silent member is declared failed after 2 s.
+    /// One machine, or a test. Tolerates pauses of 1.5 s; a silent member is declared failed after 2 s. Voters need no
+    /// state file.
     Local,
 }
 
@@ -69,6 +70,7 @@ impl Profile {
         config.swim.probe_timeout = probe_timeout;
         config.swim.death_grace = death_grace;
         config.quic.initial_rtt = self.quic().initial_rtt;
+        config.votes_without_state = self == Self::Local;
     }
 }
 
@@ -157,8 +159,12 @@ pub struct ClusterConfig {
     /// How much of its cluster the node must reach to stay ready. Default: any other member.
     pub readiness: Readiness,
     /// The nodes that vote on [leaders](crate::Cluster::lead). With a roster, [standing](crate::Cluster::standing) is a
-    /// lease from them. Default: none, until the first call of `lead`.
+    /// lease from them. Each needs a [state file](crate::ClusterBuilder::state), except in [`Profile::Local`]. Default: none,
+    /// until the first call of `lead`.
     pub roster: Option<Roster>,
+    /// Set by the profile `local` and by the testkit. After a restart, such a voter's fencing tokens rest on its clock.
+    #[doc(hidden)]
+    pub votes_without_state: bool,
     /// Whether this voter ends a leader's lease as soon as a kernel reports that its process has ended, instead of after
     /// the failure timeout. A device that forges such reports can then cause two leaders. Default: no.
     pub trust_kernel: bool,
@@ -205,6 +211,7 @@ impl ClusterConfig {
             expect: None,
             readiness: Readiness::default(),
             roster: None,
+            votes_without_state: profile == Profile::Local,
             trust_kernel: false,
             swim: profile.swim(),
             quic: profile.quic(),

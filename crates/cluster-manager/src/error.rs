@@ -71,6 +71,15 @@ pub enum StartError {
         /// The error of the system.
         source: std::io::Error,
     },
+    /// The roster names this node, which has no [state file](crate::ClusterBuilder::state).
+    #[error(
+        "{node} is a voter, and could repeat fencing tokens without a state file: give it one on a persistent disk, with \
+         `--state` or `ClusterBuilder::state`"
+    )]
+    NoStateFile {
+        /// This node.
+        node: NodeId,
+    },
     /// The system refused a thread or a runtime.
     #[error("the I/O thread cannot be started")]
     Thread(#[source] std::io::Error),
@@ -90,7 +99,11 @@ impl Blamed for StartError {
             Self::Metadata(e) => e.blame(),
             Self::Keys(e) => e.blame(),
             Self::Bind(_) | Self::Thread(_) | Self::State { .. } => Blame::EnvironmentFailed,
-            Self::NotANode { .. } | Self::NotDialable { .. } | Self::Address(_) | Self::Seed(_) => Blame::CallerMisused,
+            Self::NotANode { .. }
+            | Self::NoStateFile { .. }
+            | Self::NotDialable { .. }
+            | Self::Address(_)
+            | Self::Seed(_) => Blame::CallerMisused,
         }
     }
 }

@@ -75,7 +75,7 @@ impl ProblemKind {
     pub const MINORITY: Self = Self("minority");
     /// Its state file could not be read, and was set aside.
     pub const STATE_UNREADABLE: Self = Self("state_unreadable");
-    /// A voter cannot write its state file.
+    /// A voter cannot write its state file, or has none.
     pub const STATE_UNWRITABLE: Self = Self("state_unwritable");
     /// The application says that it is unhealthy.
     pub const APPLICATION_UNHEALTHY: Self = Self("application_unhealthy");

@@ -212,6 +212,10 @@ pub(crate) fn assemble(
     };
     let transport = Arc::clone(&host.transport);
     let release = |_: &StartError| transport.release();
+    let may_vote = options.state.is_some() || config.votes_without_state;
+    if !may_vote && config.roster.as_ref().is_some_and(|roster| roster.contains(name)) {
+        return Err(StartError::NoStateFile { node: name.clone() }).inspect_err(release);
+    }
     let base = Assembly::begin(name, host, config, credentials, options.found_ip).inspect_err(release)?;
     let mut peer_cache = base.peer_cache(options.state.take()).inspect_err(release)?;
     let seal = base.seal(credentials, &options.revoked).inspect_err(release)?;
@@ -223,7 +227,7 @@ pub(crate) fn assemble(
     let join_progress = JoinProgress::new(holds, base.config.expect, options.discoveries.len(), remembers_members);
     let (whereabouts, watched) = base.begin_joining(&mut engine, options.seeds, &peer_cache);
     let keys_of = |space| base.keys(space, &pool, &seal, &options.first_join);
-    let (leading, leases) = base.lease(&mut engine, &mut peer_cache, keys_of(KeySpace::FABRIC));
+    let (leading, leases) = base.lease(&mut engine, &mut peer_cache, keys_of(KeySpace::FABRIC), may_vote);
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
     let (standing, keys) = (Arc::new(OwnStanding::new(base.clock.clone())), keys_of(KeySpace::APPLICATION));
     let users = Users {

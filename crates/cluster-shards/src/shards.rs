@@ -44,7 +44,7 @@ use crate::service::Service;
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let cluster = Cluster::local("a", &Cluster::local_authority("demo")?).start().await?;
-/// cluster.set_roster(Roster::new(["a"])?);
+/// cluster.set_roster(Roster::new(["a"])?)?;
 /// let numbers = Shards::new(&cluster, "numbers", 64)?;
 /// // `Numbers` is the example of `Service`. A member that only asks leaves this out.
 /// numbers.serve(Numbers, 1)?;

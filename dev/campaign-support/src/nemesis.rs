@@ -141,7 +141,7 @@ impl Chaos {
             world.voters = voters;
             world.with_roster.extend(voters);
             for node in world.with_roster.iter().filter_map(|node| self.node(*node)) {
-                node.cluster().set_roster(world.roster());
+                node.cluster().set_roster(world.roster()).expect("every simulated node may vote");
             }
         });
     }

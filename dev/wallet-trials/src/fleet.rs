@@ -58,10 +58,13 @@ impl Fleet {
         let revealed = token.reveal();
         let builder =
             Cluster::from_token(TokenSource::new(token).holder(Role::Node(NodeId::new(SEED)?)), Profile::Lan).await?;
-        let cluster = builder.bind("127.0.0.1:0".parse()?).start().await?;
+        let mut builder = builder.bind("127.0.0.1:0".parse()?);
         if voters.contains(&SEED) {
-            cluster.set_roster(Roster::new(voters.iter().copied())?);
+            let roster = Roster::new(voters.iter().copied())?;
+            let state = processes.dir().join(format!("{SEED}.json"));
+            builder = builder.state(state).configure(|config| config.roster = Some(roster));
         }
+        let cluster = builder.start().await?;
         Ok(Self {
             cluster,
             backends: Backends::default(),

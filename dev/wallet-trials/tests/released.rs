@@ -19,7 +19,7 @@ async fn has_its_state_its_id_and_its_timer(url: &str) -> Checked {
     let store = store::connect(url).await?;
     store::check_conformance(&*store).await?;
     let cluster = Cluster::local("a", &Cluster::local_authority("test")?).start().await?;
-    cluster.set_roster(Roster::new(["a"])?);
+    cluster.set_roster(Roster::new(["a"])?)?;
     let accounts = Durable::new(&cluster, GROUP, SHARDS)?;
     accounts.serve(Wallet, store, Settings::default()).await?;
 

@@ -245,7 +245,7 @@ pub(super) async fn set_roster(
     body: Result<Json<RosterBody>, JsonRejection>,
 ) -> Answer<StatusCode> {
     let RosterBody { roster } = json_body(body, r#"{"roster": ["NAME", "OTHER"]}"#)?;
-    cluster.set_roster(Roster::new(roster).map_err(|e| wrong(in_words(&e)))?);
+    cluster.set_roster(Roster::new(roster).map_err(|e| wrong(in_words(&e)))?).map_err(refusal)?;
     Ok(StatusCode::ACCEPTED)
 }
 

@@ -137,7 +137,8 @@ fn leaders() -> Vec<Route> {
         Route::post("/roster", Operate, locks::set_roster)
             .summary("Give this agent another roster")
             .body::<locks::RosterBody>()
-            .empty(202, "It comes into force when enough voters have it."),
+            .empty(202, "It comes into force when enough voters have it.")
+            .error(409, "It names this agent, which has no state file."),
         Route::post("/roster/recover", Operate, locks::recover)
             .summary("Put a roster in force after the majority of the voters is lost")
             .body::<locks::RecoveryBody>()

@@ -138,6 +138,11 @@ fn not_started(error: &StartError, settings: &Settings) -> Failure {
         StartError::NotDialable { addr } if config.advertise == Some(addr) => undialable("advertise", addr),
         StartError::NotDialable { addr } if config.advertise_also == Some(addr) => undialable("advertise-also", addr),
         StartError::NotDialable { .. } => Failure::usage(format!("{error}: give it as --advertise IP:PORT")),
+        StartError::NoStateFile { ref node } => Failure::usage(format!(
+            "{}: {node} is a voter, and could repeat fencing tokens without a state file: give it one on a persistent disk, \
+             with --state FILE or CLUSTER_STATE",
+            origin("roster")
+        )),
         StartError::Address(_) => Failure::usage(format!("{error}: --advertise IP, or --bind IP")),
         StartError::Bind(BindError::Socket { ref source, .. }) => {
             let origin = settings.bind_origin.as_ref().map(|origin| format!("; the address comes from {origin}"));

@@ -203,7 +203,12 @@ impl Site {
     }
 
     pub(crate) fn spawn(&self, name: &str, bind: &str, args: &[&str]) -> Agent {
-        self.spawn_with(command_of(&self.program), name, bind, args)
+        let mut command = command_of(&self.program);
+        // A voter needs a state file, except in the profile `local`. A `--state` among the arguments wins over this one.
+        if args.iter().any(|arg| arg.starts_with("--roster")) && !args.iter().any(|arg| arg.ends_with("local")) {
+            command.env("CLUSTER_STATE", self.dir.path().join(format!("{name}.json")));
+        }
+        self.spawn_with(command, name, bind, args)
     }
 
     /// Starts an agent with a command that may run it through other programs.

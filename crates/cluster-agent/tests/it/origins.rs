@@ -43,6 +43,12 @@ fn an_error_names_the_flag_the_variable_or_the_file() {
 }
 
 #[test]
+fn a_voter_without_a_state_file_is_told_what_to_add() {
+    let said = error(AGENT, &[("CLUSTER_ROSTER", "a,b,c")], "");
+    assert!(said.contains("CLUSTER_ROSTER: a is a voter") && said.contains("--state FILE"), "{said}");
+}
+
+#[test]
 fn errors_about_files_name_their_variables() {
     let cert = ("CLUSTER_CERT", "a.crt");
     for variables in [&[("CLUSTER_CONFIG", "gone.toml")][..], &[cert], &[cert, ("CLUSTER_PKI", "keys")]] {

@@ -15,7 +15,7 @@ cd "$work"
 unset "${!CLUSTER_@}"
 CLUSTER_TOKEN=$("$agent" token new)
 export CLUSTER_TOKEN CLUSTER_LOG=error CLUSTER_ADMIN_ROLE=operate no_proxy=127.0.0.1
-"$agent" agent --name n1 --bind 127.0.0.1:7001 --admin 127.0.0.1:8001 --metrics 127.0.0.1:9001 --roster n1 --zone a &>n1.log &
+"$agent" agent --name n1 --bind 127.0.0.1:7001 --admin 127.0.0.1:8001 --metrics 127.0.0.1:9001 --roster n1 --state n1.json --zone a &>n1.log &
 "$agent" agent --name n2 --bind 127.0.0.1:7002 --admin 127.0.0.1:8002 --join 127.0.0.1:7001 >/dev/null &
 curl -fs --retry 30 --retry-delay 1 --retry-all-errors -o /dev/null http://127.0.0.1:8002/readyz || { cat n1.log; exit 1; }
 "$agent" kv set web/a=1 --admin 127.0.0.1:8002

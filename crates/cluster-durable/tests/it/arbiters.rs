@@ -19,7 +19,7 @@ fn start_with_voters(replicas: &mut Replicas) -> usize {
     replicas.settings.arbiter = Some(Arbiter::Voters);
     let node = replicas.start(1)[0];
     replicas.settings.arbiter = Some(Arbiter::Store);
-    replicas.world.cluster(node).set_roster(Roster::new([replicas.world.name(node).as_str()]).unwrap());
+    replicas.world.cluster(node).set_roster(Roster::new([replicas.world.name(node).as_str()]).unwrap()).unwrap();
     node
 }
 
@@ -86,7 +86,7 @@ fn a_group_goes_from_voters_to_the_store_and_back_even_while_the_former_nodes_ru
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_voter_for_locks_finds_no_fault_with_a_group_of_the_store() {
     let mut replicas = Replicas::of(2, None);
-    replicas.world.cluster(0).set_roster(Roster::new(["n000"]).unwrap());
+    replicas.world.cluster(0).set_roster(Roster::new(["n000"]).unwrap()).unwrap();
     replicas.world.run_for(4 * P);
     assert_eq!((replicas.health(0).shards[0].unowned, &replicas.health(0).shards[0].problems), (0, &vec![]));
 }

@@ -200,7 +200,7 @@ async fn the_messages_of_different_keys_run_on_different_threads() {
     let dir = tempfile::tempdir().unwrap();
     let store = store::connect(&format!("sqlite:{}/a.db", dir.path().display())).await.unwrap();
     let cluster = Cluster::local("a", &Cluster::local_authority("test").unwrap()).start().await.unwrap();
-    cluster.set_roster(Roster::new(["a"]).unwrap());
+    cluster.set_roster(Roster::new(["a"]).unwrap()).unwrap();
     let keys = Durable::new(&cluster, "meetings", SHARDS).unwrap();
     keys.serve(Meeting(Mutex::new(0), Default::default()), store, Settings::default()).await.unwrap();
     keys.ask("sender", false, 60 * S).await.unwrap();

@@ -102,7 +102,7 @@ async fn the_receiver_sets_the_limit_and_the_error_names_its_setting() {
 
 async fn long_and_short_messages_arrive_in_order(url: &str) {
     let cluster = Cluster::local("a", &Cluster::local_authority("test").unwrap()).start().await.unwrap();
-    cluster.set_roster(Roster::new(["a"]).unwrap());
+    cluster.set_roster(Roster::new(["a"]).unwrap()).unwrap();
     let group = Durable::new(&cluster, "long", 4).unwrap();
     group.serve(Long, store::connect(url).await.unwrap(), Settings::default()).await.unwrap();
     let lengths = [70_000, LONGEST, 1, 600_000, 2];

@@ -18,7 +18,7 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) async fn start(store: Arc<dyn Store>, mut settings: Settings) -> Self {
         let cluster = Cluster::local("a", &Cluster::local_authority("test").unwrap()).start().await.unwrap();
-        cluster.set_roster(Roster::new(["a"]).unwrap());
+        cluster.set_roster(Roster::new(["a"]).unwrap()).unwrap();
         let texts = Durable::new(&cluster, "texts", SHARDS).unwrap();
         settings.cache_bytes = 0;
         texts.serve(Texts, store, settings).await.unwrap();

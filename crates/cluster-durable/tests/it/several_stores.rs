@@ -175,7 +175,7 @@ fn a_store_whose_group_has_voters_keeps_a_node_ready_only_if_no_store_is_an_arbi
         (service.settings[0].arbiter, service.settings[1].arbiter) = (Some(Arbiter::Voters), Some(arbiter));
         service.start_node(0);
         let roster = Roster::new([service.world.name(0).clone()]).unwrap();
-        service.world.cluster(0).set_roster(roster);
+        service.world.cluster(0).set_roster(roster).unwrap();
         (0..2).for_each(|store| service.serve(0, store));
         service.until_all_serve();
         service.stores.iter().for_each(|store| store.set_fault(Some(StoreFault::Down)));

@@ -41,6 +41,11 @@ pub enum RecoveryError {
     /// The new roster lacks this node.
     #[error("the new roster lacks this node, {0}: recover on one of its voters")]
     NotAVoter(NodeId),
+    /// This node cannot vote, because it has no state file.
+    #[error(
+        "this node, {0}, has no state file, so it cannot vote: restart it with `--state` or `ClusterBuilder::state`"
+    )]
+    NoStateFile(NodeId),
     /// The floor leaves no room for tokens.
     #[error("the token floor {0} is too high: it can be at most {FLOOR_MAX}")]
     Floor(u64),

@@ -184,7 +184,7 @@ impl ClusterBuilder {
     ///
     /// - `meta` adds to the metadata, and replaces the values of the keys that it names.
     /// - `profile` sets `pause`, `period`, `wake`, `probe_timeout`, `death_grace` and `initial_rtt`, unless the file
-    ///   names them too.
+    ///   names them too. It also decides whether a voter needs a state file.
     /// - `[peers.backoff]` and `[peers.breaker]` each count as one setting, with the default for a key that is left out.
     ///
     /// # Errors

@@ -98,7 +98,7 @@ impl Cluster {
     /// [`health`](Self::health) says which voters are missing or have another roster. `docs/dev/leases.md` lists
     /// the assumptions.
     ///
-    /// After all voters have restarted without state files, the next election needs every voter too. A change of roster
+    /// After all voters have lost their state files, the next election needs every voter too. A change of roster
     /// ends all terms that the voters have granted, and so does raising the voters' `pause`.
     ///
     /// ```
@@ -122,9 +122,9 @@ impl Cluster {
     /// ```
     ///
     /// # Errors
-    /// The name is invalid, the roster lacks this node or is not the one that the node has, or the node shuts down. A
-    /// job that completes after it was asked to stop still returns its result: [`Term::stop_reason`] tells it whether
-    /// to call `lead` again.
+    /// The name is invalid, the roster lacks this node or is not the one that the node has, the node has
+    /// [no state file](LeadError::NoStateFile), or it shuts down. A job that completes after it was asked to stop still
+    /// returns its result: [`Term::stop_reason`] tells it whether to call `lead` again.
     ///
     /// # Cancel safety
     /// Safe: dropping the future drops the job, and then hands the name over.
@@ -188,8 +188,11 @@ impl Cluster {
     /// it; until then the present one goes on, and [`health`](Self::health) says so. The change ends all terms, and
     /// running calls of [`lead`](Self::lead) go on under the new roster, unless their jobs return or it lacks this
     /// node. Change the node's settings, too, for its next start.
-    pub fn set_roster(&self, roster: Roster) {
-        self.0.leading.set_roster(roster);
+    ///
+    /// # Errors
+    /// The roster names this node, which has [no state file](LeadError::NoStateFile).
+    pub fn set_roster(&self, roster: Roster) -> Result<(), LeadError> {
+        self.0.leading.set_roster(roster)
     }
 
     /// The roster that this node was given: by its [settings](crate::ClusterConfig::roster), by the first

@@ -22,6 +22,10 @@ const WRITE_SLOW: Duration = Duration::from_secs(5);
 /// Tokens that are further ahead of the wall clock are reported. A restart alone can put them a second or two ahead.
 const TOKENS_AHEAD_MAX: Duration = Duration::from_secs(5);
 
+/// The same words go to the log.
+const NO_STATE_FILE: &str = "the voters have added this node to their roster, but it has no state file, so it does not vote: \
+    restart it with `--state` or `ClusterBuilder::state`, or take it out of the roster";
+
 /// What wakes the loop for a lease.
 pub(super) enum Input {
     Requested,
@@ -35,6 +39,9 @@ pub(crate) struct LeaseKeeper {
     /// `None` without a state file.
     writer: Option<RecordWriter>,
     writing_since: Option<Instant>,
+    /// The record of a node that may not vote, while a roster names it. A node without a roster agrees to any, so the others
+    /// can name it. It grants nothing by a record that is not confirmed.
+    withheld: Option<Record>,
     /// The turn of the lease that the callers last saw.
     turn: u64,
     /// Begun when this node first takes part, so that others pay nothing for it.
@@ -60,6 +67,7 @@ impl LeaseKeeper {
             leading,
             writer,
             writing_since: None,
+            withheld: None,
             turn: 0,
             voters: None,
             announced: None,
@@ -104,6 +112,9 @@ impl LeaseKeeper {
 
     /// Ends a turn of the loop.
     pub(super) fn follow(&mut self, now: Instant, engine: &mut Engine) {
+        if let Some(record) = self.withheld.take_if(|_| !engine.lease().0.is_voter()) {
+            engine.change_lease(now, |lease| lease.handle_saved(now, record));
+        }
         while let Some(record) = engine.poll_lease_record() {
             if let Some(next) = &record.pledge {
                 tracing::info!(roster = %next, "accepted the next roster; no votes until it is in force");
@@ -114,6 +125,10 @@ impl LeaseKeeper {
                     // There is room for the one record that can be in flight. After the last write of a shutdown it
                     // stays unconfirmed, and nothing is granted by it.
                     let _ = writer.to_save.try_send(record);
+                }
+                None if !self.leading.may_vote && engine.lease().0.is_voter() => {
+                    tracing::warn!("{NO_STATE_FILE}");
+                    self.withheld = Some(record);
                 }
                 None => engine.change_lease(now, |lease| lease.handle_saved(now, record)),
             }
@@ -143,18 +158,14 @@ impl LeaseKeeper {
         let notice = VoterNotice::of(now, own, lease);
         if self.announced != notice {
             self.leading.directory.announce_voter(notice.as_ref());
-            let former = std::mem::replace(&mut self.announced, notice);
-            if former.is_none() && self.writer.is_none() {
-                tracing::warn!(
-                    "this voter has no state file, so it forgets the roster in force when it restarts: give it one"
-                );
-            }
+            self.announced = notice;
         }
     }
 
     /// Adds what the engine cannot know.
     pub(super) fn complete_health(&self, now: Instant, engine: &Engine, mut health: Health) -> Health {
         let mut problems = Vec::from_iter(self.problem(now));
+        problems.extend(self.withheld.as_ref().map(|_| ProblemKind::STATE_UNWRITABLE.with(NO_STATE_FILE)));
         let lease = engine.lease().0;
         problems.extend(self.tokens_ahead(lease));
         if !lease.is_voter()

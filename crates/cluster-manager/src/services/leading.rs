@@ -65,6 +65,8 @@ pub(crate) struct Leading {
     own: NodeId,
     pub(crate) clock: Clock,
     pause_budget: Duration,
+    /// Whether this node has a state file, or needs none.
+    pub(crate) may_vote: bool,
     state: Mutex<State>,
     pub(crate) directory: Directory,
     /// Cancelled when a shutdown begins, before any term is asked to end.
@@ -116,12 +118,14 @@ impl Leading {
         clock: Clock,
         pause_budget: Duration,
         roster: Option<Roster>,
+        may_vote: bool,
         announcements: Keys,
     ) -> Self {
         Self {
             own,
             clock,
             pause_budget,
+            may_vote,
             state: Mutex::new(State { roster, ..State::default() }),
             directory: Directory::new(announcements),
             draining: CancellationToken::new(),
@@ -150,15 +154,25 @@ impl Leading {
         self.state.lock().roster.clone()
     }
 
-    pub(crate) fn set_roster(&self, roster: Roster) {
+    fn check_may_follow(&self, roster: &Roster) -> Result<(), LeadError> {
+        if roster.contains(&self.own) && !self.may_vote {
+            return Err(LeadError::NoStateFile { node: self.own.clone() });
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_roster(&self, roster: Roster) -> Result<(), LeadError> {
+        self.check_may_follow(&roster)?;
         let mut state = self.state.lock();
         state.roster = Some(roster);
         state.is_roster_new = true;
         self.requested.notify_one();
+        Ok(())
     }
 
     /// Gives this node a roster if it has none.
     pub(crate) fn expect_roster(&self, roster: &Roster) -> Result<(), LeadError> {
+        self.check_may_follow(roster)?;
         let mut state = self.state.lock();
         state.is_roster_new |= state.roster.is_none();
         match state.roster.get_or_insert_with(|| roster.clone()) {
@@ -168,6 +182,7 @@ impl Leading {
     }
 
     pub(crate) async fn recover(&self, order: Recovery) -> Result<(), RecoveryError> {
+        self.check_may_follow(&order.roster).map_err(|_| RecoveryError::NoStateFile(self.own.clone()))?;
         let (done, outcome) = oneshot::channel();
         match &mut *self.state.lock() {
             State { is_stopping: true, .. } => return Err(RecoveryError::Unfinished),

@@ -172,13 +172,15 @@ impl Assembly {
         engine: &mut Engine,
         peer_cache: &mut PeerCache,
         announcements: Keys,
+        may_vote: bool,
     ) -> (Arc<Leading>, LeaseKeeper) {
         let (saved, writer) = peer_cache.take_lease();
         let ClusterConfig { trust_kernel, expect, .. } = self.config;
         let (roster, needs_majority) = (self.config.roster.clone(), self.config.readiness == Readiness::Majority);
         let pause_budget = self.config.swim.budget.total();
         let own = self.own.node.clone();
-        let leading = Arc::new(Leading::new(own, self.clock.clone(), pause_budget, roster.clone(), announcements));
+        let leading =
+            Arc::new(Leading::new(own, self.clock.clone(), pause_budget, roster.clone(), may_vote, announcements));
         let setup = LeaseSetup { saved, roster, trust_kernel, expect, needs_majority, bug: None };
         engine.set_up_lease(self.clock.now(), setup);
         (Arc::clone(&leading), LeaseKeeper::new(leading, writer))

@@ -222,13 +222,13 @@ fn a_dead_voter_is_replaced_while_the_others_run() {
     let [kept, dead] = but(leader, 3)[..] else { panic!("three voters") };
     office.world.crash(dead);
     let next = roster([kept, 3, 4]);
-    office.ask(kept, |cluster| cluster.set_roster(next.clone()));
+    office.ask(kept, |cluster| cluster.set_roster(next.clone()).unwrap());
     (3..5).for_each(|i| office.campaign(i, next.clone()));
     office.watch(10 * S);
     assert_eq!((office.leader(), office.terms()), (Some(leader), 1), "one of three cannot change the roster");
     assert!(office.problems(kept).contains(&format!("has the roster {}", roster(0..3))), "{}", office.problems(kept));
 
-    office.ask(leader, |cluster| cluster.set_roster(next.clone()));
+    office.ask(leader, |cluster| cluster.set_roster(next.clone()).unwrap());
     assert!(office.hand_over(leader) < S);
     office.world.crash(leader);
     office.watch(10 * S);

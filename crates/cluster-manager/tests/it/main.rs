@@ -45,6 +45,7 @@ mod simulated_keys;
 mod small_clusters;
 mod stack;
 mod standings;
+mod stateless_voters;
 mod token;
 mod typed;
 mod versions;

@@ -48,7 +48,7 @@ impl Rig {
         let until_its_end = stream_fn(|_, mut stream| async move { drop(stream.read_u8().await) });
         b.router().on_stream(WORK, until_its_end).unwrap();
         b.ready().await.unwrap();
-        a.set_roster(Roster::new(["a"]).unwrap());
+        a.set_roster(Roster::new(["a"]).unwrap()).unwrap();
         a.hold("first", async |_| ()).await.unwrap();
         Self { a, b, tasks: JoinSet::new(), polls: Arc::default() }
     }

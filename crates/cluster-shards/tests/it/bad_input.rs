@@ -103,8 +103,9 @@ impl Service for Panicking {
 async fn bad_groups_are_refused_and_a_panic_reloads_only_its_shard() {
     // With the 1.5 s of `local`, a stall of a busy machine would end every term.
     let builder = Cluster::local("a", &Cluster::local_authority("test").unwrap());
-    let cluster = builder.configure(|config| *config = ClusterConfig::new(Profile::Lan)).start().await.unwrap();
-    cluster.set_roster("a".parse().unwrap());
+    let cluster =
+        builder.configure(|config| config.swim = ClusterConfig::new(Profile::Lan).swim).start().await.unwrap();
+    cluster.set_roster("a".parse().unwrap()).unwrap();
     for name in ["", "a\u{1f}b", &"x".repeat(65)] {
         assert!(matches!(Shards::<Ask>::new(&cluster, name, 1), Err(ShardError::Name(_))));
     }

@@ -134,7 +134,7 @@ fn voter() -> (StackWorld, Router) {
     let mut world = StackWorld::new(StackConfig::default(), 1);
     world.start_cluster(1);
     let cluster = world.cluster(0).clone();
-    cluster.set_roster(cluster.node().as_str().parse().unwrap());
+    cluster.set_roster(cluster.node().as_str().parse().unwrap()).unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "name = 'a'\nbind = '127.0.0.1'\npki = 'keys'").unwrap();
     let settings = Settings::load(AgentArgs { config: Some(file.path().to_owned()), ..AgentArgs::default() }).unwrap();

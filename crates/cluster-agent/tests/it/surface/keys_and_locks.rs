@@ -61,7 +61,7 @@ pub(super) fn visit(transcript: &mut Transcript<'_>) {
         command
     };
     let agent = "agent --bind 127.0.0.1:0 --admin 127.0.0.1:0";
-    let mut voter = Agent::run("n1", command(&format!("{agent} --name n1 --roster n1")));
+    let mut voter = Agent::run("n1", command(&format!("{agent} --name n1 --roster n1 --state n1.json")));
     let other = Agent::run("n2", command(&format!("{agent} --name n2 --join {}", voter.bind)));
     voter.until_event("joined", "n2");
     let admin = voter.admin.as_deref().expect("an admin address");

@@ -24,7 +24,7 @@ struct Nodes {
 async fn start(builder: ClusterBuilder, arbiter: Arbiter, url: &str) -> Node {
     let cluster = builder.start().await.unwrap();
     if arbiter == Arbiter::Voters {
-        cluster.set_roster(Roster::new(["old"]).unwrap());
+        cluster.set_roster(Roster::new(["old"]).unwrap()).unwrap();
     }
     let texts = Durable::new(&cluster, "texts", SHARDS).unwrap();
     let mut settings = Settings::default();

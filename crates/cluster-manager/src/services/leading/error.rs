@@ -23,6 +23,14 @@ pub enum LeadError {
         /// The roster.
         roster: Roster,
     },
+    /// The roster names this node, which has no [state file](crate::ClusterBuilder::state).
+    #[error(
+        "this node, {node}, has no state file, so it cannot vote: restart it with `--state` or `ClusterBuilder::state`"
+    )]
+    NoStateFile {
+        /// This node.
+        node: NodeId,
+    },
     /// A node has one roster for all names.
     #[error("the roster {given} is not this node's, which is {own}: use that, or change it with `set_roster`")]
     OtherRoster {

@@ -51,7 +51,7 @@ fn a_member_without_voters_waits_and_says_why() {
     office.campaign(1, None);
     office.watch(P);
     assert!(office.problems(1).contains("no roster is in force"), "{}", office.problems(1));
-    office.ask(0, |cluster| cluster.set_roster(roster([0])));
+    office.ask(0, |cluster| cluster.set_roster(roster([0])).unwrap());
     assert!(office.hand_over(0) < 2 * S);
 }
 
@@ -106,7 +106,7 @@ fn a_job_learns_that_it_stops_for_a_change_of_roster() {
     let cluster = office.world.cluster(3).clone();
     let voters = [0, 1, 2].map(|i| office.world.cluster(i).clone());
     let job = async |term: Term| {
-        voters.iter().for_each(|voter| voter.set_roster(roster(0..2)));
+        voters.iter().for_each(|voter| voter.set_roster(roster(0..2)).unwrap());
         term.stopping().await;
         term.stop_reason()
     };

@@ -43,7 +43,7 @@ fn a_voter_without_its_file_does_not_revive_a_replaced_roster() {
     office.watch(10 * S);
     office.world.partition(&[2], &[0, 1, 3]);
     for i in [0, 1, 3] {
-        office.ask(i, |cluster| cluster.set_roster(roster([0, 1, 3])));
+        office.ask(i, |cluster| cluster.set_roster(roster([0, 1, 3])).unwrap());
     }
     office.watch(2 * P);
     office.world.crash(0);
