@@ -66,6 +66,9 @@ pub use node::{DefaultName, Replica};
 /// Installs the agent's `tracing` subscriber, which writes to standard error and never blocks. `CLUSTER_LOG` and
 /// `CLUSTER_LOG_FORMAT` configure it, `cluster log` changes its levels, and `cluster debug` saves its latest lines.
 ///
+/// Without `CLUSTER_LOG`, it has the application's events and spans from `info` up. Of this library and its dependencies it
+/// has the warnings, and the node's start and stop.
+///
 /// # Errors
 /// One of the variables is invalid, or the process has a subscriber already.
 pub fn init_logging() -> Result<(), Error> {

@@ -112,11 +112,25 @@ pub(crate) fn change(levels: &str) -> Result<(), String> {
 /// Describes the accepted levels, for error messages.
 const LEVELS: &str = "a level (error, warn, info, debug, trace), or levels by target, as in info,cluster_pool=debug";
 
-/// Warnings, an application's start and stop, and the result of reloading keys, because an operator has just asked for it.
-const DEFAULT: &str = "warn,cluster::reload=info,cluster::node=info";
+/// The crates of this library, and those of its dependencies that log. `cluster` is the agent, and the targets of events.
+const QUIET_CRATES: &str = "cluster cluster_admin cluster_durable cluster_failure cluster_gossip cluster_grpc \
+    cluster_identity cluster_lifeline cluster_manager cluster_pool cluster_raft cluster_shards cluster_testkit \
+    cluster_transport cluster_types deadpool_postgres h2 hickory_net hickory_proto hickory_resolver hyper hyper_util mio \
+    openraft quinn quinn_proto quinn_udp rustls tokio_postgres tonic tower";
+
+/// The application logs from `info` up, and the library its warnings. It also logs an application's start and stop, and the
+/// result of reloading keys, because an operator has just asked for it.
+fn default_filter() -> Targets {
+    // A target matches by its beginning, so without the colons `tower` would also quieten an application `tower_defence`.
+    let quiet = QUIET_CRATES.split(' ').map(|name| (format!("{name}::"), LevelFilter::WARN));
+    let told = ["cluster::node", "cluster::reload"].map(|target| (target, LevelFilter::INFO));
+    Targets::new().with_default(LevelFilter::INFO).with_targets(quiet).with_targets(told)
+}
 
 fn filter(levels: &str) -> Result<Targets, Failure> {
-    let levels = if levels.is_empty() { DEFAULT } else { levels };
+    if levels.is_empty() {
+        return Ok(default_filter());
+    }
     understood(levels).map_err(|error| Failure::usage(format!("CLUSTER_LOG={levels}: {error}; expected {LEVELS}")))
 }
 
@@ -204,6 +218,24 @@ mod tests {
         writer.write_all(b"lost").unwrap();
         assert_eq!(lines_lost(), 1);
         assert_eq!(waiting.try_iter().count(), LINES_MAX, "the others are there");
+    }
+
+    #[test]
+    fn by_default_only_the_library_and_its_dependencies_are_quiet() {
+        use tracing::Level;
+        let filter = filter("").unwrap();
+        let lowest =
+            |target| [Level::DEBUG, Level::INFO, Level::WARN].into_iter().find(|it| filter.would_enable(target, it));
+        for target in
+            ["shop", "shop::query", "cluster_of_mine", "tower_defence::map", "cluster::node", "cluster::reload"]
+        {
+            assert_eq!(lowest(target), Some(Level::INFO), "{target}");
+        }
+        for target in
+            ["cluster::events", "cluster_manager::driver", "cluster_pool::client", "openraft::core", "quinn::endpoint"]
+        {
+            assert_eq!(lowest(target), Some(Level::WARN), "{target}");
+        }
     }
 
     #[test]
