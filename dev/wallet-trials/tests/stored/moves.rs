@@ -73,7 +73,7 @@ async fn after_a_move_of_0_7_0_only_the_target_is_served_and_the_source_can_be_p
         tool.fail(source, &["undo-move", "--to", target], "has been served").await;
         let kept = async || tool.succeed(source, &["groups"]).await.matches("old rows").count();
         assert_eq!(kept().await, 2);
-        tool.succeed(source, &["prune", "--yes"]).await;
+        tool.succeed(source, &["prune", "--to", target, "--yes"]).await;
         assert_eq!(kept().await, 0);
         tool.fail(source, &["restore", &path_of("0.7.0", "wallet.backup")], "has moved to another store").await;
     })

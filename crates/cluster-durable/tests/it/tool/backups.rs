@@ -58,7 +58,6 @@ async fn a_restore_replaces_its_whole_store_and_nothing_else() {
         replica.stop().await;
     }
     stores.server.sql("UPDATE orders SET amount = 10").await.unwrap();
-    store::connect(&own).await.unwrap().open("younger", 1, 1).await.unwrap();
 
     assert!(run(&own, &["restore", "-"], &backup).await.unwrap_err().contains("add --replace"));
     run(&own, &["restore", "-", "--replace"], &backup).await.unwrap();

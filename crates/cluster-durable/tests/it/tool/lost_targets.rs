@@ -101,8 +101,9 @@ async fn a_group_that_has_moved_on_is_not_taken_for_lost() {
     let stores = Stores::new().await;
     let (first, second) = (stores.filled(Kind::Sqlite).await, stores.unused(Kind::Sqlite));
     succeed(&first, &["move", "--to", &second]).await;
-    succeed(&second, &["move", "--to", &stores.unused(Kind::Sqlite)]).await;
-    succeed(&second, &["prune", "--yes"]).await;
+    let third = stores.unused(Kind::Sqlite);
+    succeed(&second, &["move", "--to", &third]).await;
+    succeed(&second, &["prune", "--to", &third, "--yes"]).await;
     let said = run(&first, &["undo-move", "--to", &second], &[]).await.unwrap_err();
     assert!(said.contains("has moved on") && !said.contains("--target-is-lost"), "{said}");
 }

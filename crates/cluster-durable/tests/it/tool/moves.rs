@@ -141,8 +141,8 @@ async fn a_served_target_is_not_undone_but_can_move_back_once_the_source_is_prun
     new.node.ask("k", &[append(" still")]).await;
 
     fail(&target, &["move", "--to", &source], "`prune`").await;
-    fail(&source, &["prune"], "add --yes").await;
-    succeed(&source, &["prune", "--yes"]).await;
+    fail(&source, &["prune", "--to", &target], "add --yes").await;
+    succeed(&source, &["prune", "--to", &target, "--yes"]).await;
     assert!(!is_open(&source).await && !succeed(&source, &["groups"]).await.contains("states"));
     fail(&target, &["move", "--to", &source], "is being served").await;
     new.stop().await;
@@ -156,8 +156,9 @@ async fn a_restore_opens_a_store_that_has_moved_only_after_its_names_are_removed
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
     let source = stores.filled(Kind::Sqlite).await;
-    succeed(&source, &["move", "--to", &stores.unused(Kind::Sqlite)]).await;
-    succeed(&source, &["prune", "--yes"]).await;
+    let target = stores.unused(Kind::Sqlite);
+    succeed(&source, &["move", "--to", &target]).await;
+    succeed(&source, &["prune", "--to", &target, "--yes"]).await;
     fail(&source, &["restore", &stores.backup], "has moved to another store").await;
     fail(&source, &["restore", "--replace", &stores.backup], "has moved to another store").await;
     assert!(!is_open(&source).await);
