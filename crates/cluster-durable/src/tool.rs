@@ -84,7 +84,7 @@ enum StoreCommand {
     Restore {
         /// With -, it comes from standard input
         file: PathBuf,
-        /// Delete all groups that the store has now, once the backup has been loaded. They must be stopped
+        /// Delete the store's groups once the backup has been loaded. They must be stopped, and the backup must have each
         #[arg(long)]
         replace: bool,
     },
@@ -108,9 +108,12 @@ enum StoreCommand {
     },
     /// Delete the old rows that a finished move has kept. That move can then no longer be undone
     Prune {
-        /// The move's target, if that is another store. Nothing is deleted if it has lost a group, or rows of one that no node has served
+        /// The move's target, unless that is this store. Nothing is deleted if it has lost a group, or rows of one that no node has served
         #[arg(long, value_name = "URL")]
         to: Option<String>,
+        /// Do not look at the target. You promise that the data is elsewhere, or no longer needed
+        #[arg(long, conflicts_with = "to")]
+        unchecked: bool,
         /// Do it. Without this, it only says what would be deleted, and exits with 1
         #[arg(long)]
         yes: bool,
@@ -237,7 +240,7 @@ async fn run(url: &str, command: StoreCommand) -> io::Result<()> {
         StoreCommand::Move { to, shards } => moving::run(url, to.as_deref(), &shards).await,
         StoreCommand::UndoMove { target_is_lost: true, .. } => undo::without_target(url).await,
         StoreCommand::UndoMove { to, .. } => undo::run(url, to.as_deref().unwrap_or(url)).await,
-        StoreCommand::Prune { to, yes } => removal::prune(url, to.as_deref(), yes).await,
+        StoreCommand::Prune { to, unchecked, yes } => removal::prune(url, to.as_deref(), unchecked, yes).await,
         StoreCommand::Export { source, file } => backup::export(url, &source, &file).await,
         StoreCommand::Import { file, shards } => restore::import(url, &file, shards).await,
         StoreCommand::Remove { source, yes } => removal::remove(url, &source, yes).await,

@@ -65,7 +65,7 @@ fn removable(groups: &Groups, name: &str) -> io::Result<GroupRow> {
     groups.find(name).or_else(|missing| staged.or(groups.visible(name)).ok_or(missing)).cloned()
 }
 
-pub(super) async fn prune(url: &str, to: Option<&str>, is_confirmed: bool) -> io::Result<()> {
+pub(super) async fn prune(url: &str, to: Option<&str>, is_unchecked: bool, is_confirmed: bool) -> io::Result<()> {
     let archive = open(url, is_confirmed).await?;
     let groups = archive.groups().await?;
     let id = match groups.outgoing() {
@@ -78,8 +78,14 @@ pub(super) async fn prune(url: &str, to: Option<&str>, is_confirmed: bool) -> io
     };
     if let Some(to) = to {
         target::check(&archive, &target::open(&archive, id, to, Purpose::Read).await?, id).await?;
+    } else if is_unchecked {
+        say("the move's target is not checked, so these rows may be the only copy");
     } else if groups.incoming(id).is_none() {
-        say("the move's target has not been checked, so these rows may be the only copy: --to checks it");
+        return Err(failed(format!(
+            "the move's target has not been checked, so the old rows may be the only copy: give the same --to as for the \
+             move, or {}",
+            target::IF_LOST
+        )));
     } else if let Err(loss) = groups.check_published(id) {
         say(&format!("warning: {loss}"));
     } else {

@@ -38,6 +38,14 @@ pub(super) async fn restore(url: &str, path: &Path, may_replace: bool) -> io::Re
     say(&manifest.to_string());
     let archive = Archive::open("store", url, Purpose::Create).await?;
     let present = archive.groups().await?.with(Role::Open);
+    let is_missing = |name: &&String| manifest.groups.iter().all(|header| header.name != **name);
+    let missing = Vec::from_iter(present.iter().map(|group| &group.name).filter(is_missing));
+    if !missing.is_empty() {
+        return Err(failed(format!(
+            "the store has the groups {missing:?}, which the backup lacks, so it may be another store's: check the file and \
+             the URL, or `remove` those groups first"
+        )));
+    }
     if !present.is_empty() && !may_replace {
         let names = Vec::from_iter(present.iter().map(|group| &group.name));
         return Err(failed(format!("the store has the groups {names:?}: add --replace to delete them for good")));
@@ -48,9 +56,6 @@ pub(super) async fn restore(url: &str, path: &Path, may_replace: bool) -> io::Re
         replaced.push((group.clone(), archive.read(async |snapshot| snapshot.heads(group.id).await).await?));
     }
     Load { archive: &archive, path, headers: &manifest.groups, replaced }.run("restored", reader).await?;
-    for group in present.iter().filter(|group| manifest.groups.iter().all(|header| header.name != group.name)) {
-        say(&format!("removed {}, which the backup does not have", group.name));
-    }
     archive.sweep().await
 }
 

@@ -200,7 +200,7 @@ impl Groups {
         if successor == Some(Role::Closed(Closure::MovedOut)) {
             return Err(failed(format!(
                 "the group {name:?} has moved on from the target, so its data is in a third store, and the source's rows are \
-                 out of date: look for it there with `groups`"
+                 out of date: look for it there with `groups`; once you have found it, `prune --unchecked` deletes them"
             )));
         }
         // The `prune` of 0.7.0 passes no record on, and leaves the same rows as a removal and a move from elsewhere.
@@ -272,8 +272,8 @@ pub(super) fn unfinished_move(name: &str) -> io::Error {
 
 pub(super) fn unpruned(name: &str) -> io::Error {
     failed(format!(
-        "a move has kept the old rows of the group {name:?} here, and they must go first: `prune` deletes them, and with --to \
-         it checks that they are not the only copy"
+        "a move has kept the old rows of the group {name:?} here, and they must go first: `prune` deletes them, with the \
+         same --to if any"
     ))
 }
 

@@ -6,7 +6,7 @@
 //! reopens the source with `undo-move --target-is-lost`, and moves again.
 //!
 //! The check also fails if the program of 0.7.0 has changed the shards at the target and pruned there, because nothing then
-//! shows that the group stems from the moved one.
+//! shows that the group stems from the moved one. That takes `prune --unchecked`, as does a target that has moved on.
 
 use std::io;
 
@@ -19,7 +19,7 @@ use super::roles::{MoveId, Role};
 use super::snapshot::Snapshot;
 use crate::store::{StoreError, StoreErrorKind};
 
-const IF_LOST: &str = "if the move's target is lost for good, run `undo-move --target-is-lost`";
+pub(super) const IF_LOST: &str = "if the move's target is lost for good, run `undo-move --target-is-lost`";
 
 /// Opens the target of a move that has begun. Fails if the URL leads to another store.
 pub(super) async fn open(source: &Archive, id: MoveId, url: &str, purpose: Purpose) -> io::Result<Archive> {

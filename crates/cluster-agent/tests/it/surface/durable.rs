@@ -67,7 +67,7 @@ const COMMANDS: [&str; 20] = [
 ];
 
 /// Run in this order, once the wallet has stopped.
-const OF_TOOL: [&str; 50] = [
+const OF_TOOL: [&str; 51] = [
     "--version",
     "--no-such-flag",
     "groups",
@@ -106,6 +106,7 @@ const OF_TOOL: [&str; 50] = [
     "move --to sqlite:last.db",
     "prune",
     "prune --yes",
+    "prune --unchecked --yes",
     "move --store sqlite:last.db --to sqlite:checked.db",
     "prune --store sqlite:last.db --to sqlite:restored.db --yes",
     "prune --store sqlite:last.db --to sqlite:checked.db",

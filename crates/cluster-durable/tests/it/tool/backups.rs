@@ -7,7 +7,7 @@ use cluster_durable::store::{self, Bytes, Commit, Lookup, Message, Position, Rec
 use outside_tools::skip_without;
 
 use super::rig::{KINDS, Kind, Paused, Replica, Stores, fail, is_open, succeed};
-use super::{ROWS, command, contents, fill, key, run};
+use super::{ROWS, command, contents, fill, key, run, sqlite};
 use crate::fleet::{SHARDS, append};
 use crate::stores::bodies;
 
@@ -68,6 +68,31 @@ async fn a_restore_replaces_its_whole_store_and_nothing_else() {
     );
     Replica::start(&own, SHARDS).await.unwrap().audit("").await;
     Replica::start(&neighbour, SHARDS).await.unwrap().audit(" later").await;
+}
+
+#[tokio::test]
+async fn a_restore_deletes_no_group_that_its_backup_lacks() {
+    let dir = tempfile::tempdir().unwrap();
+    let store_with = async |file: &str, names: &[&str]| {
+        let url = sqlite(&dir, file);
+        for name in names {
+            store::connect(&url).await.unwrap().open(name, 1, 5).await.unwrap();
+        }
+        url
+    };
+    let backup = run(&store_with("other", &["orders"]).await, &["backup", "-"], &[]).await.unwrap();
+    for (file, names) in [("apart", &["accounts"][..]), ("overlapping", &["accounts", "orders"])] {
+        let url = store_with(file, names).await;
+        let before = succeed(&url, &["groups"]).await;
+        for args in [&["restore", "-", "--replace"][..], &["restore", "-"]] {
+            let said = run(&url, args, &backup).await.unwrap_err();
+            assert!(said.contains(r#"the groups ["accounts"], which the backup lacks"#), "{said}");
+            assert_eq!(succeed(&url, &["groups"]).await, before);
+        }
+        succeed(&url, &["remove", "accounts", "--yes"]).await;
+        run(&url, &["restore", "-", "--replace"], &backup).await.unwrap();
+        assert!(succeed(&url, &["groups"]).await.starts_with("orders: 1 shards"));
+    }
 }
 
 #[tokio::test]

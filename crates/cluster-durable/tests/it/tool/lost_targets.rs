@@ -4,7 +4,7 @@ use cluster_durable::store;
 use outside_tools::skip_without;
 
 use super::rig::{KINDS, Kind, PUBLISHED, Paused, Replica, Stores, fail, is_open, succeed};
-use super::{command, run, sqlite};
+use super::{command, contents, fill, run, sqlite};
 use crate::fleet::{SHARDS, Step};
 
 async fn remove(url: &str, names: &[&str]) {
@@ -106,6 +106,25 @@ async fn a_group_that_has_moved_on_is_not_taken_for_lost() {
     succeed(&second, &["prune", "--to", &third, "--yes"]).await;
     let said = run(&first, &["undo-move", "--to", &second], &[]).await.unwrap_err();
     assert!(said.contains("has moved on") && !said.contains("--target-is-lost"), "{said}");
+    fail(&first, &["prune", "--to", &second, "--yes"], "`prune --unchecked`").await;
+    fail(&first, &["prune", "--unchecked"], "add --yes").await;
+    succeed(&first, &["prune", "--unchecked", "--yes"]).await;
+    assert!(!succeed(&first, &["groups"]).await.contains("old rows"));
+}
+
+#[tokio::test]
+async fn a_prune_keeps_the_only_copy_if_the_target_is_lost() {
+    let dir = tempfile::tempdir().unwrap();
+    let (source, target) = (sqlite(&dir, "source"), sqlite(&dir, "target"));
+    fill(&source, "g").await;
+    let meant = contents(&source, "g").await;
+    succeed(&source, &["move", "--to", &target]).await;
+    std::fs::remove_file(dir.path().join("target")).unwrap();
+    for args in [&["prune", "--yes"][..], &["prune", "--yes", "--to", &target], &["prune", "--yes", "--to", &source]] {
+        fail(&source, args, "`undo-move --target-is-lost`").await;
+    }
+    succeed(&source, &["undo-move", "--target-is-lost"]).await;
+    assert!(contents(&source, "g").await == meant);
 }
 
 #[tokio::test]

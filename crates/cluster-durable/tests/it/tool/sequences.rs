@@ -123,7 +123,6 @@ impl Operator<'_> {
         self.history.push(format!("{act:?} at {side}"));
         let may_delete = match act {
             Act::Restore | Act::Remove("texts") => self.holdings[side].open.clone(),
-            Act::Prune(false) => self.holdings[side].kept.clone(),
             _ => Keys::new(),
         };
         let said = self.perform(act, side).await;
