@@ -45,7 +45,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use clap::{Args, Parser, Subcommand};
+use clap::parser::ValueSource;
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use cluster_manager::pool::in_words;
 use cluster_manager::shards::SHARDS_MAX;
 
@@ -53,7 +54,7 @@ use cluster_manager::shards::SHARDS_MAX;
 #[derive(Debug, Parser)]
 #[command(name = "cluster-durable", version, arg_required_else_help = true)]
 struct Cli {
-    /// postgres://USER:PASSWORD@HOST/DATABASE or sqlite:PATH
+    /// postgres://USER@HOST/DATABASE, sqlite:PATH, or env:NAME for the URL in that variable, which may have a password
     #[arg(long, global = true, value_name = "URL", env = "DATABASE_URL", hide_env_values = true)]
     store: Option<String>,
     #[command(subcommand)]
@@ -90,7 +91,7 @@ enum StoreCommand {
     },
     /// Move all groups of a stopped store to another store, or to other numbers of shards. If it is interrupted, run it again
     Move {
-        /// The new store [default: the same]
+        /// The new store, written as for --store [default: the same]
         #[arg(long, value_name = "URL", required_unless_present = "shards")]
         to: Option<String>,
         /// A group's number of shards from now on, which your program must then give too. Repeat it for other groups
@@ -190,9 +191,25 @@ fn warn(line: &str) -> io::Result<()> {
     Ok(())
 }
 
+/// Reads the command line, and replaces each `env:NAME` by its URL.
+fn parse() -> Result<Cli, clap::Error> {
+    let matches = Cli::command().try_get_matches()?;
+    let mut cli = Cli::from_arg_matches(&matches)?;
+    if matches.value_source("store") == Some(ValueSource::CommandLine) {
+        passwords::resolve("--store", &mut cli.store)?;
+    }
+    if let Command::OnStore(
+        StoreCommand::Move { to, .. } | StoreCommand::UndoMove { to, .. } | StoreCommand::Prune { to, .. },
+    ) = &mut cli.command
+    {
+        passwords::resolve("--to", to)?;
+    }
+    Ok(cli)
+}
+
 /// Runs the program, which exits with 1 if it has failed, and with 2 if it was not understood.
 pub fn main() -> ExitCode {
-    let Cli { store, command } = match Cli::try_parse() {
+    let Cli { store, command } = match parse() {
         Ok(cli) => cli,
         Err(error) if passwords::hidden(&error.to_string()) == error.to_string() => error.exit(),
         Err(error) => return exit(2, error.to_string().trim_end()),

@@ -14,6 +14,12 @@ pub(crate) enum Session {
     Sqlite(Box<sqlite::session::Session>),
 }
 
+/// Whether the URL itself holds a password. One that cannot be parsed is refused when it is opened.
+pub(crate) fn has_password(url: &str) -> bool {
+    let url = unquoted(url);
+    is_postgres(url) && postgres::session::has_password(url)
+}
+
 impl Session {
     pub(crate) async fn open(url: &str, purpose: Purpose) -> io::Result<(Self, Survey)> {
         let url = unquoted(url);

@@ -1,4 +1,27 @@
-//! Keeps the passwords of the command line out of errors, which quote a URL that was given in the place of something else.
+//! Keeps passwords off the command line, which every user of the machine can see, and out of errors, which quote a URL
+//! that was given in the place of something else.
+
+use clap::error::ErrorKind;
+
+use crate::store::session::has_password;
+
+/// Refuses a flag's URL if it has a password, and replaces `env:NAME` by the value of that variable.
+pub(super) fn resolve(flag: &str, url: &mut Option<String>) -> Result<(), clap::Error> {
+    let Some(url) = url else { return Ok(()) };
+    let invalid = |problem: String| clap::Error::raw(ErrorKind::ValueValidation, problem + "\n");
+    if let Some(name) = url.strip_prefix("env:") {
+        // The name is not quoted, because `env:$NAME` puts the URL itself there.
+        let unset =
+            || invalid(format!("{flag} names a variable that has no URL: export it, and write its name without a $"));
+        *url = std::env::var(name).ok().filter(|value| !value.is_empty()).ok_or_else(unset)?;
+    } else if has_password(url) {
+        return Err(invalid(format!(
+            "the URL of {flag} has a password, which every user of this machine can see in the list of processes: export \
+             the URL in a variable, and write `{flag} env:NAME`"
+        )));
+    }
+    Ok(())
+}
 
 /// Replaces each password that an argument holds, together with its context, since a password can be a common word.
 pub(super) fn hidden(text: &str) -> String {

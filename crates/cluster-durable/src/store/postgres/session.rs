@@ -16,6 +16,7 @@ use tokio_postgres::types::{ToSql, Type};
 
 use super::connector::{Connection, Connector};
 use super::errors::describe;
+use super::fields::Fields;
 use super::pool::ATTEMPT_TIMEOUT;
 use super::progress::Progress;
 use super::row_security::CHECK_EXEMPTION;
@@ -55,6 +56,11 @@ async fn within<T>(limit: Duration, name: &str, call: impl Future<Output = Resul
 
 async fn start_of_server(connection: &Connection) -> Result<String, StoreError> {
     Ok(schema::texts(&connection.client, None, "SELECT extract(epoch FROM pg_postmaster_start_time())").await?.concat())
+}
+
+pub(crate) fn has_password(url: &str) -> bool {
+    let secrets = |fields: Fields| [fields.each("password"), fields.each("sslpassword")].concat();
+    Fields::parse(url).map(secrets).is_ok_and(|secrets| secrets.iter().any(|secret| !secret.is_empty()))
 }
 
 impl Session {

@@ -209,3 +209,41 @@ async fn a_url_in_the_wrong_place_is_shown_without_its_password() {
     }
     assert_eq!(command(&store, &["move", &long]).output().unwrap().status.code(), Some(2));
 }
+
+#[tokio::test]
+async fn a_password_is_refused_in_an_argument_and_taken_from_a_variable() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = sqlite(&dir, "store");
+    cluster_durable::store::connect(&store).await.unwrap().open("g", 1, 1).await.unwrap();
+    // No server has a socket there, so an accepted URL fails later, with the code 1.
+    let host = dir.path().display();
+    let code_and_words = |command: &mut Command| {
+        let output = command.output().unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(!said.contains("secret"), "{said}");
+        (output.status.code().unwrap(), said)
+    };
+    let flags = [["groups", "--store"], ["move", "--to"], ["undo-move", "--to"], ["prune", "--to"]];
+    for url in [
+        format!("postgres://app:secret@/shop?host={host}"),
+        format!("'postgresql://app@/shop?host={host}&%70assword=secret'"),
+        format!("postgres://app@/shop?host={host}&sslpassword=secret"),
+        format!("host={host} password = 'a secret'"),
+    ] {
+        for args in flags {
+            let (code, said) = code_and_words(command(&store, &args).arg(&url));
+            assert!(code == 2 && said.contains(&format!("`{} env:NAME`", args[1])), "{said}");
+        }
+        assert_eq!(code_and_words(&mut command(&url, &["--store", &url, "groups"])).0, 2);
+        assert_eq!(code_and_words(&mut command(&store, &["groups", &format!("--store=env:{url}")])).0, 2);
+        assert_eq!(code_and_words(&mut command(&url, &["groups"])).0, 1);
+        assert_eq!(code_and_words(command(&store, &["groups", "--store=env:URL"]).env("URL", &url)).0, 1);
+    }
+    let without_password = format!("postgres://app@/shop?host={host}&password_file={host}/none&application_name=a:b@c");
+    assert_eq!(code_and_words(&mut command(&store, &["groups", "--store", &without_password])).0, 1);
+
+    let target = sqlite(&dir, "password=a:b@c");
+    assert_eq!(code_and_words(command(&store, &["move", "--to", "env:NEW_URL"]).env("NEW_URL", "")).0, 2);
+    assert_eq!(code_and_words(command(&store, &["move", "--to", "env:NEW_URL"]).env("NEW_URL", &target)).0, 0);
+    assert!(succeed(&store, &["groups", "--store", &target]).await.starts_with("g: 1 shards"));
+}
