@@ -77,10 +77,18 @@ async fn only_its_owner_can_read_a_new_sqlite_store_and_an_existing_one_keeps_it
 
     let dir = tempfile::tempdir().unwrap();
     let mode = |name: &str| dir.path().join(name).metadata().unwrap().permissions().mode() & 0o777;
-    for (name, scheme, query) in
-        [("a.db", "sqlite:", ""), ("b.db", "sqlite://", "?mode=rwc"), ("c.db", "sqlite:file:", "")]
-    {
-        let _store = store::connect(&format!("{scheme}{}/{name}{query}", dir.path().display())).await.unwrap();
+    std::os::unix::fs::symlink("linked.db", dir.path().join("link")).unwrap();
+    for (name, scheme, written) in [
+        ("a.db", "sqlite:", "a.db"),
+        ("b.db", "sqlite://", "b.db?mode=rwc"),
+        ("c.db", "sqlite:file:", "c.db"),
+        ("d é%.db", "sqlite:file:", "d%20%C3%a9%.db"),
+        ("e%20.db", "sqlite:", "e%20.db"),
+        ("f.db", "sqlite:file://", "f.db#part"),
+        ("g.db", "sqlite:file://localhost", "g.db"),
+        ("linked.db", "sqlite:", "link"),
+    ] {
+        let _store = store::connect(&format!("{scheme}{}/{written}", dir.path().display())).await.unwrap();
         for ending in ["", "-wal", "-shm"] {
             assert_eq!(mode(&format!("{name}{ending}")), 0o600, "{name}{ending}");
         }

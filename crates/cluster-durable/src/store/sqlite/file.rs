@@ -56,19 +56,15 @@ impl Url {
         // Closing a file drops all locks that this process has on it, so no other thread may open it before that.
         static CREATING: Mutex<()> = Mutex::new(());
         let _creating = CREATING.lock();
-        let path = self.path.strip_prefix("file:").unwrap_or(&self.path);
-        // SQLite decodes such a URI, and would then use another file.
-        let is_encoded = path.len() < self.path.len() && path.contains(['%', '#']);
-        if !self.may_create || is_encoded || matches!(path, "" | ":memory:") {
+        let path = self.path.strip_prefix("file:").map_or_else(|| self.path.clone(), path_in_uri);
+        if !self.may_create || matches!(&*path, "" | ":memory:") || std::fs::exists(&path)? {
             return Ok(());
         }
         let mut options = File::options();
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        match options.write(true).create_new(true).open(path) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-            _ => Ok(()),
-        }
+        // Unlike `create_new`, this follows a link to a missing file, as SQLite does.
+        options.append(true).create(true).open(path).map(drop)
     }
 
     /// Says if the path is missing. SQLite's error is the same whatever keeps it from opening a file.
@@ -89,6 +85,19 @@ impl Url {
     pub(super) fn name(&self) -> String {
         format!("SQLite at {:?}", self.path)
     }
+}
+
+/// The file that SQLite opens for what follows `file:`. It is empty if that is not UTF-8, which no store's path may be.
+fn path_in_uri(uri: &str) -> String {
+    let uri = uri.strip_prefix("//localhost").filter(|path| path.starts_with('/')).unwrap_or(uri);
+    let mut rest = uri.split('#').next().unwrap_or_default().as_bytes();
+    let mut path = Vec::new();
+    while let [first, after @ ..] = rest {
+        let escaped = after.get(..2).filter(|_| *first == b'%').and_then(|digits| hex::decode(digits).ok());
+        rest = if escaped.is_some() { &after[2..] } else { after };
+        path.push(escaped.map_or(*first, |bytes| bytes[0]));
+    }
+    String::from_utf8(path.into_iter().take_while(|byte| *byte != 0).collect()).unwrap_or_default()
 }
 
 /// The end of a path. The name of a directory that exists is no mistake, whatever it holds.
