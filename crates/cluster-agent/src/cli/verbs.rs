@@ -73,7 +73,7 @@ pub(crate) struct PageArgs {
     /// Where to serve the page; port 0 picks a free port
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:0", value_parser = loopback)]
     pub(crate) at: SocketAddr,
-    /// Let the page open keys of durable state. Every user of this machine can then read states and messages
+    /// Let the page open keys of durable state. Whoever has its URL can then read states and messages
     #[arg(long)]
     pub(crate) data: bool,
 }

@@ -1,4 +1,7 @@
 //! `cluster page`: serves the status page of an agent, local or remote, to a browser on this machine. It is read-only.
+//!
+//! Every user of this machine can connect, so each path begins with a secret that only the printed URL has. The page's
+//! own links are relative, and keep it. A cookie would not do, because browsers send it to every port of a host.
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -7,28 +10,50 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use cluster_admin::admin::{Listening, Server, for_readers};
 use cluster_admin::failure::Failure;
+use cluster_manager::pool::NodeSecret;
 
 use super::ask::AdminRequest;
 use super::{Agent, print};
 use crate::cli::PageArgs;
 
+#[derive(Clone)]
+struct Page {
+    agent: Agent,
+    secret: String,
+}
+
 pub(crate) async fn page(agent: &Agent, args: PageArgs) -> Result<(), Failure> {
     // Fails early if the agent cannot be reached.
     AdminRequest::get("/healthz").of(agent).await?;
-    // Every user of this machine can ask here, whatever this command may do at the agent.
+    let random = NodeSecret::generate().map_err(|e| Failure::new(format!("cannot make the page's secret: {e}")))?;
+    let secret = hex::encode(&random.derive("page")[..16]);
+    // A URL stays in a browser's history, so it does not open all that this command may do at the agent.
     let paths = for_readers().chain(args.data.then_some("/layers/{layer}/{route}"));
-    let router = paths.fold(Router::new(), |router, path| router.route(path, get(pass_on)));
-    let refuse = get(|| async { (StatusCode::FORBIDDEN, "this address shows only what every reader may see\n") });
-    let router = router.fallback_service(refuse).with_state(agent.clone());
+    let router = paths.fold(Router::new(), |router, path| router.route(&format!("/{{secret}}{path}"), get(pass_on)));
+    let page = Page { agent: agent.clone(), secret: secret.clone() };
+    let router = router.fallback_service(get(async || refusal())).with_state(page);
     let server = Server::start_page(Listening::at("page's", args.at).await?, router)?;
-    print(&format!("the page of {} is at http://{}/ until Ctrl-C\n", agent.at(), server.place()))?;
+    print(&format!("the page of {} is at http://{}/{secret}/ until Ctrl-C\n", agent.at(), server.place()))?;
     let asked = tokio::signal::ctrl_c().await;
     server.stop().await;
     asked.map_err(|e| Failure::new(format!("cannot install signal handlers: {e}")))
 }
 
-async fn pass_on(State(agent): State<Agent>, question: Request) -> Response {
-    let path = question.uri().path_and_query().map_or("/", |path| path.as_str());
+fn refusal() -> Response {
+    let reason = "open the whole URL that `cluster page` has printed; it shows only what every reader may see\n";
+    (StatusCode::FORBIDDEN, reason).into_response()
+}
+
+/// What follows `/SECRET`. The time that this takes does not tell how much of a guess is right.
+fn behind<'a>(secret: &str, path: &'a str) -> Option<&'a str> {
+    let (given, rest) = path.strip_prefix('/')?.split_at_checked(secret.len())?;
+    let difference = given.bytes().zip(secret.bytes()).fold(0, |difference, (a, b)| difference | (a ^ b));
+    (difference == 0 && rest.starts_with('/')).then_some(rest)
+}
+
+async fn pass_on(State(Page { agent, secret }): State<Page>, question: Request) -> Response {
+    let path = question.uri().path_and_query().and_then(|path| behind(&secret, path.as_str()));
+    let Some(path) = path else { return refusal() };
     match AdminRequest::get(path).pass(&agent).await {
         Ok(answer) => answer,
         Err(failure) => (StatusCode::BAD_GATEWAY, failure.to_string()).into_response(),

@@ -79,7 +79,8 @@ fn the_page_of_an_agent_comes_to_this_machine() {
     let mut showing = KilledOnDrop(command.stdout(Stdio::piped()).spawn().expect("it starts"));
     let mut line = String::new();
     BufReader::new(showing.0.stdout.take().expect("piped")).read_line(&mut line).expect("it says where");
-    let place = line.split("http://").nth(1).and_then(|rest| rest.split('/').next()).expect("an address");
+    let mut parts = line.split("http://").nth(1).expect("a URL").split('/');
+    let (place, secret) = (parts.next().expect("an address"), parts.next().expect("a secret"));
     let ask = |question: &str| {
         let mut stream = TcpStream::connect(place).expect("it listens");
         stream.set_read_timeout(Some(TIMEOUT)).expect("a limit");
@@ -88,21 +89,32 @@ fn the_page_of_an_agent_comes_to_this_machine() {
         stream.read_to_string(&mut answer).expect("text");
         answer
     };
-    let page = ask(&format!("GET / HTTP/1.1\r\nHost: {place}\r\n\r\n"));
+    let page = ask(&format!("GET /{secret}/ HTTP/1.1\r\nHost: {place}\r\n\r\n"));
     assert!(page.starts_with("HTTP/1.1 200") && page.contains("</html>"), "{page}");
-    assert!(ask(&format!("GET /members HTTP/1.1\r\nHost: {place}\r\n\r\n")).contains("\"alive\""));
-    // Every user of the machine can ask here, so the operator's certificate opens nothing more.
+    assert!(ask(&format!("GET /{secret}/members HTTP/1.1\r\nHost: {place}\r\n\r\n")).contains("\"alive\""));
+    // Another user of the machine finds the port, but not the URL.
+    assert_eq!(secret.len(), 32, "{line}");
+    for start in [String::new(), format!("/{}", &secret[..31]), format!("/{}x", &secret[..31]), format!("/{secret}0")] {
+        for route in ["/", "/members", "/kv"] {
+            let answer = ask(&format!("GET {start}{route} HTTP/1.1\r\nHost: {place}\r\n\r\n"));
+            assert!(answer.starts_with("HTTP/1.1 403"), "{start}{route}: {answer}");
+        }
+    }
+    // The operator's certificate opens nothing more than a reader's.
     for route in ["/debug/log", "/debug/settings", "/doctor/pairs", "/explain/../debug/log", "/debug/log?/members"] {
-        let answer = ask(&format!("GET {route} HTTP/1.1\r\nHost: {place}\r\n\r\n"));
+        let answer = ask(&format!("GET /{secret}{route} HTTP/1.1\r\nHost: {place}\r\n\r\n"));
         assert!(answer.starts_with("HTTP/1.1 403"), "{route}: {answer}");
     }
     for route in ["/doctor", "/healthz", &format!("/explain/{}", agent.name)] {
-        assert!(ask(&format!("GET {route} HTTP/1.1\r\nHost: {place}\r\n\r\n")).starts_with("HTTP/1.1 200"), "{route}");
+        assert!(
+            ask(&format!("GET /{secret}{route} HTTP/1.1\r\nHost: {place}\r\n\r\n")).starts_with("HTTP/1.1 200"),
+            "{route}"
+        );
     }
     // The page is read-only for the browser, whatever the certificate permits.
-    let post = format!("POST /leave HTTP/1.1\r\nHost: {place}\r\nContent-Length: 0\r\n\r\n");
+    let post = format!("POST /{secret}/leave HTTP/1.1\r\nHost: {place}\r\nContent-Length: 0\r\n\r\n");
     assert!(ask(&post).starts_with("HTTP/1.1 405"), "{}", ask(&post));
-    assert!(ask("GET /members HTTP/1.1\r\nHost: evil.example\r\n\r\n").starts_with("HTTP/1.1 403"));
+    assert!(ask(&format!("GET /{secret}/members HTTP/1.1\r\nHost: evil.example\r\n\r\n")).starts_with("HTTP/1.1 403"));
 }
 
 /// A flag overrides environment variables that point to another agent.
