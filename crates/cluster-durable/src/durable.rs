@@ -11,7 +11,7 @@ use cluster_shards::ShardError;
 
 use crate::caller::Caller;
 use crate::caller::shared_reads::SharedReads;
-use crate::encoding::format::{self, VALUE_LEN_MAX};
+use crate::encoding::format;
 use crate::encoding::record::Record;
 use crate::entity::{Entity, EntityType, runner};
 use crate::error::DurableError;
@@ -148,7 +148,7 @@ impl<E: Entity> Durable<E> {
         request: E::Request,
         timeout: Duration,
     ) -> Result<E::Reply, DurableError> {
-        let request = format::encode("the request", &request, VALUE_LEN_MAX).map_err(DurableError::Invalid)?;
+        let request = runner::encode_request::<E>(&request).map_err(DurableError::Invalid)?;
         // An owner holds back a request with a field that it does not know, unless the caller never reads it either.
         let unread = runner::unread_fields::<E>(&request);
         let ask = self.caller.identify(key, id, request, unread).map_err(DurableError::Invalid)?;

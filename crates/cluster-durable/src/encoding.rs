@@ -3,6 +3,7 @@
 //! Stores hold these bytes, so a layout never changes. `docs/dev/durable.md` lists the layouts.
 #![deny(clippy::cast_possible_truncation)]
 
+pub(crate) mod ambiguous_options;
 pub(crate) mod format;
 pub(crate) mod json;
 pub(crate) mod message_id;

@@ -18,8 +18,8 @@ use crate::encoding::format::{DEFAULT_MESSAGE_LEN_MAX, VALUE_LEN_MAX, check_size
 pub use turn::Turn;
 
 /// One kind of state by key, and its rules. All three types are written as MessagePack, with the names of their fields
-/// and variants, and may take up to 1 MiB. `Some(())` and `Some(None)` come back as `None`, so use an enum for those.
-/// The same holds for `Some(serde_json::Value::Null)`.
+/// and variants, and may take up to 1 MiB. A value is refused if it has a `Some` that would come back as `None`, as
+/// `Some(None)`, `Some(())` and `Some(serde_json::Value::Null)` do. Use an enum for those.
 ///
 /// ```
 /// use cluster_durable::{Channel, Entity, HandlerError, Turn, testing};

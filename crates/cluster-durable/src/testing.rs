@@ -1,7 +1,7 @@
 //! Runs a handler once, without a node or a store, but with the real encoding, limits and timeouts.
 //!
 //! Both functions also fail if a value would not come back from its encoding as it was. In the messages that a run leaves, they
-//! find only a `Some` that is lost, and not inside `flatten`. For the full check, pass such a message to [`deliver`].
+//! find only a `Some` that is lost, as a node does. For the full check, pass such a message to [`deliver`].
 //!
 //! ```
 //! use cluster_durable::{Channel, Entity, HandlerError, Turn, testing};
@@ -42,11 +42,12 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::encoding::format::{self, HOW_VALUES_CHANGE, VALUE_LEN_MAX};
+use crate::encoding::ambiguous_options;
+use crate::encoding::format::{self, VALUE_LEN_MAX};
 use crate::encoding::record::{Record, StoredState};
 use crate::entity::erased::{Cause, Input, Output, RunError, StateChange};
 use crate::entity::runner;
-use crate::entity::turn::{Mode, Outgoing, Removal};
+use crate::entity::turn::{Outgoing, Removal};
 use crate::entity::{Entity, EntityType};
 use crate::error::DurableError;
 
@@ -141,7 +142,7 @@ where
 }
 
 /// Calls the server's own `runner` with a made-up group, id and revision. No other release takes part, so no field may
-/// be newer. `Mode::Test` adds the check of the messages that the run leaves.
+/// be newer.
 async fn handle<E: Entity<State: PartialEq + Debug>, R>(
     entity: &E,
     (key, now, cause): (&str, SystemTime, Cause),
@@ -158,7 +159,7 @@ async fn handle<E: Entity<State: PartialEq + Debug>, R>(
     let input = Input { group, key, id, state, request, may_be_newer: &|_| false, now, cause };
     let inspect =
         |state: &E::State, reply: &E::Reply| encode("the new state", state, usize::MAX).and(check_reply(reply));
-    let outcome = runner::run(entity, input, Mode::Test, inspect).await;
+    let outcome = runner::run(entity, input, inspect).await;
     let Output { reply, state, actions, .. } = outcome.map_err(|error| match error {
         RunError::Rejected(reason) => DurableError::Rejected(reason),
         RunError::Overloaded(reason) => DurableError::Overloaded(reason),
@@ -186,13 +187,17 @@ fn encode<T: Serialize + DeserializeOwned + PartialEq + Debug>(
     len_max: usize,
 ) -> Result<Bytes, String> {
     let bytes = format::encode(what, value, len_max)?;
+    ambiguous_options::check(what, value, &bytes)?;
     let decoded: T = format::decode(what, &bytes)?;
     let is_comparable = decoded == format::decode(what, &bytes)?;
     // A NaN equals nothing.
     if decoded == *value || (!is_comparable && format!("{decoded:?}").contains("NaN")) {
         return Ok(bytes);
     }
-    Err(format!("{what} does not come back as it was: {HOW_VALUES_CHANGE}; {value:?} has become {decoded:?}"))
+    Err(format!(
+        "{what} does not come back as it was: a skipped field becomes its default, and an untagged variant the first that \
+         fits; {value:?} has become {decoded:?}"
+    ))
 }
 
 fn check_bytes_are_stable<T: Serialize + DeserializeOwned>(request: &[u8]) -> Result<(), String> {

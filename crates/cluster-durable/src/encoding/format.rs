@@ -19,9 +19,6 @@ pub(crate) const DEFAULT_MESSAGE_LEN_MAX: usize = 64 * 1024;
 /// What a row counts beside its bytes, so that a limit in bytes also bounds the rows.
 pub(crate) const ROW_OVERHEAD: usize = 1024;
 
-pub(crate) const HOW_VALUES_CHANGE: &str = "`Some(None)` and `Some(())` come back as `None`, a skipped field as its default, and an \
-                                 untagged variant as the first that fits";
-
 /// This bound on nesting keeps the decoder from overflowing the stack.
 const DEPTH_MAX: usize = 128;
 
@@ -76,16 +73,4 @@ pub(crate) fn is_permutation(bytes: &[u8], others: &[u8]) -> bool {
         counts
     };
     bytes == others || (bytes.len() == others.len() && counts(bytes) == counts(others))
-}
-
-/// Checks that a message has survived its encoding. Its type need not be comparable, so this compares a second
-/// encoding, which tells every `Some` from `None`.
-pub(crate) fn check_message<T: Serialize>(sent: &T, decoded: &T) -> Result<(), String> {
-    // Postcard cannot encode a struct with `flatten`. Both sides are then empty, so such a message passes unchecked.
-    let [sent, decoded] = [sent, decoded].map(|value| postcard::to_vec(value).unwrap_or_default());
-    if is_permutation(&sent, &decoded) {
-        Ok(())
-    } else {
-        Err(format!("a message does not come back as it was: {HOW_VALUES_CHANGE}"))
-    }
 }

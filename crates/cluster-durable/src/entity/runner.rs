@@ -23,13 +23,13 @@ use tokio::time::timeout;
 
 use super::Entity;
 use super::erased::{Cause, ErasedEntity, Input, OperatorRequest, Output, RunError, StateChange, truncated};
-use super::turn::{Mode, Turn, TurnActions};
+use super::turn::{Turn, TurnActions};
 use crate::encoding::format::{self, ROW_OVERHEAD, VALUE_LEN_MAX};
 use crate::encoding::record::{Record, StoredState};
-use crate::encoding::strict_json;
 use crate::encoding::unknown_fields::carrier::without_carried;
 use crate::encoding::unknown_fields::shape::{self, Shaped};
 use crate::encoding::unknown_fields::{self, Merged, Reading};
+use crate::encoding::{ambiguous_options, strict_json};
 use crate::planted::Bug;
 
 /// The bytes of one run's messages, which all go into one commit.
@@ -37,7 +37,7 @@ const OUTBOX_WEIGHT_MAX: usize = 4 * 1024 * 1024;
 
 impl<E: Entity> ErasedEntity for E {
     fn run<'a>(&'a self, input: Input<'a>) -> BoxFuture<'a, Result<Output, RunError>> {
-        Box::pin(run(self, input, Mode::Serve, |_, _| Ok(())))
+        Box::pin(run(self, input, |_, _| Ok(())))
     }
 
     fn check_state(&self, state: &StoredState) -> Result<(), RunError> {
@@ -77,17 +77,15 @@ impl<E: Entity> ErasedEntity for E {
 pub(crate) async fn run<E: Entity>(
     entity: &E,
     input: Input<'_>,
-    mode: Mode,
     inspect: impl FnOnce(&E::State, &E::Reply) -> Result<(), String>,
 ) -> Result<Output, RunError> {
     // The user's `Default` and serde code can panic too.
-    AssertUnwindSafe(run_unguarded(entity, input, mode, inspect)).catch_unwind().await.map_err(RunError::panicked)?
+    AssertUnwindSafe(run_unguarded(entity, input, inspect)).catch_unwind().await.map_err(RunError::panicked)?
 }
 
 async fn run_unguarded<E: Entity>(
     entity: &E,
     input: Input<'_>,
-    mode: Mode,
     inspect: impl FnOnce(&E::State, &E::Reply) -> Result<(), String>,
 ) -> Result<Output, RunError> {
     // A message can wait for a newer program that decodes it.
@@ -109,7 +107,6 @@ async fn run_unguarded<E: Entity>(
         group: Arc::clone(input.group),
         id: input.id.clone(),
         now: input.now,
-        mode,
         actions: TurnActions::default(),
         requests: PhantomData,
     };
@@ -169,12 +166,15 @@ fn encode_reply<E: Entity>(reply: &E::Reply, cause: Cause) -> Result<Bytes, Stri
     let bytes = format::encode("the reply", reply, VALUE_LEN_MAX)?;
     // With a reply that cannot be decoded, no caller could ever learn that its request was applied.
     format::decode::<E::Reply>("the reply", &bytes)?;
+    ambiguous_options::check("the reply", reply, &bytes)?;
     Ok(bytes)
 }
 
 /// `before` is the encoding of the state that the handler was given.
 fn encode_if_changed<E: Entity>(before: &[u8], state: &E::State) -> Result<Option<Bytes>, String> {
     let after = format::encode("the state", state, VALUE_LEN_MAX)?;
+    // This comes first, because a change from `None` to `Some(None)` leaves the bytes as they were.
+    ambiguous_options::check("the new state", state, &after)?;
     if after == before {
         return Ok(None);
     }
@@ -211,6 +211,12 @@ fn delete_state(output: &mut Output, stored: &StoredState, reading: Reading<'_>)
     if !output.actions.outbox.is_empty() {
         output.dropped_fields = reading.drop_fields();
     }
+}
+
+/// Encodes a request as a caller sends it.
+pub(crate) fn encode_request<E: Entity>(request: &E::Request) -> Result<Bytes, String> {
+    let bytes = format::encode("the request", request, VALUE_LEN_MAX)?;
+    ambiguous_options::check("the request", request, &bytes).map(|()| bytes)
 }
 
 /// The numbers of the fields that this program writes but never reads, including those that it only carries. Refusing a

@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 use super::{Entity, EntityType};
 use crate::encoding::format;
-use crate::encoding::unknown_fields;
+use crate::encoding::{ambiguous_options, unknown_fields};
 
 /// One run of a handler. What it is told to do is committed together with the state.
 ///
@@ -67,16 +67,8 @@ pub struct Turn<E: Entity> {
     pub(crate) id: Bytes,
     pub(crate) now: SystemTime,
     pub(crate) attempt: u32,
-    pub(crate) mode: Mode,
     pub(crate) actions: TurnActions,
     pub(crate) requests: PhantomData<E::Request>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mode {
-    Serve,
-    /// A run under `testing` also checks that its messages survive their encoding.
-    Test,
 }
 
 /// What a handler has told its turn to do.
@@ -240,9 +232,7 @@ impl<E: Entity> Turn<E> {
             format::check_len("a message's key", &key)?;
             let value = to_bytes(request)?;
             let decoded = format::decode("a message", &value)?;
-            if self.mode == Mode::Test {
-                format::check_message(request, &decoded)?;
-            }
+            ambiguous_options::check("a message", request, &value)?;
             // A field that this program writes but never reads would look like one of a later release, and hold the
             // message back. `used_fields` finds such fields, and the decoded copy is then sent, which lacks their
             // values.
@@ -288,7 +278,6 @@ mod tests {
             id: "i".into(),
             now: SystemTime::UNIX_EPOCH,
             attempt: 1,
-            mode: Mode::Test,
             actions: TurnActions::default(),
             requests: PhantomData,
         };

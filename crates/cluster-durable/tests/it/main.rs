@@ -53,5 +53,6 @@ mod strangers;
 mod strings;
 mod tool;
 mod traces;
+mod values;
 mod withdrawals;
 mod wrapper;
