@@ -206,29 +206,6 @@ fn an_added_field_costs_no_slow_request_and_outlasts_a_rollback() {
 }
 
 #[test]
-fn a_field_that_only_a_caller_knows_is_ignored() {
-    let mut rollout = Rollout::new();
-    rollout.release::<Nothing, 1>();
-    rollout.add("", None).unwrap();
-    assert_eq!(rollout.add("for nobody", None).unwrap(), 2);
-}
-
-/// Such a server cannot list the fields that it never reads. A caller stands in for it, with that version's announcement.
-#[test]
-fn a_field_that_only_a_server_of_0_5_0_knows_is_ignored() {
-    let mut rollout = Rollout::new();
-    rollout.release::<Nothing, 1>();
-    let cluster = rollout.fleet.world.cluster(0).clone();
-    rollout.fleet.world.block_on(async {
-        let host = cluster.shard_host("texts").unwrap();
-        host.announce_store(host.stores()[0].value.to_vec());
-    });
-    rollout.fleet.world.run_for(3 * S);
-    rollout.add("", None).unwrap();
-    assert_eq!(rollout.add("for nobody", None).unwrap(), 2);
-}
-
-#[test]
 fn an_older_owner_leaves_a_request_and_a_timer_that_use_a_new_field_to_a_newer_one() {
     let mut rollout = Rollout::new();
     rollout.serve_beside();

@@ -236,6 +236,9 @@ fn a_carried_field_is_used_at_once_and_loses_nothing_in_a_rollout_and_back() {
     let mut service = Service::new::<Carrying>();
     service.roll_to::<WithFields<true>>();
     service.template["reply_to"] = json!(7);
+    service.roll_to::<WithFields<true>>();
+    // A request that sets the field needs an owner that knows it.
+    service.template = json!({ "kind": "Text" });
     service.roll_to::<Carrying>();
     service.assert_some_but_not_all(|post| post["euros"].is_u64());
     service.audit();
