@@ -206,6 +206,19 @@ fn an_added_field_costs_no_slow_request_and_outlasts_a_rollback() {
 }
 
 #[test]
+fn a_request_waits_for_a_field_that_only_its_caller_knows() {
+    let mut rollout = Rollout::new();
+    rollout.release::<Nothing, 1>();
+    assert_eq!(rollout.add("", None).unwrap(), 1);
+    assert_waits_for("coupon", &rollout.add("spring", None));
+    assert_waits_for("coupon", &rollout.add("late", Some(S)));
+    assert!(rollout.fleet.problem(1, "durable_key_fails").unwrap().contains("\"coupon\""));
+    rollout.release::<Coupon, 1>();
+    rollout.add("spring", None).unwrap();
+    assert_eq!(rollout.read(), (2, "spring".into()));
+}
+
+#[test]
 fn an_older_owner_leaves_a_request_and_a_timer_that_use_a_new_field_to_a_newer_one() {
     let mut rollout = Rollout::new();
     rollout.serve_beside();

@@ -32,7 +32,7 @@ use super::shape::EXTENSION;
 /// # Ok::<(), serde_json::Error>(())
 /// ```
 ///
-/// A stored message runs if all its unknown fields are carried. A newer server's request that uses one still waits for
+/// A stored message runs if all its unknown fields are carried. A newer program's request that uses one still waits for
 /// an owner that knows it. Comparisons and hashes include the carried fields.
 ///
 /// # Limits
@@ -106,7 +106,6 @@ use super::shape::EXTENSION;
 /// |---|---|
 /// | The field is `None`, false, zero or empty, also inside a `Some`. | It takes the field as unused, and runs the handler. |
 /// | A variant is unknown. | A request gets `Failed`, and a message waits. |
-/// | The request's sender only calls the group, or has opened its store just a moment ago. | It ignores the field, unless the type has `deny_unknown_fields`. |
 /// | The sender's program writes the field but never reads it, and `skip_serializing_if` omits its default. | It runs the handler. A stored message does not have that field. |
 /// | The request's sender only carries the field. | It runs the handler. |
 /// | Either of the last two cases, with a request from a higher `VERSION`. | The request waits. |

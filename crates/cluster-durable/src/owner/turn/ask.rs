@@ -11,11 +11,9 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::LazyLock;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use cluster_manager::Context;
 use tokio::sync::SemaphorePermit;
 
 use super::key_access::KeyAccess;
@@ -83,9 +81,6 @@ async fn apply(access: &mut KeyAccess<'_>, ask: &Ask, state: StoredState) -> Res
     let KeyAccess { group, key, .. } = *access;
     let address = &group.address;
     let (state, mut memory) = access.with_memory(state).await?;
-    // Only a server's request waits for an owner that knows its fields. A node that only calls may have fields that no
-    // server will ever know.
-    let is_strict = LazyLock::new(|| Context::current().is_some_and(|from| address.host.is_strict(from.node())));
     let input = Input {
         group: &address.name,
         key,
@@ -94,9 +89,7 @@ async fn apply(access: &mut KeyAccess<'_>, ask: &Ask, state: StoredState) -> Res
         request: &ask.request,
         // An unknown field for which this is true refuses the request. `unread` lists those that the caller never
         // reads.
-        may_be_newer: &|field| {
-            ask.version >= address.entity.version && !ask.unread.contains(&field.number) && *is_strict
-        },
+        may_be_newer: &|field| ask.version >= address.entity.version && !ask.unread.contains(&field.number),
         now: UNIX_EPOCH + Duration::from_millis(address.host.wall_clock_ms()),
         cause: Cause::Request,
     };
