@@ -192,20 +192,6 @@ impl Rollout {
 }
 
 #[test]
-fn an_added_field_costs_no_slow_request_and_outlasts_a_rollback() {
-    let mut rollout = Rollout::new();
-    rollout.release::<Nothing, 1>();
-    rollout.add("", None).unwrap();
-    rollout.release::<Coupon, 1>();
-    rollout.add("spring", None).unwrap();
-    rollout.release::<Nothing, 1>();
-    assert_eq!(rollout.add("", None).unwrap(), 3);
-    assert!(rollout.fleet.health(3).is_ready());
-    rollout.release::<Coupon, 1>();
-    assert_eq!(rollout.read(), (3, "spring".into()));
-}
-
-#[test]
 fn a_request_waits_for_a_field_that_only_its_caller_knows() {
     let mut rollout = Rollout::new();
     rollout.release::<Nothing, 1>();

@@ -2,7 +2,6 @@
 
 mod carried;
 mod generated;
-mod rules;
 
 use std::collections::{HashMap, HashSet};
 

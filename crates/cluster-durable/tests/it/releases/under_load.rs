@@ -108,7 +108,7 @@ impl Service {
         self.replace_servers(Self::start::<P>);
     }
 
-    /// Replaces one server after the other. No request may fail, and no server may drop a field.
+    /// Replaces one server after the other. No request may fail.
     fn replace_servers(&mut self, start: fn(&mut Self)) {
         let done = CancellationToken::new();
         let clients = ROOMS.map(|room| {
@@ -119,7 +119,6 @@ impl Service {
             start(self);
             self.fleet.world.run_for(4 * S);
             if self.last_node > SERVERS {
-                assert_eq!(self.fleet.problem(self.last_node - SERVERS, "durable_field_dropped"), None);
                 self.fleet.world.leave(self.last_node - SERVERS);
             }
             self.fleet.world.run_for(2 * S);

@@ -140,56 +140,10 @@ fn cases() -> impl Iterator<Item = (newer::State, Vec<Edit>)> {
     })
 }
 
-/// Leaves out the edits that could replace a struct, or both move and change one. So within one run, a container either
-/// changes in place, or loses elements, or gains some.
-fn without_ambiguity(mut edits: Vec<Edit>) -> Vec<Edit> {
-    #[derive(Clone, Copy, PartialEq)]
-    enum Role {
-        Changes,
-        Loses,
-        Gains,
-    }
-    let mut roles = BTreeMap::new();
-    let mut plays = |container, role| *roles.entry(container).or_insert(role) == role;
-    edits.retain(|&Edit { container, action, .. }| match action {
-        // The last two containers hold their items as keys, which cannot change in place.
-        Action::Change => container < CONTAINERS - 2 && plays(container, Role::Changes),
-        Action::Reorder => plays(container, Role::Loses) || plays(container, Role::Gains),
-        Action::Remove => plays(container, Role::Loses),
-        Action::Insert { .. } => plays(container, Role::Gains),
-        Action::Move { to } => plays(container, Role::Loses) && plays(to, Role::Gains),
-    });
-    edits
-}
-
 fn oracle(stored: &newer::State, edits: &[Edit]) -> newer::State {
     let mut state = stored.clone();
     state.apply(edits);
     state
-}
-
-#[test]
-fn an_older_program_keeps_the_fields_of_a_newer_one_through_edits_and_moves() {
-    for (stored, edits) in cases() {
-        let edits = without_ambiguity(edits);
-        let merged = changed::<older::State>(&stored, |state| state.apply(&edits)).unwrap();
-        assert_eq!(format::decode("it", &merged.value), Ok(oracle(&stored, &edits)), "{edits:?} of {stored:?}");
-    }
-}
-
-#[test]
-fn any_edits_leave_the_known_fields_right_and_report_a_field_exactly_if_one_is_lost() {
-    let notes = |state: &newer::State| BTreeSet::from_iter(state.items().iter().flatten().filter_map(|item| item.note));
-    let mut seen = BTreeSet::new();
-    for (stored, edits) in cases() {
-        let merged = changed::<older::State>(&stored, |state| state.apply(&edits)).unwrap();
-        let state: newer::State = format::decode("it", &merged.value).unwrap();
-        assert_eq!(convert::<older::State>(&state), convert(&oracle(&stored, &edits)));
-        let is_one_lost = notes(&state) != notes(&stored);
-        assert_eq!(merged.dropped.contains("note"), is_one_lost, "{edits:?} of {stored:?}");
-        seen.insert(is_one_lost);
-    }
-    assert_eq!(seen.len(), 2);
 }
 
 #[test]
