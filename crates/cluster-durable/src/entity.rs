@@ -61,9 +61,9 @@ pub trait Entity: Send + Sync + Sized + 'static {
     /// The group takes this channel, for requests and streams.
     const CHANNEL: Channel;
 
-    /// **Leave it alone when you add a field or a variant.** Give a new field `#[serde(default)]`. Release a field or a
-    /// variant before the release that first uses it, unless the field's struct has
-    /// [`UnknownFields`](crate::UnknownFields).
+    /// **Leave it alone when you add a field or a variant.** Give a new field `#[serde(default)]`, and omit that
+    /// default with `skip_serializing_if`. Release a field or a variant before the release that first uses it, unless the
+    /// field's struct has [`UnknownFields`](crate::UnknownFields).
     ///
     /// To rename a field or a variant, keep its stored name with `#[serde(rename)]`. With `#[serde(alias)]`, the older
     /// release cannot read the new name, and a state that has both names cannot be decoded.

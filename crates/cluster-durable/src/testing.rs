@@ -160,7 +160,7 @@ async fn handle<E: Entity<State: PartialEq + Debug>, R>(
     let inspect =
         |state: &E::State, reply: &E::Reply| encode("the new state", state, usize::MAX).and(check_reply(reply));
     let outcome = runner::run(entity, input, inspect).await;
-    let Output { reply, state, actions, .. } = outcome.map_err(|error| match error {
+    let Output { reply, state, actions } = outcome.map_err(|error| match error {
         RunError::Rejected(reason) => DurableError::Rejected(reason),
         RunError::Overloaded(reason) => DurableError::Overloaded(reason),
         other => DurableError::Failed(other.to_string()),

@@ -1,9 +1,10 @@
 //! Forward compatibility: finds the fields that a later release has written and this program ignores, so that a request
-//! which uses one can wait, and a changed state can keep them.
+//! or a state that uses one can wait, and a changed state can keep the empty ones.
 //!
 //! A field is *unknown* if it vanishes when its value is decoded and encoded again (`alignment`), and the type accepts
-//! anything in its place (`probe`). Keeping such fields is a three-way merge of the stored state, the state before the
-//! handler and the state after it (`pairing`, `merge`). A struct with `UnknownFields` needs none of this (`carrier`).
+//! anything in its place (`probe`). It is *used* unless it is nil, false, zero or empty. An unused one must be kept all
+//! the same, because the later release may need it or have another default (`merge`). A struct with `UnknownFields` needs
+//! none of this (`carrier`).
 //!
 //! A value that this program would write in the same way must cost only one comparison of bytes.
 //!
@@ -14,12 +15,11 @@
 mod alignment;
 pub(crate) mod carrier;
 mod merge;
-mod pairing;
 mod probe;
 pub(crate) mod shape;
 mod tree;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -38,13 +38,6 @@ pub(crate) struct Reading<'a> {
     /// The value after this program has decoded and encoded it.
     pub(crate) rewritten: &'a [u8],
     pub(crate) round_trip: RoundTrip,
-}
-
-/// A changed state with the unknown fields of the stored one.
-pub(crate) struct Merged {
-    pub(crate) value: Bytes,
-    /// The names of the unknown fields that had a value, and that no struct of the new state has received.
-    pub(crate) dropped: BTreeSet<String>,
 }
 
 /// An entry of a map or a struct in a request or a message.
@@ -89,27 +82,34 @@ impl Reading<'_> {
         numbering.used
     }
 
-    /// The names of the unknown fields that are lost if the whole value is.
-    pub(crate) fn drop_fields(self) -> BTreeSet<String> {
-        let Some((stored, known)) = self.trees() else { return BTreeSet::new() };
-        merge::reported(probe::unknown_fields(&stored, &Alignment::new(&stored, &known), self.round_trip).values())
+    /// The unknown fields of a state, without those that this program itself writes but never reads.
+    fn foreign_fields<'a>(self, stored: &'a Node, alignment: &Alignment<'a>) -> Fields<'a> {
+        let mut fields = probe::unknown_fields(stored, alignment, self.round_trip);
+        fields.retain(|_, field| !field.parent.skipped.contains(&field.name));
+        fields
     }
 
-    /// Adds the unknown fields to `after`, which a handler has made of the value, and which `shaped` encodes anew.
-    /// Returns `None` if the fields would change what this program reads, as another variant of an untagged enum may,
-    /// or if the program cannot read its own new state. The caller then refuses the change, and the stored state stays.
-    pub(crate) fn keep_fields(self, after: Bytes, shaped: &dyn Fn() -> Option<Shaped>) -> Option<Merged> {
-        let plain = Merged { value: after, dropped: BTreeSet::new() };
-        let Some((stored, before)) = self.trees() else { return Some(plain) };
+    /// The name of the first unknown field that a state uses. No handler may run on such a state.
+    pub(crate) fn used_field_of_state(self) -> Option<String> {
+        let (stored, known) = self.trees()?;
+        let fields = self.foreign_fields(&stored, &Alignment::new(&stored, &known));
+        fields.values().find(|field| !field.value.is_empty()).map(|field| field.name.to_owned())
+    }
+
+    /// Adds a state's unknown fields, of which none is used, to `after`, which a handler has made of the state, and which
+    /// `shaped` encodes anew. Fails with the name of a field that cannot stay at its path, or that would change what this
+    /// program reads, as in another variant of an untagged enum. The caller then refuses the change.
+    pub(crate) fn keep_fields(self, after: Bytes, shaped: &dyn Fn() -> Option<Shaped>) -> Result<Bytes, String> {
+        let Some((stored, before)) = self.trees() else { return Ok(after) };
         let alignment = Alignment::new(&stored, &before);
-        let unknown = probe::unknown_fields(&stored, &alignment, self.round_trip);
-        if unknown.is_empty() {
-            return Some(plain);
+        let unknown = self.foreign_fields(&stored, &alignment);
+        let Some(first) = unknown.values().next().map(|field| field.name) else { return Ok(after) };
+        let new = shaped().and_then(Node::new).filter(|_| !alignment.has_shadowed_member).ok_or(first)?;
+        let merged = merge::merge(&new, &before, &alignment, unknown)?;
+        match [&merged, &after].map(|value| (self.round_trip)(value)) {
+            [Some(with), Some(without)] if is_permutation(&with.bytes, &without.bytes) => Ok(merged),
+            _ => Err(first.to_owned()),
         }
-        let after = Node::new(shaped()?)?;
-        let (value, dropped) = merge::merge(&after, &pairing::origins(&before, &after), &alignment, &unknown);
-        let reads_the_same = is_permutation(&(self.round_trip)(&value)?.bytes, &(self.round_trip)(&plain.value)?.bytes);
-        reads_the_same.then_some(Merged { value, dropped })
     }
 }
 

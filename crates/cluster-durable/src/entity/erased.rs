@@ -75,8 +75,6 @@ pub(crate) struct Output {
     pub(crate) state: StateChange,
     /// The messages, cancellations and removal that must be committed with the state.
     pub(crate) actions: TurnActions,
-    /// The names of the stored state's unknown fields that the new state has lost.
-    pub(crate) dropped_fields: BTreeSet<String>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -8,8 +8,8 @@
 //!
 //! An *unknown* field is one that a later release has written and the user's type ignores. `used_fields` finds those
 //! that have a value, by their *numbers*, which are their positions among the entries of all maps.
-//! `Reading::keep_fields` copies a stored state's unknown fields into the new one. A struct with `UnknownFields`
-//! *carries* them itself, so they count as known except within `without_carried`.
+//! A state with such a field waits, and `Reading::keep_fields` copies the empty ones into the new state. A struct with
+//! `UnknownFields` *carries* them itself, so they count as known except within `without_carried`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
@@ -28,7 +28,7 @@ use crate::encoding::format::{self, ROW_OVERHEAD, VALUE_LEN_MAX};
 use crate::encoding::record::{Record, StoredState};
 use crate::encoding::unknown_fields::carrier::without_carried;
 use crate::encoding::unknown_fields::shape::{self, Shaped};
-use crate::encoding::unknown_fields::{self, Merged, Reading};
+use crate::encoding::unknown_fields::{self, Reading};
 use crate::encoding::{ambiguous_options, strict_json};
 use crate::planted::Bug;
 
@@ -97,6 +97,9 @@ async fn run_unguarded<E: Entity>(
     let mut state = decode_state::<E>(&input.state).map_err(undecoded)?;
     // The stored bytes would not do for finding a change: they may lack a new field, or order a `HashMap` differently.
     let before = format::encode("the state", &state, usize::MAX).map_err(RunError::failed)?;
+    let stored = value_of_version(&input.state, E::VERSION).unwrap_or(&before);
+    let reading = Reading { stored, rewritten: &before, round_trip: shape::round_trip::<E::State> };
+    check_state_fields(reading)?;
     let (attempt, limit) = match input.cause {
         Cause::Request => (1, E::TIMEOUT),
         Cause::Message { attempt } => (attempt, E::MESSAGE_TIMEOUT),
@@ -121,15 +124,14 @@ async fn run_unguarded<E: Entity>(
         Err(_elapsed) => return Err(RunError::failed(format!("the handler did not end within {limit:?}"))),
     };
     check_actions(&turn.actions).map_err(RunError::failed)?;
-    let mut output = Output { reply, state: StateChange::Keep, actions: turn.actions, dropped_fields: BTreeSet::new() };
-    let stored = value_of_version(&input.state, E::VERSION).unwrap_or(&before);
-    let reading = Reading { stored, rewritten: &before, round_trip: shape::round_trip::<E::State> };
-    if output.actions.removal.is_some() {
-        delete_state(&mut output, &input.state, reading);
+    let state = if turn.actions.removal.is_some() {
+        if input.state == StoredState::Absent { StateChange::Keep } else { StateChange::Delete }
     } else if let Some(after) = encode_if_changed::<E>(&before, &state).map_err(RunError::failed)? {
-        write_state(&mut output, reading, after, &|| shape::encode(&state))?;
-    }
-    Ok(output)
+        StateChange::Write(with_unknown_fields(reading, after, &|| shape::encode(&state))?)
+    } else {
+        StateChange::Keep
+    };
+    Ok(Output { reply, state, actions: turn.actions })
 }
 
 fn decode_request<E: Entity>(input: &Input<'_>) -> Result<E::Request, RunError> {
@@ -189,28 +191,24 @@ fn value_of_version(stored: &StoredState, version: u32) -> Option<&[u8]> {
     Record::read(bytes).ok().filter(|record| record.version == version).map(|record| record.value)
 }
 
-fn write_state(
-    output: &mut Output,
+/// Holds back a state that uses an unknown field. The handler would act on a part of it, as on a balance of 0 after the
+/// field was renamed.
+fn check_state_fields(reading: Reading<'_>) -> Result<(), RunError> {
+    let Some(name) = reading.used_field_of_state() else { return Ok(()) };
+    let remedy = r#"; if it was renamed, keep its stored name with `#[serde(rename = "...")]`"#;
+    Err(RunError::NotYet(needs_newer_owner(&format!("the stored state's field {name:?}")) + remedy))
+}
+
+fn with_unknown_fields(
     reading: Reading<'_>,
     after: Bytes,
     shaped: &dyn Fn() -> Option<Shaped>,
-) -> Result<(), RunError> {
-    let cannot_keep = || RunError::NotYet(needs_newer_owner("a field of the state, and cannot keep it"));
-    let Merged { value, dropped } = reading.keep_fields(after, shaped).ok_or_else(cannot_keep)?;
-    format::check_size("the state", &value, VALUE_LEN_MAX).map_err(RunError::failed)?;
-    output.state = StateChange::Write(value);
-    output.dropped_fields = dropped;
-    Ok(())
-}
-
-fn delete_state(output: &mut Output, stored: &StoredState, reading: Reading<'_>) {
-    if *stored != StoredState::Absent {
-        output.state = StateChange::Delete;
-    }
-    // A deletion is meant to drop every field, unless the handler has passed the state on in a message.
-    if !output.actions.outbox.is_empty() {
-        output.dropped_fields = reading.drop_fields();
-    }
+) -> Result<Bytes, RunError> {
+    let value = reading.keep_fields(after, shaped).map_err(|name| {
+        let what = format!("the stored state's field {name:?}, for which the changed state has no place");
+        RunError::NotYet(needs_newer_owner(&what))
+    })?;
+    format::check_size("the state", &value, VALUE_LEN_MAX).map(|()| value).map_err(RunError::failed)
 }
 
 /// Encodes a request as a caller sends it.

@@ -192,6 +192,27 @@ impl Rollout {
 }
 
 #[test]
+fn an_added_field_outlasts_a_rollback_and_holds_its_entity_back_once_it_is_used() {
+    let mut rollout = Rollout::new();
+    rollout.release::<Coupon, 1>();
+    rollout.add("", None).unwrap();
+    rollout.release::<Nothing, 1>();
+    assert_eq!(rollout.add("", None).unwrap(), 2);
+    rollout.release::<Coupon, 1>();
+    rollout.add("spring", None).unwrap();
+    rollout.add("", Some(15 * S)).unwrap();
+    rollout.release::<Nothing, 1>();
+    assert_waits_for("coupon", &rollout.add("", None));
+    rollout.fleet.world.run_for(5 * S);
+    assert!(rollout.fleet.problem(4, "durable_message_fails").unwrap().contains("state's field \"coupon\""));
+    assert!(rollout.fleet.health(4).is_ready());
+    assert_eq!(rollout.read(), (3, "spring".into()));
+    rollout.release::<Coupon, 1>();
+    rollout.fleet.drain_to(0, 60 * S);
+    assert_eq!(rollout.read(), (4, "spring".into()), "the timer has waited without using up an attempt");
+}
+
+#[test]
 fn a_request_waits_for_a_field_that_only_its_caller_knows() {
     let mut rollout = Rollout::new();
     rollout.release::<Nothing, 1>();

@@ -24,8 +24,8 @@ mod second {
         pub articles: Vec<String>,
         pub fax: String,
         pub euros: u32,
-        #[serde(default)] // added, and counted from the next release on
-        pub changes: u32,
+        #[serde(default, skip_serializing_if = "Option::is_none")] // added, and set from the next release on
+        pub note: Option<String>,
     }
 
     #[derive(serde::Serialize, serde::Deserialize)]
@@ -43,8 +43,7 @@ mod second {
 #[derive(Default, Serialize, Deserialize)]
 struct Cart {
     items: Vec<String>,
-    #[serde(default)]
-    changes: u32,
+    note: Option<String>,
     #[serde(default)]
     cents: u64,
     /// Old rows stay as they are until their key changes. So the handler begins with `cart.convert()`.

@@ -22,9 +22,8 @@ const JOIN_ROUNDS_MAX: usize = 4;
 pub(super) struct Alignment<'a> {
     /// The stored list or map for each known one.
     pub(super) stored: BTreeMap<NodeId, &'a Node>,
-    /// Keys that differ only in unknown fields are one key to this program, which sees the last of their members. These
-    /// are the other members, by the known key.
-    pub(super) shadowed: BTreeMap<NodeId, Vec<&'a [Node]>>,
+    /// Whether keys that differ only in unknown fields have become one key, so that a member is lost.
+    pub(super) has_shadowed_member: bool,
     pub(super) vanished: Vec<Field<'a>>,
 }
 
@@ -73,7 +72,7 @@ impl<'a> Alignment<'a> {
             let key = &member[0];
             for shadowed in join.matches.remove(&key.digest).unwrap_or_default() {
                 self.align(&shadowed[0], key);
-                self.shadowed.entry(key.id).or_default().push(shadowed);
+                self.has_shadowed_member = true;
             }
             self.align_in_order(visible.unwrap_or_default(), member);
         }

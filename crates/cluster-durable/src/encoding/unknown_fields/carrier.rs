@@ -49,53 +49,17 @@ use super::shape::EXTENSION;
 ///
 /// # States without `UnknownFields`
 ///
-/// A node also keeps the unknown fields of other structs, at any depth, when it changes the rest of a state. It cannot
-/// update them, so they may be out of date when the newer release returns. It sees only the state before and after the
-/// handler, and applies these rules. A *path* consists of the names, keys and indexes that lead to a struct.
+/// A node runs no handler on a state that uses a field which its program does not know, unless `Entity::VERSION` has risen
+/// since the state was stored. Requests and messages for that key wait for a release that knows the field, and health
+/// names it. A read is still answered.
 ///
-/// 1. What the handler has not changed keeps its fields. That also holds in sets, in a map's keys, below
-///    `skip_serializing_if`, and at another index of the same list.
-/// 2. A struct that is found unchanged at another place has its fields there. Equal structs are paired by their keys
-///    if they keep those, and otherwise in order. But if its old and its new path both held such a struct before, and
-///    both hold one now, that counts as two changes in place.
-/// 3. A changed element of a list is recognised by its *ids*. Those are the fields that have no value twice in the
-///    list, before or after the handler. The element has stayed if one of its ids is still at its index. Otherwise it
-///    has moved to the index where all its remaining ids are.
-/// 4. Otherwise fields stay at their path, if that still holds a struct of the same type.
-/// 5. A variant's own fields do not pass to another variant. A struct that a variant wraps keeps its fields, as from
-///    `Open(order)` to `Paid(order)`.
+/// A field that is `None`, false, zero or empty counts as unused, and stays at its *path*: the names, keys and indexes
+/// that lead to its struct. It does not follow a struct that moves. So a change waits too if it leaves no such struct at
+/// that path, as when it shortens a list or chooses another variant. Deleting the state does not wait.
 ///
-/// So fields stay with their struct if the handler changes it in place, or moves it unchanged. But **a replaced struct
-/// looks like a changed one**:
-///
-/// | The handler | The unknown fields |
-/// |---|---|
-/// | builds a struct in the place of another, as `*state = State::default()` does | pass to the new struct |
-/// | removes or changes a struct, and builds one with its former value elsewhere | pass to the new struct |
-/// | moves and changes a struct, other than within a list whose elements have an id | are dropped, or **pass to the struct that is now at their path** |
-/// | swaps two fields, or two values of a map | stay at their paths |
-/// | reorders or changes the elements of a list that have no id | can be swapped |
-/// | reorders a list, and changes a field that has no value twice, such as a score | **can be swapped or dropped**, because that field counts as an id |
-/// | moves some of several equal structs, and removes the others | are dropped |
-/// | moves a struct, and also adds a copy of it | go to the first of the two |
-/// | changes a struct so that `skip_serializing_if` omits it | are dropped |
-/// | puts a struct into a message or a reply | are not in that copy |
-///
-/// Some types hide their structure from the node:
-///
-/// | The state has | Consequence |
-/// |---|---|
-/// | an `untagged` enum | Its variants look like one struct. |
-/// | structs that flatten a field | They all look like one type. Unknown fields below an omitted `skip_serializing_if` are dropped. |
-/// | an enum with `tag` that is flattened, has its own `rename`, or is inside a `transparent` or `untagged` type | The fields beside the tag pass to the next variant. |
-/// | an enum with `tag` whose old and new variant both flatten a field | The fields beside the tag pass to the next variant. |
-/// | a set whose type's name does not end in `Set` | It looks like a list. |
-/// | a flattened enum without `tag` | Sets inside it look like lists, and nested tags and omitted fields are hidden. |
-/// | `deny_unknown_fields` | A state with an unknown field cannot be decoded at all. |
-///
-/// When a state loses a field that has a value, health and the log report `durable_field_dropped`, with the key and the
-/// field's name. They do so even if the handler has removed the struct on purpose. They do not report a field that
-/// passes to another struct, a field that only a copy lacks, or a state that is deleted without leaving a message.
+/// A field with both `skip_deserializing` and `skip_serializing_if` is known, and is dropped. But serde does not name it
+/// in a struct that flattens a field, or in one that is omitted itself. There it counts as unknown, so let the struct read
+/// it. With `deny_unknown_fields`, a state with an unknown field cannot be decoded at all.
 ///
 /// # Requests and messages without `UnknownFields`
 ///

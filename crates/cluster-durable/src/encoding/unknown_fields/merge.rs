@@ -1,127 +1,68 @@
-//! The last step of a three-way merge: writes a handler's new state with the unknown fields of the stored one.
+//! Writes a handler's new state with the empty unknown fields of the stored one, each at the path that it had.
 //!
 //! Three trees take part. The *stored* state has the unknown fields, the *old* one is what the handler was given, and
-//! the *new* one is what it has left. `Origins` lead from a new struct to an old one, and the `Alignment` from there to
-//! a stored one. Stored nodes are written only by `copy`, so that every field which is not written counts as dropped.
+//! the *new* one is what it has left. A *path* consists of the names, keys and indexes that lead to a struct, and of the
+//! types and variants on the way. It leads from a new struct to an old one, and the `Alignment` from there to a stored
+//! one. Nothing tells a struct that has moved from one that was removed, so no field follows its struct elsewhere.
 //!
 //! A *member* is `[key, value]` in a map and `[element]` in a list or set, so `member[0]` identifies it in a *keyed*
-//! node, which is a map or a set. Structs are maps. Equal nodes have equal `digest`s, `ids()` covers a node and all
-//! inside it, and *empty* includes nil, false and zero. `Fields` has the unknown fields by the ids of their stored
-//! keys. A struct *skips* what `skip_serializing_if` leaves out.
+//! node, which is a map or a set. Structs are maps. Equal nodes have equal `digest`s, and *empty* includes nil, false and
+//! zero. `Fields` has the unknown fields by the ids of their stored keys.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rmpv::Value;
 
-use super::alignment::{Alignment, Field};
-use super::pairing::Origins;
+use super::alignment::Alignment;
 use super::probe::Fields;
 use super::tree::{self, Node};
 
-/// Returns the merged state, and the names of the dropped fields.
-pub(super) fn merge(
+/// Fails with the name of a field whose path the new state does not have.
+pub(super) fn merge<'a>(
     new: &Node,
-    origins: &Origins<'_>,
-    alignment: &Alignment<'_>,
-    unknown: &Fields<'_>,
-) -> (Bytes, BTreeSet<String>) {
-    let mut merge = Merge { origins, alignment, unknown, unwritten: unknown.clone() };
-    let value = merge.write(new, None);
-    (tree::write(&value), reported(merge.unwritten.values()))
+    old: &Node,
+    alignment: &Alignment<'a>,
+    unknown: Fields<'a>,
+) -> Result<Bytes, &'a str> {
+    let mut merge = Merge { alignment, unwritten: unknown };
+    let value = merge.write(new, Some(old));
+    merge.unwritten.values().next().map_or_else(|| Ok(tree::write(&value)), |field| Err(field.name))
 }
 
-/// Leaves out the fields that have no value, and those that this program itself writes but never reads.
-pub(super) fn reported<'a>(dropped: impl Iterator<Item = &'a Field<'a>>) -> BTreeSet<String> {
-    let is_loss = |field: &&Field<'_>| !field.value.is_empty() && !field.parent.skipped.contains(&field.name);
-    dropped.filter(is_loss).map(|field| field.name.to_owned()).collect()
-}
-
-struct Merge<'a> {
-    origins: &'a Origins<'a>,
-    alignment: &'a Alignment<'a>,
-    unknown: &'a Fields<'a>,
+struct Merge<'a, 'b> {
+    alignment: &'b Alignment<'a>,
     unwritten: Fields<'a>,
 }
 
-/// Where a new struct comes from.
-#[derive(Clone, Copy)]
-struct Source<'a> {
-    stored: &'a Node,
-    /// The old state has no node for what `skip_serializing_if` has left out of it.
-    old: Option<&'a Node>,
-}
-
-impl<'a> Source<'a> {
-    /// The stored value of a field that `skip_serializing_if` has left out of the old state.
-    fn skipped(self, key: &Node) -> Option<&'a Node> {
-        if self.old.is_none_or(|old| old.skips(key)) { self.stored.get(key) } else { None }
-    }
-
-    /// Whether the member is an empty default that only decoding has filled in.
-    fn is_filled_in(self, member: &[Node]) -> bool {
-        let [key, value] = member else { return false };
-        let is_unchanged = || self.old.and_then(|old| old.get(key)).is_some_and(|old| old.digest == value.digest);
-        value.is_empty() && self.stored.get(key).is_none() && is_unchanged()
-    }
-}
-
-impl<'a> Merge<'a> {
-    /// `skipped` is the stored node at the same path, if the old state has left it out.
-    fn write(&mut self, new: &Node, skipped: Option<&'a Node>) -> Value {
-        let source = self.source(new, skipped);
-        let restored = source.map(|source| self.restore_entries(source, new)).unwrap_or_default();
+impl Merge<'_, '_> {
+    /// `old` is the node at the same names, keys and indexes.
+    fn write(&mut self, new: &Node, old: Option<&Node>) -> Value {
+        let old = old.filter(|old| old.kind == new.kind && old.shape.label == new.shape.label);
+        let Some((old, stored)) = old.and_then(|old| Some((old, *self.alignment.stored.get(&old.id)?))) else {
+            return new.to_value();
+        };
+        let is_restored = |[key, _]: &&[Node; 2]| {
+            self.unwritten.contains_key(&key.id) && new.get(key).is_none() && self.unwritten.remove(&key.id).is_some()
+        };
+        let restored = Vec::from_iter(stored.entries().iter().filter(is_restored).flatten().map(Node::to_value));
+        let step = |index: u64, member: &[Node]| if new.is_keyed() { member[0].digest } else { index };
+        let old_members = BTreeMap::from_iter((0..).zip(old.members()).map(|(index, it)| (step(index, it), it)));
         let mut children = Vec::new();
-        for member in new.members() {
+        for (index, member) in (0..).zip(new.members()) {
+            let before = old_members.get(&step(index, member)).copied().unwrap_or_default();
             // The later release may read this name as an alias of a restored field, and would refuse to find both.
-            if !restored.is_empty() && source.is_some_and(|source| source.is_filled_in(member)) {
-                continue;
-            }
-            if new.is_keyed() {
-                children.extend(self.restore_shadowed(member));
-            }
-            children.push(self.write(&member[0], None));
-            if let [key, value] = member {
-                children.push(self.write(value, source.and_then(|source| source.skipped(key))));
+            if restored.is_empty() || !is_filled_in(member, before, stored) {
+                children.extend(member.iter().enumerate().map(|(part, node)| self.write(node, before.get(part))));
             }
         }
         children.extend(restored);
         new.with_children(children)
     }
+}
 
-    fn source(&self, new: &Node, skipped: Option<&'a Node>) -> Option<Source<'a>> {
-        let old = self.origins.get(&new.id).copied();
-        let stored = match old {
-            Some(old) => self.alignment.stored.get(&old.id).copied(),
-            // A skipped node has no shape, so nothing shows that it was the same variant.
-            None => skipped.filter(|stored| stored.kind == new.kind && new.shape.label.variant.is_none()),
-        };
-        Some(Source { stored: stored?, old })
-    }
-
-    /// The keys and values of a struct's unknown fields, and of the fields that it still skips and that contain some.
-    fn restore_entries(&mut self, source: Source<'a>, new: &Node) -> Vec<Value> {
-        let mut restored = Vec::new();
-        for [key, value] in source.stored.entries() {
-            let is_unknown = self.unknown.contains_key(&key.id) && new.get(key).is_none();
-            let is_still_skipped = new.skips(key) && source.old.is_some_and(|old| old.skips(key));
-            if is_unknown || (is_still_skipped && self.unknown.range(value.ids()).next().is_some()) {
-                restored.extend([self.copy(key), self.copy(value)]);
-            }
-        }
-        restored
-    }
-
-    /// The stored members whose keys this program cannot tell from the key of `member`.
-    fn restore_shadowed(&mut self, member: &[Node]) -> Vec<Value> {
-        let shadowed = self.origins.get(&member[0].id).and_then(|old| self.alignment.shadowed.get(&old.id));
-        // The lengths differ if the key has moved between a set and a map.
-        let fitting = shadowed.into_iter().flatten().filter(|stored| stored.len() == member.len());
-        fitting.copied().flatten().map(|node| self.copy(node)).collect()
-    }
-
-    fn copy(&mut self, stored: &Node) -> Value {
-        self.unwritten.remove(&stored.id);
-        stored.with_children(stored.children.iter().map(|child| self.copy(child)).collect())
-    }
+/// Whether the member is an empty default that only decoding has filled in.
+fn is_filled_in(member: &[Node], before: &[Node], stored: &Node) -> bool {
+    let ([key, value], [_, old]) = (member, before) else { return false };
+    value.is_empty() && value.digest == old.digest && stored.get(key).is_none()
 }

@@ -26,7 +26,7 @@ pub(super) struct Shape {
     pub(super) skipped: Vec<&'static str>,
 }
 
-/// Unknown fields pass only between structs with equal labels.
+/// An unknown field stays at its path only if the struct there has the same label as before.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Label {
     /// The name of the struct or enum. Collections have none, and neither has a struct that flattens a field.

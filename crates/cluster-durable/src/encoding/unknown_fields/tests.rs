@@ -2,8 +2,9 @@
 
 mod carried;
 mod generated;
+mod paths;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use rmpv::Value;
 use serde::Deserialize;
@@ -19,20 +20,20 @@ fn convert<T: DeserializeOwned>(value: &impl Serialize) -> T {
     format::decode("it", &bytes(value)).unwrap()
 }
 
+/// The new state, or the name of the field for which it waits.
 fn changed<Old: Serialize + DeserializeOwned>(
     stored: &impl Serialize,
     change: impl FnOnce(&mut Old),
-) -> Option<Merged> {
+) -> Result<Bytes, String> {
     let mut value: Old = convert(stored);
     let reading = Reading { stored: &bytes(stored), rewritten: &bytes(&value), round_trip: shape::round_trip::<Old> };
+    reading.used_field_of_state().map_or(Ok(()), Err)?;
     change(&mut value);
     reading.keep_fields(bytes(&value), &|| shape::encode(&value))
 }
 
-/// The new state, and the names of the dropped fields.
-fn outcome<Old: Serialize + DeserializeOwned>(stored: &Json, change: impl FnOnce(&mut Old)) -> (Json, String) {
-    let Merged { value, dropped } = changed(stored, change).unwrap();
-    (format::decode("it", &value).unwrap(), Vec::from_iter(dropped).join(" "))
+fn outcome<Old: Serialize + DeserializeOwned>(stored: &Json, change: impl FnOnce(&mut Old)) -> Result<Json, String> {
+    changed(stored, change).map(|value| format::decode("it", &value).unwrap())
 }
 
 fn used<Old: Serialize + DeserializeOwned>(request: &impl Serialize) -> Vec<(u32, String)> {
@@ -59,14 +60,13 @@ fn a_field_that_the_program_reads_does_not_come_back() {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         cleared: Option<u32>,
     }
-    let stored = BTreeMap::from([("old", 1), ("legacy", 2), ("cleared", 3), ("later", 4)]);
+    let stored = BTreeMap::from([("old", 1), ("legacy", 2), ("cleared", 3), ("later", 0)]);
     let kept = changed::<Renamed>(&stored, |it| {
         it.new += it.legacy.unwrap();
         it.cleared = None;
     })
-    .unwrap()
-    .value;
-    let expected = BTreeMap::from([("new".to_owned(), 3), ("later".to_owned(), 4)]);
+    .unwrap();
+    let expected = BTreeMap::from([("new".to_owned(), 3), ("later".to_owned(), 0)]);
     assert_eq!(format::decode("it", &kept), Ok(expected));
 }
 
@@ -114,15 +114,43 @@ fn a_used_field_is_found_below_a_skipped_field_in_a_set_and_in_a_key() {
 }
 
 #[test]
-fn a_struct_that_is_read_but_not_written_does_not_come_back_for_its_unknown_field() {
+fn a_state_waits_for_a_used_field_wherever_it_is() {
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct State {
+        #[serde(skip_serializing_if = "is_default")]
+        options: Count,
+        #[serde(skip_serializing)]
+        _legacy: Count,
+        list: Vec<Option<Count>>,
+        set: HashSet<Count>,
+        map: HashMap<String, Result<Count, ()>>,
+    }
+    let used = json!({ "n": 0, "x": 1 });
+    for stored in [
+        json!({ "x": [0] }),
+        json!({ "empty": 0, "options": used }),
+        json!({ "_legacy": used }),
+        json!({ "list": [null, used] }),
+        json!({ "set": [used, { "n": 0 }] }),
+        json!({ "map": { "a": { "Ok": used } } }),
+    ] {
+        assert_eq!(outcome::<State>(&stored, |_| unreachable!()), Err("x".into()), "{stored}");
+    }
+}
+
+#[test]
+fn a_field_that_the_program_writes_but_never_reads_holds_no_state_back() {
     #[derive(Serialize, Deserialize)]
     struct State {
-        total: u32,
-        #[serde(default, skip_serializing)]
-        legacy: Count,
+        n: u32,
+        #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+        note: Option<u32>,
+        #[serde(skip_deserializing)]
+        double: u32,
     }
-    let stored = json!({ "total": 1, "legacy": { "n": 2, "x": 1 } });
-    assert_eq!(outcome::<State>(&stored, |it| it.total += it.legacy.n), (json!({ "total": 3 }), "x".into()));
+    let changed = outcome::<State>(&json!({ "n": 1, "note": 7, "double": 2 }), |it| (it.n, it.double) = (2, 4));
+    assert_eq!(changed, Ok(json!({ "n": 2, "double": 4 })));
 }
 
 #[test]
@@ -138,7 +166,8 @@ fn a_change_is_refused_if_an_unknown_field_would_become_a_known_one() {
             note: Option<String>,
         },
     }
-    assert!(changed(&json!({ "since": 1, "note": "later" }), |it| *it = Ticket::Closed { note: None }).is_none());
+    let closed = outcome(&json!({ "since": 1, "note": "" }), |it| *it = Ticket::Closed { note: None });
+    assert_eq!(closed, Err("note".into()));
 }
 
 #[test]
@@ -146,8 +175,8 @@ fn a_value_of_the_programs_own_types_is_neither_decoded_nor_encoded_again() {
     let map = HashMap::<u32, u32>::from_iter((0..99).zip(1..));
     let rewritten = &bytes(&convert::<HashMap<u32, u32>>(&map));
     let reading = Reading { stored: &bytes(&map), rewritten, round_trip: |_| unreachable!() };
-    assert!(reading.used_fields(&|_| true).is_empty() && reading.drop_fields().is_empty());
-    assert_eq!(reading.keep_fields("after".into(), &|| unreachable!()).unwrap().value, "after");
+    assert!(reading.used_fields(&|_| true).is_empty() && reading.used_field_of_state().is_none());
+    assert_eq!(reading.keep_fields("after".into(), &|| unreachable!()).unwrap(), "after");
 }
 
 #[test]

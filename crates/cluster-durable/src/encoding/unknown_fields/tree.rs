@@ -111,11 +111,6 @@ impl Node {
         if let Kind::Scalar(scalar) = &self.kind { scalar.as_str() } else { None }
     }
 
-    /// Whether `skip_serializing_if` has left this field out of the struct.
-    pub(super) fn skips(&self, key: &Self) -> bool {
-        key.as_str().is_some_and(|name| self.shape.skipped.contains(&name))
-    }
-
     /// Whether the value is nil, false, zero or empty.
     pub(super) fn is_empty(&self) -> bool {
         match &self.kind {
@@ -123,6 +118,10 @@ impl Node {
             Kind::Scalar(other) => other.as_f64() == Some(0.0) || other.as_slice().is_some_and(<[u8]>::is_empty),
             Kind::List | Kind::Map => self.children.is_empty(),
         }
+    }
+
+    pub(super) fn to_value(&self) -> Value {
+        self.with_children(self.children.iter().map(Self::to_value).collect())
     }
 
     /// A value of this node's kind, with other children.

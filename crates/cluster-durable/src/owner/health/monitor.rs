@@ -1,7 +1,7 @@
 //! Reports a group's problems to health, the metrics and the log.
 //!
 //! No caller clears a problem: it expires unless it is reported again. Each kind keeps only its latest case, so a flood
-//! of reports costs no memory, and most are logged at a limited rate. A new kind needs a name in `Problem::shown` and a
+//! of reports costs no memory, and is logged at a limited rate. A new kind needs a name in `Problem::shown` and a
 //! counter in `Monitor::count_problem`. Users' alerts match the names, so released ones cannot change.
 
 use std::collections::BTreeMap;
@@ -41,8 +41,6 @@ pub(crate) enum Problem {
     GroupShared,
     /// The store no longer has the group that this node has opened. This alone makes the node unready.
     GroupReplaced,
-    /// A state has lost fields that this program does not know.
-    FieldDropped,
     /// A request has failed, or a key's row is unreadable.
     KeyFails,
     /// A key has reached `HOT_KEY_RATE`.
@@ -75,7 +73,6 @@ impl Problem {
             Self::GroupShared => ("durable_group_shared", 90),
             Self::GroupReplaced => ("durable_group_replaced", 7),
             Self::StoreWentBack => ("durable_store_went_back", 3600),
-            Self::FieldDropped => ("durable_field_dropped", 3600),
             Self::KeyFails => ("durable_key_fails", 60),
             Self::KeyHot => ("durable_key_hot", 15),
             Self::StateLarge => ("durable_state_large", 3600),
@@ -166,7 +163,6 @@ impl Monitor {
                     durable.store_errors += 1
                 }
                 Problem::StoreWentBack => durable.store_regressions += 1,
-                Problem::FieldDropped => {}
                 Problem::KeyFails => durable.requests_failed += 1,
                 Problem::KeyOverloaded | Problem::Overloaded => stats.requests_refused += 1,
                 Problem::MessageFails | Problem::MessageCrashes(_) => durable.messages_failed += 1,
@@ -205,8 +201,7 @@ impl Monitor {
         shown.text = format!("in the group {:?}, {problem}", self.group);
         let severity = if which == Problem::GroupReplaced { Severity::Unready } else { Severity::Warning };
         shown.slot.set(severity, &*shown.text);
-        // A dropped field does not recur, and only the log tells an operator which keys to repair.
-        if now >= shown.log_from || which == Problem::FieldDropped {
+        if now >= shown.log_from {
             shown.log_from = now + LOG_INTERVAL;
             tracing::warn!(node = %self.node, group = self.group, kind, problem, "durable state has a problem");
         }

@@ -15,10 +15,9 @@ use crate::encoding::format::millis;
 use crate::encoding::message_id::{self, OF_0_5_0};
 use crate::encoding::record::{Record, StoredState};
 use crate::encoding::trace::Trace;
-use crate::entity::erased::{Cause, Input, Output, RunError, truncated};
+use crate::entity::erased::{Cause, Input, Output, RunError};
 use crate::entity::turn::{Outgoing, Removal};
 use crate::owner::context::GroupContext;
-use crate::owner::health::monitor::Problem;
 use crate::owner::scheduler::retries;
 use crate::owner::shard::effects::{Effects, Forward, MessageKind, NewMessage, Withdrawal};
 use crate::store::Message;
@@ -38,7 +37,7 @@ pub(super) async fn run(group: &GroupContext, input: Input<'_>) -> Result<(Effec
     let began = Instant::now();
     let output = group.entity.run(input).await;
     group.monitor.activity().totals.runs.add(began.elapsed());
-    let Output { reply, state, actions, dropped_fields } = output?;
+    let Output { reply, state, actions } = output?;
     // Erasing the key cancels all its pending messages. Otherwise only the named timers that the handler has cancelled
     // go.
     let withdrawn = match actions.removal {
@@ -50,14 +49,6 @@ pub(super) async fn run(group: &GroupContext, input: Input<'_>) -> Result<(Effec
     if !actions.outbox.is_empty() {
         effects.trace = Trace::current();
         effects.sent = Box::pin(address_messages(group, actions.outbox, cause)).await?;
-    }
-    if !dropped_fields.is_empty() {
-        let names = truncated(&format!("{:?}", Vec::from_iter(dropped_fields)));
-        let problem = format!(
-            "the key {key:?} loses the fields {names}, which this program does not know, because a handler has \
-             removed or moved their struct: run a release that knows them"
-        );
-        group.monitor.report(Problem::FieldDropped, &problem);
     }
     Ok((effects, reply))
 }

@@ -1,10 +1,8 @@
-//! What an older release does to the fields of a newer one, in structs that do not carry them.
+//! What a release does with stored fields that it does not know, in structs that do not carry them.
 
-use std::collections::{HashMap, HashSet};
-use std::time::Duration;
-
-use cluster_durable::{Channel, Durable, Entity, HandlerError, Turn};
+use cluster_durable::{Channel, Durable, DurableError, Entity, HandlerError, Turn};
 use cluster_manager::layers::LayerError;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -13,110 +11,134 @@ use crate::fleet::{Fleet, LATENCY, S, SHARDS, Texts};
 use crate::node::Log;
 use crate::wrapper::Abilities;
 
-#[derive(Serialize, Deserialize)]
-enum Command<Show> {
-    Set(Box<Show>),
-    Count,
-    Reseat,
-    Approve,
-    Pay,
-    /// Passes the first seat on to another key.
-    Archive,
-    /// Passes the whole state on to another key, and deletes it.
-    Close,
+/// Stores its request, and so stands in for any other release.
+struct Writer;
+
+impl Entity for Writer {
+    const CHANNEL: Channel = Texts::<1>::CHANNEL;
+    type State = Value;
+    type Request = Value;
+    type Reply = u32;
+
+    async fn handle(&self, _: &mut Turn<Self>, state: &mut Value, request: Value) -> Result<u32, HandlerError> {
+        *state = request;
+        Ok(0)
+    }
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
+/// A release whose handler is this function.
+struct Release<T>(fn(&mut Turn<Self>, &mut T));
+
+impl<T: Default + Serialize + DeserializeOwned + Send + 'static> Entity for Release<T> {
+    const CHANNEL: Channel = Texts::<1>::CHANNEL;
+    type State = T;
+    type Request = ();
+    type Reply = u32;
+
+    async fn handle(&self, turn: &mut Turn<Self>, state: &mut T, (): ()) -> Result<u32, HandlerError> {
+        self.0(turn, state);
+        Ok(0)
+    }
 }
 
-/// The newer release has a `price` or a `by` in each type.
-macro_rules! release {
-    ($name:ident $(, $price:ident, $by:ident)?) => {
-        mod $name {
-            use super::*;
-
-            #[derive(Debug, Default, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-            #[serde(default)]
-            pub(super) struct Seat {
-                pub(super) id: u32,
-                pub(super) holder: Option<String>,
-                pub(super) until: u32,
-                $(pub(super) $price: u32,)?
-            }
-
-            #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-            pub(super) enum Refund {
-                Asked { cents: u32, $($by: Option<String>)? },
-                Approved { cents: u32, $($by: Option<String>)? },
-                Paid { cents: u32, $($by: Option<u64>)? },
-            }
-
-            #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
-            #[serde(default)]
-            pub(super) struct Show {
-                pub(super) count: u32,
-                pub(super) seats: Vec<Seat>,
-                pub(super) refund: Option<Refund>,
-                #[serde(skip_serializing_if = "is_default")]
-                pub(super) template: Seat,
-                pub(super) refunds: HashSet<Refund>,
-                pub(super) visits: HashMap<Seat, u32>,
-            }
-
-            impl Added for Show {}
-
-            pub(super) struct Shows;
-
-            impl Entity for Shows {
-                const CHANNEL: Channel = Texts::<1>::CHANNEL;
-                type State = Show;
-                type Request = Command<Show>;
-                type Reply = ();
-
-                async fn handle(
-                    &self,
-                    turn: &mut Turn<Self>,
-                    show: &mut Show,
-                    command: Command<Show>,
-                ) -> Result<(), HandlerError> {
-                    match command {
-                        Command::Set(new) => *show = *new,
-                        Command::Count => show.count += 1,
-                        Command::Reseat => {
-                            show.seats[1].holder = show.seats[0].holder.take();
-                            show.seats[1].until = std::mem::take(&mut show.seats[0].until);
-                        }
-                        Command::Approve => show.refund = Some(Refund::Approved { cents: 500, $($by: None)? }),
-                        Command::Pay => show.refund = Some(Refund::Paid { cents: 500, $($by: None)? }),
-                        Command::Archive => {
-                            let archive = Show { seats: vec![show.seats.remove(0)], ..Show::default() };
-                            turn.send("archive", Command::Set(archive.into()));
-                        }
-                        Command::Close => {
-                            turn.send("archive", Command::Set(show.clone().into()));
-                            turn.delete();
-                        }
-                    }
-                    Ok(())
-                }
-            }
-        }
-    };
+struct Run {
+    outcome: Result<u32, DurableError>,
+    state: Value,
+    problem: Option<String>,
 }
 
-release! { older }
-release! { newer, price, by }
+/// Asks a release to handle a state that another has stored.
+fn run<T>(stored: &Value, handle: fn(&mut Turn<Release<T>>, &mut T)) -> Run
+where
+    T: Default + Serialize + DeserializeOwned + Send + 'static,
+{
+    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Abilities::All);
+    let cluster = fleet.world.cluster(0).clone();
+    let any = fleet.world.block_on(async { Durable::<Writer>::new(&cluster, "texts", SHARDS) }).unwrap();
+    fleet.start_with(1, Writer, SHARDS).unwrap();
+    fleet.world.block_on(any.ask("k", stored.clone(), 30 * S)).unwrap();
+    fleet.start_with(2, Release(handle), SHARDS).unwrap();
+    fleet.world.leave(1);
+    fleet.world.run_for(9 * S);
+    let outcome = fleet.world.block_on(any.ask("k", Value::Null, 5 * S));
+    let problem = fleet.problem(2, "durable_key_fails");
+    fleet.world.block_on(any.ask("other", Value::Null, 5 * S)).expect("other keys go on");
+    Run { outcome, state: fleet.world.block_on(any.read("k", None, 30 * S)).unwrap().state, problem }
+}
 
-use newer::{Refund, Seat, Show};
+#[track_caller]
+fn assert_held_back(field: &str, stored: &Value, Run { outcome, state, problem }: Run) {
+    assert_eq!(state, *stored);
+    assert_waits_for(field, &outcome);
+    assert!(problem.as_ref().is_some_and(|it| it.contains(&format!("state's field {field:?}"))), "{problem:?}");
+}
 
-fn show(fields: Value) -> Show {
-    serde_json::from_value(fields).unwrap()
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Cart {
+    customer: String,
+    items: Vec<Item>,
+}
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Item {
+    id: u32,
+}
+
+#[test]
+fn a_state_waits_for_a_field_that_was_renamed() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Account {
+        #[serde(default)]
+        cents: u64,
+    }
+    let stored = json!({ "balance": 500 });
+    assert_held_back("balance", &stored, run::<Account>(&stored, |_, account| account.cents += 1));
+}
+
+#[test]
+fn an_older_release_neither_replaces_nor_deletes_a_state_that_uses_a_newer_field() {
+    let stored = json!({ "customer": "ann", "items": [], "card": "4242" });
+    assert_held_back("card", &stored, run(&stored, |_, cart| *cart = Cart { customer: "bob".into(), items: vec![] }));
+    assert_held_back("card", &stored, run::<Cart>(&stored, |turn, _| turn.delete()));
+    assert_held_back("card", &stored, run::<Cart>(&stored, |_, _| {}));
+}
+
+#[test]
+fn an_empty_field_stays_at_its_path_or_holds_the_change_back() {
+    let stored = json!({ "customer": "ann", "items": [{ "id": 1, "is_taxed": false }] });
+    let grown = run::<Cart>(&stored, |_, cart| cart.items.push(Item { id: 2 }));
+    assert_eq!((&grown.state["items"], grown.problem), (&json!([stored["items"][0], { "id": 2 }]), None));
+    assert_held_back("is_taxed", &stored, run::<Cart>(&stored, |_, cart| cart.items.clear()));
+    assert_eq!(run::<Cart>(&stored, |turn, _| turn.delete()).state, Value::Null);
+}
+
+#[test]
+fn a_field_that_the_program_names_as_removed_is_dropped() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Customer {
+        orders: u32,
+        #[serde(rename = "fax", default, skip_serializing)]
+        _fax: String,
+    }
+    let changed = run::<Customer>(&json!({ "orders": 1, "fax": "123" }), |_, customer| customer.orders += 1);
+    assert_eq!((changed.state, changed.problem), (json!({ "orders": 2 }), None));
 }
 
 #[test]
 fn a_request_waits_for_a_field_below_skip_serializing_if() {
-    assert_waits_for("price", &ask_older_owner::<older::Show, _, 1>(show(json!({ "template": { "price": 900 } }))));
+    #[derive(Default, Serialize, Deserialize)]
+    struct Older {
+        #[serde(default, skip_serializing_if = "is_default")]
+        template: Item,
+    }
+    fn is_default(item: &Item) -> bool {
+        *item == Item::default()
+    }
+    impl Added for Older {}
+    impl Added for Value {}
+
+    assert_waits_for("price", &ask_older_owner::<Older, _, 1>(json!({ "template": { "id": 0, "price": 900 } })));
 }
 
 #[test]

@@ -9,7 +9,7 @@ const SEEDS: u64 = 300;
 /// A state has a list, a nested list, a map, a set, a map's keys and a variant.
 const CONTAINERS: usize = 6;
 
-/// The ids of stored items are below this, and each item's note is its id.
+/// The ids of stored items are below this, and an item's note is its id.
 const FIRST_NEW_ID: usize = 100;
 
 #[derive(Debug, Clone, Copy)]
@@ -117,10 +117,12 @@ impl Random {
         usize::from(byte[0]) % bound
     }
 
-    fn state(&mut self) -> newer::State {
+    fn state(&mut self, has_note: fn(usize) -> bool) -> newer::State {
         let items: [_; CONTAINERS] = std::array::from_fn(|container| {
             let ids = (10 * container + 1..).take(self.below(5));
-            Vec::from_iter(ids.map(|id| json!({ "id": id, "count": self.below(3), "note": id })))
+            Vec::from_iter(
+                ids.map(|id| json!({ "id": id, "count": self.below(3), "note": has_note(id).then_some(id) })),
+            )
         });
         newer::State::new(convert(&items))
     }
@@ -132,11 +134,11 @@ impl Random {
     }
 }
 
-fn cases() -> impl Iterator<Item = (newer::State, Vec<Edit>)> {
-    (0..SEEDS).map(|seed| {
+fn cases(has_note: fn(usize) -> bool) -> impl Iterator<Item = (newer::State, Vec<Edit>)> {
+    (0..SEEDS).map(move |seed| {
         let mut random = Random(blake3::Hasher::new().update(&seed.to_be_bytes()).finalize_xof());
         let ids = (FIRST_NEW_ID..).take(1 + random.below(16));
-        (random.state(), ids.map(|id| random.edit(id)).collect())
+        (random.state(has_note), ids.map(|id| random.edit(id)).collect())
     })
 }
 
@@ -147,10 +149,26 @@ fn oracle(stored: &newer::State, edits: &[Edit]) -> newer::State {
 }
 
 #[test]
+fn an_older_program_makes_the_edits_of_a_newer_one_or_waits() {
+    let mut seen = BTreeSet::new();
+    // Only the fourth item of the first list has a note.
+    for (stored, edits) in cases(|id| id == 4) {
+        let has_note = stored.items().iter().flatten().any(|item| item.note.is_some());
+        let only_changes = edits.iter().all(|edit| matches!(edit.action, Action::Change) && edit.container < 4);
+        let outcome = changed::<older::State>(&stored, |state| state.apply(&edits));
+        seen.insert((has_note, outcome.is_ok()));
+        match outcome {
+            Ok(value) => assert_eq!(format::decode("it", &value), Ok(oracle(&stored, &edits)), "{edits:?}"),
+            Err(name) => assert!(name == "note" && (has_note || !only_changes), "{edits:?} of {stored:?}"),
+        }
+    }
+    assert_eq!(Vec::from_iter(seen), [(false, false), (false, true), (true, false)]);
+}
+
+#[test]
 fn a_struct_that_carries_its_unknown_fields_keeps_them_through_any_edits() {
-    for (stored, edits) in cases() {
-        let merged = changed::<carrying::State>(&stored, |state| state.apply(&edits)).unwrap();
-        assert_eq!(format::decode("it", &merged.value), Ok(oracle(&stored, &edits)), "{edits:?} of {stored:?}");
-        assert!(merged.dropped.is_empty());
+    for (stored, edits) in cases(|_| true) {
+        let value = changed::<carrying::State>(&stored, |state| state.apply(&edits)).unwrap();
+        assert_eq!(format::decode("it", &value), Ok(oracle(&stored, &edits)), "{edits:?} of {stored:?}");
     }
 }
