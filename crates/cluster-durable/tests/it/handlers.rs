@@ -1,6 +1,6 @@
 //! A handler is tested by one call.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
 use std::time::UNIX_EPOCH;
 
@@ -108,12 +108,14 @@ async fn a_value_that_would_not_come_back_is_reported_wherever_it_is() {
 
 #[tokio::test]
 async fn varying_bytes_are_reported_only_for_a_request() {
-    for [request, rest @ ..] in
-        [errors(|| HashMap::from([(1, 2), (3, 4)])).await, errors(|| HashSet::from([1, 2])).await]
-    {
-        assert!(request.unwrap().contains("use a `BTreeMap`"));
-        assert_eq!(rest, [None, None, None]);
+    #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+    struct Flat {
+        #[serde(flatten)]
+        rest: HashMap<String, u8>,
     }
+    let [request, rest @ ..] = errors(|| Flat { rest: [("a".into(), 1), ("b".into(), 2)].into() }).await;
+    assert!(request.unwrap().contains("use a `BTreeMap`"));
+    assert_eq!(rest, [None, None, None]);
 }
 
 #[tokio::test]
