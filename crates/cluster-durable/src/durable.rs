@@ -136,6 +136,9 @@ impl<E: Entity> Durable<E> {
     /// [a time](Settings::id_retention), the same id for the same key gets the first reply, on any node. Errors are not
     /// remembered.
     ///
+    /// A retry must be serialized to the same bytes. The order within a `HashMap` or a `HashSet` does not count, unless
+    /// serde merges its entries into another map, as `flatten` does.
+    ///
     /// # Errors
     /// As for [`ask`](Self::ask), or the id is remembered with a request that has other bytes.
     ///
@@ -148,7 +151,7 @@ impl<E: Entity> Durable<E> {
         request: E::Request,
         timeout: Duration,
     ) -> Result<E::Reply, DurableError> {
-        let request = runner::encode_request::<E>(&request).map_err(DurableError::Invalid)?;
+        let request = runner::encode_request::<E>(&request, id.is_some()).map_err(DurableError::Invalid)?;
         // An owner holds back a request with a field that it does not know, unless the caller never reads it either.
         let unread = runner::unread_fields::<E>(&request);
         let ask = self.caller.identify(key, id, request, unread).map_err(DurableError::Invalid)?;

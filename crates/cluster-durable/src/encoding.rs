@@ -4,6 +4,7 @@
 #![deny(clippy::cast_possible_truncation)]
 
 pub(crate) mod ambiguous_options;
+pub(crate) mod canonical;
 pub(crate) mod format;
 pub(crate) mod json;
 pub(crate) mod message_id;

@@ -27,7 +27,7 @@ pub enum DurableError {
     /// [erased](crate::Turn::erase) since.
     #[error(
         "a request with this id and other contents has already been applied to this key; if they seem the same, look for a \
-         `HashMap` or a fresh time in them, or for an erasure of the key"
+         fresh time or a flattened `HashMap` in them, or for an erasure of the key"
     )]
     IdReused,
     /// The key or its owner has more requests than it can answer in time. Nothing has changed.

@@ -102,7 +102,7 @@ impl<S, R> Handled<S, R> {
 ///
 /// # Errors
 /// Those of [`Durable::ask`](crate::Durable::ask), or a value does not outlast its encoding. It is also
-/// [invalid](DurableError::Invalid) if the request's bytes vary, as with a `HashMap` of several entries, because a repeat under
+/// [invalid](DurableError::Invalid) if the request's bytes vary, as with a flattened `HashMap`, because a repeat under
 /// the caller's own id would be refused.
 pub async fn ask<E>(
     entity: &E,
@@ -115,7 +115,7 @@ where
     E: Entity<State: PartialEq + Debug, Request: PartialEq + Debug, Reply: PartialEq + Debug>,
 {
     let request = encode("the request", &request, VALUE_LEN_MAX).map_err(DurableError::Invalid)?;
-    check_bytes_are_stable::<E::Request>(&request).map_err(DurableError::Invalid)?;
+    check_bytes_are_stable::<E>(&request).map_err(DurableError::Invalid)?;
     let check_reply = |reply: &E::Reply| encode("the reply", reply, VALUE_LEN_MAX).map(drop);
     let decode_reply = |bytes: &[u8]| format::decode("the reply", bytes);
     handle(entity, (key, now, Cause::Request), state, &request, check_reply, decode_reply).await
@@ -200,14 +200,15 @@ fn encode<T: Serialize + DeserializeOwned + PartialEq + Debug>(
     ))
 }
 
-fn check_bytes_are_stable<T: Serialize + DeserializeOwned>(request: &[u8]) -> Result<(), String> {
+fn check_bytes_are_stable<E: Entity>(request: &[u8]) -> Result<(), String> {
+    let as_sent = || runner::encode_request::<E>(&format::decode("the request", request)?, true);
+    let first = as_sent()?;
     for _ in 0..ENCODINGS {
-        if format::encode("the request", &format::decode::<T>("the request", request)?, usize::MAX)? != request {
-            return Err(
-                "the request's bytes vary, so a repeat under the same id would get `IdReused`: use a `BTreeMap` or \
-                        `BTreeSet` instead of a `HashMap` or `HashSet`"
-                    .into(),
-            );
+        if as_sent()? != first {
+            let advice = "use a `BTreeMap` instead of a flattened `HashMap`";
+            return Err(format!(
+                "the request's bytes vary, so a repeat under the same id would get `IdReused`: {advice}"
+            ));
         }
     }
     Ok(())

@@ -17,7 +17,7 @@ pub(crate) mod carrier;
 mod merge;
 mod probe;
 pub(crate) mod shape;
-mod tree;
+pub(crate) mod tree;
 
 use std::collections::BTreeMap;
 

@@ -29,7 +29,7 @@ use crate::encoding::record::{Record, StoredState};
 use crate::encoding::unknown_fields::carrier::without_carried;
 use crate::encoding::unknown_fields::shape::{self, Shaped};
 use crate::encoding::unknown_fields::{self, Reading};
-use crate::encoding::{ambiguous_options, strict_json};
+use crate::encoding::{ambiguous_options, canonical, strict_json};
 use crate::planted::Bug;
 
 /// The bytes of one run's messages, which all go into one commit.
@@ -66,7 +66,7 @@ impl<E: Entity> ErasedEntity for E {
             if !E::operator_may_ask(&request) {
                 return Ok(None);
             }
-            let bytes = format::encode("the request", &request, VALUE_LEN_MAX)?;
+            let bytes = encode_request::<E>(&request, true)?;
             Ok(Some(OperatorRequest { unread: unread_fields::<E>(&bytes), bytes }))
         };
         catch_unwind(encode).map_err(|_panic| "the program has panicked while it read the request")?
@@ -211,10 +211,11 @@ fn with_unknown_fields(
     format::check_size("the state", &value, VALUE_LEN_MAX).map(|()| value).map_err(RunError::failed)
 }
 
-/// Encodes a request as a caller sends it.
-pub(crate) fn encode_request<E: Entity>(request: &E::Request) -> Result<Bytes, String> {
+/// Encodes a request as a caller sends it. Under the caller's own id, a retry is encoded anew and needs the same bytes.
+pub(crate) fn encode_request<E: Entity>(request: &E::Request, has_own_id: bool) -> Result<Bytes, String> {
     let bytes = format::encode("the request", request, VALUE_LEN_MAX)?;
-    ambiguous_options::check("the request", request, &bytes).map(|()| bytes)
+    ambiguous_options::check("the request", request, &bytes)?;
+    Ok(if has_own_id { canonical::sorted(request, bytes) } else { bytes })
 }
 
 /// The numbers of the fields that this program writes but never reads, including those that it only carries. Refusing a

@@ -1,6 +1,6 @@
 //! A handler is tested by one call.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Debug;
 use std::time::UNIX_EPOCH;
 
@@ -116,6 +116,7 @@ async fn varying_bytes_are_reported_only_for_a_request() {
     let [request, rest @ ..] = errors(|| Flat { rest: [("a".into(), 1), ("b".into(), 2)].into() }).await;
     assert!(request.unwrap().contains("use a `BTreeMap`"));
     assert_eq!(rest, [None, None, None]);
+    assert_eq!(errors(|| (HashMap::from([(1, 2), (3, 4)]), HashSet::from([1, 2]))).await, [None, None, None, None]);
 }
 
 #[tokio::test]

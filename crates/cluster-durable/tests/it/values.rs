@@ -1,5 +1,6 @@
-//! Values that MessagePack alone would change, on a running node.
+//! Values that MessagePack alone would change or let vary, on a running node.
 
+use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;
 
 use cluster_durable::{Channel, Durable, DurableError, Entity, HandlerError, Turn};
@@ -99,4 +100,31 @@ fn a_some_that_comes_back_is_taken() {
 
     assert_arrives(|| Patch { phone: Some(None) });
     assert_arrives(|| (Some(Some(0)), Some(vec![None::<u8>]), Some(Ok::<(), ()>(()))));
+}
+
+#[test]
+fn a_retry_gets_the_first_reply_whatever_the_order_of_its_hash_maps() {
+    #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+    struct Order {
+        amounts: HashMap<String, u32>,
+        tags: Vec<Option<HashMap<u32, HashSet<u32>>>>,
+        route: Vec<u32>,
+    }
+    let order = || Order {
+        amounts: ('a'..='z').map(String::from).zip(0..).collect(),
+        tags: vec![None, Some((0..9).map(|key| (key, (key..20).collect())).collect())],
+        route: vec![2, 1],
+    };
+    let (mut fleet, keeper) = serve(Order::default);
+    let mut ask = |id, order| fleet.world.block_on(keeper.ask_with_id("k", Some(id), order, 30 * S));
+    // A second run would reply with the first one's request.
+    for _ in 0..10 {
+        assert_eq!(ask("id", order()).unwrap(), Order::default());
+    }
+    let mut with_other_amount = order();
+    with_other_amount.amounts.insert("a".into(), 1);
+    for other in [with_other_amount, Order { route: vec![1, 2], ..order() }] {
+        assert!(matches!(ask("id", other), Err(DurableError::IdReused)));
+    }
+    assert_eq!(ask("next", Order::default()).unwrap(), order());
 }

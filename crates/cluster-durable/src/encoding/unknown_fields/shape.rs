@@ -18,10 +18,12 @@ use crate::encoding::format;
 pub(super) const EXTENSION: &str = "_ExtStruct";
 
 #[derive(Debug, Default)]
-pub(super) struct Shape {
+pub(crate) struct Shape {
     pub(super) label: Label,
     /// Whether the order of a list's elements means nothing.
     pub(super) is_set: bool,
+    /// Whether it is a `HashMap` or a `HashSet`, whose order varies.
+    pub(crate) is_hashed: bool,
     /// The fields that `skip_serializing_if` has left out. Serde does not name them in a struct that flattens a field.
     pub(super) skipped: Vec<&'static str>,
 }
@@ -49,9 +51,13 @@ pub(crate) fn round_trip<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Optio
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Option<Shaped> {
+    Some(Shaped { bytes: format::encode("", value, usize::MAX).ok()?, shapes: of(value)? })
+}
+
+/// The shapes of a value's lists and maps, in the order of their bytes.
+pub(crate) fn of(value: &impl Serialize) -> Option<Vec<Shape>> {
     let mut recorder = Recorder { innermost_type: type_name_of_val(value), ..Recorder::default() };
-    value.serialize(&mut recorder).ok()?;
-    Some(Shaped { bytes: format::encode("", value, usize::MAX).ok()?, shapes: recorder.shapes })
+    value.serialize(&mut recorder).ok().map(|()| recorder.shapes)
 }
 
 #[derive(Default)]
@@ -87,6 +93,11 @@ fn bare_name(rust_type: &str) -> Option<&str> {
     path.rsplit("::").next()
 }
 
+/// The name of a type without its parameters.
+fn outer_type(rust_type: &str) -> &str {
+    rust_type.split('<').next().unwrap_or_default()
+}
+
 impl Recorder {
     fn open(&mut self, name: &'static str, variant: Option<&str>) -> Container<'_> {
         let label = Label { name, variant: variant.map(str::to_owned) };
@@ -101,9 +112,10 @@ impl Recorder {
     }
 
     fn open_collection(&mut self, rust_type: &str) -> Container<'_> {
-        let outer_type = rust_type.split('<').next().unwrap_or_default();
+        let outer_type = outer_type(rust_type);
         let mut list = self.open("", None);
         list.shape().is_set = outer_type.ends_with("Set") || outer_type.ends_with("::BinaryHeap");
+        list.shape().is_hashed = outer_type.ends_with("::HashSet");
         list
     }
 }
@@ -196,6 +208,12 @@ impl<'a> Serializer for &'a mut Recorder {
             item.serialize(list.child(type_name::<I::Item>()))?;
         }
         Ok(())
+    }
+
+    fn collect_map<K: Serialize, V: Serialize, I: IntoIterator<Item = (K, V)>>(self, entries: I) -> Result<(), Error> {
+        let mut map = self.serialize_map(None)?;
+        map.shape().is_hashed = outer_type(type_name::<I>()).ends_with("::HashMap");
+        entries.into_iter().try_for_each(|(key, value)| ser::SerializeMap::serialize_entry(&mut map, &key, &value))
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Container<'a>, Error> {

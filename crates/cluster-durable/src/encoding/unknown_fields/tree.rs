@@ -39,7 +39,7 @@ pub(super) fn hash(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
 }
 
-pub(super) fn write(value: &Value) -> Bytes {
+pub(crate) fn write(value: &Value) -> Bytes {
     let mut bytes = Vec::new();
     rmpv::encode::write_value(&mut bytes, value).expect("a vector takes all bytes");
     bytes.into()
