@@ -26,10 +26,14 @@ impl Entity for Writer {
     }
 }
 
-/// A release whose handler is this function.
-struct Release<T>(fn(&mut Turn<Self>, &mut T));
+trait State: Default + Serialize + DeserializeOwned + Send + 'static {}
 
-impl<T: Default + Serialize + DeserializeOwned + Send + 'static> Entity for Release<T> {
+impl<T: Default + Serialize + DeserializeOwned + Send + 'static> State for T {}
+
+/// A release whose handler is this function.
+struct Release<T: State>(fn(&mut Turn<Self>, &mut T));
+
+impl<T: State> Entity for Release<T> {
     const CHANNEL: Channel = Texts::<1>::CHANNEL;
     type State = T;
     type Request = ();
@@ -48,10 +52,7 @@ struct Run {
 }
 
 /// Asks a release to handle a state that another has stored.
-fn run<T>(stored: &Value, handle: fn(&mut Turn<Release<T>>, &mut T)) -> Run
-where
-    T: Default + Serialize + DeserializeOwned + Send + 'static,
-{
+fn run<T: State>(stored: &Value, handle: fn(&mut Turn<Release<T>>, &mut T)) -> Run {
     let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Abilities::All);
     let cluster = fleet.world.cluster(0).clone();
     let any = fleet.world.block_on(async { Durable::<Writer>::new(&cluster, "texts", SHARDS) }).unwrap();
@@ -125,6 +126,8 @@ fn a_field_that_the_program_names_as_removed_is_dropped() {
     assert_eq!((changed.state, changed.problem), (json!({ "orders": 2 }), None));
 }
 
+impl Added for Value {}
+
 #[test]
 fn a_request_waits_for_a_field_below_skip_serializing_if() {
     #[derive(Default, Serialize, Deserialize)]
@@ -136,7 +139,6 @@ fn a_request_waits_for_a_field_below_skip_serializing_if() {
         *item == Item::default()
     }
     impl Added for Older {}
-    impl Added for Value {}
 
     assert_waits_for("price", &ask_older_owner::<Older, _, 1>(json!({ "template": { "id": 0, "price": 900 } })));
 }
