@@ -281,6 +281,8 @@ fn a_call_waits_two_seconds_for_a_list_to_name_the_new_process_at_a_listed_addre
     rig.table.handle_members(rig.now, &[member(1)]);
     rig.connect(1, 2);
     let mut search = rig.table.begin_search(rig.now, None, &[], None);
+    // Without a usable host, the call has begun a look-up.
+    rig.table.handle_looked_up(rig.now, found([1]));
     assert_eq!(rig.table.choose(rig.now, &mut search), Choice::Wait { host: None, until: Some(rig.now + 2 * S) });
     rig.pass(2 * S);
     assert_eq!(rig.table.choose(rig.now, &mut search), Choice::AllFailed);
