@@ -122,8 +122,9 @@ fn a_receiver_refuses_a_request_or_a_message_that_would_overflow_its_stack() {
         assert!(error.to_string().contains(STACK) && is_too_large(&error), "{error}");
         let outcome = peer.send(Message::new(Channel(1), encoded(&start, 200_000))).await.unwrap().await;
         assert!(matches!(outcome, Outcome::NotSent(_)), "{outcome:?}");
-        // Without the limit, an unoptimised build overflows at about 3,700.
-        peer.call(request(2_500)).await.unwrap();
+        // An unoptimised build takes about 1,700 levels with their checksum, and 2,000 without.
+        peer.call(request(1_500)).await.unwrap();
+        peer.ask(&filter(1_500), 10 * S).await.unwrap();
     });
 }
 
