@@ -48,6 +48,7 @@ impl Peer {
     /// # Cancel safety
     /// Safe: a message whose ticket was not returned was not queued. With [`Overflow::Wait`] the caller loses its
     /// position among those that wait.
+    #[expect(clippy::result_large_err, reason = "it is the caller's own message")]
     pub async fn send(&self, message: Message) -> Result<Ticket, Rejected> {
         let Ok(queued) = self.queue(Flow::of(&message), None, None, async { Ok::<_, Infallible>(message) }).await;
         queued
@@ -195,6 +196,7 @@ impl Peer {
     ///
     /// # Errors
     /// As for [`send`](Self::send).
+    #[expect(clippy::result_large_err, reason = "it is the caller's own message")]
     pub fn try_send(&self, message: Message) -> Result<Ticket, Rejected> {
         let (message, plain) = self.pack(message);
         self.enqueue(message, None, None, None).map_err(|rejected| self.hand_back(rejected, plain))
@@ -226,6 +228,7 @@ impl Peer {
 
     /// Queues the message now, or rejects it. A sender that has waited passes its `entry`, for which room may have been
     /// set aside. With a `bypass`, the message may use the reserve.
+    #[expect(clippy::result_large_err, reason = "it is the caller's own message")]
     fn enqueue(
         &self,
         mut message: Message,

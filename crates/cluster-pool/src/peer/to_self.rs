@@ -413,6 +413,7 @@ impl Own {
     ///
     /// # Cancel safety
     /// Safe: a message whose ticket was not returned was not queued.
+    #[expect(clippy::result_large_err, reason = "it is the caller's own message")]
     pub async fn send(&self, mut message: Message) -> Result<Ticket, Rejected> {
         let reject = |reason, message| Rejected { node: NodeId::clone(&self.node), reason, message };
         let (len, max) = (message.body.len(), self.router.read_budget().limits.message_len_max);
