@@ -38,6 +38,9 @@ pub(crate) struct Activity {
     /// The work that makes no progress, as the router and the peers have reported it.
     pub(crate) stalls: Stalls,
     pub(crate) client_hold: Arc<ClientHold>,
-    /// The last client that each handler was closed to, and when. The key is its channel, and what it takes.
-    pub(crate) refused_clients: Mutex<BTreeMap<(Channel, &'static str), (NodeId, Instant)>>,
+    /// The last client that each handler was closed to, and when.
+    pub(crate) refused_clients: Mutex<BTreeMap<HandlerName, (NodeId, Instant)>>,
 }
+
+/// A handler's channel, and what it takes.
+type HandlerName = (Channel, &'static str);
