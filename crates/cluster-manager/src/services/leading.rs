@@ -182,7 +182,9 @@ impl Leading {
     }
 
     pub(crate) async fn recover(&self, order: Recovery) -> Result<(), RecoveryError> {
-        self.check_may_follow(&order.roster).map_err(|_| RecoveryError::NoStateFile(self.own.clone()))?;
+        if self.check_may_follow(&order.roster).is_err() {
+            return Err(RecoveryError::NoStateFile(self.own.clone()));
+        }
         let (done, outcome) = oneshot::channel();
         match &mut *self.state.lock() {
             State { is_stopping: true, .. } => return Err(RecoveryError::Unfinished),
