@@ -128,6 +128,8 @@ where
     Arc::new(Serves { service: Mutex::new(service), sheds_load: true })
 }
 
+const CALLER_GONE: &str = "its caller has gone";
+
 /// A tower service as a handler of requests.
 struct Serves<S> {
     /// Locked only to clone it.
@@ -160,10 +162,13 @@ where
         tokio::select! {
             biased;
             ready = ready => ready?,
-            // The service has not seen the request, so it need not run to its end.
             () = async { context.cancellation().cancelled().await } => {
-                return Err(HandlerError::rejected("its caller has gone"));
+                return Err(HandlerError::rejected(CALLER_GONE));
             }
+        }
+        // The service has not seen the request, so it must not begin it now.
+        if context.is_abandoned() {
+            return Err(HandlerError::rejected(CALLER_GONE));
         }
         let answered = service.call(Inbound { context: context.clone(), body }).await;
         answered.map_err(|error| {

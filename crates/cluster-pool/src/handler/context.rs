@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use cluster_types::NodeId;
 use cluster_types::sync::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -69,6 +70,10 @@ struct Inner {
     is_detached: AtomicBool,
     /// Whether a request's handler has begun, and goes on without its caller. It is set while `end` is locked.
     outlives_caller: AtomicBool,
+    /// Whether a request's caller has gone. The token does not say that, because the handler can cancel it too.
+    is_abandoned: AtomicBool,
+    /// Notified once, when that is set.
+    abandoned: Notify,
     /// Whether its message counts against the node's queue to itself. If so, it must not wait for room in that queue.
     is_self_queued: AtomicBool,
     /// Set if it holds the lock that makes the node's own messages run one at a time.
@@ -105,6 +110,8 @@ impl Context {
             deadline,
             is_detached,
             outlives_caller: AtomicBool::new(false),
+            is_abandoned: AtomicBool::new(false),
+            abandoned: Notify::new(),
             is_self_queued: AtomicBool::new(false),
             guard: OnceLock::new(),
             owner,
@@ -226,8 +233,8 @@ impl Context {
         Some(if self.outlives_caller() { deadline + OVERTIME_MAX } else { deadline })
     }
 
-    /// Lets a request's handler begin, unless its caller has gone. This and [`cancel`](Self::cancel) take one lock, so
-    /// either the handler never begins, or whoever cancels sees that it `outlives_caller`.
+    /// Lets a request's handler begin, unless its caller has gone. This and [`abandon`](Self::abandon) take one lock, so
+    /// either the handler never begins, or whoever abandons it sees that it `outlives_caller`.
     pub(crate) fn admit_request(&self, outlives_caller: bool) -> bool {
         let end = self.0.end.lock();
         let is_wanted = matches!(*end, End::NotYet(_));
@@ -239,16 +246,27 @@ impl Context {
         self.0.outlives_caller.load(Ordering::Relaxed)
     }
 
-    /// Notes that nobody waits for the handler any more.
-    pub(crate) fn cancel(&self) {
+    /// Notes that a request's caller has gone.
+    pub(crate) fn abandon(&self) {
+        self.0.is_abandoned.store(true, Ordering::Release);
+        self.cancel();
+        self.0.abandoned.notify_one();
+    }
+
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.0.is_abandoned.load(Ordering::Acquire)
+    }
+
+    /// Waits until the caller has gone. Only the future that runs the handler may call this.
+    pub(crate) async fn abandoned(&self) {
+        self.0.abandoned.notified().await;
+    }
+
+    fn cancel(&self) {
         let end = std::mem::replace(&mut *self.0.end.lock(), End::Over);
         if let End::NotYet(Some(token)) = end {
             token.cancel();
         }
-    }
-
-    pub(crate) fn is_cancelled(&self) -> bool {
-        matches!(*self.0.end.lock(), End::Over)
     }
 
     /// Marks the handler as one that the node's queue to itself waits for. What it sends to that queue must then not

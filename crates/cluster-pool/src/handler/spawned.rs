@@ -86,7 +86,7 @@ impl RequestHandler for Spawned<dyn RequestHandler> {
         let (handler, cloned) = (Arc::clone(&self.handler), context.clone());
         let work = async move {
             // The request may have waited long for the other runtime.
-            if cloned.is_cancelled() {
+            if cloned.is_abandoned() {
                 return Err(HandlerError::rejected("its caller has gone"));
             }
             handler.handle_request(&cloned, body).await

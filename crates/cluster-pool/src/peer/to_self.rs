@@ -315,7 +315,8 @@ impl Own {
         self.finisher.idle().await;
     }
 
-    /// Like [`Peer::call`](crate::Peer::call). Without a key, the handler runs on the caller's runtime. Whether it runs
+    /// Like [`Peer::call`](crate::Peer::call). Without a key, the handler runs on the caller's runtime, and needs it to
+    /// its end. Whether it runs
     /// in the caller's task depends on the calls before it, so it must not rely on the caller's task-locals.
     ///
     /// # Errors

@@ -38,7 +38,7 @@ use crate::flow::start_limit::StartLimit;
 use crate::handler::context::{Context, Work};
 use crate::handler::finisher::{Finisher, OVERTIME_MAX};
 use crate::handler::placement::{RUNTIME_ENDED, Running, begin_here, in_task};
-use crate::handler::traits::Handled;
+use crate::handler::traits::{Handled, HandlerError};
 use crate::link::{Link, LinkStream};
 use crate::message::{CANCEL_ON_DROP, Channel, Checksum, Compression, compression};
 use crate::sync::deadline::is_stale;
@@ -135,7 +135,7 @@ impl Caller<'_> {
 impl Drop for Caller<'_> {
     fn drop(&mut self) {
         let Some(handler) = self.handler.take() else { return };
-        self.context.cancel();
+        self.context.abandon();
         if self.context.outlives_caller() {
             self.finisher.adopt(self.bytes, handler);
         }
@@ -269,14 +269,16 @@ impl Router {
         tokio::select! {
             biased;
             handled = &mut handling => {
+                if context.is_abandoned() {
+                    return self.unread_answer(context, handled);
+                }
                 unanswered.answered();
                 if let Some(permit) = permit {
                     permit.succeed();
                 }
                 return self.answer_of(context, handled);
             }
-            // In a block, so that a handler which answers at once costs no token.
-            () = async { context.cancellation().cancelled().await }, if outlives_caller => {}
+            () = context.abandoned(), if outlives_caller => {}
         }
         // Stalls and overload are judged when the caller goes, however long its handler still takes.
         drop(unanswered);
@@ -286,11 +288,11 @@ impl Router {
         Box::pin(self.run_overtime(context, handling)).await
     }
 
-    /// Runs a handler whose caller has gone. Nobody reads the answer, but a failure or a panic is counted.
+    /// Runs a handler whose caller has gone.
     async fn run_overtime(&self, context: &Context, handling: impl Future<Output = Result<Handled, String>>) -> Answer {
         tokio::select! {
             biased;
-            handled = handling => return self.answer_of(context, handled),
+            handled = handling => return self.unread_answer(context, handled),
             () = unconstrained(tokio::time::sleep(OVERTIME_MAX)) => {}
         }
         add(&self.0.counters.cut_short);
@@ -306,6 +308,14 @@ impl Router {
             );
         });
         Answer::Late
+    }
+
+    /// Counts the failure or the panic of a handler whose caller has gone. One that did nothing counts as cancelled only.
+    fn unread_answer(&self, context: &Context, handled: Result<Handled, String>) -> Answer {
+        match handled {
+            Ok(Err(HandlerError::Rejected(_))) => Answer::Late,
+            handled => self.answer_of(context, handled),
+        }
     }
 
     /// Counts an answer that is late.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_pool::router::RouterBuilder;
+use cluster_pool::service::{Inbound, service_handler};
 use cluster_pool::{
     Channel, CloseCode, Context, HandlerError, OrderKey, Own, OwnedPeer, Peer, PeerConfig, PeerError, PoolConfig,
     ReadLimits, Reply, Request, RequestHandler, Router, RuntimeSpawner, request_fn,
@@ -329,4 +330,38 @@ async fn a_channel_can_drop_its_handlers_with_their_callers() {
         sleep(5 * S).await;
         assert_eq!(ledger.steps(), ["debit", "debit", "credit"], "{way:?} {is_set_first}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_that_cancels_its_own_token_keeps_its_callers_time() {
+    let slow = request_fn(|context: Context, body| async move {
+        context.cancellation().cancel();
+        sleep(60 * S).await;
+        Ok(body)
+    });
+    let rig = Rig::new(Router::builder().on_request(TRANSFER, slow)).await;
+    for way in WAYS {
+        rig.call(way, way.request(300 * S)).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_that_wait_for_a_tower_service_never_begin_late_and_show_as_a_stall() {
+    let ledger = Ledger::default();
+    let noted = ledger.clone();
+    let service = tower::ServiceBuilder::new().concurrency_limit(1).service_fn(move |_: Inbound| {
+        noted.note("begun");
+        async {
+            sleep(25 * S).await;
+            Ok::<_, HandlerError>(Bytes::new())
+        }
+    });
+    let rig = Rig::new(Router::builder().on_request(TRANSFER, service_handler(service))).await;
+    for _ in 0..15 {
+        rig.time_out(Way::Lane, S).await;
+    }
+    assert_eq!(rig.server.router.stalls().len(), 1);
+    sleep(60 * S).await;
+    let stats = rig.server.router.stats();
+    assert_eq!((ledger.steps(), stats.cancelled, stats.refused), (vec!["begun"], 15, 0));
 }
