@@ -182,6 +182,10 @@ impl Watch {
     fn look_at(&mut self, member: &Member) {
         let now = MemberInfo::of(member);
         let is_present = if self.has_failed_members { now.keeps_its_keys() } else { now.state.keeps_its_place() };
+        // The former process stands for it until then, so that its keys do not move away and back.
+        if self.has_failed_members && is_present && !now.metadata_arrived && now.state != State::Failed {
+            return;
+        }
         if is_present && (self.filter)(&now) {
             self.set.see(now);
         } else {
@@ -408,6 +412,20 @@ mod tests {
             assert_eq!(scene.changes(), then, "{role}");
             assert!(scene.watch.members().all(|member| member.metadata.value("role") == Some(role)));
         }
+    }
+
+    #[test]
+    fn a_watch_with_failed_members_keeps_one_that_restarts() {
+        let mut scene = Scene::new();
+        scene.watch.has_failed_members = true;
+        scene.hear("a", 1, State::Alive, "store");
+        assert_eq!(scene.changes(), "a up");
+        scene.hear("a", 1, State::Failed, "store");
+        let back = scene.claim("a", 2, State::Alive);
+        scene.registry.apply(Instant::ORIGIN, Statement::about(back, Instant::ORIGIN, None));
+        assert_eq!((scene.changes(), scene.watch.members().count()), ("a updated".into(), 1));
+        scene.hear("a", 2, State::Alive, "store");
+        assert_eq!(scene.changes(), "a down, a up");
     }
 
     /// Even if so much happens that events are lost, the outcome is reported.
