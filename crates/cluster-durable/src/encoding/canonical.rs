@@ -1,7 +1,7 @@
 //! Sorts the members of each `HashMap` and `HashSet` in a request, so that an equal request has equal bytes.
 //!
 //! A receipt has a hash of those bytes, by which an owner of any release recognises a retry. Only the caller can do this:
-//! in MessagePack, a set looks like a list. Every other collection keeps its order, which may have a meaning and is part
+//! in MessagePack, a set looks like a list. Every other collection keeps its order, also one with a hasher of its own. That may have a meaning and is part
 //! of the receipts that are stored.
 
 use bytes::Bytes;
@@ -47,6 +47,7 @@ fn sort(value: &mut Value, are_hashed: &mut dyn Iterator<Item = bool>) {
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+    use std::hash::{BuildHasherDefault, DefaultHasher};
 
     use super::*;
     use crate::encoding::format;
@@ -61,5 +62,15 @@ mod tests {
             hex::encode(bytes),
             ["93", "93", "82ff000100", "92ff01", "920201", "820190ff920201", "930102ff"].concat()
         );
+    }
+
+    #[test]
+    fn a_collection_with_a_fixed_hasher_keeps_the_bytes_that_receipts_have() {
+        type Fixed = BuildHasherDefault<DefaultHasher>;
+        let map: HashMap<(u8, u8), u8, Fixed> = (0..50).map(|key| ((key, key), key)).collect();
+        let set: HashSet<(u8, u8), Fixed> = map.keys().copied().collect();
+        let value = (map, set);
+        let bytes = format::encode("it", &value, usize::MAX).unwrap();
+        assert_eq!(sorted(&value, bytes.clone()), bytes);
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct Shape {
     pub(super) label: Label,
     /// Whether the order of a list's elements means nothing.
     pub(super) is_set: bool,
-    /// Whether it is a `HashMap` or a `HashSet`, whose order varies.
+    /// Whether it is a `HashMap` or a `HashSet` with the default hasher, whose order varies.
     pub(crate) is_hashed: bool,
     /// The fields that `skip_serializing_if` has left out. Serde does not name them in a struct that flattens a field.
     pub(super) skipped: Vec<&'static str>,
@@ -98,6 +98,22 @@ fn outer_type(rust_type: &str) -> &str {
     rust_type.split('<').next().unwrap_or_default()
 }
 
+/// The name of a type leaves out parameters that have their defaults. A collection with a hasher of its own may have a
+/// fixed order, whose bytes are part of the stored receipts.
+fn parameter_count(rust_type: &str) -> usize {
+    let mut depth = 0_usize;
+    let mut count = 1;
+    for character in rust_type.chars() {
+        match character {
+            '<' | '(' | '[' => depth += 1,
+            '>' | ')' | ']' => depth = depth.saturating_sub(1),
+            ',' if depth == 1 => count += 1,
+            _ => {}
+        }
+    }
+    count
+}
+
 impl Recorder {
     fn open(&mut self, name: &'static str, variant: Option<&str>) -> Container<'_> {
         let label = Label { name, variant: variant.map(str::to_owned) };
@@ -115,7 +131,7 @@ impl Recorder {
         let outer_type = outer_type(rust_type);
         let mut list = self.open("", None);
         list.shape().is_set = outer_type.ends_with("Set") || outer_type.ends_with("::BinaryHeap");
-        list.shape().is_hashed = outer_type.ends_with("::HashSet");
+        list.shape().is_hashed = outer_type.ends_with("::HashSet") && parameter_count(rust_type) == 1;
         list
     }
 }
@@ -212,7 +228,8 @@ impl<'a> Serializer for &'a mut Recorder {
 
     fn collect_map<K: Serialize, V: Serialize, I: IntoIterator<Item = (K, V)>>(self, entries: I) -> Result<(), Error> {
         let mut map = self.serialize_map(None)?;
-        map.shape().is_hashed = outer_type(type_name::<I>()).ends_with("::HashMap");
+        let rust_type = type_name::<I>();
+        map.shape().is_hashed = outer_type(rust_type).ends_with("::HashMap") && parameter_count(rust_type) == 2;
         entries.into_iter().try_for_each(|(key, value)| ser::SerializeMap::serialize_entry(&mut map, &key, &value))
     }
 
