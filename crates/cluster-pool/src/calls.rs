@@ -321,7 +321,7 @@ impl ManagedConnection {
     /// The request failed or cannot be encoded, or the reply cannot be decoded.
     ///
     /// # Cancel safety
-    /// Safe: dropping the future cancels the request, and the node is told.
+    /// Safe: the node is told. A handler that has begun [runs to its end](crate::Router#when-a-caller-goes).
     pub async fn ask<R: TypedRequest + Sync>(&self, request: &R, timeout: Duration) -> Result<R::Reply, CallError> {
         let reply = self.call(Request::without_key(request, timeout)?).await?;
         Ok(reply.read::<R>()?)
@@ -374,7 +374,7 @@ impl ConnectionManager {
     /// The last failure, and the number of attempts.
     ///
     /// # Cancel safety
-    /// Safe: dropping the future cancels the request, and the node is told.
+    /// Safe: the node is told. A handler that has begun [runs to its end](crate::Router#when-a-caller-goes).
     pub async fn ask<R: TypedRequest + Sync>(
         &self,
         request: &R,

@@ -130,7 +130,8 @@ struct Inner {
 /// skips a step that would leave none. The [`Policy`] chooses among the rest.
 ///
 /// 1. It keeps the hosts that are not avoided for a failure. If all are avoided, all share the load.
-/// 2. It prefers followed members, then configured addresses that lead to one, and then departed members.
+/// 2. It prefers followed members, then configured addresses that lead to one, and then departed members. Once a list
+///    has arrived, it leaves out the hosts that no list has admitted.
 /// 3. It keeps the hosts that it has not tried. On the second and later retries, and on the last one, it prefers such a
 ///    host even if that is avoided.
 /// 4. It keeps the hosts that do not look stuck. A host with five unanswered calls and 250 ms of silence gets one call

@@ -1,7 +1,7 @@
 //! Typed messages and requests: serde values, on the channel and in the [`Encoding`] that their type names.
 //!
 //! The default, postcard, writes no names, so both sides must have the same type. A checksum of the value's shape makes
-//! any other an error. MessagePack lets a type gain and lose optional fields between versions.
+//! other names or kinds of fields and variants an error. MessagePack lets a type gain and lose optional fields between versions.
 //!
 //! The body of a [`TypedMessage`] or [`TypedRequest`] begins with two bytes derived from the type's name. Two programs
 //! that use a channel for different types find out at the first message, instead of reading nonsense.

@@ -27,7 +27,7 @@ impl Cluster {
     /// Asks every live member that matches `filter`, this node included, and yields one reply or error for each.
     ///
     /// Up to 64 members are asked at once, and each has `timeout` from when it is asked. Requests go out while the
-    /// stream is read. Dropping it cancels those in flight, and the other members are not asked.
+    /// stream is read. Dropping it gives up those in flight, and the other members are not asked.
     ///
     /// ```
     /// use cluster_manager::{Channel, Cluster, Replies, TypedRequest};

@@ -357,7 +357,8 @@ impl ClusterBuilder {
     }
 
     /// Saves the addresses of all members in this file. After a restart, the node joins through them as it does through
-    /// [seeds](Self::seeds). A file that is damaged or belongs to another node is set aside and reported.
+    /// [seeds](Self::seeds). A file that is damaged or belongs to another node is set aside and reported. A voter
+    /// needs this file, except in the profile `local`.
     #[must_use]
     pub fn state(mut self, path: impl Into<PathBuf>) -> Self {
         self.state = Some(path.into());

@@ -79,8 +79,7 @@ impl Cluster {
         }
     }
 
-    /// Sends a request to a member and waits for the reply, for at most `timeout`. A request that is given up is
-    /// cancelled at the member, too.
+    /// Sends a request to a member and waits for the reply, for at most `timeout`.
     ///
     /// A request may overtake an earlier message, unless you have awaited that message's ticket. A request to a member
     /// that has announced a restart waits until the member is back, or until `timeout`.

@@ -160,7 +160,7 @@ impl QuorumCaller {
     /// needed, nothing is sent.
     ///
     /// # Cancel safety
-    /// Safe: all requests are cancelled, as [`Cluster::ask`] says. Some may have been handled.
+    /// Safe: all requests are given up, as [`Cluster::ask`] says. Some may be handled all the same.
     pub async fn ask<'a, R: TypedRequest + Sync>(
         &self,
         replicas: impl IntoIterator<Item = &'a NodeId>,

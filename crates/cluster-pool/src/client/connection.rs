@@ -101,7 +101,7 @@ impl ManagedConnection {
     /// See [`PeerError`].
     ///
     /// # Cancel safety
-    /// Safe: dropping the future cancels the request, and the node is told.
+    /// Safe: the node is told. A handler that has begun [runs to its end](crate::Router#when-a-caller-goes).
     pub async fn request(
         &self,
         channel: Channel,

@@ -35,8 +35,7 @@ use streams::StreamRequest;
 
 impl Peer {
     /// Sends a request and waits for the reply. `timeout` covers everything: the wait for a link, for admission among
-    /// the requests in flight, and for the reply. If the request times out or the future is dropped, it is cancelled on
-    /// the other side, too.
+    /// the requests in flight, and for the reply.
     ///
     /// After a long outage it can fail at once with [`PeerError::BreakerOpen`], whatever the timeout, even if the node
     /// is back. Wait for that error's `retry_in`, or call [`note_alive`](Self::note_alive).

@@ -46,7 +46,7 @@ impl Reply {
     }
 }
 
-/// Sends a request on a link. If the future is dropped early, the request is cancelled and the other side stops.
+/// Sends a request on a link. If the future is dropped early, the other side is told.
 ///
 /// `len_max` limits its body, and a packed reply once that is unpacked. A plain reply is limited only by its frame:
 /// `read_answer` allows a little more than `len_max`, and the lane takes 16 KiB whatever `len_max` is.
