@@ -9,25 +9,55 @@ use super::{Order, Orders, WriteOnly, unread};
 use crate::fleet::{Fleet, LATENCY, S, SHARDS};
 use crate::wrapper::Abilities;
 
-const TRY_AGAIN: u8 = 6;
-
 /// In MessagePack.
 const UINT_32: u8 = 0xce;
 
 #[derive(Serialize, Deserialize)]
-struct Ask {
+struct Call {
     key: String,
     patience_ms: u64,
-    variant: u8,
+    operation: Operation,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Operation {
+    Ask(Ask),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Ask {
     id: Vec<u8>,
-    attempt: Option<(u64, u64, bool)>,
+    attempt: Option<Attempt>,
     version: u32,
     request: Vec<u8>,
 }
 
-type Answer = (u64, u64, Result<Vec<u8>, (u8, String)>);
+#[derive(Serialize, Deserialize)]
+struct Attempt {
+    token: u64,
+    expires: u64,
+    is_repeat: bool,
+}
 
-impl TypedRequest for Ask {
+#[derive(Serialize, Deserialize)]
+struct Answer {
+    token: u64,
+    clock: u64,
+    outcome: Result<Vec<u8>, Refusal>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Refusal {
+    Rejected(String),
+    Failed(String),
+    IdReused,
+    Expired,
+    Busy,
+    Full(String),
+    Again(String),
+}
+
+impl TypedRequest for Call {
     const CHANNEL: Channel = Orders::<WriteOnly>::CHANNEL;
     type Reply = Answer;
 
@@ -40,21 +70,21 @@ impl TypedRequest for Ask {
 struct Owner;
 
 impl Service for Owner {
-    type Request = Ask;
+    type Request = Call;
     type State = u32;
 
     async fn load(&self, _: &Shard, _: Option<Vec<u8>>) -> Result<Self::State, HandlerError> {
         Ok(0)
     }
 
-    async fn handle(&self, shard: &Shard, digits: &mut Self::State, ask: Ask) -> Result<Answer, HandlerError> {
-        let has_list = ask.key.is_empty();
+    async fn handle(&self, shard: &Shard, digits: &mut Self::State, call: Call) -> Result<Answer, HandlerError> {
+        let has_list = call.key.is_empty();
         *digits = 10 * *digits + if has_list { 2 } else { 1 };
         let outcome = match *digits {
-            ..100 => Err((TRY_AGAIN, "the shard has moved".into())),
+            ..100 => Err(Refusal::Again("the shard has moved".into())),
             _ => Ok([&[UINT_32][..], &digits.to_be_bytes()].concat()),
         };
-        Ok((shard.token(), 0, outcome))
+        Ok(Answer { token: shard.token(), clock: 0, outcome })
     }
 }
 
@@ -63,7 +93,7 @@ fn attempts(details: WriteOnly) -> u32 {
     fleet.world.start(1, &[0]);
     let [caller, server] = [0, 1].map(|node| fleet.world.cluster(node).clone());
     let orders = fleet.world.block_on(async {
-        Shards::<Ask>::new(&server, "texts", SHARDS).unwrap().serve(Owner, 1).unwrap();
+        Shards::<Call>::new(&server, "texts", SHARDS).unwrap().serve(Owner, 1).unwrap();
         Durable::<Orders<WriteOnly>>::new(&caller, "texts", SHARDS).unwrap()
     });
     fleet.world.run_for(9 * S);
