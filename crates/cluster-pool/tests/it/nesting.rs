@@ -279,6 +279,7 @@ async fn a_client_does_not_retry_a_request_that_is_too_deep_nor_avoid_its_server
     let mut cluster = TestCluster::new(Wire::memory());
     let servers = [0_usize, 1, 2].map(|number| {
         let router = Router::builder().answer(async |_, _: Packed<Filter>| Ok(())).build().unwrap();
+        router.open_to_clients(Packed::<Filter>::CHANNEL);
         cluster.node(&format!("s{number}"), router, PoolConfig::default())
     });
     let credentials = cluster.client_credentials("app");

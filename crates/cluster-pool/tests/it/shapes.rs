@@ -186,6 +186,7 @@ async fn what_a_node_sends_to_itself_is_checked_too() {
 #[tokio::test(start_paused = true)]
 async fn each_attempt_of_a_client_is_checked() {
     let (mut cluster, [server, _caller], _peer) = connected();
+    server.router.open_to_clients(Channel(1));
     let credentials = cluster.client_credentials("app");
     let (transport, spawner) = cluster.transport(&credentials);
     let host = ClientHost { transport, spawner, resolver: std::sync::Arc::new(SystemResolver), seed: 1 };
