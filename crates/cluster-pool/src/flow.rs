@@ -13,6 +13,7 @@
 //! | `buffer_pool` | the buffers of such bodies, for reuse | both |
 //! | `start_limit` | handlers that are spawned but have not begun | receiver |
 //! | `reply_backlog` | replies that wait to be sent | receiver |
+//! | `finisher` | handlers whose callers have gone, for a shutdown to wait for | receiver |
 //! | `handler_lock` | one handler at a time, for a node's messages to itself | the node itself |
 //! | `activity`, `stalls` | what a node is doing, and what makes no progress | both |
 //!
@@ -26,6 +27,7 @@
 pub(crate) mod activity;
 pub(crate) mod buffer_pool;
 pub(crate) mod client_hold;
+pub(crate) mod finisher;
 pub(crate) mod handler_lock;
 pub(crate) mod key_order;
 #[doc(hidden)]

@@ -7,7 +7,6 @@
 //! | `context` | tells a handler its sender and deadline, and passes these on to its own calls |
 //! | `placement` | decides whether a handler runs in the task that calls it, or spawns and drives one for it |
 //! | `threads` | keeps the long polls of such tasks from taking all workers |
-//! | `finisher` | takes over the handlers of requests whose callers have gone |
 //! | `spawned` | runs handlers on another runtime, if the application asks for it |
 //! | `panics` | contains a panic, and times each poll |
 //! | `inbox` | queues the messages that have no handler, for `Peer::receive` |
@@ -35,7 +34,6 @@
 
 pub mod context;
 pub(crate) mod delivery_log;
-pub(crate) mod finisher;
 pub(crate) mod inbox;
 pub(crate) mod panics;
 pub(crate) mod placement;

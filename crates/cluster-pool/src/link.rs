@@ -53,8 +53,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::flow::finisher::Finisher;
 use crate::flow::read_budget::Sender;
-use crate::handler::finisher::Finisher;
 use crate::planted::Bug;
 use crate::wire::hello::Hello;
 pub(crate) use client_streams::StreamPermit;

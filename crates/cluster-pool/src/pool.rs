@@ -60,7 +60,7 @@ pub use limit_counters::LimitsReached;
 pub use stats::{PeerStats, PoolStats};
 pub use too_old::TooOldPeers;
 
-use crate::handler::finisher::Finisher;
+use crate::flow::finisher::Finisher;
 use crate::link::Link;
 use crate::sync::latest::Latest;
 use crate::sync::rate_limited_log::RateLimitedLog;

@@ -12,7 +12,7 @@
 // | the messages of one priority | `message_lane` | `messages` |
 // | messages and requests with order keys | `keyed_lane` | `messages`, `requests` |
 // | many small requests | `request_lane` | `requests` |
-// | one long request | `dispatch` | `requests` |
+// | one long request | `dispatch`, `request_stream` | `requests` |
 // | the application's own bytes | | `streams` |
 //
 // `table` has the handlers, `lane_order` keeps messages in order across reconnects, and `memory` and `decompression`
@@ -79,6 +79,7 @@ mod message_lane;
 mod messages;
 mod read_ahead;
 mod request_lane;
+mod request_stream;
 mod requests;
 mod stats;
 mod streams;

@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::finisher::OVERTIME_MAX;
+use crate::flow::finisher::OVERTIME_MAX;
 use crate::flow::handler_lock::HandlerGuard;
 use crate::link::Link;
 use crate::message::{Channel, Checksum, Headers, TRACE, TraceParent, spans};

@@ -9,7 +9,7 @@
 //!    from its lane ([`Own::room`]).
 //! 2. It takes a position in the item's flow, and puts the item into a channel. There must be no await between the two,
 //!    or a sender that is not polled would hold up its flow.
-//! 3. [`Queued::handle`] waits until that position is the first. A message without a key also takes the handler lock.
+//! 3. `Queued::handle` waits until that position is the first. A message without a key also takes the handler lock.
 //! 4. It runs the handler and reports the result. Dropping the item releases its position and its permits.
 //!
 //! # Deadlocks
@@ -23,17 +23,17 @@
 //! Nothing detects a handler that awaits an item of its own flow. That item cannot begin before the handler returns, so
 //! the wait lasts until the item expires, or for ever if it has no time to live.
 
+mod receiver;
+
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_transport::spawn::{Spawner, Task};
 use cluster_transport::transport::{CloseCode, pipe};
 use cluster_types::sync::Mutex;
 use cluster_types::{Life, NodeId};
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +42,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::requests::exchange::{refused, unserved};
 use super::{PeerError, RejectReason, Rejected, Reply};
+use crate::flow::finisher::Finisher;
 use crate::flow::handler_lock::{HandlerLock, Loan};
 use crate::flow::key_order::{
     BACKLOG_BYTES_MAX, IDLE_KEYS_BYTES_MAX, KEY_BYTES_MAX, KEYS_BYTES_MAX, KeyOrder, Position,
@@ -51,15 +52,13 @@ use crate::flow::read_budget::ITEM_OVERHEAD;
 use crate::flow::stalls::REPORT_AFTER;
 use crate::flow::start_limit::StartLimit;
 use crate::handler::context::{self, Context};
-use crate::handler::finisher::Finisher;
-use crate::handler::placement::{RUNTIME_ENDED, has_threads, in_task};
+use crate::handler::placement::RUNTIME_ENDED;
 use crate::link::LinkStream;
-use crate::message::{
-    Channel, Headers, KEYED_LANE, LANES, Message, NotSent, OrderKey, Outcome, OutcomeSender, Received, Request, Ticket,
-};
+use crate::message::{Channel, Headers, KEYED_LANE, LANES, Message, OrderKey, Received, Request, Ticket};
 use crate::router::{Answer, Intake, Router};
 use crate::sync::any_executor::anywhere;
 use crate::sync::deadline::after;
+use receiver::{Abandoned, Held, Item, Queued, Receiver, finish_abandoned, serve_messages, serve_streams};
 
 /// Bytes that may wait in each lane; after that their senders do. Handlers have a reserve of as much, and do not wait.
 const QUEUE_BYTES_MAX: usize = KEYS_BYTES_MAX;
@@ -131,117 +130,11 @@ impl KeyLimits {
     }
 }
 
-/// A message, or a request with a key, on its way to its handler.
-#[derive(Debug)]
-struct Queued {
-    context: Context,
-    item: Item,
-    expires_at: Option<Instant>,
-    lane: usize,
-    /// Shared with a request's handler, which may outlive its caller.
-    held: Arc<Held>,
-    /// Cancelled if it is a request whose caller has withdrawn it.
-    withdrawn: Option<CancellationToken>,
-}
-
-/// What an item holds until it is handled.
-#[derive(Debug)]
-struct Held {
-    /// Holds back the later items of its flow.
-    position: Position<Flow>,
-    /// Its bytes in its key and its lane, or in the reserve.
-    permits: Vec<Permit>,
-    /// Holds back `flushed`.
-    _unhandled: Position<()>,
-}
-
 /// Room for an item in the queue.
 struct Room {
     permits: Vec<Permit>,
     /// Holds back the later senders of its flow.
     _turn: Option<Position<Flow>>,
-}
-
-/// Passes abandoned handlers to the future of [`Own::new`].
-#[derive(Debug)]
-struct Abandoned(mpsc::Sender<Task>);
-
-impl Spawner for Abandoned {
-    fn spawn(&self, handler: Task) {
-        // This fails only if the node has ended.
-        drop(self.0.try_send(handler));
-    }
-}
-
-/// The body, and where its result goes.
-#[derive(Debug)]
-enum Item {
-    Message(Received, OutcomeSender),
-    Request(Bytes, oneshot::Sender<Answer>),
-}
-
-/// What handles the queued items.
-struct Receiver {
-    router: Router,
-    start_limit: StartLimit,
-    handler_lock: Arc<HandlerLock>,
-    finisher: Finisher,
-}
-
-impl Queued {
-    async fn handle_unless_withdrawn(self, receiver: &Receiver) {
-        let withdrawn = self.withdrawn.clone();
-        let handled = self.handle(receiver);
-        let Some(withdrawn) = withdrawn else { return handled.await };
-        tokio::select! {
-            biased;
-            () = withdrawn.cancelled() => {}
-            () = handled => {}
-        }
-    }
-
-    /// Waits until the item is the next of its flow, runs its handler, and reports the result.
-    async fn handle(self, Receiver { router, start_limit, handler_lock, finisher }: &Receiver) {
-        let position = &self.held.position;
-        let mut guard = None;
-        let is_next = async {
-            position.first().await;
-            if self.lane != KEYED_LANE {
-                // The context keeps a weak reference to the guard. It is the current context while the handler is
-                // polled, so `current_lock` finds the guard there, but not in a task that the handler spawns.
-                self.context.note_lock(guard.insert(Box::pin(handler_lock.take(self.lane, position.number())).await));
-            }
-        };
-        let is_in_time = match self.expires_at {
-            Some(at) => tokio::time::timeout_at(at, is_next).await.is_ok() && Instant::now() < at,
-            None => {
-                is_next.await;
-                true
-            }
-        };
-        // The handlers are boxed, so that the items which wait stay small. A caller may have gone.
-        match self.item {
-            Item::Message(_, outcome) if !is_in_time => return outcome.resolve(Outcome::NotSent(NotSent::Expired)),
-            Item::Request(_, caller) if !is_in_time => return drop(caller.send(Answer::Late)),
-            Item::Message(received, mut outcome) => {
-                let life = received.life;
-                outcome.detail = Box::pin(router.handle_message(&self.context, received, Some(start_limit))).await;
-                let code = outcome.detail.as_ref().map_or(CloseCode::DONE, |detail| detail.0);
-                outcome.resolve(Outcome::of(code, life));
-            }
-            Item::Request(body, caller) => {
-                let cancel_on_drop = self.withdrawn.is_some();
-                let intake =
-                    Intake { queued: Instant::now(), start_limit: Some(start_limit), finisher, cancel_on_drop };
-                let answer = Box::pin(router.handle_request(&self.context, body, intake, Arc::clone(&self.held))).await;
-                drop(caller.send(answer));
-            }
-        }
-        drop(guard);
-        // Tells the limiters that the queue moves, so that they do not shed the senders which wait. An item that has
-        // expired above frees its room too, but does not count as progress.
-        self.held.permits.iter().for_each(Permit::note_success);
-    }
 }
 
 impl Own {
@@ -521,56 +414,5 @@ impl Own {
         let stream = |(send, recv)| LinkStream { send, recv };
         slot.send((context, stream(there), self.open_streams.token()));
         Ok(stream(here))
-    }
-}
-
-/// Handles the queued items, until no more can be sent.
-async fn serve_messages(receiver: Receiver, mut queued: mpsc::Receiver<Queued>) {
-    let mut running = FuturesUnordered::new();
-    loop {
-        tokio::select! {
-            biased;
-            Some(()) = running.next() => tokio::task::coop::consume_budget().await,
-            Some(next) = queued.recv() => running.push(next.handle_unless_withdrawn(&receiver)),
-            else => return,
-        }
-    }
-}
-
-/// Runs the handlers whose callers have gone, until no more can come.
-async fn finish_abandoned(mut abandoned: mpsc::Receiver<Task>) {
-    let mut running = FuturesUnordered::new();
-    loop {
-        tokio::select! {
-            biased;
-            Some(()) = running.next() => tokio::task::coop::consume_budget().await,
-            next = abandoned.recv() => match next {
-                Some(handler) => running.push(handler),
-                None => return,
-            },
-        }
-    }
-}
-
-/// Passes each stream to its handler, until no more can be opened.
-async fn serve_streams(router: Router, mut opened: mpsc::Receiver<Opened>) {
-    let mut served = FuturesUnordered::new();
-    loop {
-        tokio::select! {
-            biased;
-            Some(()) = served.next() => {}
-            next = opened.recv(), if served.len() < STREAMS_MAX => {
-                let Some((context, stream, open)) = next else { return };
-                let router = router.clone();
-                let handling = Box::pin(async move {
-                    router.handle_stream(&context, stream).await;
-                    drop(open);
-                });
-                served.push(async {
-                    // With several threads, each handler gets a task, so that a busy one does not hold up the others.
-                    if has_threads() { in_task(None, None, handling).await.unwrap_or_default() } else { handling.await }
-                });
-            }
-        }
     }
 }

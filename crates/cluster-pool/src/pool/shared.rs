@@ -30,7 +30,7 @@ use super::table::permits::{Full, Holders, Limits};
 use super::table::registry::Registry;
 use super::table::slots::Slots;
 use super::too_old::TooOldLog;
-use crate::handler::finisher::Finisher;
+use crate::flow::finisher::Finisher;
 use crate::link::credit::{Credit, Requester};
 use crate::link::{Link, LinkId, LinkOptions};
 use crate::message::compression;

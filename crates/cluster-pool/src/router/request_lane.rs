@@ -32,7 +32,8 @@ use tokio::time::Instant;
 use tokio_util::sync::ReusableBoxFuture;
 
 use super::memory::NO_MEMORY;
-use super::requests::{Answer, Intake, send_answer};
+use super::request_stream::send_answer;
+use super::requests::{Answer, Intake};
 use super::{Router, add, after_ms};
 use crate::link::request_lane::{ANSWER_LEN_MAX, IN_FLIGHT_MAX};
 use crate::link::{InUse, Link, LinkStream};
