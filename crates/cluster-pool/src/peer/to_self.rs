@@ -242,7 +242,8 @@ impl Own {
                 // start limit, which bounds the handlers that have been given a task and have not begun.
                 None => {
                     let (finisher, cancel_on_drop) = (&self.finisher, request.cancel_on_drop);
-                    let intake = Intake { queued: Instant::now(), start_limit: None, finisher, cancel_on_drop };
+                    let intake =
+                        Intake { queued: Instant::now(), start_limit: None, finisher, cancel_on_drop, has_key: false };
                     Ok(self.router.handle_request(&context, request.body, intake, ()).await)
                 }
             }

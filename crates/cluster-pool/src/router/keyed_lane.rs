@@ -239,7 +239,7 @@ impl Receiver<'_> {
         // Only a request has a deadline.
         if deadline_ms > 0 {
             let request = wire::RequestFrame { channel, deadline_ms, headers, checksum, body };
-            let intake = Intake { cancel_on_drop: item.is_withdrawable, ..Intake::on(link, due) };
+            let intake = Intake { cancel_on_drop: item.is_withdrawable, has_key: true, ..Intake::on(link, due) };
             // Whichever ends later, the handler or this future, lets go of them.
             let (turn, memory) = (Arc::new((position, reservation)), Arc::new(memory));
             let held = (Arc::clone(&turn), Arc::clone(&memory));

@@ -17,6 +17,7 @@
 //! The deadline counts from `due`. Whether a request is shed as stale is judged from `queued`, which is the same time
 //! on a lane. For a long request it is when the body has been read, and for `Own` the time of the call.
 
+use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ use super::memory::HeldReply;
 use super::{Requests, Router, StallKind, add, after_ms};
 use crate::flow::finisher::{Finisher, OVERTIME_MAX};
 use crate::flow::limiter::Denied;
-use crate::flow::read_budget::ITEM_OVERHEAD;
+use crate::flow::read_budget::{ITEM_OVERHEAD, STALL_TIMEOUT};
 use crate::flow::start_limit::StartLimit;
 use crate::handler::context::{Context, Work};
 use crate::handler::placement::{RUNTIME_ENDED, Running, begin_here, in_task};
@@ -95,11 +96,14 @@ pub(crate) struct Intake<'a> {
     pub(crate) finisher: &'a Finisher,
     /// Whether the caller has asked that the handler is dropped when it goes.
     pub(crate) cancel_on_drop: bool,
+    /// Whether it has an order key, for which later requests wait.
+    pub(crate) has_key: bool,
 }
 
 impl<'a> Intake<'a> {
     pub(super) fn on(link: &'a Link, queued: Instant) -> Self {
-        Self { queued, start_limit: Some(&link.credit().start_limit), finisher: link.finisher(), cancel_on_drop: false }
+        let start_limit = Some(&link.credit().start_limit);
+        Self { queued, start_limit, finisher: link.finisher(), cancel_on_drop: false, has_key: false }
     }
 }
 
@@ -188,14 +192,14 @@ impl Router {
         if let Some(reason) = self.refusal_of_client(context, Work::Request) {
             return Answer::Refusal(CloseCode::MISMATCH, reason);
         }
-        let Intake { queued, start_limit, finisher, cancel_on_drop } = intake;
+        let Intake { queued, start_limit, finisher, cancel_on_drop, has_key } = intake;
         let outlives_caller = !cancel_on_drop && !requests.cancel_on_drop.load(Ordering::Relaxed);
         let bytes = ITEM_OVERHEAD + body.len();
         let handling = {
             let (router, requests, context) = (self.clone(), Arc::clone(&requests), context.clone());
             Box::pin(async move {
                 let _held = held;
-                router.run_request(&requests, &context, body, queued, outlives_caller).await
+                router.run_request(&requests, &context, body, queued, outlives_caller, has_key).await
             })
         };
         // A task for a request that is late would be ended before it could doubt the link's clock.
@@ -224,6 +228,7 @@ impl Router {
         body: Bytes,
         queued: Instant,
         outlives_caller: bool,
+        has_key: bool,
     ) -> Answer {
         let now = Instant::now();
         let deadline = deadline_of(context);
@@ -282,7 +287,23 @@ impl Router {
         if let Some(permit) = &mut permit {
             permit.end_wait();
         }
-        Box::pin(self.run_overtime(context, handling)).await
+        let overtime = async {
+            tokio::select! {
+                biased;
+                answer = self.run_overtime(context, handling) => answer,
+                never = self.note_held_key(context, now), if has_key => match never {},
+            }
+        };
+        Box::pin(overtime).await
+    }
+
+    /// Counts an abandoned handler towards a stall for as long as it holds its key. The requests behind it time out
+    /// before they get here, so nothing else would.
+    async fn note_held_key(&self, context: &Context, since: Instant) -> Infallible {
+        loop {
+            tokio::time::sleep(STALL_TIMEOUT).await;
+            self.activity().stalls.note_failure(StallKind::IncomingRequests, context.node(), context.channel(), since);
+        }
     }
 
     /// Runs a handler whose caller has gone.

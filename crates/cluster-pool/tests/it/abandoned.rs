@@ -240,6 +240,20 @@ async fn an_abandoned_handler_keeps_its_order_key() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_abandoned_handler_that_holds_up_its_key_shows_as_a_stall() {
+    for way in [Way::Keyed, Way::ItselfKeyed] {
+        let rig = Rig::new(Router::builder().on_request(TRANSFER, Ledger::default().transfer(20 * S))).await;
+        for second in 1..=12 {
+            rig.time_out(way, S).await;
+            let is_listed = !rig.server.router.stalls().is_empty();
+            assert!(second == 10 || second == 11 || is_listed == (second > 10), "{way:?} after {second} s");
+        }
+        sleep(60 * S).await;
+        assert_eq!(rig.server.router.stalls(), []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_abandoned_handler_keeps_its_permit_and_those_that_wait_for_it_never_begin() {
     for way in [Way::Lane, Way::OwnStream, Way::Itself] {
         let ledger = Ledger::default();

@@ -114,8 +114,13 @@ impl Queued {
             }
             Item::Request(body, caller) => {
                 let cancel_on_drop = self.withdrawn.is_some();
-                let intake =
-                    Intake { queued: Instant::now(), start_limit: Some(start_limit), finisher, cancel_on_drop };
+                let intake = Intake {
+                    queued: Instant::now(),
+                    start_limit: Some(start_limit),
+                    finisher,
+                    cancel_on_drop,
+                    has_key: true,
+                };
                 let answer = Box::pin(router.handle_request(&self.context, body, intake, Arc::clone(&self.held))).await;
                 drop(caller.send(answer));
             }
