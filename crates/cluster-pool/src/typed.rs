@@ -74,6 +74,9 @@ pub trait TypedRequest: Serialize + DeserializeOwned + Send + 'static {
     }
 }
 
+/// Most values fit. Growing to this size from nothing would cost more than encoding them.
+const FIRST_CAPACITY: usize = 128;
+
 /// A body, and the checksum of its value if the encoding has one.
 type Encoded = (Bytes, Option<Checksum>);
 
@@ -81,13 +84,15 @@ type Encoded = (Bytes, Option<Checksum>);
 pub(crate) type Decode<T> = fn(&[u8], Option<Checksum>) -> Result<T, TypedError>;
 
 fn encode<T: Serialize>(encoding: Encoding, value: &T) -> Result<Encoded, TypedError> {
-    encode_after(Vec::new(), encoding, value)
+    encode_after(&[], encoding, value)
 }
 
 /// Appends the encoded value to `start`.
-fn encode_after<T: Serialize>(start: Vec<u8>, encoding: Encoding, value: &T) -> Result<Encoded, TypedError> {
+fn encode_after<T: Serialize>(start: &[u8], encoding: Encoding, value: &T) -> Result<Encoded, TypedError> {
     let failed = |reason| TypedError::Encode { type_name: name_of::<T>(), reason };
-    encoding.encode(value, start).map(|(bytes, checksum)| (bytes.into(), checksum)).map_err(failed)
+    let mut bytes = Vec::with_capacity(FIRST_CAPACITY);
+    bytes.extend_from_slice(start);
+    encoding.encode(value, bytes).map(|(bytes, checksum)| (bytes.into(), checksum)).map_err(failed)
 }
 
 fn decode<T: Serialize + DeserializeOwned>(
@@ -146,7 +151,7 @@ fn mark_in(name: &str, encoding: Encoding) -> [u8; 2] {
 
 /// Encodes a value behind the mark of `name`.
 pub(crate) fn encode_named<T: Serialize>(name: &str, encoding: Encoding, value: &T) -> Result<Encoded, TypedError> {
-    encode_after(mark_in(name, encoding).to_vec(), encoding, value)
+    encode_after(&mark_in(name, encoding), encoding, value)
 }
 
 /// Checks the mark of `name`, and decodes what follows it.
@@ -173,9 +178,10 @@ fn name_of<T>() -> &'static str {
 /// The type's name where it is defined. Parameters are left out, because compilers write them differently and programs
 /// from two compilers must understand each other.
 pub(crate) fn bare_name_of<T: ?Sized>() -> &'static str {
+    // This runs for each call, and a search for a character is several times as fast as one for "::".
     let path = std::any::type_name::<T>();
     let path = if path.ends_with('>') { path.split('<').next().unwrap_or(path) } else { path };
-    path.rsplit("::").next().unwrap_or(path)
+    path.rsplit_once(':').map_or(path, |(_, name)| name)
 }
 
 impl Message {
