@@ -32,4 +32,10 @@ impl StartLimit {
         // semaphore's queue, and later ones would overtake it.
         tokio::task::unconstrained(permit).await.expect("nobody closes it")
     }
+
+    /// Whether any handler has a permit, or waits for one.
+    pub(crate) fn is_in_use(&self) -> bool {
+        // Each of those has a reference to its channel's semaphore.
+        self.0.lock().values().any(|semaphore| Arc::strong_count(semaphore) > 1)
+    }
 }

@@ -35,6 +35,7 @@ use super::memory::NO_MEMORY;
 use super::request_stream::send_answer;
 use super::requests::{Answer, Intake};
 use super::{Router, add, after_ms};
+use crate::handler::placement::has_threads;
 use crate::link::request_lane::{ANSWER_LEN_MAX, IN_FLIGHT_MAX};
 use crate::link::{InUse, Link, LinkStream};
 use crate::message::Checksum;
@@ -67,6 +68,7 @@ pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, read
         in_flight: FuturesUnordered::new(),
         abort_handles: BTreeMap::new(),
         spare: None,
+        has_deferred: false,
         encoded: BytesMut::new(),
         writing: Bytes::new(),
     };
@@ -127,6 +129,8 @@ struct Lane<'a> {
     abort_handles: BTreeMap<u64, AbortHandle>,
     /// The memory of the last request that was answered at once, for the next one.
     spare: Option<AnswerFuture<'a>>,
+    /// Whether the last poll has left its write to the next one.
+    has_deferred: bool,
     /// Answers that are encoded, and go into `writing` when that is empty.
     encoded: BytesMut,
     /// The answers that the stream has not accepted yet.
@@ -150,10 +154,21 @@ impl Future for InFlightRequest<'_> {
 impl Lane<'_> {
     /// Ready when no more requests will come and all are answered.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
+        let in_flight = self.in_flight.len();
         self.poll_answers(cx);
+        let has_more_to_come = (1..in_flight).contains(&self.in_flight.len());
         let requests = self.poll_requests(cx)?;
         // Polls the requests that were just started, so that they register their wakers here.
         self.poll_answers(cx);
+        // Each handler's task that ends wakes this one, which tokio then runs ahead of the other tasks. To write at once
+        // would send a packet for each answer, so this first lets the tasks that are ready have their turn. It
+        // does not wait behind handlers that begin in tasks, because those are the slow ones.
+        self.has_deferred =
+            has_more_to_come && !self.has_deferred && has_threads() && !self.link.credit().start_limit.is_in_use();
+        if self.has_deferred {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         self.poll_write(cx)?;
         if self.ended && self.in_flight.is_empty() && self.encoded.is_empty() && self.writing.is_empty() {
             return Poll::Ready(Ok(()));
