@@ -195,8 +195,8 @@ impl Own {
         self.winding_down.cancel();
     }
 
-    /// Waits until every message sent so far has been handled, every stream has ended, and no handler has outlived its
-    /// caller.
+    /// Waits until every message and request sent so far has been handled, every stream has ended, and no handler has
+    /// outlived its caller. It does not wait for a request without a key whose handler may be dropped.
     ///
     /// # Cancel safety
     /// Safe.
@@ -242,8 +242,14 @@ impl Own {
                 // start limit, which bounds the handlers that have been given a task and have not begun.
                 None => {
                     let (finisher, cancel_on_drop) = (&self.finisher, request.cancel_on_drop);
-                    let intake =
-                        Intake { queued: Instant::now(), start_limit: None, finisher, cancel_on_drop, has_key: false };
+                    let intake = Intake {
+                        queued: Instant::now(),
+                        start_limit: None,
+                        finisher,
+                        cancel_on_drop,
+                        has_key: false,
+                        unhandled: Some(&self.unhandled),
+                    };
                     Ok(self.router.handle_request(&context, request.body, intake, ()).await)
                 }
             }

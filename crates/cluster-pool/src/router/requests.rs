@@ -32,6 +32,7 @@ use tokio::time::Instant;
 use super::memory::HeldReply;
 use super::{Requests, Router, StallKind, add, after_ms};
 use crate::flow::finisher::{Finisher, OVERTIME_MAX};
+use crate::flow::key_order::KeyOrder;
 use crate::flow::limiter::Denied;
 use crate::flow::read_budget::{ITEM_OVERHEAD, STALL_TIMEOUT};
 use crate::flow::start_limit::StartLimit;
@@ -98,12 +99,14 @@ pub(crate) struct Intake<'a> {
     pub(crate) cancel_on_drop: bool,
     /// Whether it has an order key, for which later requests wait.
     pub(crate) has_key: bool,
+    /// The work that a shutdown waits for, if neither a link nor a queue counts this request.
+    pub(crate) unhandled: Option<&'a KeyOrder<()>>,
 }
 
 impl<'a> Intake<'a> {
     pub(super) fn on(link: &'a Link, queued: Instant) -> Self {
         let start_limit = Some(&link.credit().start_limit);
-        Self { queued, start_limit, finisher: link.finisher(), cancel_on_drop: false, has_key: false }
+        Self { queued, start_limit, finisher: link.finisher(), cancel_on_drop: false, has_key: false, unhandled: None }
     }
 }
 
@@ -192,9 +195,10 @@ impl Router {
         if let Some(reason) = self.refusal_of_client(context, Work::Request) {
             return Answer::Refusal(CloseCode::MISMATCH, reason);
         }
-        let Intake { queued, start_limit, finisher, cancel_on_drop, has_key } = intake;
+        let Intake { queued, start_limit, finisher, cancel_on_drop, has_key, unhandled } = intake;
         let outlives_caller = !cancel_on_drop && !requests.cancel_on_drop.load(Ordering::Relaxed);
         let bytes = ITEM_OVERHEAD + body.len();
+        let held = (held, unhandled.filter(|_| outlives_caller).map(|unhandled| unhandled.enter(())));
         let handling = {
             let (router, requests, context) = (self.clone(), Arc::clone(&requests), context.clone());
             Box::pin(async move {

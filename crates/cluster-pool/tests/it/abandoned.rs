@@ -313,6 +313,21 @@ async fn a_shutdown_waits_for_an_abandoned_handler_until_its_own_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_flush_waits_for_the_nodes_earlier_requests_to_itself_unless_they_may_be_dropped() {
+    for (may_be_dropped, steps) in [(false, &["debit", "credit"][..]), (true, &["debit"])] {
+        let ledger = Ledger::default();
+        let rig = Rig::new(Router::builder().on_request(TRANSFER, ledger.transfer(5 * S))).await;
+        let mut request = Way::Itself.request(60 * S);
+        request.cancel_on_drop = may_be_dropped;
+        let flush = async {
+            rig.own.flushed().await;
+            assert_eq!(ledger.steps(), steps);
+        };
+        tokio::join!(biased; rig.own.call(request), flush).0.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_caller_can_ask_that_the_handler_is_dropped() {
     for way in WAYS {
         let ledger = Ledger::default();

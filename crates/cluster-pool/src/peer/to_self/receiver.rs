@@ -120,6 +120,7 @@ impl Queued {
                     finisher,
                     cancel_on_drop,
                     has_key: true,
+                    unhandled: None,
                 };
                 let answer = Box::pin(router.handle_request(&self.context, body, intake, Arc::clone(&self.held))).await;
                 drop(caller.send(answer));
