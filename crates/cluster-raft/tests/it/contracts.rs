@@ -140,6 +140,11 @@ async fn a_full_disk_at_the_receiver_is_told_on_both_sides_and_not_tried_again_a
     assert!(began.elapsed() >= Duration::from_secs(1));
 }
 
+async fn leave_without_a_handover(leader: &Member) {
+    leader.raft.shutdown().await.expect("Raft ends");
+    leader.cluster.shutdown(TIMEOUT).await;
+}
+
 /// No timeout is reached, so only an early election can bring a leader.
 #[tokio::test]
 async fn a_voter_stands_early_once_it_is_told_that_it_may() {
@@ -148,7 +153,7 @@ async fn a_voter_stands_early_once_it_is_told_that_it_may() {
     for member in &all[1..] {
         member.raft.enable_elect(true);
     }
-    all[0].cluster.shutdown(TIMEOUT).await;
+    leave_without_a_handover(&all[0]).await;
     let leads = async |member: &Member| member.raft.current_leader().await == Some(member.raft.id());
     until("another one leads", async || leads(&all[1]).await || leads(&all[2]).await).await;
 }
@@ -189,7 +194,7 @@ async fn a_voter_that_must_not_stand_does_not_stand_early() {
         let all = voters(settings, None).await;
         reaches_all(&all, Command::Plain(1)).await;
         all.iter().filter(|_| at_run_time).for_each(|member| member.raft.enable_elect(false));
-        all[0].cluster.shutdown(TIMEOUT).await;
+        leave_without_a_handover(&all[0]).await;
         let (b, c) = (&all[1], &all[2]);
         assert!(c.cluster.wait_until(|live| live.len() == 2).await);
         // Both have heard the news by the time that "c" has answered.

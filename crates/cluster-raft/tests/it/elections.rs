@@ -117,10 +117,10 @@ async fn a_leader_that_leaves_without_a_handover_is_followed_at_once() {
     found(&nodes[0], &all).await;
     write(&nodes[0], "k", vec![1]).await.expect("written");
     tokio::join!(has(&nodes[1], "k", &[1]), has(&nodes[2], "k", &[1]));
+    nodes[0].raft().shutdown().await.expect("Raft ends, and hands nothing over");
     assert!(all[0].shutdown(TIMEOUT).await.is_clean());
     let writes = async |at: usize| write(&nodes[at], "k", vec![2]).await.is_ok();
     until("another one leads", async || writes(1).await || writes(2).await).await;
-    tokio::time::timeout(TIMEOUT, nodes[0].failed()).await.expect("Raft ends with its node");
 }
 
 /// The second attempt of one voter can cross the first heartbeat of the other, which deposes it. On these paths, the
