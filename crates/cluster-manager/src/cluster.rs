@@ -66,6 +66,7 @@ struct Inner {
     problems: Slots,
     layers: Layers,
     stragglers: Arc<quorum::Stragglers>,
+    last_work: ending::LastWork,
     /// The address of the process that has this node's name, once the name is lost.
     name_lost: Arc<SetOnce<SocketAddr>>,
     /// Locked for the whole shutdown: a second call waits and gets the same report.
@@ -198,6 +199,7 @@ impl Cluster {
             problems: Slots::default(),
             layers: Layers::default(),
             stragglers: Arc::default(),
+            last_work: ending::LastWork::default(),
             name_lost,
             shutdown: AsyncMutex::new(None),
             running: Mutex::new(Some((release, running))),

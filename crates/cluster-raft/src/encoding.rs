@@ -146,7 +146,14 @@ impl Format {
             let add = |sum, value| Ok::<_, FormatError>(joined(sum, self.write_checked(value, Vec::new())?.1));
             values.iter().try_fold(None, add)?.ok_or(FormatError::Misread)
         };
-        checksum.verify(hashed.ok().zip(sum), read, checksum_of)?.ok_or(FormatError::OtherShape)
+        checksum.verify(hashed.ok().zip(sum), read, checksum_of)?.ok_or_else(|| {
+            // A renamed field cannot be told from one that was removed for another, and a refusal would stop the log.
+            tracing::warn!(
+                "the leader's entries have other fields or variants than this node's, and will be read by their names: \
+                 if you have renamed a field, its values are lost here until you restore its name with `serde(rename)`"
+            );
+            FormatError::OtherShape
+        })
     }
 
     /// Takes a value from the front.

@@ -1,9 +1,11 @@
 //! One Raft group, as seen by a node that takes part in it.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster_manager::{Channel, Cluster, MessageError, WeakCluster};
+use openraft::storage::RaftStateMachine;
+use openraft::{Raft, RaftTypeConfig};
 use tokio::sync::Notify;
 
 use crate::hearing::Hearing;
@@ -61,6 +63,11 @@ impl Group {
             traffic: Traffic::default(),
             hearing: Hearing::default(),
         }
+    }
+
+    pub(crate) fn enable_elect<C: RaftTypeConfig, M: RaftStateMachine<C>>(&self, raft: &Raft<C, M>, enabled: bool) {
+        self.may_stand.store(enabled, Ordering::Relaxed);
+        raft.runtime_config().elect(enabled);
     }
 
     /// Stops answering the other members.

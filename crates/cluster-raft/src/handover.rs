@@ -15,6 +15,16 @@ use crate::hearing::is_quorum;
 use crate::member::Member;
 use crate::{RaftId, wire};
 
+/// Gives up the lead, and never stands again.
+pub(crate) async fn retire<C, M>(raft: &Raft<C, M>, group: &Arc<Group>)
+where
+    C: RaftTypeConfig<NodeId = RaftId>,
+    M: RaftStateMachine<C>,
+{
+    group.enable_elect(raft, false);
+    hand_over(raft, group).await;
+}
+
 /// Returns the new leader.
 pub(crate) async fn hand_over<C, M>(raft: &Raft<C, M>, group: &Arc<Group>) -> Option<RaftId>
 where

@@ -25,6 +25,7 @@ mod member;
 mod network;
 mod node;
 mod pipeline;
+mod reads;
 mod runtime;
 mod serving;
 mod succession;

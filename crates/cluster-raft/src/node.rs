@@ -2,7 +2,6 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -96,7 +95,8 @@ impl RaftBuilder {
     }
 
     /// Whether this node stands for election as soon as the cluster reports that the leader has ended or left, which is
-    /// the default. Turn it off on all nodes if you use `ReadPolicy::LeaseRead`: such a report can be wrong.
+    /// the default. Such a report can be wrong, so `ReadPolicy::LeaseRead` then [asks a majority](RaftNode#reads) too.
+    /// Give all nodes the same value.
     pub fn early_elections(self, enabled: bool) -> Self {
         Self { settings: Settings { early_elections: enabled, ..self.settings }, ..self }
     }
@@ -168,8 +168,8 @@ pub fn config() -> Config {
     }
 }
 
-/// This node's part in its group. It dereferences to openraft's [`Raft`], which reads, and changes who votes.
-/// Cheap to clone.
+/// This node's part in its group. It dereferences to openraft's [`Raft`], whose writes and reads it checks. Cheap to
+/// clone.
 ///
 /// You decide who votes: a member that fails is not removed, and a member that joins is not added. Membership can be
 /// wrong for a while, and can differ between the sides of a partition; a group that followed it could end up with two
@@ -212,6 +212,10 @@ impl<C: RaftTypeConfig<NodeId = RaftId>, M: RaftStateMachine<C>> RaftNode<C, M> 
         self.network.group.settings.encoding
     }
 
+    pub(crate) fn has_early_elections(&self) -> bool {
+        self.network.group.settings.early_elections
+    }
+
     /// The cluster handle of this node. `None` once all other handles are gone: a `RaftNode`, for example in a handler,
     /// does not keep the node alive.
     #[must_use]
@@ -228,8 +232,7 @@ impl<C: RaftTypeConfig<NodeId = RaftId>, M: RaftStateMachine<C>> RaftNode<C, M> 
     /// Changes whether this node stands for election: after a timeout, early, or when a leader
     /// [hands over](Self::hand_over). Openraft's own `runtime_config().elect(..)` reaches only the first.
     pub fn enable_elect(&self, enabled: bool) {
-        self.network.group.may_stand.store(enabled, Ordering::Relaxed);
-        self.raft.runtime_config().elect(enabled);
+        self.network.group.enable_elect(&self.raft, enabled);
     }
 
     /// What this node has sent and received in the group.
@@ -251,14 +254,13 @@ impl<C: RaftTypeConfig<NodeId = RaftId>, M: RaftStateMachine<C>> RaftNode<C, M> 
         handover::hand_over(&self.raft, &self.network.group).await
     }
 
-    /// Stops taking part in the group; a leader [hands over](Self::hand_over) first. Call it before the node
-    /// [shuts down](Cluster::shutdown). Without it, Raft ends with the node, and the others hold an early election.
+    /// Stops taking part in the group; a leader [hands over](Self::hand_over) first. The node's
+    /// [shutdown](Cluster::shutdown) does the same, but does not wait until Raft has let go of its storage.
     ///
     /// # Cancel safety
     /// If the future is dropped during the handover, Raft runs on and does not stand. Later, it still ends.
     pub async fn stop(&self) {
-        self.enable_elect(false);
-        self.hand_over().await;
+        handover::retire(&self.raft, &self.network.group).await;
         self.network.group.stop_serving();
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "Raft did not shut down cleanly");

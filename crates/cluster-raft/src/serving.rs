@@ -23,8 +23,7 @@ use crate::failed::{Failed, Unreadable};
 use crate::group::Group;
 use crate::succession::{self, Departures};
 use crate::transfer::{self, Receiver};
-use crate::wire;
-use crate::{RaftId, SnapshotData};
+use crate::{RaftId, SnapshotData, handover, wire};
 
 /// Serves the group's channel until the node ends. If the channel is taken, Raft is ended.
 pub(crate) async fn begin<C, M>(
@@ -50,7 +49,9 @@ where
     }
     // The handler only waits for Raft's own task, which finishes what it has been given.
     router.cancel_on_drop(group.channel);
-    cluster.spawner().spawn(Box::pin(serving.follow(Departures::new(cluster))));
+    let leaving = Arc::clone(&serving);
+    let retiring = cluster.before_leaving(async move { handover::retire(&leaving.raft, &leaving.group).await });
+    cluster.spawner().spawn(Box::pin(serving.follow(Departures::new(cluster), retiring)));
     Ok(())
 }
 
@@ -72,9 +73,11 @@ where
     C: RaftTypeConfig<NodeId = RaftId>,
     M: RaftStateMachine<C, SnapshotData: SnapshotData>,
 {
-    /// Holds an election when the leader is gone, and stops Raft when the node ends. Otherwise Raft, which can no
-    /// longer reach any member, would hold elections forever.
-    async fn follow(self: Arc<Self>, mut departures: Departures) {
+    /// Holds an election when the leader is gone, hands over in a shutdown, and stops Raft when the node ends.
+    /// Otherwise Raft, which can no longer reach any member, would hold elections forever.
+    async fn follow(self: Arc<Self>, mut departures: Departures, retiring: impl Future<Output = ()>) {
+        // Once it completes, `Fuse` drops it, which lets the shutdown go on.
+        let mut retiring = pin!(retiring.fuse());
         let mut repeating = pin!(Fuse::terminated());
         loop {
             let gone = tokio::select! {
@@ -82,6 +85,7 @@ where
                 () = self.group.stopped.notified() => return,
                 gone = departures.next() => gone,
                 () = &mut repeating => continue,
+                () = &mut retiring => continue,
             };
             let Some(gone) = gone else { break };
             if self.group.settings.early_elections

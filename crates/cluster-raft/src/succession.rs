@@ -1,7 +1,7 @@
 //! Elections after a leader is known to be gone. Raft replaces a leader that has been silent for an election timeout,
 //! but the cluster often knows within milliseconds that the leader's process has ended, or that it has left. The voters
-//! then hold an election at once. That is safe for the log and for `ensure_linearizable`: an unnecessary election only
-//! costs a term. It is not safe for reads under a lease, which rely on the followers waiting.
+//! then hold an election at once. That is safe for the log: an unnecessary election only costs a term. A lease relies
+//! on the followers waiting, so [`reads`](crate::reads) use none.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

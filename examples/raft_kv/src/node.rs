@@ -7,7 +7,7 @@ use cluster_manager::{Cluster, Context, HandlerError, ItemReceiver, ItemSender, 
 use cluster_raft::openraft::Raft;
 use cluster_raft::openraft::async_runtime::WatchReceiver;
 use cluster_raft::openraft::errors::{InitializeError, RaftError};
-use cluster_raft::{RaftBuilder, RaftId};
+use cluster_raft::{RaftBuilder, RaftId, WriteError};
 use futures_util::future::BoxFuture;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
@@ -130,7 +130,7 @@ impl Replica {
         let voters: BTreeMap<RaftId, Nothing> =
             voters.iter().map(|node| (RaftId::from(node), Nothing::new())).collect();
         match self.raft.initialize(voters).await {
-            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Ok(()) | Err(WriteError::Raft(RaftError::APIError(InitializeError::NotAllowed(_)))) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }

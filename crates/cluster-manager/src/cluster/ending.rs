@@ -9,6 +9,7 @@ use cluster_pool::identity::Renewal;
 use tokio::sync::oneshot;
 use tokio::time::Instant as Moment;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 use super::Cluster;
@@ -24,6 +25,13 @@ const THREAD_GRACE: Duration = Duration::from_millis(100);
 
 /// How long the voters get to confirm that this node's names are free. After that, the lease runs out by itself.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// What the layers above do [before the node leaves](Cluster::before_leaving).
+#[derive(Debug, Default)]
+pub(super) struct LastWork {
+    is_due: CancellationToken,
+    unfinished: TaskTracker,
+}
 
 /// # Stopping
 impl Cluster {
@@ -43,8 +51,10 @@ impl Cluster {
     ///
     /// First, this node's shards get up to half of `timeout` to move, a few at a time. In half of the rest, all
     /// remaining shards move at once, and the jobs that it [leads](Self::lead) end and hand their names over. So do not
-    /// call this within such a job. Then the [keys](Self::keys) that it has just written get up to a second to spread.
-    /// Only linked members confirm them, so in a large cluster it waits until the last change is a second old.
+    /// call this within such a job. A Raft leader hands over next, again in half of the rest.
+    ///
+    /// Then the [keys](Self::keys) that it has just written get up to a second to spread. Only linked members confirm
+    /// them, so in a large cluster it waits until the last change is a second old.
     ///
     /// # Cancel safety
     /// Not safe: if the future is dropped half way, the rest is done when the handle is dropped.
@@ -99,6 +109,17 @@ impl Cluster {
         self.0.pool.stopping().clone()
     }
 
+    /// Returns a future that runs `work` during a shutdown, after the shards and jobs have ended, and while the node is
+    /// still a member. The shutdown waits for up to half of its remaining time until that future completes or is dropped.
+    #[doc(hidden)]
+    pub fn before_leaving<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        let is_due = self.0.last_work.is_due.clone();
+        self.0.last_work.unfinished.track_future(async move {
+            is_due.cancelled().await;
+            work.await
+        })
+    }
+
     async fn end(&self, timeout: Duration, back_within: Option<Duration>) -> ShutdownReport {
         let mut slot = self.0.shutdown.lock().await;
         if let Some(report) = &*slot {
@@ -124,6 +145,11 @@ impl Cluster {
         let half = deadline.saturating_duration_since(Moment::now()) / 2;
         let _ = tokio::time::timeout(half, self.0.leading.resigned()).await;
         let _ = tokio::time::timeout(RELEASE_TIMEOUT.min(half / 2), self.0.leading.released()).await;
+        // After the shards and jobs, which may still have needed what it ends.
+        let LastWork { is_due, unfinished } = &self.0.last_work;
+        is_due.cancel();
+        unfinished.close();
+        let _ = tokio::time::timeout(deadline.saturating_duration_since(Moment::now()) / 2, unfinished.wait()).await;
         // Members take no more keys from a node that has left.
         let _ = tokio::time::timeout(deadline.saturating_duration_since(Moment::now()) / 2, self.0.keys.flush()).await;
         // Before the others learn that this node leaves: the state file must keep the members that are there now.

@@ -13,7 +13,8 @@ use cluster_raft::openraft::network::RPCOption;
 use cluster_raft::openraft::raft::{AppendEntriesRequest, VoteRequest};
 use cluster_raft::openraft::testing::log_id;
 use cluster_raft::openraft::{
-    Config, Entry, EntryPayload, Membership, RaftNetworkFactory, RaftNetworkV2, Snapshot, StoredMembership, Vote,
+    ChangeMembers, Config, Entry, EntryPayload, Membership, RaftNetworkFactory, RaftNetworkV2, Snapshot,
+    StoredMembership, Vote,
 };
 use cluster_raft::{Encoding, RaftId, Target, WriteError, config};
 use serde_json::{Value, json};
@@ -118,23 +119,31 @@ async fn received_data_is_shut_down_before_it_is_installed() {
     assert_eq!((file.is_shut_down, file.bytes.position(), file.bytes.into_inner()), (true, 0, vec![7; 100]));
 }
 
+/// Returns a reader of this thread's warnings, and a guard that records them while it lives.
+fn warnings() -> (impl Fn() -> String, impl Sized) {
+    let log = Arc::new(tempfile::tempfile().expect("a file"));
+    // With only one dispatcher, tracing disables a callsite for good if another test's thread reaches it first.
+    let second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(Arc::clone(&log));
+    let read = move || {
+        let mut logged = String::new();
+        (&*log).rewind().and_then(|()| (&*log).read_to_string(&mut logged)).expect("read");
+        logged
+    };
+    (read, (second, tracing::subscriber::set_default(subscriber.finish())))
+}
+
 /// The snapshot is longer than the window, so the sender is still writing when the receiver gives up.
 #[tokio::test]
 async fn a_full_disk_at_the_receiver_is_told_on_both_sides_and_not_tried_again_at_once() {
-    let log = Arc::new(tempfile::tempfile().expect("a file"));
-    // With only one dispatcher, tracing disables a callsite for good if another test's thread reaches it first.
-    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
-    let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(Arc::clone(&log));
-    let _logging = tracing::subscriber::set_default(subscriber.finish());
+    let (log, _logging) = warnings();
     let all = members::<2>(|builder| builder).await;
     let mut b = target(&all[0], &all[1]).await;
     all[1].memory.state().room = Some(MIB as u64);
     let began = Instant::now();
     let error = send((&all[0], &mut b), 80 * MIB, None).await.expect_err("it does not fit");
     assert!(error.to_string().contains("the disk is full"), "{error}");
-    let mut logged = String::new();
-    (&*log).rewind().and_then(|()| (&*log).read_to_string(&mut logged)).expect("read");
-    assert!(logged.contains("the disk is full"), "{logged}");
+    assert!(log().contains("the disk is full"), "{}", log());
     all[1].memory.state().room = None;
     send((&all[0], &mut b), 100, None).await.expect("now it fits");
     assert!(began.elapsed() >= Duration::from_secs(1));
@@ -239,14 +248,52 @@ async fn every_way_of_writing_checks_its_data() {
     let batch = || [Command::Plain(1), unreadable()];
     assert!(matches!(raft.client_write_ff(unreadable(), None).await, Err(WriteError::Unreadable(_))));
     assert!(matches!(raft.client_write_many(batch(), Default::default()).await, Err(WriteError::Unreadable(_))));
-    assert!(raft.write(unreadable()).is_err() && raft.write_many(batch().map(|data| (data, None))).is_err());
+    let with_responders = batch().map(|data| (data, None));
+    assert!(matches!(raft.write_many(with_responders, Default::default()).await, Err(WriteError::Unreadable(_))));
+    assert!(raft.write(unreadable()).is_err());
 
     raft.client_write_ff(Command::Plain(2), None).await.expect("proposed");
     drop(raft.client_write_many([Command::Plain(3)], Default::default()).await.expect("proposed"));
     raft.write(Command::Plain(4)).expect("readable").await.expect("proposed");
-    raft.write_many([(Command::Plain(5), None)]).expect("readable").await.expect("proposed");
+    raft.write_many([(Command::Plain(5), None)], Default::default()).await.expect("proposed");
     reaches_all(&all, Command::Plain(6)).await;
     assert_eq!(all[1].memory.state().commands, [2, 3, 4, 5, 6].map(Command::Plain));
+}
+
+#[tokio::test]
+async fn data_about_members_that_would_change_on_its_way_is_refused() {
+    #[track_caller]
+    fn is_refused<T>(outcome: Result<T, impl ToString>) {
+        let error = outcome.map(drop).map_err(|error| error.to_string()).expect_err("it is not proposed");
+        assert!(error.contains("as `None`"), "{error}");
+    }
+    let all = members::<2>(founder_stays).await;
+    let (raft, a, b) = (&all[0].raft, all[0].raft.id(), all[1].raft.id());
+    let null = |id| BTreeMap::from([(id, Some(Value::Null))]);
+    is_refused(raft.initialize(null(a)).await);
+    raft.initialize(BTreeMap::from([(a, None)])).await.expect("founded");
+    raft.wait(Some(TIMEOUT)).applied_index(Some(1), "it leads itself").await.expect("it runs");
+
+    is_refused(raft.add_learner(b, Some(Value::Null), false).await);
+    is_refused(raft.change_membership(ChangeMembers::AddNodes(null(b)), false).await);
+    is_refused(raft.change_membership_if(ChangeMembers::SetNodes(null(a)), false, []).await);
+    let alone = |nodes| Membership::new(vec![BTreeSet::from([a])], nodes).expect("it has the voter");
+    is_refused(raft.append_membership(alone(null(a)), EntryPayload::Blank, []).await);
+    let nested = EntryPayload::Normal(Command::Nested(Some(None)));
+    is_refused(raft.append_membership(alone(BTreeMap::from([(a, None)])), nested, []).await);
+
+    raft.add_learner(b, Some(json!(1)), true).await.expect("it learns");
+    reaches_all(&all, Command::Plain(1)).await;
+}
+
+#[tokio::test]
+async fn a_member_that_gets_entries_of_another_shape_says_what_they_may_lose() {
+    let (log, _logging) = warnings();
+    let all = voters(founder_stays, None).await;
+    reaches_all(&all, Command::Plain(1)).await;
+    assert!(!log().contains("serde(rename)"), "{}", log());
+    reaches_all(&all, Command::Sparse { text: String::new(), first: None, second: Some(0) }).await;
+    assert!(log().contains("serde(rename)"), "{}", log());
 }
 
 /// 0.9.0 ends a stream with `PROTOCOL` if it does not know its first byte. A later member ends it with `MISMATCH` if it

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cluster_manager::{Context, HandlerError, request_fn};
 use cluster_raft::openraft::network::RPCOption;
 use cluster_raft::openraft::raft::VoteRequest;
-use cluster_raft::openraft::{Config, RaftNetworkFactory, RaftNetworkV2, Vote, vote};
+use cluster_raft::openraft::{Config, RaftNetworkFactory, RaftNetworkV2, ReadPolicy, Vote, vote};
 use cluster_raft::{RaftBuilder, config};
 use cluster_testkit::net::Latency;
 use cluster_testkit::{LinkModel, Nemesis, SimNode, Simulation};
@@ -41,6 +41,80 @@ async fn a_leader_that_stops_hands_over_to_a_voter_that_may_stand() {
         until("it writes", async || write(&nodes[successor], "k", vec![2]).await.is_ok()).await;
         has(&nodes[unwilling], "k", &[2]).await;
     }
+}
+
+#[tokio::test]
+async fn a_leader_whose_node_shuts_down_hands_over() {
+    for is_restart in [false, true] {
+        let all = clusters::<3>().await;
+        let nodes = futures_util::future::join_all(all.iter().map(|cluster| replica(cluster, only_by_handover))).await;
+        found(&nodes[0], &all).await;
+        nodes[1].raft().enable_elect(false);
+        write(&nodes[0], "k", vec![1]).await.expect("written");
+        let report = match is_restart {
+            true => all[0].shutdown_to_restart(60 * S, TIMEOUT).await,
+            false => all[0].shutdown(TIMEOUT).await,
+        };
+        assert!(report.is_clean(), "{report}");
+        assert_eq!(nodes[0].status().leader, Some(id("c")), "it has waited for that");
+        until("it writes", async || write(&nodes[2], "k", vec![2]).await.is_ok()).await;
+        tokio::time::timeout(TIMEOUT, nodes[0].failed()).await.expect("Raft ends with its node");
+    }
+}
+
+/// The question whether "b" would lead has a timeout of a minute.
+#[tokio::test]
+async fn a_handover_that_hangs_holds_up_neither_the_shutdown_nor_the_end_of_raft() {
+    let all = clusters::<2>().await;
+    let (a, _b) = (replica(&all[0], only_by_handover).await, replica(&all[1], only_by_handover).await);
+    found(&a, &all).await;
+    all[1].router().remove(GROUP);
+    all[1].router().on_request(GROUP, request_fn(|_, _| std::future::pending())).expect("it is free");
+    tokio::time::timeout(TIMEOUT, all[0].shutdown(S)).await.expect("it keeps its own timeout");
+    tokio::time::timeout(TIMEOUT, a.failed()).await.expect("Raft ends with its node");
+}
+
+/// "b" and "c" do what they would after a wrong report that "a" has ended, and "a" hears nothing of it.
+#[tokio::test]
+async fn a_read_under_a_lease_is_not_stale_after_an_early_election() {
+    let all = clusters::<3>().await;
+    let start = |cluster| replica(cluster, |builder| builder.config(Config { enable_heartbeat: false, ..patient() }));
+    let nodes = futures_util::future::join_all(all.iter().map(start)).await;
+    found(&nodes[0], &all).await;
+    write(&nodes[0], "k", vec![1]).await.expect("written");
+    tokio::join!(has(&nodes[1], "k", &[1]), has(&nodes[2], "k", &[1]));
+    let (a, term) = (nodes[0].raft(), nodes[0].status().term);
+    a.ensure_linearizable(ReadPolicy::LeaseRead).await.expect("it leads");
+
+    all[0].router().remove(GROUP);
+    nodes[1].raft().trigger().elect(false).await.expect("it runs");
+    until("b stands", async || nodes[1].status().term > term).await;
+    nodes[2].raft().trigger().elect(false).await.expect("it runs");
+    until("c leads", async || write(&nodes[2], "k", vec![2]).await.is_ok()).await;
+
+    let lease = || ReadPolicy::LeaseRead;
+    // Together, because the first heartbeat tells "a" of its successor.
+    let reads = async {
+        let (one, two, three, four) = tokio::join!(
+            a.ensure_linearizable(lease()),
+            a.get_read_log_id(lease()),
+            a.get_read_linearizer(lease()),
+            a.get_local_read_linearizer(lease()),
+        );
+        [one.is_ok(), two.is_ok(), three.is_ok(), four.is_ok()]
+    };
+    assert_eq!(tokio::time::timeout(TIMEOUT, reads).await, Ok([false; 4]));
+}
+
+#[tokio::test]
+async fn without_early_elections_a_read_under_a_lease_asks_nobody() {
+    let all = clusters::<2>().await;
+    let (a, b) = (replica(&all[0], only_by_handover).await, replica(&all[1], only_by_handover).await);
+    found(&a, &all).await;
+    write(&a, "k", vec![1]).await.expect("written");
+    b.stop().await;
+    let read = tokio::time::timeout(TIMEOUT, a.raft().ensure_linearizable(ReadPolicy::LeaseRead)).await;
+    read.expect("at once").expect("the lease lasts a minute");
 }
 
 #[tokio::test]

@@ -63,8 +63,7 @@ async fn main() -> Result<(), Failure> {
     nodes[first].raft.client_write(batch).await?;
 
     let gone = nodes.remove(first);
-    gone.raft.stop().await; // hands the lead to another voter
-    gone.cluster.shutdown(Duration::from_secs(5)).await;
+    gone.cluster.shutdown(Duration::from_secs(5)).await; // hands the lead to another voter
 
     let next = leader(&nodes).await;
     let colour = nodes[next].machine.value("colour".into()).await?;
