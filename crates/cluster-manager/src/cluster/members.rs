@@ -38,7 +38,7 @@ pub struct MemberInfo {
     pub metadata: Metadata,
     /// Whether `metadata` comes from the member's current process. For a moment after a member was first heard of or
     /// came back, it does not: `metadata` is then empty or that of the previous process, and an `updated` event
-    /// follows. A [`Watch`](crate::Watch) waits for that.
+    /// follows. A [`Watch`](crate::Watch) and an [`Observer`](crate::Observer) wait for that.
     pub metadata_arrived: bool,
     /// How often the metadata has changed since the process began. Of two versions of one [`life`](Self::life), the
     /// higher one is later.

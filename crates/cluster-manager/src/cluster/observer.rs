@@ -206,6 +206,8 @@ async fn send(updates: &mut ItemSender<(u64, Update)>, number: u64, news: Update
 
 /// Follows the membership of a cluster without being a member.
 ///
+/// As in a [`Watch`](crate::Watch), a member comes up only once the metadata of its present process has arrived.
+///
 /// When its node ends, it continues with another one. That node may know less for a moment; this neither removes
 /// members nor reverts their metadata. It takes no list from a node that is [out of touch](Cluster::contact_epoch) with
 /// its cluster, or has yet to join it. A node that still hears any other member is in touch, even in a minority.
@@ -266,6 +268,7 @@ impl Observer {
     /// Its `state` says that it has failed. Call this before the first read.
     pub fn with_failed(mut self) -> Self {
         self.headers.insert(WITH_FAILED_HEADER, "").expect("the name is valid, and the header short");
+        self.known.has_failed_members = true;
         self
     }
 
@@ -395,6 +398,7 @@ impl Observed {
 #[derive(Debug, Default)]
 struct Known {
     set: LiveSet,
+    has_failed_members: bool,
     /// The members that the current node has named, until it is clear which ones it has not.
     named: Option<BTreeSet<NodeId>>,
     /// When members that it has not named count as gone.
@@ -436,11 +440,21 @@ impl Known {
         self.earlier.remove(&member.node);
         let later = self.set.members().find(|known| known.node == member.node && is_before(&member, known));
         match later.map(|later| later.life) {
-            None => self.set.see(member),
+            None => self.accept(member),
             Some(life) if life != member.life && self.named.is_some() => {
                 self.earlier.insert(member.node.clone(), member);
             }
             Some(_) => {}
+        }
+    }
+
+    /// Until its own metadata arrives, a member has none, or that of its former process. A process that is known stays
+    /// as it was meanwhile, and a new one waits. With failed members, the node decides, so that no key moves.
+    fn accept(&mut self, member: MemberInfo) {
+        if member.metadata_arrived || self.has_failed_members {
+            self.set.see(member);
+        } else if self.set.members().any(|known| known.node == member.node && known.life != member.life) {
+            self.set.lose(&member.node);
         }
     }
 
@@ -450,7 +464,7 @@ impl Known {
         if let Some(named) = self.named.take() {
             self.set.lose_others(|node| named.contains(node));
         }
-        std::mem::take(&mut self.earlier).into_values().for_each(|member| self.set.see(member));
+        std::mem::take(&mut self.earlier).into_values().for_each(|member| self.accept(member));
     }
 }
 
@@ -530,6 +544,27 @@ mod tests {
             known.lose_unnamed();
             assert_eq!(lives(&known), [life]);
         }
+    }
+
+    #[test]
+    fn a_process_without_its_metadata_stays_in_or_out() {
+        let bare = |node, life| {
+            let Update::There(seen) = seen(node, life, 1) else { unreachable!() };
+            Update::There(Seen { metadata_arrived: false, ..seen })
+        };
+        let (mut known, now) = (Known::default(), Instant::now());
+        for node in ["stays", "restarts"] {
+            known.take(now, seen(node, 1, 1));
+        }
+        changes(&mut known);
+        known.begin_anew();
+        for told in [bare("stays", 1), bare("restarts", 2), bare("new", 1), Update::Complete] {
+            known.take(now, told);
+        }
+        known.lose_unnamed();
+        assert_eq!(changes(&mut known), ["restarts down"]);
+        known.take(now, seen("restarts", 2, 1));
+        assert_eq!(changes(&mut known), ["restarts up"]);
     }
 
     #[test]

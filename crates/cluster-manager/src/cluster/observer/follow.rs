@@ -120,7 +120,7 @@ impl Follower {
             }
             if self.observer.known.set.pending() > 0 {
                 let members = self.observer.snapshot().await;
-                self.admitted = admit(members, &self.admitted, &self.filter);
+                self.admitted = admit(members, &self.filter);
                 self.rejected = rejected(self.observer.members(), &self.admitted);
             }
             let mut list = hosts_of(&self.admitted, &self.observer.connections.hosts());
@@ -168,23 +168,20 @@ impl Follower {
     }
 }
 
-/// Without its metadata a process cannot be judged, so it stays in or out as it was.
-fn admit(mut members: Vec<MemberInfo>, before: &[MemberInfo], filter: impl Fn(&MemberInfo) -> bool) -> Vec<MemberInfo> {
-    let was_admitted =
-        |member: &MemberInfo| before.iter().any(|old| old.life == member.life && old.node == member.node);
+fn admit(mut members: Vec<MemberInfo>, filter: impl Fn(&MemberInfo) -> bool) -> Vec<MemberInfo> {
     let passes = |member: &MemberInfo| {
         catch_unwind(AssertUnwindSafe(|| filter(member))).unwrap_or_else(|_panic| {
             tracing::error!(node = %member.node, "the filter of `follow_members` has panicked: this member is left out");
             false
         })
     };
-    members.retain(|member| if member.metadata_arrived { passes(member) } else { was_admitted(member) });
+    members.retain(passes);
     members
 }
 
 fn rejected<'a>(members: impl Iterator<Item = &'a MemberInfo>, admitted: &[MemberInfo]) -> Vec<MemberHost> {
     let admitted = BTreeSet::from_iter(admitted.iter().map(|member| &member.node));
-    let rejected = members.filter(|member| member.metadata_arrived && !admitted.contains(&member.node));
+    let rejected = members.filter(|member| !admitted.contains(&member.node));
     rejected.map(|member| MemberHost::new(member.node.clone(), member.life, member.addr).rejected()).collect()
 }
 
@@ -222,22 +219,4 @@ async fn try_observing(client: ConnectionManager, node: NodeId, headers: Headers
         sleep(AGAIN).await;
     }
     answered
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use cluster_types::Life;
-
-    #[test]
-    fn a_process_without_its_metadata_stays_in_or_out() {
-        let known = MemberInfo::new("a".parse().unwrap(), ([127, 0, 0, 1], 1).into());
-        let bare = MemberInfo { metadata_arrived: false, ..known.clone() };
-        let restarted = MemberInfo { life: Life::new(2, 0), ..bare.clone() };
-        let before = [known];
-        assert_eq!(admit(vec![bare.clone()], &[], |_| true), []);
-        assert_eq!(admit(vec![restarted], &before, |_| true), []);
-        assert_eq!(admit(vec![bare.clone()], &before, |_| false), [bare]);
-        assert_eq!(admit(before.to_vec(), &before, |_| false), []);
-    }
 }
