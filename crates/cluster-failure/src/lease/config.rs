@@ -28,6 +28,9 @@ pub struct LeaseConfig {
     pub retry: Duration,
     /// A holder leaves one part in this many of each grant unused, for clocks that differ in speed by as much.
     pub drift_one_in: u32,
+    /// Whether the driver never confirms a voter's record, because it has nowhere to keep it. The others then do not
+    /// change to a roster whose majority needs this node.
+    pub cannot_vote: bool,
     /// A planted bug.
     #[doc(hidden)]
     pub bug: Option<Bug>,
@@ -37,7 +40,8 @@ impl LeaseConfig {
     /// Grants of this duration, renewed eight times, for clocks that differ by up to 1 %.
     #[must_use]
     pub fn new(term: Duration) -> Self {
-        Self { term, renewals: 8, retry: (term / 1_000).max(Duration::from_millis(2)), drift_one_in: 100, bug: None }
+        let retry = (term / 1_000).max(Duration::from_millis(2));
+        Self { term, renewals: 8, retry, drift_one_in: 100, cannot_vote: false, bug: None }
     }
 
     /// The nearest settings with which a lease neither overflows, divides by zero nor repeats a step without a pause.

@@ -123,7 +123,7 @@ impl StatusExchange {
     fn status(&self, now: Instant, voter: &Voter) -> (Status, Presence) {
         let nonce = Seed::new(self.life.get()).derive(self.own.as_str(), 0).get();
         let has_quorum = self.has_quorum && self.history.own_era().is_some() && self.history.is_era_saved();
-        let is_starting = now < self.history.votes_from();
+        let is_starting = self.config.cannot_vote || now < self.history.votes_from();
         (
             self.history.status(now, voter.has_no_grants()),
             Presence { nonce, has_quorum, cannot_write: self.history.cannot_write(now), is_starting },

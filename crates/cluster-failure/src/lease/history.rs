@@ -337,8 +337,8 @@ impl History {
         agreed >= era.roster.majority() && self.is_confirmed && self.rival().is_none()
     }
 
-    /// A pledge ends all terms, so it waits until a majority of the next roster is past its start. This has no bearing
-    /// on safety.
+    /// A pledge ends all terms, so it waits until a majority of the next roster is past its start, and can vote.
+    /// This has no bearing on safety.
     fn could_elect(&self, roster: &Roster) -> bool {
         self.reports.count(roster, |_, report| !report.presence.is_starting) >= roster.majority()
     }

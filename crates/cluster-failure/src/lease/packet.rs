@@ -28,7 +28,7 @@ pub struct Presence {
     pub has_quorum: bool,
     /// Whether a write of its record is overdue.
     pub cannot_write: bool,
-    /// Whether it has started too recently to vote.
+    /// Whether it has started too recently to vote, or [never will vote](super::LeaseConfig::cannot_vote).
     pub is_starting: bool,
 }
 

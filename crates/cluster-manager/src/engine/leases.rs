@@ -39,6 +39,8 @@ pub struct LeaseSetup {
     pub expect: Option<usize>,
     /// Whether the node's readiness depends on a majority.
     pub needs_majority: bool,
+    /// Whether the node lacks the state file that a voter needs.
+    pub cannot_vote: bool,
     /// A planted bug.
     #[doc(hidden)]
     pub bug: Option<cluster_failure::planted::Bug>,
@@ -66,6 +68,7 @@ pub(super) struct Leases {
 impl Leases {
     pub(super) fn new(now: Instant, swim: &Swim, setup: LeaseSetup) -> Self {
         let mut config = LeaseConfig::new(swim.config().budget.total());
+        config.cannot_vote = setup.cannot_vote;
         config.bug = setup.bug;
         let mut lease = Lease::new(swim.own().node.clone(), swim.own().life, config, setup.saved, now);
         setup.roster.into_iter().for_each(|roster| lease.set_roster(roster));

@@ -181,7 +181,8 @@ impl Assembly {
         let own = self.own.node.clone();
         let leading =
             Arc::new(Leading::new(own, self.clock.clone(), pause_budget, roster.clone(), may_vote, announcements));
-        let setup = LeaseSetup { saved, roster, trust_kernel, expect, needs_majority, bug: None };
+        let setup =
+            LeaseSetup { saved, roster, trust_kernel, expect, needs_majority, cannot_vote: !may_vote, bug: None };
         engine.set_up_lease(self.clock.now(), setup);
         (Arc::clone(&leading), LeaseKeeper::new(leading, writer))
     }

@@ -95,3 +95,30 @@ async fn a_node_without_a_state_file_that_the_voters_add_does_not_vote_and_says_
     let health = change_to("a,c").await;
     assert!(health.is_ready() && health.problems().is_empty(), "{health}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_voters_keep_their_roster_if_no_majority_of_the_next_could_vote() {
+    for next in ["a,b,d", "a,b,c,d", "b,d"] {
+        let site = Site::new();
+        let as_slow = |node| given("a,c")(node).configure(|config| config.swim = ClusterConfig::new(Profile::Lan).swim);
+        let voters = ["a", "c"].map(|name| site.start(name, Profile::Local, as_slow).unwrap());
+        let [b, d] = ["b", "d"].map(|name| site.start(name, Profile::Lan, |node| node).unwrap());
+        for node in [&b, &d, &voters[1]] {
+            node.join([voters[0].local_addr()]).await.unwrap();
+        }
+        let give = async |names| {
+            for voter in &voters {
+                voter.set_roster(roster(names)).unwrap();
+            }
+            sleep(60 * S).await;
+            voters[0].health().await
+        };
+        give("a,c").await;
+        let health = give(next).await;
+        assert_eq!(health.quorum.as_ref().unwrap().in_force, Some(roster("a,c")), "with {next}");
+        assert!(health.to_string().contains("with state files"), "{health}");
+        assert_eq!(timeout(60 * S, b.try_hold("job", |_| async { "done" })).await, Ok(Ok("done")), "with {next}");
+        let health = give("a,c").await;
+        assert!(health.is_ready() && health.problems().is_empty(), "{health}");
+    }
+}

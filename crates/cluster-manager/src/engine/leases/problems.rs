@@ -128,8 +128,8 @@ fn rosters(lease: &Lease, quorum: &Quorum, own: &NodeId) -> Vec<Problem> {
         Some(roster) if roster == wish => {}
         Some(roster) => problems.push(Kind::ROSTER_MISMATCH.with(format!(
             "this node was given the roster {wish}, but {roster} is in force: if its setting is out of date, give it \
-             {roster} or no roster; to change the roster, start the voters of {wish}, and give that roster to them and \
-             to a majority of {roster}"
+             {roster} or no roster; to change the roster, start the voters of {wish} with state files, and give that \
+             roster to them and to a majority of {roster}"
         ))),
         None => problems.push(Kind::NO_ROSTER.with(format!(
             "the roster {wish} is not in force yet, so no node leads: all its voters must meet once and agree to it{}",
