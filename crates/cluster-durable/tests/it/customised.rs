@@ -153,6 +153,10 @@ async fn each_file_keeps_what_the_owner_has_set_from_each_release_and_when_it_is
         for (number, file) in files[done..].iter().chain(&files) {
             let run = async { server.sql(file).await.unwrap() };
             assert_catalog_is_kept(&server, &format!("migration {number}"), file, run).await;
+            // The owner of a store that had no view adds to it as soon as it exists.
+            if *number == 5 && server.sql("SELECT to_regclass('balances')").await.unwrap().is_empty() {
+                server.sql(ON_VIEW).await.unwrap();
+            }
         }
     }
 }
@@ -218,6 +222,10 @@ async fn a_start_warns_exactly_if_the_view_bypasses_row_security_and_changes_not
     let server = Postgres::new().await.unwrap();
     store::connect(&server.url()).await.unwrap();
     server.sql("COMMENT ON TABLE durable_states IS 'money'; CREATE ROLE other").await.unwrap();
+    let has_option = server.sql("SELECT current_setting('server_version_num')::int >= 150000").await.unwrap() == "t";
+    if has_option {
+        server.sql("ALTER VIEW durable_json_states SET (security_invoker = off)").await.unwrap();
+    }
     let mut changes = vec![
         ("ALTER TABLE durable_groups ENABLE ROW LEVEL SECURITY", true),
         ("ALTER TABLE durable_groups DISABLE ROW LEVEL SECURITY", false),
@@ -227,8 +235,7 @@ async fn a_start_warns_exactly_if_the_view_bypasses_row_security_and_changes_not
         ("ALTER TABLE durable_states FORCE ROW LEVEL SECURITY", false),
         ("ALTER ROLE other BYPASSRLS", true),
     ];
-    if server.sql("SELECT current_setting('server_version_num')::int >= 150000").await.unwrap() == "t" {
-        changes.push(("ALTER VIEW durable_json_states SET (security_invoker = off)", true));
+    if has_option {
         changes.push(("ALTER VIEW durable_json_states SET (security_invoker)", false));
     }
     for (change, is_bypassed) in changes {

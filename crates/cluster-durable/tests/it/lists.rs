@@ -169,7 +169,7 @@ async fn the_view_shows_each_state_as_json_and_a_damaged_one_as_null() {
     assert_eq!(select("count(*)", "state IS NULL AND key LIKE 'bad\u{fffd}_'").await, "8");
     assert_eq!(select("state = '[1.7976931348623157e308, 5e-324]'", "key_bytes = 'extremes'").await, "t");
 
-    server.sql("CREATE ROLE reports; GRANT USAGE ON SCHEMA shop TO reports; GRANT SELECT ON shop.durable_json_states TO reports").await.unwrap();
+    server.sql("CREATE ROLE reports; GRANT USAGE ON SCHEMA shop TO reports; GRANT SELECT ON shop.durable_json_states, shop.durable_states, shop.durable_groups TO reports").await.unwrap();
     let report = statement_in(include_str!("../../../../docs/durable/messages.md"));
     assert_eq!(server.sql(&format!("SET ROLE reports; SET search_path = shop; {report}")).await.unwrap(), "é6|5");
 }

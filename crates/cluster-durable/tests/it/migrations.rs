@@ -38,7 +38,8 @@ async fn nodes_that_start_together_migrate_a_database_of_0_5_0_and_leave_its_for
     let store = try_join_all((0..6).map(|_| store::connect(&url))).await.unwrap().remove(0);
     check_conformance(&*store).await.unwrap();
     let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/migrations/postgres")).unwrap().count();
-    let numbers = Vec::from_iter((1..=files).map(|number| number.to_string())).join("\n");
+    // The file of amendments records no number.
+    let numbers = Vec::from_iter((1..=files).filter(|number| *number != 9).map(|number| number.to_string())).join("\n");
     assert_eq!(server.sql("SELECT number FROM durable_migrations ORDER BY 1").await.unwrap(), numbers);
     assert_eq!(server.sql(versions).await.unwrap(), before, "what 0.5.0 uses was written again");
     server.sql("INSERT INTO durable_migrations VALUES (99)").await.unwrap();
@@ -203,7 +204,7 @@ async fn a_user_of_0_6_0_who_may_not_migrate_is_told_the_file_and_then_needs_no_
         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO app;
         REVOKE UPDATE ON durable_messages, durable_receipts FROM app";
     server.sql(rights).await.unwrap();
-    let routines = "SELECT proname, xmin FROM pg_proc WHERE proname LIKE 'durable%' ORDER BY oid";
+    let routines = "SELECT proname, xmin FROM pg_proc WHERE proname LIKE 'durable%' AND proname <> 'durable_has_index' ORDER BY oid";
     let before = server.sql(routines).await.unwrap();
     let url = format!("{}&user=app", server.url());
     let error = refusal(&url).await;
