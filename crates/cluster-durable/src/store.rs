@@ -132,8 +132,9 @@ async fn look_up_long_keys(store: &impl Store, group: Group) -> io::Result<()> {
 /// If no permissive policy applies to the user, a starting node refuses to serve, and names the table. A running node's
 /// calls fail instead. **A node may not notice a policy that hides only some rows**, such as a restrictive one.
 ///
-/// The view `durable_json_states` reads the tables with its owner's rights unless it has `security_invoker`. A starting
-/// node warns if that bypasses row security.
+/// The view `durable_json_states` gets `security_invoker` when it is created, or at the first start under row security.
+/// A value that you have set stays. A starting node warns if the view still bypasses row security, as when the user does
+/// not own it, or before PostgreSQL 15.
 ///
 /// # Files of SQLite
 ///

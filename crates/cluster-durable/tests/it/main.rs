@@ -15,6 +15,7 @@ mod floors;
 mod groups;
 mod handlers;
 mod interruptions;
+mod json_view;
 mod large_calls;
 mod late_answers;
 mod later;

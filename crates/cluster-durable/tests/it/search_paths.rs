@@ -102,3 +102,18 @@ async fn a_store_keeps_its_tables_when_others_come_ahead_of_them_and_the_next_st
     store::connect(&server.url()).await.unwrap();
     assert!(log.text().contains("several sets of tables") && log.text().contains("public"), "{}", log.text());
 }
+
+#[tokio::test]
+async fn the_indexes_of_another_schema_in_the_path_do_not_count() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    for schema in ["public", "staging"] {
+        store::connect(&format!("{}&schema={schema}", server.url())).await.unwrap();
+    }
+    let found = "SET search_path = staging, public; SELECT durable_has_index(), durable_has_name_index()";
+    assert_eq!(server.sql(found).await.unwrap(), "t|t");
+    for (index, expected) in [("durable_messages_by_name", "t|f"), ("durable_messages_by_key", "f|f")] {
+        server.sql(&format!("DROP INDEX staging.{index}")).await.unwrap();
+        assert_eq!(server.sql(found).await.unwrap(), expected);
+    }
+}

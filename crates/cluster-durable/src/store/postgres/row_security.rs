@@ -24,7 +24,7 @@ pub(super) const CHECK_EXEMPTION: &str = "DO $$ DECLARE _problem text := (
         SELECT format('row-level security applies to the user %I on %s, so it may not see all rows: run this as a user with BYPASSRLS, or as the owner of the tables%s',
             current_user, string_agg(relname, ', ' ORDER BY relname),
             ' after `' || string_agg(format('ALTER TABLE %I.%I NO FORCE ROW LEVEL SECURITY', nspname, relname), '; ')
-                FILTER (WHERE relforcerowsecurity) || '`, which lets every reader of durable_json_states see all rows until you set FORCE again')
+                FILTER (WHERE relforcerowsecurity) || '`, which lets every reader of durable_json_states see all rows until you set FORCE again, unless it has security_invoker')
         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
         WHERE nspname = current_schema() AND row_security_active(c.oid) AND relname IN ('durable_groups', 'durable_versions',
             'durable_shards', 'durable_owners', 'durable_nodes', 'durable_states', 'durable_receipts', 'durable_messages')

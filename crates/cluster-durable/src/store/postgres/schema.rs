@@ -3,6 +3,7 @@
 //! Each migration is one transaction under an advisory lock, so nodes can start together. It is sent as one message of
 //! the simple protocol, so no lock waits for a client. `store/migrations.rs` decides which migrations are pending.
 
+mod amendments;
 mod floors;
 mod repair;
 mod view;
@@ -158,6 +159,7 @@ pub(super) async fn migrate(client: &Client, schema: Schema, store: &str) -> Res
     if is_view_postponed {
         view::replace_or_warn(client, &schema, store, &pending).await;
     }
+    amendments::apply_or_warn(client, &schema, store, &catalog).await;
     floors::add_trigger_or_warn(client, &schema, store, &pending).await?;
     floors::warn_of_missing_grants(client, &schema, store).await?;
     floors::warn_of_unsafe_settings(client, &schema, store).await?;

@@ -45,7 +45,8 @@ pub(super) async fn replace_or_warn(client: &Client, schema: &Schema, store: &st
     tracing::warn!(store, problem, "the view durable_json_states still shows the old rows of moves");
 }
 
-/// Whether the owner wants this cannot be known, so the view is left as it is.
+/// For a view that the amendments have left: this user does not own it, it is locked, its owner has turned the option off, or the
+/// server has no such option.
 pub(super) async fn warn_if_row_security_is_bypassed(
     client: &Client,
     schema: &Schema,
@@ -54,8 +55,8 @@ pub(super) async fn warn_if_row_security_is_bypassed(
     let tables = texts(client, Some(schema), BYPASSED).await?;
     if !tables.is_empty() {
         let problem = format!(
-            "whoever may read it sees all rows of {}, and an upgrade to 0.7.0 may have removed its options: unless you \
-             want that, run `ALTER VIEW {schema}.durable_json_states SET (security_invoker = on)`, or before PostgreSQL 15 \
+            "whoever may read it sees all rows of {}: unless you want that, have its owner \
+             run `ALTER VIEW {schema}.durable_json_states SET (security_invoker = on)`, or before PostgreSQL 15 \
              revoke the rights on it",
             tables.join(" and ")
         );

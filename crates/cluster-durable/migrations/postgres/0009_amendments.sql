@@ -1,0 +1,39 @@
+-- Amends objects of earlier files in place, and keeps all that their owner has set. No node needs any of it, so this file records no
+-- number in `durable_migrations`: a user who owns nothing can start without it, and the program `cluster-durable` of 0.9.0 refuses a
+-- store with a number that it does not know. Each start runs it, and it writes only if there is something to amend.
+
+DO $$ DECLARE
+    _view oid := to_regclass(format('%I.durable_json_states', current_schema()));
+    _function oid;
+BEGIN
+    -- `to_regclass` searches the whole path, so these took the index of another schema for their own.
+    FOR _function IN SELECT p.oid FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
+        WHERE nspname = current_schema() AND proname IN ('durable_has_index', 'durable_has_name_index')
+            AND strpos(prosrc, ' AND indisvalid);') > 0 AND pg_has_role(proowner, 'USAGE')
+    LOOP
+        BEGIN
+            EXECUTE replace(pg_get_functiondef(_function), ' AND indisvalid);',
+                ' AND indisvalid AND indrelid = ''durable_messages''::regclass);');
+        EXCEPTION WHEN lock_not_available OR insufficient_privilege THEN
+            RAISE WARNING '% is not amended: have its owner run 0009_amendments.sql', _function::regproc;
+        END;
+    END LOOP;
+
+    -- With `security_invoker`, the view's readers need rights on its tables. So a view that may have readers gets the option only
+    -- under row security, which they would otherwise bypass. A value that the owner has set stays.
+    IF current_setting('server_version_num')::int < 150000 OR _view IS NULL OR EXISTS (
+        SELECT FROM pg_class, pg_options_to_table(reloptions) WHERE oid = _view AND option_name = 'security_invoker')
+    THEN
+        RETURN;
+    END IF;
+    IF current_setting('durable.is_view_new', true) = 'on'
+        OR EXISTS (SELECT FROM pg_class WHERE oid IN ('durable_groups'::regclass, 'durable_states'::regclass) AND relrowsecurity)
+        OR NOT EXISTS (SELECT FROM durable_groups)
+    THEN
+        BEGIN
+            ALTER VIEW durable_json_states SET (security_invoker = on);
+        EXCEPTION WHEN lock_not_available OR insufficient_privilege THEN
+            RAISE WARNING 'durable_json_states still reads with its owner''s rights: have its owner run 0009_amendments.sql';
+        END;
+    END IF;
+END $$;
