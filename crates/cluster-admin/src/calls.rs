@@ -7,6 +7,8 @@ use cluster_manager::cluster::traits::Messenger;
 use cluster_manager::pool::router::ADMIN_HEADER;
 use cluster_manager::{Headers, MessageError, NodeId, Reply, Request, TypedRequest, pool};
 
+use crate::audience::{Audience, OPERATOR_HEADER};
+
 /// Concurrent calls to members: each may need a new connection.
 pub(crate) const AT_ONCE: usize = 64;
 
@@ -20,8 +22,13 @@ pub(crate) async fn call<R: TypedRequest + Sync>(
     node: &NodeId,
     request: &R,
     timeout: Duration,
+    audience: Audience,
 ) -> Result<Reply, MessageError> {
-    messenger.call(node, Request::of(request, timeout)?.with_headers(headers())).await
+    let headers = match audience {
+        Audience::Reader => headers(),
+        Audience::Operator => Headers::from_iter([(ADMIN_HEADER, &[][..]), (OPERATOR_HEADER, &[][..])]),
+    };
+    messenger.call(node, Request::of(request, timeout)?.with_headers(headers)).await
 }
 
 pub(crate) async fn ask<R: TypedRequest + Sync>(
@@ -30,7 +37,18 @@ pub(crate) async fn ask<R: TypedRequest + Sync>(
     request: &R,
     timeout: Duration,
 ) -> Result<R::Reply, MessageError> {
-    let reply = call(messenger, node, request, timeout).await?;
+    ask_for(messenger, node, request, timeout, Audience::Reader).await
+}
+
+/// As [`ask`], for a request whose reply depends on its audience.
+pub(crate) async fn ask_for<R: TypedRequest + Sync>(
+    messenger: &impl Messenger,
+    node: &NodeId,
+    request: &R,
+    timeout: Duration,
+    audience: Audience,
+) -> Result<R::Reply, MessageError> {
+    let reply = call(messenger, node, request, timeout, audience).await?;
     reply.read::<R>().map_err(|source| MessageError::Unreadable { node: node.clone(), source })
 }
 

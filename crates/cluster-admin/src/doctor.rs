@@ -16,6 +16,7 @@ use futures_util::{StreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::audience::Audience;
 use crate::calls::{self, AT_ONCE};
 use crate::cause;
 use crate::spans::{micros, millis};
@@ -154,7 +155,8 @@ pub(crate) async fn checkup(context: Context, _: Examine) -> Result<Checkup, Han
         node: member.node.to_string(),
     });
     let dropped = cluster.metrics_now().value("cluster_limits_reached_total", "socket");
-    let (kinds, problems) = health.diagnose().into_iter().map(|it| (it.kind.to_string(), it.text)).unzip();
+    let problems = Audience::of_call(&context).problems(&health);
+    let (kinds, problems) = problems.into_iter().map(|it| (it.kind.to_string(), it.text)).unzip();
     Ok(Checkup {
         kinds,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -190,12 +192,12 @@ fn beyond(states: &States, mut sees: Vec<PeerView>) -> Vec<PeerView> {
 }
 
 /// Asks every member, this agent included.
-pub(crate) async fn examine(cluster: &Cluster) -> Examination {
+pub(crate) async fn examine(cluster: &Cluster, audience: Audience) -> Examination {
     let started = tokio::time::Instant::now();
     let (live, others): (Vec<_>, Vec<_>) = cluster.members().into_iter().partition(|member| member.state.is_live());
     let states: States =
         live.iter().chain(&others).map(|member| (member.node.to_string(), member.state.to_string())).collect();
-    let asked = live.into_iter().map(|member| ask(cluster, member.node, &states));
+    let asked = live.into_iter().map(|member| ask(cluster, member.node, &states, audience));
     let mut examinees: Vec<Examinee> = stream::iter(asked).buffer_unordered(AT_ONCE).collect().await;
     // Members that have left are not missing.
     examinees.extend(others.iter().filter_map(|member| {
@@ -221,8 +223,8 @@ pub(crate) async fn examine(cluster: &Cluster) -> Examination {
 }
 
 /// As [`examine`], and then every agent that has answered tries its paths to all members.
-pub(crate) async fn examine_with_pairs(cluster: &Cluster) -> Examination {
-    let mut examination = examine(cluster).await;
+pub(crate) async fn examine_with_pairs(cluster: &Cluster, audience: Audience) -> Examination {
+    let mut examination = examine(cluster, audience).await;
     let agents = examination.agents.iter().filter_map(|agent| agent.node.parse().ok()).collect();
     examination.pairs = pairs::try_all(cluster, agents).await;
     examination.findings.extend(pairs::findings(&examination.pairs));
@@ -230,19 +232,21 @@ pub(crate) async fn examine_with_pairs(cluster: &Cluster) -> Examination {
     examination
 }
 
-async fn ask(messenger: &impl Messenger, node: NodeId, states: &States) -> Examinee {
+async fn ask(messenger: &impl Messenger, node: NodeId, states: &States, audience: Audience) -> Examinee {
     let (began, began_at) = (tokio::time::Instant::now(), unix_ms());
-    let answer = match calls::call(messenger, &node, &Examine, TIMEOUT).await.map(|reply| Checkup::read(&reply)) {
-        Ok(Some(checkup)) => {
-            let took = began.elapsed();
-            // Assumes that the agent read its clock half way between the request and the reply.
-            let here = i128::from(began_at) + i128::from(millis(took / 2));
-            let clock_ahead_ms = i64::try_from(i128::from(checkup.unix_ms) - here).unwrap_or(i64::MAX);
-            Ok(Answer { took, clock_ahead_ms, checkup: Checkup { sees: beyond(states, checkup.sees), ..checkup } })
-        }
-        Ok(None) | Err(MessageError::Peer(PeerError::Refused { .. })) => Err(Silence::NoAgent),
-        Err(error) => Err(Silence::Unreachable(error.to_string())),
-    };
+    let answer =
+        match calls::call(messenger, &node, &Examine, TIMEOUT, audience).await.map(|reply| Checkup::read(&reply)) {
+            Ok(Some(mut checkup)) => {
+                audience.filter_reply(&mut checkup.problems, &checkup.kinds);
+                let took = began.elapsed();
+                // Assumes that the agent read its clock half way between the request and the reply.
+                let here = i128::from(began_at) + i128::from(millis(took / 2));
+                let clock_ahead_ms = i64::try_from(i128::from(checkup.unix_ms) - here).unwrap_or(i64::MAX);
+                Ok(Answer { took, clock_ahead_ms, checkup: Checkup { sees: beyond(states, checkup.sees), ..checkup } })
+            }
+            Ok(None) | Err(MessageError::Peer(PeerError::Refused { .. })) => Err(Silence::NoAgent),
+            Err(error) => Err(Silence::Unreachable(error.to_string())),
+        };
     Examinee { node: node.to_string(), answer }
 }
 
@@ -269,16 +273,27 @@ mod tests {
     use cluster_manager::pool::CloseCode;
 
     use super::*;
-    use crate::calls::tests::{answering, garbage, node, refused, timed_out};
+    use crate::calls::tests::{answering, garbage, node, refused, reply, timed_out};
 
     async fn silence(outcome: Result<Reply, MessageError>) -> Silence {
-        ask(&answering(outcome), node("b"), &States::new()).await.answer.unwrap_err()
+        ask(&answering(outcome), node("b"), &States::new(), Audience::Reader).await.answer.unwrap_err()
     }
 
     #[tokio::test]
     async fn a_member_that_answers_without_a_checkup_is_no_agent() {
         assert!(matches!(silence(Ok(garbage())).await, Silence::NoAgent));
         assert!(matches!(silence(Err(refused("b", CloseCode::UNSUPPORTED))).await, Silence::NoAgent));
+    }
+
+    #[tokio::test]
+    async fn a_key_in_the_checkup_of_a_member_of_0_9_0_reaches_only_an_operator() {
+        let problems = vec![r#"in the group "g", the key "ann" gets 1000 requests a second"#.into()];
+        let checkup = Checkup { problems, kinds: vec!["durable_key_hot".into()], ..Checkup::default() };
+        for (audience, sees_key) in [(Audience::Reader, false), (Audience::Operator, true)] {
+            let member = answering(Ok(reply::<Examine>(&checkup)));
+            let answer = ask(&member, node("b"), &States::new(), audience).await.answer.unwrap();
+            assert_eq!(answer.checkup.problems[0].contains("ann"), sees_key);
+        }
     }
 
     #[tokio::test]

@@ -27,6 +27,8 @@ pub mod admin;
 #[doc(hidden)]
 pub mod agent;
 #[doc(hidden)]
+pub mod audience;
+#[doc(hidden)]
 pub mod calls;
 #[doc(hidden)]
 pub mod cli;

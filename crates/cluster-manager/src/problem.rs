@@ -15,6 +15,9 @@ pub struct Problem {
     pub kind: ProblemKind,
     /// What is wrong, and what to do.
     pub text: String,
+    /// Whether the text may quote users' data, so that the admin interface shows it only to operators.
+    #[doc(hidden)]
+    pub is_private: bool,
 }
 
 impl fmt::Display for Problem {
@@ -41,7 +44,7 @@ impl ProblemKind {
     }
 
     pub(crate) fn with(self, text: impl Into<String>) -> Problem {
-        Problem { kind: self, text: text.into() }
+        Problem { kind: self, text: text.into(), is_private: false }
     }
 }
 

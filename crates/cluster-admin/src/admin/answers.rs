@@ -22,7 +22,8 @@ use serde_json::Value;
 
 use super::explained::Explained;
 use super::summaries::{Problem, ShardGroup};
-use super::{Leave, Shared, Visitor, process};
+use super::{Leave, Shared, process};
+use crate::audience::Audience;
 use crate::calls;
 use crate::doctor::{self, Examination};
 use crate::echo::Echo;
@@ -155,20 +156,22 @@ pub(super) struct HealthReport {
 }
 
 /// 200 while the process works at all.
-pub(super) async fn healthz(State(cluster): State<Cluster>, visitor: Option<Extension<Visitor>>) -> Response {
+pub(super) async fn healthz(State(cluster): State<Cluster>, audience: Option<Extension<Audience>>) -> Response {
     let health = cluster.health().await;
-    health_response(&cluster, health.is_live(), &health, visitor.is_some())
+    health_response(&cluster, health.is_live(), &health, audience.map(|audience| audience.0))
 }
 
 /// 200 while the node takes part in its cluster.
-pub(super) async fn readyz(State(cluster): State<Cluster>, visitor: Option<Extension<Visitor>>) -> Response {
+pub(super) async fn readyz(State(cluster): State<Cluster>, audience: Option<Extension<Audience>>) -> Response {
     let health = cluster.health().await;
-    health_response(&cluster, health.is_ready(), &health, visitor.is_some())
+    health_response(&cluster, health.is_ready(), &health, audience.map(|audience| audience.0))
 }
 
 /// Problems name files, addresses and other members, so a stranger learns only that there are some.
-fn health_response(cluster: &Cluster, healthy: bool, health: &Health, is_known: bool) -> Response {
-    let mut problems = health.problems();
+fn health_response(cluster: &Cluster, healthy: bool, health: &Health, audience: Option<Audience>) -> Response {
+    let is_known = audience.is_some();
+    let diagnosis = audience.unwrap_or(Audience::Reader).problems(health);
+    let mut problems = Vec::from_iter(diagnosis.iter().map(|problem| problem.text.clone()));
     if !is_known {
         for (number, problem) in (1..).zip(&mut problems) {
             *problem = format!("problem {number} is not shown at this address: run `cluster health`");
@@ -181,7 +184,7 @@ fn health_response(cluster: &Cluster, healthy: bool, health: &Health, is_known: 
         live: health.is_live(),
         ready: health.is_ready(),
         problems,
-        diagnosis: if is_known { health.diagnose().iter().map(Into::into).collect() } else { Vec::new() },
+        diagnosis: if is_known { diagnosis.iter().map(Into::into).collect() } else { Vec::new() },
         isolated: health.isolated,
         view: cluster.view().id.to_string(),
         others: health.live_others,
@@ -202,12 +205,18 @@ fn health_response(cluster: &Cluster, healthy: bool, health: &Health, is_known: 
 }
 
 /// Asks all members, so it may take a few seconds.
-pub(super) async fn doctor(State(shared): State<Shared>) -> Answer<Json<Examination>> {
+pub(super) async fn doctor(
+    State(shared): State<Shared>,
+    Extension(audience): Extension<Audience>,
+) -> Answer<Json<Examination>> {
     shared.check_links_run()?;
-    Ok(Json(doctor::examine(&shared.cluster).await))
+    Ok(Json(doctor::examine(&shared.cluster, audience).await))
 }
 
-pub(super) async fn doctor_with_pairs(State(shared): State<Shared>) -> Answer<Json<Examination>> {
+pub(super) async fn doctor_with_pairs(
+    State(shared): State<Shared>,
+    Extension(audience): Extension<Audience>,
+) -> Answer<Json<Examination>> {
     shared.check_links_run()?;
     let cluster = shared.cluster;
     let (members, most) = (cluster.live_members().len(), doctor::pairs::MEMBERS_MAX);
@@ -216,7 +225,7 @@ pub(super) async fn doctor_with_pairs(State(shared): State<Shared>) -> Answer<Js
             "pair checks support at most {most} members, but there are {members}: omit --pairs"
         )));
     }
-    Ok(Json(doctor::examine_with_pairs(&cluster).await))
+    Ok(Json(doctor::examine_with_pairs(&cluster, audience).await))
 }
 
 pub(super) async fn metrics(State(cluster): State<Cluster>) -> Response {

@@ -22,6 +22,7 @@ use super::Shared;
 use super::answers::{Answer, Refused, query, wrong};
 use super::verbs::json_body;
 use super::visitor::Visitor;
+use crate::audience::Audience;
 use crate::calls::{self, AT_ONCE};
 
 const STATUS_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -32,6 +33,9 @@ pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// The parameter that tells a layer who makes a change. Only this file sets it.
 const OPERATOR: &str = "operator";
+
+/// The field of a group's status that has the kinds of all problems of its node.
+const KINDS: &str = "node_problem_kinds";
 
 type Parameters = BTreeMap<String, String>;
 type Object = Map<String, Value>;
@@ -78,12 +82,15 @@ pub(crate) fn serve(router: &Router) -> Result<(), ChannelTaken> {
     router.answer(async |from: Context, AskStatus(name)| {
         let (cluster, layers) = layers_for(&from, &name)?;
         let mut groups = join_all(layers.iter().map(|layer| layer.status())).await;
-        let problems = cluster.health().await.diagnose();
+        let audience = Audience::of_call(&from);
+        let problems = audience.problems(&cluster.health().await);
+        let texts = Vec::from_iter(problems.iter().map(|problem| problem.text.clone()));
         // The reply that 0.9.0 reads has room for the kinds only in its JSON.
         for group in groups.iter_mut().filter_map(Value::as_object_mut) {
-            group.insert("node_problem_kinds".into(), problems.iter().map(|problem| problem.kind.as_str()).collect());
+            audience.filter_status(group, &texts);
+            group.insert(KINDS.into(), problems.iter().map(|problem| problem.kind.as_str()).collect());
         }
-        Ok((problems.into_iter().map(|problem| problem.text).collect(), Value::from(groups).to_string()))
+        Ok((texts, Value::from(groups).to_string()))
     })?;
     router.answer(async |from: Context, call: AskLayer| answer(&from, call, None).await)?;
     router.answer(async |from: Context, AskLayerAs { operator, call }| answer(&from, call, Some(operator)).await)
@@ -167,6 +174,7 @@ async fn why_unready(cluster: &Cluster) -> Option<String> {
 
 pub(super) async fn status(
     State(shared): State<Shared>,
+    Extension(audience): Extension<Audience>,
     path: Result<Path<String>, PathRejection>,
 ) -> Answer<Json<Vec<LayerStatus>>> {
     let Path(layer) = path.map_err(|error| wrong(error.body_text()))?;
@@ -175,16 +183,21 @@ pub(super) async fn status(
     if servers.is_empty() && why_unready(cluster).await.is_some() {
         servers.push(cluster.node().clone());
     }
-    let asked = servers.into_iter().map(|node| async move {
-        let answer = calls::ask(cluster, &node, request, STATUS_TIMEOUT).await;
-        let silence = answer.as_ref().err().map(|error| calls::in_words(&node, error));
-        let (problems, groups) = answer.unwrap_or_default();
-        let groups = serde_json::from_str(&groups).unwrap_or_default();
-        LayerStatus { node: node.to_string(), silence, problems, groups }
-    });
+    let asked = servers.into_iter().map(|node| status_of(cluster, node, request, audience));
     let mut all: Vec<LayerStatus> = stream::iter(asked).buffer_unordered(AT_ONCE).collect().await;
     all.sort_by(|a, b| a.node.cmp(&b.node));
     Ok(Json(all))
+}
+
+async fn status_of(messenger: &impl Messenger, node: NodeId, request: &AskStatus, audience: Audience) -> LayerStatus {
+    let answer = calls::ask_for(messenger, &node, request, STATUS_TIMEOUT, audience).await;
+    let silence = answer.as_ref().err().map(|error| calls::in_words(&node, error));
+    let (mut problems, groups) = answer.unwrap_or_default();
+    let mut groups: Vec<Object> = serde_json::from_str(&groups).unwrap_or_default();
+    let kinds = groups.first().and_then(|group| Vec::<String>::deserialize(group.get(KINDS)?).ok());
+    audience.filter_reply(&mut problems, &kinds.unwrap_or_default());
+    groups.iter_mut().for_each(|group| audience.filter_status(group, &problems));
+    LayerStatus { node: node.to_string(), silence, problems, groups }
 }
 
 pub(super) async fn read(
@@ -275,7 +288,7 @@ mod tests {
     use cluster_testkit::mocks::MockMessenger;
 
     use super::*;
-    use crate::calls::tests::{node, refused, reply, timed_out};
+    use crate::calls::tests::{answering, node, refused, reply, timed_out};
 
     type Step = (&'static str, Channel, Result<Reply, MessageError>);
 
@@ -320,6 +333,22 @@ mod tests {
     #[tokio::test]
     async fn a_group_that_no_server_has_is_not_found() {
         assert_eq!(status_after(["a", "b"].map(|server| (server, NAMED, Ok(reply::<AskLayer>(&None))))).await, 404);
+    }
+
+    #[tokio::test]
+    async fn a_key_in_the_status_of_a_member_of_0_9_0_reaches_only_an_operator() {
+        let text = r#"in the group "g", a request for the key "ann" failed: no"#;
+        let group = serde_json::json!([{
+            "group": "g", "busiest_keys": [{ "key": "ann", "requests_per_second": 3 }], "last_error": "ann",
+            "problems": [{ "kind": "durable_key_fails", "text": text }], "node_problem_kinds": ["durable_key_fails"],
+        }]);
+        for (groups, for_operator) in [(group.to_string(), 4), ("[]".to_owned(), 1)] {
+            for (audience, mentions) in [(Audience::Reader, 0), (Audience::Operator, for_operator)] {
+                let member = answering(Ok(reply::<AskStatus>(&(vec![text.into()], groups.clone()))));
+                let status = status_of(&member, node("a"), &AskStatus("l".into()), audience).await;
+                assert_eq!(serde_json::to_string(&status).unwrap().matches("ann").count(), mentions, "{status:?}");
+            }
+        }
     }
 
     /// The values follow from `docs/dev/wire.md`.

@@ -8,6 +8,7 @@ use axum::response::Response;
 use cluster_manager::{Context, NodeId};
 
 use super::answers::Refused;
+use crate::audience::{Audience, READER_HEADER};
 use crate::cli::Role;
 
 /// The origin of a request.
@@ -65,15 +66,17 @@ impl Visitor {
     }
 }
 
-/// Admits only callers with at least this role.
+/// Admits only callers with at least this role, and tells the route its [`Audience`].
 pub(super) async fn require(
     State(needed): State<Role>,
     Extension(visitor): Extension<Visitor>,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Result<Response, Refused> {
     if visitor.role() < needed {
         return Err(Refused::new(StatusCode::FORBIDDEN, visitor.remedy(needed)));
     }
+    let is_operator = visitor.role() == Role::Operate && !request.headers().contains_key(READER_HEADER);
+    request.extensions_mut().insert(if is_operator { Audience::Operator } else { Audience::Reader });
     Ok(next.run(request).await)
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::body::Body;
+use cluster_admin::audience::READER_HEADER;
 use cluster_admin::failure::Failure;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
@@ -30,6 +31,7 @@ pub(super) struct AdminRequest {
     path: String,
     body: Option<Value>,
     timeout: Duration,
+    is_as_reader: bool,
 }
 
 /// A response.
@@ -62,16 +64,22 @@ fn refused(status: StatusCode, body: &[u8]) -> Failure {
 
 impl AdminRequest {
     pub(super) fn get(path: impl Into<String>) -> Self {
-        Self { method: Method::GET, path: path.into(), body: None, timeout: TIMEOUT }
+        Self { method: Method::GET, path: path.into(), body: None, timeout: TIMEOUT, is_as_reader: false }
     }
 
     pub(super) fn post(path: impl Into<String>, body: Option<Value>) -> Self {
-        Self { method: Method::POST, path: path.into(), body, timeout: TIMEOUT }
+        Self { method: Method::POST, path: path.into(), body, timeout: TIMEOUT, is_as_reader: false }
     }
 
     /// Allows for the time that the agent itself may take.
     pub(super) fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = TIMEOUT.saturating_add(timeout);
+        self
+    }
+
+    /// Asks for what a reader would see, whatever role the agent gives this command.
+    pub(super) const fn like_a_reader(mut self) -> Self {
+        self.is_as_reader = true;
         self
     }
 
@@ -138,7 +146,8 @@ impl AdminRequest {
             let _ = connection.await;
         });
         let body = self.body.map(|body| body.to_string()).unwrap_or_default();
-        let request = Request::builder()
+        let head = if self.is_as_reader { Request::builder().header(READER_HEADER, "1") } else { Request::builder() };
+        let request = head
             .method(self.method)
             .uri(self.path)
             .header(header::HOST, agent.host())

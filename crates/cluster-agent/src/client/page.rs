@@ -20,6 +20,7 @@ use crate::cli::PageArgs;
 struct Page {
     agent: Agent,
     secret: String,
+    shows_data: bool,
 }
 
 pub(crate) async fn page(agent: &Agent, args: PageArgs) -> Result<(), Failure> {
@@ -30,7 +31,7 @@ pub(crate) async fn page(agent: &Agent, args: PageArgs) -> Result<(), Failure> {
     // A URL stays in a browser's history, so it does not open all that this command may do at the agent.
     let paths = for_readers().chain(args.data.then_some("/layers/{layer}/{route}"));
     let router = paths.fold(Router::new(), |router, path| router.route(&format!("/{{secret}}{path}"), get(pass_on)));
-    let page = Page { agent: agent.clone(), secret: secret.clone() };
+    let page = Page { agent: agent.clone(), secret: secret.clone(), shows_data: args.data };
     let router = router.fallback_service(get(async || refusal())).with_state(page);
     let server = Server::start_page(Listening::at("page's", args.at).await?, router)?;
     print(&format!("the page of {} is at http://{}/{secret}/ until Ctrl-C\n", agent.at(), server.place()))?;
@@ -51,10 +52,11 @@ fn behind<'a>(secret: &str, path: &'a str) -> Option<&'a str> {
     (difference == 0 && rest.starts_with('/')).then_some(rest)
 }
 
-async fn pass_on(State(Page { agent, secret }): State<Page>, question: Request) -> Response {
+async fn pass_on(State(Page { agent, secret, shows_data }): State<Page>, question: Request) -> Response {
     let path = question.uri().path_and_query().and_then(|path| behind(&secret, path.as_str()));
     let Some(path) = path else { return refusal() };
-    match AdminRequest::get(path).pass(&agent).await {
+    let request = if shows_data { AdminRequest::get(path) } else { AdminRequest::get(path).like_a_reader() };
+    match request.pass(&agent).await {
         Ok(answer) => answer,
         Err(failure) => (StatusCode::BAD_GATEWAY, failure.to_string()).into_response(),
     }

@@ -41,6 +41,7 @@ mod released;
 mod releases;
 mod replicas;
 mod rights;
+mod roles;
 mod row_security;
 mod search_paths;
 mod several_stores;

@@ -51,9 +51,16 @@ pub struct ProblemSlot {
 type Content = Mutex<Option<(Severity, Problem)>>;
 
 impl ProblemSlot {
-    /// Reports the problem, in place of the last one. The text should say what is wrong and what to do.
+    /// Reports the problem, in place of the last one. The text should say what is wrong and what to do. Everyone who
+    /// may read the node's admin interface sees it.
     pub fn set(&self, severity: Severity, text: impl Into<String>) {
         *self.content.lock() = Some((severity, self.kind.with(text)));
+    }
+
+    /// As [`set`](Self::set), for a text that may quote users' data.
+    #[doc(hidden)]
+    pub fn set_private(&self, severity: Severity, text: impl Into<String>) {
+        *self.content.lock() = Some((severity, Problem { is_private: true, ..self.kind.with(text) }));
     }
 
     /// Withdraws the problem.

@@ -24,7 +24,10 @@ pub trait Layer: Send + Sync {
     /// Each is a [`metric`]. They are read on every scrape, so this must not wait.
     fn metrics(&self) -> Vec<(Definition, f64)>;
 
-    /// What every reader may see of this node's part. It must take well under a second.
+    /// An object about this node's part. It must take well under a second.
+    ///
+    /// Only an operator sees all of it. Others see its numbers and flags, `group`, `history`, and those `problems` that
+    /// health shows them. Any other list is empty for them, and any other field is null.
     async fn status(&self) -> Value;
 
     /// Answers an operator for the whole group.

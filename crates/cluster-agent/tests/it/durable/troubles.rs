@@ -8,6 +8,7 @@ use super::output::ODD_KEYS;
 use super::payouts::{BrokenProvider, declining, pay_rent};
 use super::wallets::Wallets;
 use super::{UNDECODABLE, deposit};
+use crate::admin::get;
 use crate::agent::{TIMEOUT, cluster_command, has, within};
 use crate::page::Browser;
 
@@ -77,6 +78,29 @@ async fn the_page_leads_from_a_failing_provider_to_its_payouts_and_can_change_no
     browser.until(".detail", "24 messages in all");
     assert_eq!(browser.read(&send), "403");
     assert!(!wallets.logs().contains("an operator"));
+}
+
+#[tokio::test]
+async fn an_operators_page_names_a_failing_key_only_with_the_flag_for_data() {
+    skip_without!(SQLITE);
+    let Some(mut wallets) = Wallets::on_sqlite() else { return };
+    wallets.start(&["a"]).await;
+    wallets.sqlite(&format!("INSERT INTO durable_states SELECT id, 'bob@x', x'{UNDECODABLE}' FROM durable_groups"));
+    wallets.try_balance("bob@x").unwrap_err();
+    for (name, flag) in [("plain", None), ("data", Some("--data"))] {
+        let mut command = cluster_command();
+        command.args(["page", "--at=127.0.0.1:0", "--admin", &wallets.admin("a")]).args(flag);
+        command.stdout(std::process::Stdio::piped());
+        wallets.processes.spawn(name, &mut command.into()).unwrap();
+        let line = wallets.processes.first_line(name).await.unwrap();
+        let url = line.split(' ').find_map(|word| word.strip_prefix("http://")).unwrap();
+        let (addr, secret) = url.split_once('/').unwrap();
+        for path in ["healthz", "layers/durable"] {
+            let (_, answer) = get(addr, &format!("/{secret}{path}"));
+            assert!(answer.contains("durable_key_fails"), "{answer}");
+            assert_eq!(answer.contains("bob@x"), flag.is_some(), "{answer}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -117,7 +117,6 @@ impl Activity {
         let totals = self.totals;
         let (began, before) = std::mem::replace(&mut self.window_began, (now, totals));
         let rate = |count: u64| count as f64 / (now - began).as_secs_f64().max(f64::EPSILON);
-        // Everyone who may read the status sees these keys, and must not be able to list those of a quiet service.
         let mut keys =
             Vec::from_iter(std::mem::take(&mut self.keys).into_iter().filter(|(_, count)| rate(*count) >= SHOWN_FROM));
         keys.sort_by_key(|(_, count)| Reverse(*count));

@@ -3,6 +3,8 @@
 //! No caller clears a problem: it expires unless it is reported again. Each kind keeps only its latest case, so a flood
 //! of reports costs no memory, and is logged at a limited rate. A new kind needs a name in `Problem::shown` and a
 //! counter in `Monitor::count_problem`. Users' alerts match the names, so released ones cannot change.
+//!
+//! A text may quote keys and handlers' errors. Only operators see it, unless `Problem::is_public` lists its kind.
 
 use std::collections::BTreeMap;
 use std::sync::MutexGuard;
@@ -60,6 +62,22 @@ pub(crate) enum Problem {
 }
 
 impl Problem {
+    /// Whether no text of this kind quotes users' data, so that every reader may see it.
+    const fn is_public(self) -> bool {
+        matches!(
+            self,
+            Self::StoreFails
+                | Self::StoreSlow
+                | Self::StoreStale
+                | Self::StoreHindered
+                | Self::StoreWentBack
+                | Self::ShardsYielded
+                | Self::GroupShared
+                | Self::GroupReplaced
+                | Self::Overloaded
+        )
+    }
+
     /// The problem's kind in health, and for how many seconds it stays there. That time is longer than a lasting
     /// problem takes to recur, so health does not flap.
     const fn shown(self) -> (&'static str, u64) {
@@ -200,7 +218,10 @@ impl Monitor {
         shown.until = shown.until.max(now + Duration::from_secs(seconds));
         shown.text = format!("in the group {:?}, {problem}", self.group);
         let severity = if which == Problem::GroupReplaced { Severity::Unready } else { Severity::Warning };
-        shown.slot.set(severity, &*shown.text);
+        match which.is_public() {
+            true => shown.slot.set(severity, &*shown.text),
+            false => shown.slot.set_private(severity, &*shown.text),
+        }
         if now >= shown.log_from {
             shown.log_from = now + LOG_INTERVAL;
             tracing::warn!(node = %self.node, group = self.group, kind, problem, "durable state has a problem");

@@ -1,7 +1,7 @@
 //! This node's figures of a group, which `cluster durable groups` and the page add up.
 //!
-//! Every reader may see them. The commands of 0.9.0 need each field with its type, so a figure that is not known
-//! stays a number, and a flag beside it says so.
+//! `Layer::status` says which of them only operators see. The commands of 0.9.0 need each field with its type, so a figure
+//! that is not known stays a number, and a flag beside it says so.
 //!
 //! A key counts among the busiest from two requests a second. A request counts as an error if its owner has failed or shed
 //! it. The page plots five minutes, and its times are those of the slowest server.
