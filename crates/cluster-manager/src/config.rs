@@ -168,6 +168,8 @@ pub struct ClusterConfig {
     /// Whether this voter ends a leader's lease as soon as a kernel reports that its process has ended, instead of after
     /// the failure timeout. A device that forges such reports can then cause two leaders. Default: no.
     pub trust_kernel: bool,
+    /// Whether the node starts [drained](crate::Cluster::set_drained), and so takes no shards. Default: no.
+    pub drained: bool,
     /// Settings of the membership core.
     pub swim: SwimConfig,
     /// Settings of the transport.
@@ -213,6 +215,7 @@ impl ClusterConfig {
             roster: None,
             votes_without_state: profile == Profile::Local,
             trust_kernel: false,
+            drained: false,
             swim: profile.swim(),
             quic: profile.quic(),
             // A member may talk to every other one; unused connections are closed anyway.

@@ -77,7 +77,10 @@ impl Cluster {
     }
 
     /// Drains this node, or takes it back. A drained node moves its shards to the other members, and stays a member, a
-    /// voter and a caller. It still serves a group that only drained members take. A restart ends the drain.
+    /// voter and a caller. It still serves a group that only drained members take. A restart ends the drain, unless
+    /// the node [starts drained](crate::ClusterConfig::drained).
+    ///
+    /// A node that is drained before it knows a group stands in only once it has seen another member take that group's shards.
     pub fn set_drained(&self, is_drained: bool) {
         crate::services::shards::set_drained(&self.0.leading, is_drained);
     }

@@ -69,6 +69,9 @@ pub struct ShardHost {
     group: String,
     key: String,
     fast_failover: AtomicBool,
+    /// Whether the node has been drained from the beginning, and has seen no member that takes shards. It cannot tell such a
+    /// member that it has not heard yet from none, and would draw shards to itself in the meantime.
+    awaits_others: AtomicBool,
     followed: OnceLock<Arc<Followed>>,
 }
 
@@ -103,6 +106,7 @@ impl AnnouncementWatch {
 impl ShardHost {
     pub(crate) fn new(leading: Arc<Leading>, group: &str) -> Self {
         Self {
+            awaits_others: AtomicBool::new(leading.servers.is_drained.is_set()),
             leading,
             group: group.to_owned(),
             key: format!("{PREFIX}{group}\0"),
@@ -228,18 +232,21 @@ impl ShardHost {
         self.leading.servers.is_drained.subscribe()
     }
 
-    /// Whether this node is drained, and a member that is not takes shards of the group as this one divides it.
+    /// Whether this node is drained, and a member that is not takes shards of the group as this one divides it, or may
+    /// yet be heard of.
     #[doc(hidden)]
     #[must_use]
     pub fn is_relieved(&self, own: &Announcement) -> bool {
         if !self.leading.servers.is_drained.is_set() {
+            self.awaits_others.store(false, Ordering::Relaxed);
             return false;
         }
         let drained = drained(&self.leading);
         let mut others =
             self.leading.directory.keys().scan(&self.key).into_iter().filter(|entry| !drained.contains(&entry.node));
         let takes_over = |said: Announcement| said.weight > 0 && (said.version, said.count) == (own.version, own.count);
-        others.any(|entry| Announcement::decode(&entry.value).is_some_and(takes_over))
+        let has_relief = others.any(|entry| Announcement::decode(&entry.value).is_some_and(takes_over));
+        self.awaits_others.fetch_and(!has_relief, Ordering::Relaxed) || has_relief
     }
 
     /// Whether some server of the group is drained, and could stand in.

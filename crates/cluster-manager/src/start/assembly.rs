@@ -33,6 +33,7 @@ use crate::planted::Bug;
 use crate::services::keys::{ANNOUNCEMENTS, KeyContext, KeySpace, Keys};
 use crate::services::leading::Leading;
 use crate::services::peers::{PeerContext, Peers};
+use crate::services::shards::set_drained;
 use crate::state::peer_cache::PeerCache;
 use crate::state::state_file::Remembered;
 
@@ -181,6 +182,9 @@ impl Assembly {
         let own = self.own.node.clone();
         let leading =
             Arc::new(Leading::new(own, self.clock.clone(), pause_budget, roster.clone(), may_vote, announcements));
+        if self.config.drained {
+            set_drained(&leading, true);
+        }
         let setup =
             LeaseSetup { saved, roster, trust_kernel, expect, needs_majority, cannot_vote: !may_vote, bug: None };
         engine.set_up_lease(self.clock.now(), setup);

@@ -115,10 +115,11 @@ fn group(name: String, all: &[(NodeId, Announcement)], drained: &[NodeId], has_v
         ))
     });
     let lack = if agreeing().all(|said| said.weight == 0) {
-        Some(
-            Kind::SHARDS_UNSERVED
-                .with(format!("no member takes shards of the group {name:?}: let one serve it with a weight above 0, or see the health of those that should")),
-        )
+        let advice = match all.iter().find(|(node, _)| drained.contains(node)) {
+            Some((node, _)) => format!("{node} is drained, so start another server, or run `cluster undrain` there"),
+            None => "let one serve it with a weight above 0, or see the health of those that should".to_owned(),
+        };
+        Some(Kind::SHARDS_UNSERVED.with(format!("no member takes shards of the group {name:?}: {advice}")))
     } else {
         // A member that knows the cause is quoted below.
         let is_explained = all.iter().any(|(_, said)| said.problem.is_some());
