@@ -64,6 +64,10 @@ pub struct AgentArgs {
     #[arg(long, env = "CLUSTER_TRUST_KERNEL", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     #[arg(value_parser = BoolishValueParser::new())]
     pub trust_kernel: Option<bool>,
+    /// Start drained, as during maintenance: take no shards until `cluster undrain` [default: false]
+    #[arg(long, env = "CLUSTER_DRAINED", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new())]
+    pub drained: Option<bool>,
     /// Answer admin commands and serve the status page here: on a loopback address, on a socket that only this user can
     /// open, or both [default with a token: the socket /tmp/cluster-UID/admin]
     #[arg(long, env = "CLUSTER_ADMIN", value_name = "IP:PORT|PATH")]

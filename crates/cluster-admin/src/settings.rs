@@ -6,7 +6,9 @@ mod file;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use cluster_manager::config::file::{LinkSettings, MembershipSettings, PeerSettings, PoolSettings, Tuning};
+use cluster_manager::config::file::{
+    LinkSettings, MembershipSettings, PeerSettings, PoolSettings, Tuning, settings_in_meta,
+};
 use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Readiness, Roster, address};
 use serde::Deserialize;
 
@@ -49,6 +51,8 @@ pub struct Settings {
     pub(crate) state: Option<PathBuf>,
     pub(crate) events: EventFormat,
     pub(crate) program: Program,
+    /// What the file may not mean as it is written.
+    pub(crate) warnings: Vec<String>,
 }
 
 /// The settings file as written. Every key is the name of a flag.
@@ -65,6 +69,7 @@ struct File {
     roster: Option<List<NodeId>>,
     #[serde(rename = "trust-kernel", alias = "trust_kernel")]
     trust_kernel: Option<bool>,
+    drained: Option<bool>,
     #[serde(default)]
     join: List<Seed>,
     #[serde(default)]
@@ -170,6 +175,7 @@ impl Settings {
         let places = places.map_err(|e| Failure::in_file("admin", &e))?;
         let operators: Result<Vec<NodeId>, _> = file.operator.0.iter().map(|name| name.parse()).collect();
         let operators = operators.map_err(|e| Failure::in_file("operator", &e))?;
+        let warnings = settings_in_meta(&file.meta);
         let has_filed_metadata = !file.meta.is_empty() || file.zone.is_some();
         let mut metadata: Vec<(String, String)> = file.meta.into_iter().collect();
         metadata.extend(args.meta.into_iter().flat_map(|pairs| pairs.0));
@@ -210,6 +216,7 @@ impl Settings {
         let roster = voters.map(|voters| Roster::new(voters.iter().map(NodeId::as_str)));
         config.roster = roster.transpose().map_err(|e| Failure::usage(format!("{}: {e}", origin("roster"))))?;
         config.trust_kernel = args.trust_kernel.or(file.trust_kernel).unwrap_or_default();
+        config.drained = args.drained.or(file.drained).unwrap_or_default();
         config.set_metadata(metadata).map_err(|e| invalid_metadata(&e, has_filed_metadata))?;
         let invalid = |e| Failure::usage(format!("{}: {e}", config_file()));
         tuning.apply(&mut config).map_err(invalid)?;
@@ -237,6 +244,7 @@ impl Settings {
                 Program::Application => EventFormat::None,
             }),
             program: args.program,
+            warnings,
         })
     }
 }
@@ -319,6 +327,51 @@ mod tests {
         ] {
             let config = merge(AgentArgs::default(), &format!("name = 'a'\npki = 'x'\n{lines}")).unwrap().config;
             assert_eq!((config.bind, config.advertise), (bind.parse().unwrap(), advertise.parse().ok()));
+        }
+    }
+
+    #[test]
+    fn the_library_reads_the_keys_of_a_node_as_the_agent_does() {
+        for lines in [
+            "bind = '0.0.0.0'\nadvertise = '10.0.0.1'\nadvertise-also = '[fd00::1]'",
+            "bind = '[::]:7000'\nadvertise = '10.0.0.1'\nadvertise_also = '[fd00::1]:9'",
+            "bind = '127.0.0.1'\nroster = 'a, b,c,'\ntrust-kernel = true\ndrained = true",
+            "bind = '127.0.0.1'\nroster = ['a', 'b']\ntrust_kernel = true\nexpect = 2\nreadiness = 'majority'",
+            "bind = '127.0.0.1'\nprofile = 'wan'\nzone = 'rack-1'\n[meta]\nzone = 'other'\nrole = 'db'\n[pool]\ndials_max = 3",
+        ] {
+            let of_agent = merge(AgentArgs::default(), &format!("name = 'a'\npki = 'x'\n{lines}")).unwrap().config;
+            for saved in [lines.to_owned(), format!("\u{feff}{}", lines.replace('\n', "\r"))] {
+                assert_eq!(format!("{:?}", ClusterConfig::from_toml(&saved).unwrap()), format!("{of_agent:?}"));
+            }
+        }
+    }
+
+    #[test]
+    fn each_key_of_the_agent_is_known_to_the_library_and_is_reported_as_metadata() {
+        let error = toml::from_str::<File>("unknown = 1").unwrap_err();
+        let keys = Vec::from_iter(error.message().split('`').skip(3).step_by(2));
+        assert!(keys.contains(&"name") && keys.contains(&"peers"), "{keys:?}");
+        for key in keys {
+            // No key takes such a value.
+            let error = ClusterConfig::from_toml(&format!("{key} = 0.5")).unwrap_err().to_string();
+            assert!(error.contains("at line 1") != error.contains("Node::from_env"), "{key}: {error}");
+            assert!(!error.contains("unknown field"), "{key}: {error}");
+            let file = format!("name = 'a'\npki = 'x'\nbind = '127.0.0.1'\n[meta]\nrole = 'db'\n{key} = 'x'");
+            let is_setting = !["zone", "meta", "membership", "links", "pool", "peers"].contains(&key);
+            assert_eq!(merge(AgentArgs::default(), &file).unwrap().warnings.len(), usize::from(is_setting), "{key}");
+        }
+    }
+
+    #[test]
+    fn a_node_starts_drained_if_its_file_says_so_unless_a_flag_overrides_that() {
+        for (flag, line, expected) in [
+            (None, "", false),
+            (None, "drained = true", true),
+            (Some(true), "", true),
+            (Some(false), "drained = true", false),
+        ] {
+            let args = AgentArgs { drained: flag, ..AgentArgs::default() };
+            assert_eq!(merge(args, &format!("{line}{COMPLETE}")).unwrap().config.drained, expected, "{flag:?} {line}");
         }
     }
 

@@ -14,12 +14,15 @@ use crate::events::{Ready, Writer};
 use crate::failure::Failure;
 use crate::interface::AdminBuilder;
 use crate::keys::{Keys, advice, other_name};
-use crate::origin::origin;
+use crate::origin::{config_file, origin};
 use crate::own_address;
 use crate::settings::Settings;
 
 /// Reads the keys, and waits for the network if the address is to be found.
 pub(crate) async fn prepare(settings: &Settings) -> Result<ClusterBuilder, Failure> {
+    for warning in &settings.warnings {
+        tracing::warn!("{}: {warning}", config_file());
+    }
     let source = settings.keys.source(settings.name.as_ref())?;
     let builder = Cluster::from_source(source, Profile::Lan).await.map_err(|e| advice(&e, settings.name.as_ref()))?;
     if let Some(name) =

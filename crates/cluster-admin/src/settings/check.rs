@@ -54,7 +54,20 @@ pub fn check(path: &Path) -> Result<String, Failure> {
     words.extend(authorities.iter().flat_map(|file| authority_warnings(file)));
     words.extend(reload::summary("revoked", &revoked.in_words()));
     words.extend(missing.into_iter().map(|missing| format!("{missing} in the file, so a flag must provide it")));
+    words.extend(stateless_voter(&settings, has_name));
+    words.extend(settings.warnings);
     Ok(words.join("; "))
+}
+
+/// It is no error, because a flag can give the state file, and without a name in the file the node may be no voter.
+fn stateless_voter(settings: &Settings, has_name: bool) -> Option<String> {
+    let roster = settings.config.roster.as_ref()?;
+    let who = match settings.name.as_ref().filter(|_| has_name) {
+        _ if settings.state.is_some() || settings.config.votes_without_state => return None,
+        Some(name) => roster.contains(name).then(|| format!("the voter {name}"))?,
+        None => "a voter".to_owned(),
+    };
+    Some(format!("no state in the file, so {who} does not start unless a flag provides it"))
 }
 
 /// A file that cannot be read has failed the check of the keys.
@@ -172,4 +185,38 @@ fn check_socket(key: &str, path: &Path) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn summary(lines: &str) -> String {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, lines).unwrap();
+        check(file.path()).unwrap()
+    }
+
+    #[test]
+    fn a_voter_without_a_state_file_is_reported() {
+        for (lines, who) in [
+            ("name = 'a'", Some("the voter a")),
+            ("", Some("a voter")),
+            ("name = 'a'\n[meta]\nstate = 'state.json'", Some("the voter a")),
+            ("name = 'a'\nstate = 'state.json'", None),
+            ("name = 'a'\nprofile = 'local'", None),
+            ("name = 'd'", None),
+        ] {
+            let summary = summary(&format!("roster = 'a,b,c'\n{lines}"));
+            let reported =
+                summary.split_once("no state in the file, so ").and_then(|(_, rest)| rest.split_once(" does not"));
+            assert_eq!(reported.map(|(who, _)| who), who, "{lines}: {summary}");
+        }
+    }
+
+    #[test]
+    fn a_setting_that_was_appended_below_meta_is_reported() {
+        assert!(summary("[meta]\nrole = 'db'\nstate = 'state.json'").contains("`state` is in `meta`"));
+        assert!(!summary("[meta]\nrole = 'db'\nzone = 'a'").contains("meta"));
+    }
 }

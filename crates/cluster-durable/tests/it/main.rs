@@ -10,6 +10,7 @@ mod changing_rights;
 mod costs;
 mod customised;
 mod determinism;
+mod drained;
 mod fleet;
 mod floors;
 mod groups;

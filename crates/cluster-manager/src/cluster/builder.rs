@@ -182,7 +182,7 @@ impl ClusterBuilder {
 
     /// Sets the keys that the text of a [settings file](ClusterConfig::from_toml) names, and keeps all other settings.
     ///
-    /// - `meta` adds to the metadata, and replaces the values of the keys that it names.
+    /// - `meta` adds to the metadata, and replaces the values of the keys that it names. `zone` is its key of that name.
     /// - `profile` sets `pause`, `period`, `wake`, `probe_timeout`, `death_grace` and `initial_rtt`, unless the file
     ///   names them too. It also decides whether a voter needs a state file.
     /// - `[peers.backoff]` and `[peers.breaker]` each count as one setting, with the default for a key that is left out.

@@ -1,8 +1,11 @@
 //! Settings in a TOML file: a profile, and the differences from it. Every key has the name of the field that it sets.
 //! Unknown keys and invalid values are errors.
 
+mod address;
+mod process_keys;
+mod text;
+
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_failure::lease::Roster;
@@ -10,43 +13,57 @@ use cluster_failure::{BackoffConfig, BreakerConfig, ConfigError, Jitter, PauseBu
 use cluster_pool::in_words;
 use cluster_pool::input::without_tokens;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 pub use super::choices::{CongestionSetting, OverTcpSetting, OverflowSetting};
 use super::readiness::Readiness;
 pub use super::units::{Size, Span};
 use super::{ClusterConfig, InvalidConfig, Profile};
+use crate::joining::join::Seed;
+#[doc(hidden)]
+pub use address::Address;
+#[doc(hidden)]
+pub use process_keys::settings_in_meta;
+#[doc(hidden)]
+pub use text::parse;
 
-/// What [`ClusterConfig::from_toml`] reads.
-#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-#[non_exhaustive]
-pub struct FileSettings {
-    /// `lan` (the default), `wan` or `local`.
-    pub profile: Option<Profile>,
-    /// See [`ClusterConfig::bind`].
-    pub bind: Option<SocketAddr>,
-    /// See [`ClusterConfig::advertise`].
-    pub advertise: Option<SocketAddr>,
-    /// See [`ClusterConfig::advertise_also`].
-    pub advertise_also: Option<SocketAddr>,
-    /// See [`ClusterConfig::expect`].
-    pub expect: Option<usize>,
-    /// See [`ClusterConfig::readiness`].
-    pub readiness: Option<Readiness>,
-    /// See [`ClusterConfig::roster`].
-    pub roster: Option<Vec<String>>,
-    /// See [`ClusterConfig::trust_kernel`].
-    pub trust_kernel: Option<bool>,
-    /// The node's metadata.
-    pub meta: BTreeMap<String, String>,
-    /// `[membership]`
-    pub membership: MembershipSettings,
-    /// `[links]`
-    pub links: LinkSettings,
-    /// `[pool]`
-    pub pool: PoolSettings,
-    /// `[peers]`
-    pub peers: PeerSettings,
+/// What [`ClusterConfig::from_toml`] reads. The agent reads each of these keys in the same way.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+struct FileSettings {
+    profile: Option<Profile>,
+    bind: Option<Address>,
+    advertise: Option<Address>,
+    #[serde(alias = "advertise_also")]
+    advertise_also: Option<Address>,
+    expect: Option<usize>,
+    readiness: Option<Readiness>,
+    roster: Option<Names>,
+    #[serde(alias = "trust_kernel")]
+    trust_kernel: Option<bool>,
+    drained: Option<bool>,
+    zone: Option<String>,
+    meta: BTreeMap<String, String>,
+    membership: MembershipSettings,
+    links: LinkSettings,
+    pool: PoolSettings,
+    peers: PeerSettings,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(untagged, expecting = "expected a text in quotes, or a list of them: [\"a\", \"b\"]")]
+enum Names {
+    List(Vec<String>),
+    WithCommas(String),
+}
+
+impl Names {
+    fn all(&self) -> Vec<&str> {
+        match self {
+            Self::List(names) => names.iter().map(String::as_str).collect(),
+            Self::WithCommas(text) => text.split([',', '\n']).map(str::trim).filter(|name| !name.is_empty()).collect(),
+        }
+    }
 }
 
 /// The settings with sections of their own, which most nodes leave as the profile has them.
@@ -331,9 +348,9 @@ impl ClusterConfig {
     /// Reads settings from the text of a TOML file: a profile, and the differences from it. The result has been
     /// checked. To keep what a builder has set already, use [`apply_toml`](crate::ClusterBuilder::apply_toml) instead.
     ///
-    /// Besides the sections of the agent's settings file, it takes the keys `profile`, `bind`, `advertise`,
-    /// `advertise_also`, `expect`, `readiness`, `roster`, `trust_kernel` and `meta`, spelt with underscores. Every
-    /// address must include a port, and `bind` defaults to a free port of 127.0.0.1.
+    /// It reads the sections and the keys `profile`, `bind`, `advertise`, `advertise-also`, `expect`, `readiness`, `roster`,
+    /// `trust-kernel`, `drained`, `zone` and `meta` as the agent does, except that `advertise` must be an address. For any other
+    /// key of the agent, the error says what to use instead. `bind` defaults to a free port of 127.0.0.1.
     ///
     /// ```
     /// let config = cluster_manager::ClusterConfig::from_toml(
@@ -364,21 +381,29 @@ impl ClusterConfig {
     pub(crate) fn apply_toml(&mut self, text: &str) -> Result<(), FileError> {
         // An error quotes its line, in which someone may have put the token.
         let syntax = |text: String| FileError::Syntax(without_tokens(text.trim_end()));
-        let file: FileSettings = toml::from_str(text).map_err(|e| syntax(e.to_string()))?;
+        let keys: BTreeMap<String, IgnoredAny> = parse(text.as_bytes()).map_err(syntax)?;
+        keys.keys().try_for_each(|key| process_keys::refuse(key)).map_err(syntax)?;
+        let file: FileSettings = parse(text.as_bytes()).map_err(syntax)?;
+        for warning in settings_in_meta(&file.meta) {
+            tracing::warn!("the settings file: {warning}");
+        }
+        self.drained = file.drained.unwrap_or(self.drained);
         self.trust_kernel = file.trust_kernel.unwrap_or(self.trust_kernel);
         if let Some(profile) = file.profile {
             profile.apply(self);
         }
-        self.bind = file.bind.unwrap_or(self.bind);
-        self.advertise = file.advertise.or(self.advertise);
-        self.advertise_also = file.advertise_also.or(self.advertise_also);
+        self.bind = file.bind.map_or(self.bind, |addr| addr.or_port(Seed::DEFAULT_PORT));
+        let port = self.bind.port();
+        self.advertise = file.advertise.map(|addr| addr.or_port(port)).or(self.advertise);
+        self.advertise_also = file.advertise_also.map(|addr| addr.or_port(port)).or(self.advertise_also);
         self.expect = file.expect.or(self.expect);
         self.readiness = file.readiness.unwrap_or(self.readiness);
         if let Some(voters) = file.roster {
-            let roster = Roster::new(voters).map_err(|e| syntax(format!("roster: {}", in_words(&e))))?;
+            let roster = Roster::new(voters.all()).map_err(|e| syntax(format!("roster: {}", in_words(&e))))?;
             self.roster = Some(roster);
         }
-        let changes = file.meta.into_iter().map(|(key, value)| (key, Some(value)));
+        let zone = file.zone.map(|zone| ("zone".to_owned(), zone));
+        let changes = file.meta.into_iter().chain(zone).map(|(key, value)| (key, Some(value)));
         self.metadata = self.metadata.with(changes).map_err(|e| syntax(format!("meta: {e}")))?;
         let FileSettings { membership, links, pool, peers, .. } = file;
         Ok(Tuning { membership, links, pool, peers }.apply(self)?)
