@@ -366,7 +366,7 @@ mod tests {
     fn a_node_starts_drained_if_its_file_says_so_unless_a_flag_overrides_that() {
         for (flag, line, expected) in [
             (None, "", false),
-            (None, "drained = true", true),
+            (None, include_str!("../../../dev/stored/0.10.0/agent-drained.toml"), true),
             (Some(true), "", true),
             (Some(false), "drained = true", false),
         ] {
