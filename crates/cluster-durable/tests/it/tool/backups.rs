@@ -100,10 +100,11 @@ async fn a_restore_deletes_no_group_that_its_backup_lacks() {
 async fn a_restore_replaces_nothing_if_its_file_is_cut_or_a_node_serves_meanwhile() {
     skip_without!(POSTGRES);
     let stores = Stores::new().await;
-    let whole = std::fs::read(&stores.backup).unwrap();
-    let replace = ["restore", "--replace", &stores.backup];
     for kind in KINDS {
         let url = stores.filled(kind).await;
+        let backup = stores.back_up(&url).await;
+        let whole = std::fs::read(&backup).unwrap();
+        let replace = ["restore", "--replace", &backup];
         let restore = Paused::after(1, &url, &replace).await.unwrap();
         let replica = Replica::start(&url, SHARDS).await.unwrap();
         replica.node.ask("k", &[append(" later")]).await;

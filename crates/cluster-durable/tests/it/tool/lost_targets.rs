@@ -57,7 +57,7 @@ async fn one_missing_group_is_enough_and_another_of_its_name_does_not_count() {
     let (source, target) = (stores.filled(Kind::Sqlite).await, stores.unused(Kind::Sqlite));
     succeed(&source, &["move", "--to", &target]).await;
     succeed(&target, &["move", "--shards=texts=2"]).await;
-    succeed(&target, &["restore", "--replace", &stores.backup]).await;
+    succeed(&target, &["restore", "--replace", &stores.back_up(&target).await]).await;
     check_refusals(&source, &target).await;
 }
 

@@ -106,6 +106,13 @@ impl Stores {
         }
     }
 
+    /// Returns the path of a new backup, which may replace the store's groups.
+    pub(super) async fn back_up(&self, url: &str) -> String {
+        let path = format!("{}{}", self.backup, self.made.replace(self.made.get() + 1));
+        succeed(url, &["backup", &path]).await;
+        path
+    }
+
     pub(super) async fn filled(&self, kind: Kind) -> String {
         let url = self.unused(kind);
         succeed(&url, &["restore", &self.backup]).await;

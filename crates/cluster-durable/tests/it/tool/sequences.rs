@@ -89,14 +89,16 @@ struct Operator<'a> {
 /// Fails with the broken promise, and the acts that have led there.
 async fn play(stores: &Stores, seed: u64, kinds: [Kind; 2], is_planted: bool) -> Result<(), String> {
     let first = Keys::from(["k".to_owned()]);
+    let url = stores.filled(kinds[0]).await;
+    let backup = stores.back_up(&url).await;
     let mut operator = Operator {
         stores,
         draws: Seed::new(seed).stream(),
         is_planted,
-        urls: [stores.filled(kinds[0]).await, stores.unused(kinds[1])],
+        urls: [url, stores.unused(kinds[1])],
         holdings: [Holdings { open: first.clone(), kept: Keys::new() }, Holdings::default()],
         source: 0,
-        backup: (stores.backup.clone(), first.clone()),
+        backup: (backup, first.clone()),
         acknowledged: first,
         restored: Keys::new(),
         paused: None,
