@@ -34,6 +34,7 @@ pub enum StoreReadiness {
     /// - It has not loaded its first shard of the group, and another member serves the group. So a node that has started
     ///   during an outage can be unready for a moment when the store returns.
     /// - It has opened the store at its start, and has not loaded its first shard yet.
+    /// - The store answers, but lacks the group and has not been prepared by `cluster-durable init`.
     /// - A later `Entity::VERSION` has written the group, or the group was restored or moved while the node ran.
     Any,
 }

@@ -167,13 +167,13 @@ pub async fn connect_with(url: &str, options: Options) -> Result<Arc<dyn Store>,
 }
 
 #[cfg_attr(not(any(feature = "postgres", feature = "sqlite")), expect(clippy::unused_async))]
-#[cfg_attr(not(feature = "postgres"), expect(unused_variables, reason = "a file needs no options"))]
+#[cfg_attr(not(any(feature = "postgres", feature = "sqlite")), expect(unused_variables))]
 async fn connect_sql(url: &str, options: Options) -> Result<Arc<dyn sql::Sql>, DurableError> {
     let url = unquoted(url);
     let invalid = |text: &str| Err(StoreErrorKind::Invalid.with(text));
     let connected = match url.strip_prefix("sqlite:") {
         #[cfg(feature = "sqlite")]
-        Some(path) => sqlite::connect(path.strip_prefix("//").unwrap_or(path)).await,
+        Some(path) => sqlite::connect(path.strip_prefix("//").unwrap_or(path), options.is_lazy).await,
         #[cfg(not(feature = "sqlite"))]
         Some(_) => invalid("build cluster-durable with its feature `sqlite`"),
         #[cfg(feature = "postgres")]
@@ -251,6 +251,13 @@ fn has_keywords(url: &str) -> bool {
 pub trait Store: Send + Sync + 'static {
     /// Creates a group, with the default [`Head`] for each shard, unless it exists. Returns it as it is stored.
     async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group>;
+
+    /// Whether the store has a group of this name, even a closed one, or awaits a new service after `cluster-durable init`.
+    /// A node in production asks this before it [opens](Self::open) its first group. That program works only on PostgreSQL
+    /// and SQLite, so a store of another kind returns `true`, or has a step of its own.
+    ///
+    /// Where the tables do not exist, it creates none, and fails with [`StoreErrorKind::Missing`].
+    async fn expects_group(&self, name: &str) -> io::Result<bool>;
 
     /// Raises a shard's token to at least `token`, and returns its head from just before.
     async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head>;

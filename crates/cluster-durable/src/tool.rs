@@ -1,4 +1,4 @@
-//! The program `cluster-durable`, which backs up, restores and moves stores, and exports, imports and removes groups.
+//! The program `cluster-durable`, which creates, backs up, restores and moves stores, and exports, imports and removes groups.
 //!
 //! This file has the command line, and `docs/operations/backups.md` has the runbooks. A command may be killed at any
 //! point, and no node then sees half a group. `roles.rs` says how a store records what is unfinished.
@@ -25,6 +25,7 @@ mod backup;
 mod change;
 mod file;
 mod group;
+mod init;
 mod listing;
 mod loader;
 mod moving;
@@ -50,7 +51,7 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use cluster_manager::pool::in_words;
 use cluster_manager::shards::SHARDS_MAX;
 
-/// Backs up, restores and moves a store of durable state
+/// Creates, backs up, restores and moves a store of durable state
 #[derive(Debug, Parser)]
 #[command(name = "cluster-durable", version, arg_required_else_help = true)]
 struct Cli {
@@ -74,6 +75,8 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum StoreCommand {
+    /// Let one new service create its groups here. Run it by hand, once for each service and database, and never from a manifest
+    Init,
     /// List the groups, count their rows, and show what is unfinished
     Groups,
     /// Write all groups, as they are at one moment, to a new file. The nodes may run
@@ -85,7 +88,7 @@ enum StoreCommand {
     Restore {
         /// With -, it comes from standard input
         file: PathBuf,
-        /// Delete the store's groups once the backup has been loaded. They must be stopped, and the backup must have each
+        /// Delete the store's groups once the backup has been loaded. They must be stopped, and the backup must be of this store and have each
         #[arg(long)]
         replace: bool,
     },
@@ -251,6 +254,7 @@ fn exit(code: u8, problem: &str) -> ExitCode {
 
 async fn run(url: &str, command: StoreCommand) -> io::Result<()> {
     match command {
+        StoreCommand::Init => init::run(url).await,
         StoreCommand::Groups => listing::groups(url).await,
         StoreCommand::Backup { file } => backup::backup(url, &file).await,
         StoreCommand::Restore { file, replace } => restore::restore(url, &file, replace).await,

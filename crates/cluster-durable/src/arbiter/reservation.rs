@@ -63,8 +63,8 @@ impl Reservation {
             socket: startup.socket(self.default.bind),
             ..Description::default()
         };
-        // A heartbeat would not create the tables of a new database.
-        bounded(self.store.find("")).await?;
+        // This fails where there is no store, which a heartbeat would create.
+        bounded(self.store.expects_group("")).await?;
         let body = Description { reserved_for: Some(Box::new(own.clone())), ..Description::default() }.encode();
         let create = Heartbeat { is_new: true, name: own.name.clone(), body: Some(body), ..Heartbeat::default() };
         let mut rivals = rivals_in(&self.send(create).await?, self.id, &own);

@@ -5,6 +5,10 @@
 //! trying in the background. Any other node returns an error after five seconds, and only warns of a later version.
 //! With `StoreReadiness::Any`, a store that is down or closed makes the node unready only while others serve the group.
 //!
+//! A *deployed* node has its credentials from its environment. It takes a store that lacks its group for a wrong URL,
+//! unless `cluster-durable init` has prepared that store, or the node serves another group from it. Either can still
+//! come about, so the node waits for it unready, whatever its settings are.
+//!
 //! The *arbiter* decides which node owns each shard, and is either the cluster's voters or the store. A *replica* is a
 //! node that `crate::start` has started. The groups of one store share the arbiter's context and a `Poller`, which
 //! finds due messages.
@@ -15,6 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
+use cluster_manager::layers::Layers;
 use cluster_manager::pool::in_words;
 use cluster_manager::shards::ArbiterHost;
 use cluster_manager::{Cluster, ProblemKind, ProblemSlot, Severity, WeakCluster};
@@ -70,7 +75,8 @@ impl Opening {
             self.settings.waits_for_store = true;
         }
         // Requests can come before the store has answered, and only the store tells which members share it.
-        let awaits_arbiter = self.settings.arbiter == Some(Arbiter::Store) && self.settings.waits_for_store;
+        let may_wait = self.settings.waits_for_store || Layers::of(cluster).is_deployed();
+        let awaits_arbiter = self.settings.arbiter == Some(Arbiter::Store) && may_wait;
         let hold = awaits_arbiter.then(|| self.address.shards.hold_requests());
         Box::pin(async move {
             self.open_and_start(cluster).await?;
@@ -87,9 +93,8 @@ impl Opening {
         let address = Arc::clone(&self.address);
         let mut health = HealthReport::new(cluster, &address.name);
         let may_wait = self.settings.waits_for_store;
-        let severity = self.settings.readiness.severity();
         loop {
-            match self.open(life).await.map(|opened| (opened, self.later_version(opened))) {
+            match self.open(life, self.may_create(cluster)).await.map(|opened| (opened, self.later_version(opened))) {
                 Ok((opened, None)) => return self.start(cluster, opened),
                 Ok((_, Some(later))) if may_wait => {
                     break health.show_outdated(Severity::Unready, later, address.entity.version);
@@ -99,7 +104,9 @@ impl Opening {
                     spawn_until_draining(cluster, &address, health.keep());
                     return self.start(cluster, opened);
                 }
-                Err(error) if may_wait && may_pass(&error) => break health.show(severity, &error),
+                Err(error) if is_missing(&error) || (may_wait && may_pass(&error)) => {
+                    break health.show(self.severity(&error), &error);
+                }
                 Err(error) if Instant::now() >= give_up => return Err(DurableError::Store(error)),
                 Err(_) => sleep(PAUSE_MIN).await,
             }
@@ -128,11 +135,12 @@ impl Opening {
         let opened = loop {
             pause = Doubling::new(PAUSE_MIN, PAUSE_MAX).after(pause);
             sleep(pause).await;
-            match self.open(life).await.map(|opened| (opened, self.later_version(opened))) {
+            let Some(may_create) = cluster.upgrade().map(|cluster| self.may_create(&cluster)) else { return };
+            match self.open(life, may_create).await.map(|opened| (opened, self.later_version(opened))) {
                 _ if cluster.upgrade().is_none() => return,
                 Ok((opened, None)) => break opened,
                 Ok((_, Some(later))) => health.show_outdated(Severity::Unready, later, self.address.entity.version),
-                Err(error) => health.show(self.settings.readiness.severity(), &error),
+                Err(error) => health.show(self.severity(&error), &error),
             }
         };
         let Some(Err(error)) = cluster.upgrade().map(|cluster| self.start(&cluster, opened)) else { return };
@@ -142,9 +150,25 @@ impl Opening {
         health.keep().await;
     }
 
+    /// A store that lacks the group is no outage, so a rollout must stall on it even if other stores work.
+    fn severity(&self, error: &io::Error) -> Severity {
+        if is_missing(error) { Severity::Unready } else { self.settings.readiness.severity() }
+    }
+
+    /// Whether the group may be created in a store that does not expect it.
+    ///
+    /// Only a group on the same handle vouches for the store. A second handle has a URL of its own, which may lead to the
+    /// first one's database by mistake.
+    fn may_create(&self, cluster: &Cluster) -> bool {
+        !Layers::of(cluster).is_deployed() || NodeState::of(cluster).pollers.has(&self.store)
+    }
+
     /// Creates the group unless it exists. A new group records `life`, the id of this run of the node, as its origin.
-    async fn open(&self, life: u64) -> io::Result<Opened> {
+    async fn open(&self, life: u64, may_create: bool) -> io::Result<Opened> {
         let Address { name, count, .. } = &*self.address;
+        if !may_create && !bounded(self.store.expects_group(name)).await? {
+            return Err(StoreError::missing("it has neither this group nor another that this node serves").into());
+        }
         let group = bounded(self.store.open(name, *count, life)).await?;
         if let Some(reason) = Closure::of(group) {
             return Err(StoreErrorKind::Unavailable
@@ -175,7 +199,7 @@ impl Opening {
             return Err(DurableError::Store(StoreErrorKind::Invalid.with(text).into()));
         }
         if opened.group.origin == cluster.life().get() {
-            // This is a warning because on an old cluster it means a wrong URL.
+            // This is a warning because in an old service it may mean a renamed group.
             tracing::warn!(node = %cluster.node(), group = &**name, shards = count, "created an empty group in the store");
         }
         let node = NodeState::of(cluster);
@@ -221,6 +245,10 @@ async fn show_while_others_serve(address: Arc<Address>, slot: ProblemSlot) {
         }
         sleep(OWNERS_INTERVAL).await;
     }
+}
+
+fn is_missing(error: &io::Error) -> bool {
+    StoreError::find(error).is_some_and(|cause| cause.kind() == StoreErrorKind::Missing)
 }
 
 /// An error without a `StoreError` says nothing of its cause, so waiting may help.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cluster_admin::{Error, Node, Replica};
+use cluster_manager::layers::Layers;
 use cluster_manager::pool::in_words;
 use cluster_manager::{ClusterBuilder, JoinSeed};
 
@@ -27,8 +28,11 @@ const LOCAL_URL: &str = "sqlite:durable.db";
 /// the database, which is also the [arbiter](store::Arbiter::Store) of the groups that they serve. The node waits unready while
 /// the database is down. All other variables work as for [`Node::from_env`].
 ///
+/// Before the service's first start, run `cluster-durable init` on that database. Until then the node is unready, as it is
+/// with the URL of an empty database or of another service's. [`Durable::serve`](crate::Durable::serve) has the rule.
+///
 /// With neither variable, it uses the file `durable.db`, and keeps a token beside it. It then listens only on loopback, and
-/// answers `cluster` commands at the default socket. The same goes for any SQLite URL without a token.
+/// answers `cluster` commands at the default socket. The same goes for any SQLite URL without a token. Neither needs `init`.
 ///
 /// If you give several processes of one machine their own `CLUSTER_BIND`, give each a `CLUSTER_NAME` too.
 ///
@@ -76,8 +80,9 @@ const LOCAL_URL: &str = "sqlite:durable.db";
 /// roster or a state file.
 ///
 /// The database settles the name. If it does not answer, the start is delayed by 5 s, or by 10 s if the default port is
-/// taken. Instances that start meanwhile all keep their host's name. When they meet, all but one exit with 1, and get a
-/// suffix at their next start. If every login to the database takes over 5 s, give each instance its own `CLUSTER_NAME`.
+/// taken. Instances that start meanwhile, or before `init`, all keep their host's name. When they meet, all but one exit
+/// with 1, and get a suffix at their next start. If every login to the database takes over 5 s, give each instance its own
+/// `CLUSTER_NAME`.
 ///
 /// # Copies of the database
 /// Give instances on a copy of the database another token. With the same token, such an instance joins the original
@@ -162,7 +167,8 @@ pub async fn start_with(
         let is_invalid = StoreError::find(&error).is_some_and(|cause| cause.kind() == StoreErrorKind::Invalid);
         if is_invalid { Replica::invalid(&in_words(&error)) } else { Replica::failed(&in_words(&error)) }
     })?;
-    let node = match (store::place_of(&url), replica.has_credentials()) {
+    let has_credentials = replica.has_credentials();
+    let node = match (store::place_of(&url), has_credentials) {
         (Place::File(path), false) => replica.start_locally(&PathBuf::from(path + ".token"), change).await?,
         (Place::File(_), true) => start_named(replica, &store, Vec::new(), change).await?,
         (Place::Server(_), false) => {
@@ -176,6 +182,9 @@ pub async fn start_with(
         }
     };
     NodeState::of(node.cluster()).is_replica.store(true, Ordering::Relaxed);
+    if has_credentials {
+        Layers::of(node.cluster()).set_deployed();
+    }
     Ok((node, store))
 }
 

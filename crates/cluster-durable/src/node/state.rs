@@ -70,6 +70,11 @@ impl<T> Default for PerStore<T> {
 }
 
 impl<T> PerStore<T> {
+    pub(super) fn has(&self, store: &Arc<dyn Store>) -> bool {
+        let store = Arc::downgrade(store);
+        self.0.lock().iter().any(|entry| entry.store.ptr_eq(&store) && entry.value.strong_count() > 0)
+    }
+
     /// `create` gets a number that none of the other values has.
     pub(super) fn get_or_create(&self, store: &Arc<dyn Store>, create: impl FnOnce(u32) -> Arc<T>) -> Arc<T> {
         let store = Arc::downgrade(store);

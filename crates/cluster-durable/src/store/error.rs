@@ -44,6 +44,8 @@ pub enum StoreErrorKind {
     Schema,
     /// Anything else.
     Other,
+    /// There is no store at the URL, or it lacks the group. The URL is wrong, or `cluster-durable init` has not been run.
+    Missing,
 }
 
 impl StoreErrorKind {
@@ -79,6 +81,13 @@ impl StoreError {
     #[must_use]
     pub fn code(&self) -> Option<&str> {
         self.code.as_deref()
+    }
+
+    /// Says what a store lacks, and gives the two ways on.
+    pub(crate) fn missing(what: &str) -> Self {
+        StoreErrorKind::Missing.with(format!(
+            "{what}: check the store's URL; only if the service is new to this database, run `cluster-durable init` once"
+        ))
     }
 
     /// Whether PostgreSQL misses a grant, which its owner can give while the node runs.

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 
 pub(super) type PasswordCallback = Arc<dyn Fn() -> BoxFuture<'static, io::Result<String>> + Send + Sync>;
 
-/// The options of [`connect_with`](super::connect_with). SQLite ignores them.
+/// The options of [`connect_with`](super::connect_with). SQLite ignores the password.
 ///
 /// ```no_run
 /// use cluster_durable::store::{self, Options};
@@ -27,7 +27,8 @@ pub struct Options {
 
 impl Options {
     /// Checks only the URL, and leaves connecting to the first use. With
-    /// [`Settings::waits_for_store`](crate::Settings::waits_for_store), a node can then start before its database.
+    /// [`Settings::waits_for_store`](crate::Settings::waits_for_store), a node can then start before its database. A
+    /// node that waits for `cluster-durable init` also creates no table and no file at a wrong URL.
     #[must_use]
     pub const fn lazy(mut self) -> Self {
         self.is_lazy = true;

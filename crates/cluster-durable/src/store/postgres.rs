@@ -90,7 +90,8 @@ struct Postgres {
     migrated: OnceCell<SearchPath>,
     /// Migrating takes many round trips, so the next call resumes it if its own is dropped.
     migrating: Mutex<Option<Migrating>>,
-    /// The checks of `open` that have passed, so that a retry on a slow connection gets further.
+    /// The checks before an `open` that have passed, so that a retry on a slow connection gets further.
+    has_tables: AtomicBool,
     has_rights: AtomicBool,
     accepts_commits: AtomicBool,
 }
@@ -123,6 +124,7 @@ pub(super) async fn connect(url: &str, options: Options) -> Result<Arc<dyn Sql>,
         warnings,
         migrated: OnceCell::new(),
         migrating: Mutex::default(),
+        has_tables: AtomicBool::new(false),
         has_rights: AtomicBool::new(false),
         accepts_commits: AtomicBool::new(false),
     };
@@ -162,7 +164,7 @@ impl Postgres {
             outcome
         };
         let migrated = self.pool.explaining(self.migrated.get_or_try_init(migrate)).await;
-        migrated.map_err(|error| self.warnings.iter().fold(error, |error, warning| error.advising(warning)))
+        migrated.map_err(|error| self.with_warnings(error))
     }
 
     fn begin_migrating(&self, in_use: InUse) -> Migrating {
@@ -181,11 +183,36 @@ impl Postgres {
         self.migrating.lock().insert(migrate.boxed().shared()).clone()
     }
 
-    async fn check_rights(&self, schema: &Schema) -> Result<(), StoreError> {
+    /// Fails if a migration would make a new store.
+    async fn check_tables(&self) -> Result<(), StoreError> {
+        if self.migrated.initialized() || self.has_tables.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let look = async {
+            let in_use = self.pool.acquire().await?.for_one_statement();
+            let outcome = schema::has_tables(in_use.client(), self.schema.as_ref()).await;
+            in_use.end(outcome)
+        };
+        let checked = match self.pool.explaining(look).await {
+            Ok(false) => Err(StoreError::missing("it has no tables of durable state").at(&self.name)),
+            looked => looked.map(|_| self.has_tables.store(true, Ordering::Relaxed)),
+        };
+        checked.map_err(|error| self.with_warnings(error))
+    }
+
+    fn with_warnings(&self, error: StoreError) -> StoreError {
+        self.warnings.iter().fold(error, |error, warning| error.advising(warning))
+    }
+
+    async fn check_rights(&self) -> Result<(), StoreError> {
+        let path = self.migrate().await?;
+        if self.has_rights.load(Ordering::Relaxed) {
+            return Ok(());
+        }
         let _admitted = self.bulkhead.admit_ordinary_call().await;
         let in_use = self.pool.acquire().await?.for_one_statement();
-        let outcome = rights::check(in_use.client(), schema).await;
-        in_use.end(outcome)
+        let outcome = rights::check(in_use.client(), &path.schema).await;
+        in_use.end(outcome).map(|()| self.has_rights.store(true, Ordering::Relaxed))
     }
 
     async fn call_read(
@@ -280,11 +307,7 @@ impl Sql for Postgres {
 #[async_trait]
 impl Store for Postgres {
     async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group> {
-        let path = self.migrate().await?;
-        if !self.has_rights.load(Ordering::Relaxed) {
-            self.check_rights(&path.schema).await?;
-            self.has_rights.store(true, Ordering::Relaxed);
-        }
+        self.check_rights().await?;
         // Even an empty commit for no group runs its inserts, and so finds tables that refuse them for another reason.
         if !self.accepts_commits.load(Ordering::Relaxed) {
             self.commit(Group { id: 0, shards, origin }, &[]).await?;
@@ -294,6 +317,13 @@ impl Store for Postgres {
             .call("durable_open", Arguments::default().with(name, Type::TEXT).int(shards).bigint(origin), 1)
             .await?;
         Ok(answers::group(&row)?)
+    }
+
+    async fn expects_group(&self, name: &str) -> io::Result<bool> {
+        self.check_tables().await?;
+        self.check_rights().await?;
+        // `find` fails if row security hides the groups, which must not be taken for their absence.
+        Ok(self.find(name).await?.is_some() || sql::expects_group(self, name).await?)
     }
 
     async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head> {

@@ -447,6 +447,10 @@ impl Store for SimStore<Tables> {
         Ok(read(self, find).await?.0)
     }
 
+    async fn expects_group(&self, _: &str) -> io::Result<bool> {
+        Ok(true)
+    }
+
     async fn has_withdrawn_group(&self, _: Group) -> io::Result<bool> {
         Ok(false)
     }

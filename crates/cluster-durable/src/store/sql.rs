@@ -8,6 +8,10 @@ use std::io;
 
 use super::{Bytes, Group, Message, Position, Selected, Selection, Store, async_trait};
 
+/// The name of the row that `cluster-durable init` adds to `durable_groups`. The store awaits a new service for as long as
+/// that row is the newest. So any group that arrives uses it up, whichever release creates it, and needs no right to delete.
+pub(crate) const INIT_MARK: &str = "\u{1}init";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
     Postgres,
@@ -137,6 +141,14 @@ impl Row {
     pub(crate) fn text(&self, column: usize) -> String {
         String::from_utf8_lossy(&self.blob(column)).into_owned()
     }
+}
+
+/// Implements [`Store::expects_group`]. It is one statement, because another node may create the group at any moment.
+pub(super) async fn expects_group(store: &impl Sql, name: &str) -> io::Result<bool> {
+    let text =
+        "SELECT id FROM durable_groups WHERE name = ? OR (name = ? AND id = (SELECT max(id) FROM durable_groups))";
+    let rows = store.transact(vec![Statement::new(text, [name.into(), INIT_MARK.into()])]).await?;
+    Ok(rows.iter().any(|rows| !rows.is_empty()))
 }
 
 /// Implements [`Store::has_withdrawn_group`].

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, Result, Row, TransactionBehavior};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell};
 use tokio::task::spawn_blocking;
 
 use super::closure::HEAD_IS_GONE;
@@ -54,6 +54,12 @@ static MIGRATIONS: [Migration; 6] = [
 ];
 
 struct Sqlite {
+    url: Url,
+    /// A lazy store leaves a missing file to its first use.
+    sessions: OnceCell<Sessions>,
+}
+
+struct Sessions {
     writer: Session,
     reader: Session,
     /// An operator's scan must not hold up the reads of requests.
@@ -68,13 +74,26 @@ struct Session {
     files: Arc<Files>,
 }
 
-pub(super) async fn connect(text: &str) -> Result<Arc<dyn Sql>, StoreError> {
-    let url = Url::parse(text)?;
-    let name = url.name();
-    let log = tracing::dispatcher::get_default(Clone::clone);
-    let opened = spawn_blocking(move || tracing::dispatcher::with_default(&log, || open(&url))).await;
-    let opened = opened.unwrap_or_else(|error| Err(StoreErrorKind::Other.with(error.to_string())));
-    Ok(Arc::new(opened.map_err(|error| error.at(&name))?))
+pub(super) async fn connect(text: &str, is_lazy: bool) -> Result<Arc<dyn Sql>, StoreError> {
+    let store = Sqlite { url: Url::parse(text)?, sessions: OnceCell::new() };
+    if !(is_lazy && store.url.is_new()) {
+        store.sessions().await?;
+    }
+    Ok(Arc::new(store))
+}
+
+impl Sqlite {
+    /// Only the first call that succeeds opens the file.
+    async fn sessions(&self) -> Result<&Sessions, StoreError> {
+        let connect = || async {
+            let url = self.url.clone();
+            let log = tracing::dispatcher::get_default(Clone::clone);
+            let opened = spawn_blocking(move || tracing::dispatcher::with_default(&log, || open(&url))).await;
+            let opened = opened.unwrap_or_else(|error| Err(StoreErrorKind::Other.with(error.to_string())));
+            opened.map_err(|error| error.at(&self.url.name()))
+        };
+        self.sessions.get_or_try_init(connect).await
+    }
 }
 
 #[cfg(any(feature = "node", feature = "tool"))]
@@ -83,7 +102,7 @@ pub(super) fn path_of(text: &str) -> &str {
     path.strip_prefix("file:").unwrap_or(path)
 }
 
-fn open(url: &Url) -> Result<Sqlite, StoreError> {
+fn open(url: &Url) -> Result<Sessions, StoreError> {
     // If this fails, so does SQLite, and its error is explained.
     let _ = url.create_private();
     let mut writer = open_file(url).map_err(|error| url.explain(describe(error)))?;
@@ -97,7 +116,7 @@ fn open(url: &Url) -> Result<Sqlite, StoreError> {
     };
     let reader = open_file(url).map_err(describe)?;
     tracing::info!(file = path, "the store is SQLite");
-    Ok(Sqlite {
+    Ok(Sessions {
         writer: session(writer, TransactionBehavior::Immediate),
         reader: session(reader, TransactionBehavior::Deferred),
         scanner: session(open_file(url).map_err(describe)?, TransactionBehavior::Deferred),
@@ -279,7 +298,11 @@ impl Sql for Sqlite {
     }
 
     async fn transact(&self, all: Vec<Statement>) -> io::Result<Vec<Vec<sql::Row>>> {
-        self.scanner.transact(move |db| all.iter().map(|statement| statements::run(db, statement)).collect()).await
+        self.sessions()
+            .await?
+            .scanner
+            .transact(move |db| all.iter().map(|statement| statements::run(db, statement)).collect())
+            .await
     }
 }
 
@@ -287,7 +310,14 @@ impl Sql for Sqlite {
 impl Store for Sqlite {
     async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group> {
         let name = name.to_owned();
-        self.writer.transact(move |db| open_group(db, &name, shards, origin)).await
+        self.sessions().await?.writer.transact(move |db| open_group(db, &name, shards, origin)).await
+    }
+
+    async fn expects_group(&self, name: &str) -> io::Result<bool> {
+        if !self.sessions.initialized() && self.url.is_new() {
+            return Err(StoreError::missing("the file does not exist").at(&self.url.name()).into());
+        }
+        sql::expects_group(self, name).await
     }
 
     async fn fence(&self, group: Group, shard: u32, token: u64) -> io::Result<Head> {
@@ -296,7 +326,7 @@ impl Store for Sqlite {
             set_head(db, group, shard, Head { token: before.token.max(token), ..before })?;
             Ok(before)
         };
-        self.writer.transact(fence).await
+        self.sessions().await?.writer.transact(fence).await
     }
 
     async fn read(
@@ -312,12 +342,16 @@ impl Store for Sqlite {
             let rows = lookups.iter().map(|lookup| read(db, group, lookup, len_max)).collect::<Result<_>>()?;
             Ok(Proven::new(rows, heads(db, group, shards.into_iter())?))
         };
-        self.reader.transact(find).await
+        self.sessions().await?.reader.transact(find).await
     }
 
     async fn commit(&self, group: Group, commits: &[Arc<Commit>]) -> io::Result<Vec<Head>> {
         let commits = commits.to_vec();
-        self.writer.transact(move |db| commits.iter().map(|commit| commits::apply(db, group, commit)).collect()).await
+        self.sessions()
+            .await?
+            .writer
+            .transact(move |db| commits.iter().map(|commit| commits::apply(db, group, commit)).collect())
+            .await
     }
 
     async fn due(&self, group: Group, scans: &Scans) -> io::Result<Proven<Page>> {
@@ -327,7 +361,7 @@ impl Store for Sqlite {
                 scans.scans.iter().map(|scan| messages::page(db, group, &scans, scan)).collect::<Result<_>>()?;
             Ok(Proven::new(pages, heads(db, group, scans.scans.iter().map(|scan| scan.after.shard))?))
         };
-        self.reader.transact(find).await
+        self.sessions().await?.reader.transact(find).await
     }
 
     async fn poll(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
@@ -336,23 +370,25 @@ impl Store for Sqlite {
             let first = after.iter().map(|(group, at)| messages::first(db, *group, at, now)).collect::<Result<_>>()?;
             Ok(Polled { first, clock: clock(), hindrance: None })
         };
-        self.reader.transact(find).await
+        self.sessions().await?.reader.transact(find).await
     }
 
     async fn expire(&self, group: Group, shards: &[u32], limit: u32) -> io::Result<u32> {
         let shards = shards.to_vec();
-        self.writer.transact(move |db| expire(db, group, &shards, limit)).await
+        self.sessions().await?.writer.transact(move |db| expire(db, group, &shards, limit)).await
     }
 
     async fn find(&self, name: &str) -> io::Result<Option<(Group, u32)>> {
         let name = name.to_owned();
-        let found = self.reader.transact(move |db| find_group(db, &name).optional()).await?;
+        let found = self.sessions().await?.reader.transact(move |db| find_group(db, &name).optional()).await?;
         Ok(found.filter(|(group, _)| group.shards > 0))
     }
 
     async fn list(&self, group: Group, shard: u32, from: &str, limit: u32) -> io::Result<Proven<String>> {
         let from = from.to_owned();
-        self.reader
+        self.sessions()
+            .await?
+            .reader
             .transact(move |db| Ok(Proven::new(list(db, group, &from, limit)?, vec![head(db, group, shard)?])))
             .await
     }
@@ -373,6 +409,10 @@ impl Store for Sqlite {
 
     async fn arbitrate(&self, heartbeat: &Heartbeat) -> io::Result<Ruling> {
         let heartbeat = heartbeat.clone();
-        self.writer.transact(move |db| arbiter::arbitrate(db, &heartbeat, clock().unwrap_or(0) * 1_000)).await
+        self.sessions()
+            .await?
+            .writer
+            .transact(move |db| arbiter::arbitrate(db, &heartbeat, clock().unwrap_or(0) * 1_000))
+            .await
     }
 }

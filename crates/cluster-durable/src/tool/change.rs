@@ -83,11 +83,22 @@ impl<'a> Change<'a> {
         match self.groups().await?.visible(name) {
             None => Ok(()),
             Some(GroupRow { role: Role::Open, .. }) => Err(taken(name)),
-            Some(GroupRow { id, .. }) => {
-                self.delete_shards(*id).await?;
-                self.session.execute(&format!("DELETE FROM durable_groups WHERE id = {id}")).await
-            }
+            Some(GroupRow { id, .. }) => self.delete(*id).await,
         }
+    }
+
+    /// Deletes a row that has never had data.
+    async fn delete(&self, id: u32) -> io::Result<()> {
+        self.delete_shards(id).await?;
+        self.session.execute(&format!("DELETE FROM durable_groups WHERE id = {id}")).await
+    }
+
+    /// Makes the mark of `init` the newest row.
+    pub(super) async fn await_service(&self) -> io::Result<()> {
+        for mark in self.groups().await?.with(Role::Init) {
+            self.delete(mark.id).await?;
+        }
+        self.insert("", Role::Init, 0).await.map(drop)
     }
 
     /// Leaves a group to the sweep. From then on no node can commit to it, or send to it.

@@ -8,12 +8,16 @@ use super::file::{Contents, Reader};
 use super::group::Header;
 use super::roles::{GroupRow, Role, SourcePhase};
 use super::snapshot::Snapshot;
-use super::{at, say, streams};
+use super::{at, init, say, streams};
 
 pub(super) async fn groups(url: &str) -> io::Result<()> {
-    let lines = Archive::open("store", url, Purpose::Read).await?.read(describe).await?;
+    let archive = Archive::open("store", url, Purpose::Read).await?;
+    let lines = archive.read(describe).await?;
     if lines.is_empty() {
         say("the store has no group");
+    }
+    if archive.groups().await?.awaits_service() {
+        say(init::AWAITS_SERVICE);
     }
     print(&lines)
 }
@@ -31,7 +35,7 @@ async fn describe(snapshot: &Snapshot<'_>) -> io::Result<Vec<String>> {
                 lines.push(format!("{name}: closed, because {reason}"));
                 continue;
             }
-            Role::Removed | Role::Target(..) | Role::Unknown => continue,
+            Role::Removed | Role::Target(..) | Role::Init | Role::Unknown => continue,
         };
         lines.push(format!("{name}: {what}, {}", snapshot.count(id).await?));
     }

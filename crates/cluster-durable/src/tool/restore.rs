@@ -6,6 +6,11 @@
 //! A restore deletes the old groups in the transaction that publishes the new ones. The old groups stay open during the
 //! load, so a node that starts then serves them, and the restore fails. A node that was only paused can commit nothing
 //! afterwards, and is unready with `durable_group_replaced` until it is restarted.
+//!
+//! It replaces only groups of which the backup was taken in this very store. A group's origin shows that: each creation
+//! and each copy by this program draws a new one, and the store keeps those of its former groups. Nothing records where a
+//! copy came from, so a backup of the store from which this one was restored or moved is refused too. A copy by other
+//! means, such as `pg_dump`, keeps the origins, and passes for its original.
 
 use std::io;
 use std::path::Path;
@@ -37,13 +42,23 @@ pub(super) async fn restore(url: &str, path: &Path, may_replace: bool) -> io::Re
     };
     say(&manifest.to_string());
     let archive = Archive::open("store", url, Purpose::Create).await?;
-    let present = archive.groups().await?.with(Role::Open);
+    let groups = archive.groups().await?;
+    let present = groups.with(Role::Open);
     let is_missing = |name: &&String| manifest.groups.iter().all(|header| header.name != **name);
     let missing = Vec::from_iter(present.iter().map(|group| &group.name).filter(is_missing));
     if !missing.is_empty() {
         return Err(failed(format!(
             "the store has the groups {missing:?}, which the backup lacks, so it may be another store's: check the file and \
              the URL, or `remove` those groups first"
+        )));
+    }
+    let is_foreign =
+        |header: &&Header| groups.has(&header.name, Role::Open) && !groups.has_had(&header.name, header.origin);
+    let foreign = Vec::from_iter(manifest.groups.iter().filter(is_foreign).map(|header| &header.name));
+    if !foreign.is_empty() {
+        return Err(failed(format!(
+            "the backup has the groups {foreign:?} from another store, so this one may hold the only copy of its own: check \
+             the file and the URL; if you mean it, as after a move, back this store up and `remove` those groups first"
         )));
     }
     if !present.is_empty() && !may_replace {

@@ -8,6 +8,7 @@ use std::io;
 use super::{failed, passwords};
 use crate::store::Group;
 use crate::store::closure::Closure;
+use crate::store::sql::INIT_MARK;
 
 /// The first character of a hidden row's name.
 const HIDDEN: char = '\u{1}';
@@ -27,6 +28,8 @@ pub(super) enum Role {
     /// It has no data, and records that this store is a move's target. Once that is published, its origin is the id of
     /// the new group, or of the one that a later change of shards has made of it.
     Target(MoveId, TargetPhase),
+    /// It has no data, and is the [mark](INIT_MARK) of `init`.
+    Init,
     /// A later release has hidden it.
     Unknown,
 }
@@ -58,6 +61,7 @@ impl Role {
     pub(super) fn label(self, name: &str) -> String {
         let (MoveId(id), phase) = match self {
             Self::Open | Self::Closed(_) | Self::Unknown => return name.to_owned(),
+            Self::Init => return INIT_MARK.to_owned(),
             Self::Staged => return format!("{HIDDEN}importing {name}"),
             Self::Removed => return format!("{HIDDEN}removed {name}"),
             Self::Source(id, SourcePhase::Fenced) => (id, "fenced"),
@@ -74,6 +78,7 @@ impl Role {
     /// Takes a [label](Self::label) apart into the role and the group's name.
     pub(super) fn parse(label: &str, group: Group) -> (Self, &str) {
         match label.strip_prefix(HIDDEN) {
+            Some(_) if label == INIT_MARK => (Self::Init, label),
             Some(hidden) => Self::parse_hidden(hidden).unwrap_or((Self::Unknown, label)),
             None => (Closure::of(group).map_or(Self::Open, Self::Closed), label),
         }
@@ -127,6 +132,18 @@ impl Groups {
 
     pub(super) fn has(&self, name: &str, role: Role) -> bool {
         self.named(name).any(|group| group.role == role)
+    }
+
+    pub(super) fn awaits_service(&self) -> bool {
+        self.0.iter().max_by_key(|group| group.id).is_some_and(|newest| newest.role == Role::Init)
+    }
+
+    /// Whether this store has or once had the group with this name and origin. A removed row has lost only its name.
+    pub(super) fn has_had(&self, name: &str, origin: u64) -> bool {
+        self.0.iter().filter(|group| group.origin == origin).any(|group| match group.role {
+            Role::Open | Role::Source(..) => group.name == name,
+            role => role == Role::Removed,
+        })
     }
 
     pub(super) fn is_staged(&self, id: u32) -> bool {

@@ -4,6 +4,7 @@ mod backups;
 mod conventions;
 mod full_disks;
 mod idle_sessions;
+mod init;
 mod lost_targets;
 mod moves;
 mod outputs;

@@ -95,6 +95,10 @@ impl<I: Intercept> Store for Wrapper<I> {
         self.0.messages(group, selection).await
     }
 
+    async fn expects_group(&self, name: &str) -> io::Result<bool> {
+        self.0.inner().expects_group(name).await
+    }
+
     async fn has_withdrawn_group(&self, group: Group) -> io::Result<bool> {
         self.0.inner().has_withdrawn_group(group).await
     }

@@ -3,6 +3,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
@@ -70,9 +71,21 @@ pub struct Layers {
     groups: Mutex<Vec<Weak<dyn Layer>>>,
     /// At most one value of each type.
     states: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
+    is_deployed: AtomicBool,
 }
 
 impl Layers {
+    /// Records that the node has its credentials from its environment, as one in production has.
+    pub fn set_deployed(&self) {
+        self.is_deployed.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether an operator has configured the node. A layer then creates no store of its own accord.
+    #[must_use]
+    pub fn is_deployed(&self) -> bool {
+        self.is_deployed.load(Ordering::Relaxed)
+    }
+
     /// The node's one value of this type, in which a layer keeps what its groups share. The node owns it, so it must
     /// not hold a [`Cluster`](crate::Cluster).
     #[must_use]

@@ -69,6 +69,7 @@ async fn versions(case: &Case<'_>) -> io::Result<()> {
     }
     let find = || case.store.find("conformance: versions");
     assert_eq!(find().await?, Some((case.group, 1)), "a new group has version 1");
+    assert!(case.store.expects_group("conformance: versions").await?, "a group that is found is expected");
     assert!(!case.store.has_withdrawn_group(case.group).await?, "a group that is found is not withdrawn");
     for (shard, expected, version) in [(0, 0, 3), (1, 0, 2), (2, 7, 4)] {
         case.commit(&[&Commit { version, ..commit(shard, expected) }]).await?;

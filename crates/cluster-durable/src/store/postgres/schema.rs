@@ -103,6 +103,21 @@ pub(super) async fn texts(client: &Client, path: Option<&Schema>, query: &str) -
     Ok(messages.iter().filter_map(text).collect())
 }
 
+/// Whether the `chosen` schema, or else the user's path, has any of the first tables. It takes one round trip, and leaves
+/// the rest to [`migrate`]. So it counts a schema that is closed to the user, for which that names the grant.
+pub(super) async fn has_tables(client: &Client, chosen: Option<&Schema>) -> Result<bool, StoreError> {
+    let is_meant = match chosen {
+        Some(Schema(name)) => format!("nspname = E'{}'", name.replace('\\', "\\\\").replace('\'', "''")),
+        None => "nspname = ANY (current_schemas(false)) OR NOT has_schema_privilege(n.oid, 'USAGE')".to_owned(),
+    };
+    let tables = Vec::from_iter(MIGRATIONS[0].objects()).join(",");
+    let query = format!(
+        "{RESET_EMPTY_PATH} SELECT relname FROM pg_class, pg_namespace n
+         WHERE relnamespace = n.oid AND relname = ANY ('{{{tables}}}') AND ({is_meant}) LIMIT 1"
+    );
+    Ok(!texts(client, None, &query).await?.is_empty())
+}
+
 pub(super) async fn catalog(client: &Client, schema: &Schema) -> Result<Catalog, StoreError> {
     let path = Some(schema);
     let mut catalog = Catalog(texts(client, path, OBJECTS).await?.into_iter().collect());

@@ -13,6 +13,7 @@ use crate::store::{StoreError, StoreErrorKind, leftovers};
 /// Linux's limit. A longer text is no path, and is not repeated in an error.
 const PATH_LEN_MAX: usize = 4_096;
 
+#[derive(Clone)]
 pub(super) struct Url {
     pub(super) path: String,
     pub(super) may_create: bool,
@@ -51,15 +52,25 @@ impl Url {
         Self { path, may_create: false, leftover: None }
     }
 
+    /// The file that opening would create.
+    fn new_file(&self) -> io::Result<Option<String>> {
+        let path = self.path.strip_prefix("file:").map_or_else(|| self.path.clone(), path_in_uri);
+        let is_new = self.may_create && !matches!(&*path, "" | ":memory:") && !std::fs::exists(&path)?;
+        Ok(is_new.then_some(path))
+    }
+
+    /// Whether opening would create the file, in a directory that exists.
+    pub(super) fn is_new(&self) -> bool {
+        let path = self.new_file().ok().flatten().and_then(|path| std::path::absolute(path).ok());
+        path.is_some_and(|path| path.parent().is_some_and(Path::is_dir))
+    }
+
     /// Creates a missing file so that only its owner can read it. SQLite gives its log the same mode.
     pub(super) fn create_private(&self) -> io::Result<()> {
         // Closing a file drops all locks that this process has on it, so no other thread may open it before that.
         static CREATING: Mutex<()> = Mutex::new(());
         let _creating = CREATING.lock();
-        let path = self.path.strip_prefix("file:").map_or_else(|| self.path.clone(), path_in_uri);
-        if !self.may_create || matches!(&*path, "" | ":memory:") || std::fs::exists(&path)? {
-            return Ok(());
-        }
+        let Some(path) = self.new_file()? else { return Ok(()) };
         let mut options = File::options();
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);

@@ -96,6 +96,41 @@ async fn a_restore_deletes_no_group_that_its_backup_lacks() {
 }
 
 #[tokio::test]
+async fn a_restore_replaces_only_the_groups_of_the_store_that_its_backup_was_taken_from() {
+    let dir = tempfile::tempdir().unwrap();
+    let [own, other, copy] = ["own", "other", "copy"].map(|file| sqlite(&dir, file));
+    let backup_of = async |url: &str| run(url, &["backup", "-"], &[]).await.unwrap();
+    let origin_of =
+        async |url: &str| store::connect(url).await.unwrap().find("accounts").await.unwrap().unwrap().0.origin;
+    let replace = async |url: &str, backup: &[u8]| run(url, &["restore", "-", "--replace"], backup).await;
+    // Origins that are this close could also be those of a group and its copy.
+    for (url, origin) in [(&own, 1 << 60), (&other, (1 << 60) + 1)] {
+        store::connect(url).await.unwrap().open("accounts", 1, origin).await.unwrap();
+    }
+    let first = backup_of(&own).await;
+    replace(&copy, &first).await.unwrap();
+    for (url, backup) in [(&own, backup_of(&other).await), (&own, backup_of(&copy).await), (&copy, first.clone())] {
+        let before = origin_of(url).await;
+        let said = replace(url, &backup).await.unwrap_err();
+        assert!(said.contains(r#"the groups ["accounts"] from another store"#), "{said}");
+        assert_eq!(origin_of(url).await, before);
+    }
+
+    // Each of these gives the group a new origin.
+    replace(&own, &first).await.unwrap();
+    let second = backup_of(&own).await;
+    succeed(&own, &["move", "--shards=accounts=2"]).await;
+    replace(&own, &second).await.unwrap();
+    succeed(&own, &["prune", "--yes"]).await;
+    for backup in [&second, &first] {
+        replace(&own, backup).await.unwrap();
+    }
+
+    succeed(&copy, &["remove", "accounts", "--yes"]).await;
+    replace(&copy, &first).await.unwrap();
+}
+
+#[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_restore_replaces_nothing_if_its_file_is_cut_or_a_node_serves_meanwhile() {
     skip_without!(POSTGRES);

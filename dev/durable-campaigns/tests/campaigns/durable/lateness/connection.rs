@@ -168,6 +168,10 @@ impl Store for Connection {
         self.pass(self.store.messages(group, selection)).await
     }
 
+    async fn expects_group(&self, name: &str) -> io::Result<bool> {
+        self.pass(self.store.expects_group(name)).await
+    }
+
     async fn has_withdrawn_group(&self, group: Group) -> io::Result<bool> {
         self.pass(self.store.has_withdrawn_group(group)).await
     }

@@ -1,0 +1,55 @@
+//! The command `init`, which creates the tables, and lets one new service create its groups.
+//!
+//! It names no group, because only the service knows its groups and their shards. It leaves a mark instead, which the
+//! next group that arrives uses up. So the store of one service never looks new to another.
+
+use std::io;
+use std::time::Duration;
+
+use cluster_manager::pool::in_words;
+use tokio::time::{Instant, sleep};
+
+use super::archive::{Archive, Purpose};
+use super::roles::Role;
+use super::{passwords, say};
+use crate::store::{StoreError, StoreErrorKind};
+
+/// A first deployment often starts its database in the same moment.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(super) const AWAITS_SERVICE: &str =
+    "the store awaits a new service: the next one that starts creates its groups here";
+
+pub(super) async fn run(url: &str) -> io::Result<()> {
+    let archive = open_once_started(url).await?;
+    archive.change(async |change| change.await_service().await).await?;
+    let names = Vec::from_iter(archive.groups().await?.with(Role::Open).into_iter().map(|group| group.name));
+    if !names.is_empty() {
+        say(&format!("the groups {names:?} stay as they are, and their services need no `init`"));
+    }
+    say(AWAITS_SERVICE);
+    Ok(())
+}
+
+async fn open_once_started(url: &str) -> io::Result<Archive> {
+    let give_up = Instant::now() + START_TIMEOUT;
+    let mut has_said = false;
+    loop {
+        match Archive::open("store", url, Purpose::Create).await {
+            Err(error) if may_be_starting(&error) && Instant::now() < give_up => {
+                if !std::mem::replace(&mut has_said, true) {
+                    let problem = passwords::hidden(&in_words(&error));
+                    say(&format!("waiting for up to {START_TIMEOUT:?} for the database: {problem}"));
+                }
+                sleep(ATTEMPT_INTERVAL).await;
+            }
+            opened => return opened,
+        }
+    }
+}
+
+fn may_be_starting(error: &io::Error) -> bool {
+    let kind = StoreError::find(error).map(StoreError::kind);
+    matches!(kind, Some(StoreErrorKind::Unreachable | StoreErrorKind::Unavailable))
+}
