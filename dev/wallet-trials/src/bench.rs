@@ -162,7 +162,7 @@ async fn start() -> Result<(), Failure> {
     for (arbiter, voters) in [("the store", &[][..]), ("its own voter", &["a"])] {
         let database = Rig::database().await?;
         let mut fleet = Fleet::new(Some(database.url()), voters).await?;
-        for when in ["in an empty database", "after a stop"] {
+        for when in ["in a new store", "after a stop"] {
             let began = Instant::now();
             let url = fleet.launch("a", &[]).await?;
             Http::new().post(&format!("{url}/accounts/first"), when, &DEPOSIT).await?;

@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_secs(8);
 
 pub(crate) async fn run(store: Option<String>, arguments: &[&str]) -> Result<(), Failure> {
     if let Some(url) = &store {
-        // The nodes would wait for it.
+        // The fleet would wait for it.
         cluster_durable::store::connect(url).await?;
     }
     println!("Starting three nodes with a token and a database. The demo takes about half a minute.");

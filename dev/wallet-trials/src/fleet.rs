@@ -7,12 +7,13 @@ use std::process::Stdio;
 use std::rc::Rc;
 use std::time::Duration;
 
+use cluster_durable::store;
 use cluster_manager::pool::Role;
 use cluster_manager::types::Seed;
 use cluster_manager::{Cluster, NodeId, Profile, Roster, Token, TokenSource};
 use outside_tools::processes::{Processes, Signal};
 use tokio::time::sleep;
-use wallet::SHARDS;
+use wallet::{GROUP, SHARDS};
 
 use crate::http::Http;
 use crate::{Failure, until};
@@ -52,7 +53,18 @@ pub(crate) struct Fleet {
 
 impl Fleet {
     /// Without a `store`, it makes a SQLite file. Without `voters`, the processes get only the token and the store's URL.
+    ///
+    /// It creates the accounts' group in place of `cluster-durable init`, so that a trial needs no second program.
     pub(crate) async fn new(store: Option<String>, voters: &'static [&'static str]) -> Result<Self, Failure> {
+        let fleet = Self::without_group(store, voters).await?;
+        let origin = fleet.cluster.life().get();
+        // A pooler may still be starting.
+        until(async || Ok(store::connect(&fleet.store).await?.open(GROUP, SHARDS, origin).await?)).await?;
+        Ok(fleet)
+    }
+
+    /// Leaves the database as it is, for a release that needs no `init` and is to create its own tables.
+    pub(crate) async fn without_group(store: Option<String>, voters: &'static [&'static str]) -> Result<Self, Failure> {
         let processes = Processes::new()?;
         let token = Token::generate()?;
         let revealed = token.reveal();

@@ -168,8 +168,8 @@ async fn losses(database: &Postgres) -> Result<(), Failure> {
 }
 
 async fn outage(database: &mut Postgres, span: Duration) -> Result<(), Failure> {
-    database.crash();
     let mut fleet = Fleet::new(Some(database.url()), &[]).await?;
+    database.crash();
     for _ in 0..3 {
         let name = fleet.new_name();
         fleet.start(&name).await?;

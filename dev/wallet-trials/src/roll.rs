@@ -11,7 +11,7 @@ use crate::fleet::{Fleet, SMALL_CACHE, VOTERS};
 const NODES: [&str; 4] = ["a", "b", "c", "d"];
 
 pub(crate) async fn run(other: &Path, store: Option<String>, are_replicas: bool) -> Result<(), Failure> {
-    let mut fleet = Fleet::new(store, if are_replicas { &[] } else { &VOTERS }).await?;
+    let mut fleet = Fleet::without_group(store, if are_replicas { &[] } else { &VOTERS }).await?;
     // Each build must read what the other has written.
     fleet.arguments.push(SMALL_CACHE.into());
     let own = std::mem::replace(&mut fleet.program, other.to_owned());

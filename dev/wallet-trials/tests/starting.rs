@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use axum::Json;
 use axum::http::StatusCode;
+use cluster_durable::store;
 use cluster_manager::Token;
 use outside_tools::postgres::Postgres;
 use outside_tools::processes::{Processes, Signal};
@@ -20,6 +21,15 @@ fn wallet(processes: &Processes, variables: &[(&str, &str)]) -> Command {
     command.args(["serve", "--http=127.0.0.1:0"]).current_dir(processes.dir()).stdout(Stdio::piped());
     command.env_clear().env("CLUSTER_RUNTIME_DIR", processes.dir()).envs(variables.iter().copied());
     command
+}
+
+/// Makes the store of a service that has run before, and so needs no `init`.
+async fn create_group(url: &str, name: &str) {
+    store::connect(url).await.unwrap().open(name, wallet::SHARDS, 1).await.unwrap();
+}
+
+fn url_of(processes: &Processes, file: &str) -> String {
+    format!("sqlite:{}", processes.dir().join(file).display())
 }
 
 async fn deposit(url: &str) -> String {
@@ -68,6 +78,7 @@ async fn replicas_that_start_together_with_one_host_name_form_a_cluster_and_one_
     skip_without!(POSTGRES);
     let server = Postgres::new().await.unwrap();
     let (token, url) = (Token::generate().unwrap().reveal(), server.url());
+    create_group(&url, wallet::GROUP).await;
     let variables = [("CLUSTER_TOKEN", token.as_str()), ("DATABASE_URL", &url), ("CLUSTER_BIND", "127.0.0.1:0")];
     let mut processes = Processes::new().unwrap();
     for name in ["a", "b", "c"] {
@@ -94,6 +105,28 @@ async fn replicas_that_start_together_with_one_host_name_form_a_cluster_and_one_
     server.until(&format!("SELECT count(*) FROM durable_nodes WHERE name = '{host}'"), "2").await.unwrap();
     assert_eq!(server.sql(&suffixed).await.unwrap(), "2");
     processes.check_alive().unwrap();
+}
+
+#[tokio::test]
+async fn a_node_with_a_token_stays_unready_on_a_wrong_path_and_in_the_store_of_another_group() {
+    let token = Token::generate().unwrap().reveal();
+    let voters = [("WALLET_ARBITER", "voters"), ("CLUSTER_ROSTER", "a"), ("CLUSTER_STATE", "a.json")];
+    for variables in [&[][..], &voters] {
+        for (file, reason) in [("typo.db", "the file does not exist"), ("orders.db", "it has neither this group")] {
+            let mut processes = Processes::new().unwrap();
+            create_group(&url_of(&processes, "orders.db"), "orders").await;
+            let mut command = wallet(&processes, variables);
+            command.envs([("CLUSTER_TOKEN", token.as_str()), ("CLUSTER_NAME", "a"), ("CLUSTER_BIND", "127.0.0.1:0")]);
+            processes.spawn("a", command.env("DATABASE_URL", format!("sqlite:{file}"))).unwrap();
+            let answer = call(&processes.first_line("a").await.unwrap(), "GET /readyz", "").await;
+            let log = processes.log("a").unwrap();
+            assert!(log.contains(reason) && log.contains("`cluster-durable init`"), "{log}");
+            assert!(answer.starts_with("HTTP/1.0 503"), "{answer}");
+            assert!(!processes.dir().join("typo.db").exists());
+            let orders = store::connect(&url_of(&processes, "orders.db")).await.unwrap();
+            assert_eq!(orders.find(wallet::GROUP).await.unwrap(), None);
+        }
+    }
 }
 
 #[tokio::test]
@@ -203,8 +236,9 @@ async fn a_settings_file_creates_no_file_beside_a_url() {
         (OWN_VOTER, &[url, ("WALLET_ARBITER", "voters")]),
     ] {
         let mut processes = Processes::new().unwrap();
+        create_group(&url_of(&processes, "chosen.db"), wallet::GROUP).await;
         let [reply, log] = deposit_with_settings(&mut processes, settings, variables).await;
-        assert!(processes.dir().join("chosen.db").exists() && !processes.dir().join("wallet.db").exists(), "{log}");
+        assert!(!processes.dir().join("wallet.db").exists(), "{log}");
         assert!(reply.contains(r#""balance":5"#), "{reply}\n{log}");
     }
 }
@@ -212,6 +246,7 @@ async fn a_settings_file_creates_no_file_beside_a_url() {
 #[tokio::test]
 async fn an_existing_file_of_voters_is_served_with_a_warning_if_the_url_names_another_store() {
     let mut processes = Processes::new().unwrap();
+    create_group(&url_of(&processes, "wallet.db"), wallet::GROUP).await;
     let [_, log] = deposit_with_settings(&mut processes, OWN_VOTER, &[("DATABASE_URL", "sqlite:./wallet.db")]).await;
     assert!(!log.contains("DATABASE_URL"), "{log}");
     let url = format!("postgres://app:s3cret@/app?host={}", processes.dir().display());

@@ -140,8 +140,14 @@ async fn follow_the_page(path: String) {
         ("SECOND_DATABASE_URL", second.url()),
         ("NEW_URL", new.url()),
     ];
-    let mut service =
-        Service { processes: Processes::new().unwrap(), variables: variables.into(), addresses: BTreeMap::new() };
+    let mut service = Service {
+        processes: Processes::new().unwrap(),
+        variables: variables.into(),
+        addresses: [("a", String::new())].into(),
+    };
+    for line in include_str!(block!("starting-the-instances-2.sh")).lines().filter(|line| line.ends_with(" init")) {
+        service.shell("a", line).await;
+    }
     for name in INSTANCES {
         service.start(name).await;
     }

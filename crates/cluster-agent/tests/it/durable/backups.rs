@@ -60,6 +60,7 @@ fn payout(reference: &str, amount: u32) -> Value {
 async fn start(wallets: &mut Wallets, server: Option<&Postgres>) {
     if let Some(server) = server {
         wallets.use_postgres(&(server.url() + "&schema=shop"));
+        wallets.init();
     }
     wallets.start(&["a"]).await;
     if server.is_none() {

@@ -50,6 +50,12 @@ impl Wallets {
 
     /// `None` if only this package was built.
     pub(super) fn on(url: &str) -> Option<Self> {
+        let mut wallets = Self::new()?;
+        wallets.set("DATABASE_URL", url).set("CLUSTER_ADMIN_ROLE", "operate").init();
+        Some(wallets)
+    }
+
+    fn new() -> Option<Self> {
         if !are_built() {
             return None;
         }
@@ -58,15 +64,17 @@ impl Wallets {
         let (processes, token) = (Processes::new().unwrap(), new_token());
         let mut wallets =
             Self { processes, token, variables: BTreeMap::new(), nodes: BTreeMap::new(), is_plain: false };
-        wallets.set("PATH", &path).set("DATABASE_URL", url).set("CLUSTER_ADMIN_ROLE", "operate");
+        wallets.set("PATH", &path);
         Some(wallets)
     }
 
     /// Its nodes get a free port, and only the variables that the test sets. The shell asks at the default socket.
     pub(super) fn as_in_guide() -> Option<Self> {
-        let mut wallets = Self::on_sqlite()?;
-        wallets.variables.retain(|name, _| name == "PATH");
-        Some(Self { is_plain: true, ..wallets })
+        Some(Self { is_plain: true, ..Self::new()? })
+    }
+
+    pub(super) fn init(&self) {
+        self.shell("cluster-durable init").unwrap();
     }
 
     /// Nodes on PostgreSQL need a token, and would listen beyond loopback if they started plainly.

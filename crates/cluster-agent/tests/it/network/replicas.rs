@@ -25,7 +25,11 @@ impl Machines {
         for i in 1..=count {
             shell(i, &format!("i={i}; {setup}"));
         }
-        Some(Self { lan, processes: Processes::new().unwrap(), token: new_token() })
+        let processes = Processes::new().unwrap();
+        let mut init = Command::new(Path::new(env!("CARGO_BIN_EXE_cluster")).with_file_name("cluster-durable"));
+        let done = init.args(["init", "--store=sqlite:a.db"]).current_dir(processes.dir()).output().unwrap();
+        assert!(done.status.success(), "{done:?}");
+        Some(Self { lan, processes, token: new_token() })
     }
 
     fn start(&mut self, i: usize, host: &str, advertise: Option<&str>) {

@@ -67,7 +67,7 @@ const COMMANDS: [&str; 20] = [
 ];
 
 /// Run in this order, once the wallet has stopped.
-const OF_TOOL: [&str; 51] = [
+const OF_TOOL: [&str; 55] = [
     "--version",
     "--no-such-flag",
     "groups",
@@ -119,6 +119,10 @@ const OF_TOOL: [&str; 51] = [
     "backup - --store sqlite:restored.db > with-errors 2>&1",
     "backup - --store sqlite:restored.db >> with-errors",
     "verify with-errors",
+    "restore backup --replace --store sqlite:restored.db",
+    "init --store sqlite:new.db",
+    "init --store sqlite:restored.db",
+    "init --store sqlite:nowhere/new.db",
 ];
 
 /// If not, the test is reported as skipped.
