@@ -1,7 +1,8 @@
 # Three replicas of a program that starts with `cluster_durable::start`, and their PostgreSQL.
 #
 # Projects of one name replace each other's containers and share a database, so set COMPOSE_PROJECT_NAME for each new
-# service. The volume is named after the project: under another name, a service starts with an empty database.
+# service. Run `cluster-durable init` once by hand, as deploy/README.md shows. As a service of this file, it would let
+# the replicas serve a database that has been lost.
 services:
   service:
     image: ${IMAGE:-service}

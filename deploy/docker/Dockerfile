@@ -18,13 +18,15 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
         touch -r "/cache/seen/$file" "$file"; \
     done; \
     cargo build --profile "$PROFILE" --locked --target-dir /cache/target \
-        --package cluster-agent --features cluster-agent/full --package wallet-service; \
+        --package cluster-agent --features cluster-agent/full --package wallet-service \
+        --package cluster-durable --features cluster-durable/tool; \
     built=/cache/target/${PROFILE/#dev/debug}; \
     install -D -s "$built/cluster" /agent/usr/bin/cluster; \
+    install -D -s "$built/cluster-durable" /wallet/usr/bin/cluster-durable; \
     install -D -s "$built/wallet-service" /wallet/usr/bin/wallet
 # An image holds its programs and the libraries that they link to, but no shell.
-RUN for image in /agent /wallet; do \
-        ldd "$image"/usr/bin/* | grep -o '/[^ ]*' | xargs cp -L --parents -t "$image"; \
+RUN for program in /agent/usr/bin/* /wallet/usr/bin/*; do \
+        ldd "$program" | grep -o '/[^ ]*' | xargs cp -L --parents -t "${program%/usr/bin/*}"; \
     done; \
     install -D -m 644 -t /agent/usr/share/doc/cluster LICENSE-MIT LICENSE-APACHE; \
     mkdir /empty

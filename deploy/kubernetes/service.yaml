@@ -1,6 +1,7 @@
 # A durable service whose program starts with `cluster_durable::start`. It needs only the Secret `service`, with the keys
 # CLUSTER_TOKEN and DATABASE_URL. If the database has a private authority, add its certificate as the key DATABASE_CA, and
-# `sslrootcert=/etc/database/ca.crt` to the URL.
+# `sslrootcert=/etc/database/ca.crt` to the URL. Run `cluster-durable init` once by hand. As a Job or an init container, it
+# would let the pods serve a wrong database.
 apiVersion: v1
 kind: Service
 metadata:

@@ -11,9 +11,13 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Outcome {
     // Without arguments, it only names what the machine lacks, which should not wait for the build.
     shell::run(root, "bash", &[ISOLATE])?;
     // As `Built::targets` does, but on the build of plain `cargo test`.
-    let packages = build::plain_selection_of(&["cluster-agent", "outside-tools", "wallet", "wallet-service"].into());
+    let packages = build::plain_selection_of(
+        &["cluster-agent", "cluster-durable", "outside-tools", "wallet", "wallet-service"].into(),
+    );
     let mut cargo =
         vec!["build", "--profile=test", "--test=missing", "--bin=cluster", "--bin=wallet-service", "--bin=wallet"];
+    // The scripts find it beside the agent.
+    cargo.push("--bin=cluster-durable");
     cargo.extend(packages.iter().map(String::as_str));
     let built = Built::by(root, &cargo)?;
     let (agent, service, trials) =

@@ -42,6 +42,7 @@ rm root/usr/bin/sleep
 add_program cluster "$agent"
 import cluster '"agent"' "$admin" $registry/cluster:1.0
 
+add_program cluster-durable "$agent-durable"
 add_program wallet "$wallet"
 import wallet '' "$admin, $http" $registry/wallet:{1.0,1.1}
 # A release that the database does not fit.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs a command on a Kubernetes node of its own, and then removes the node: isolate.sh AGENT WALLET COMMAND...
-# AGENT and WALLET are the programs for the images. The node has its own namespaces, so its processes, mounts and
+# AGENT, AGENT-durable and WALLET are the programs for the images.
+# The node has its own namespaces, so its processes, mounts and
 # network end with it. Only its cgroups and one directory are outside them.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")

@@ -27,6 +27,7 @@ make_directories() {
   mkdir -p /run/node/{addresses,bin,cni,plugins,sysctl}
   mkdir -m 1777 /var/lib/tmp
   ln -s "$agent" /run/node/bin/cluster
+  ln -s "$agent-durable" /run/node/bin/cluster-durable
   export PATH=/run/node/bin:$PATH HOME=/run/node KUBECONFIG=/run/node/kubeconfig TMPDIR=/var/lib/tmp
   export NODE_ADDRESS=$address NODE_ENTER=$work/enter
   declare -p PATH HOME KUBECONFIG TMPDIR NODE_ADDRESS NODE_ENTER >/run/node/environment

@@ -106,6 +106,9 @@ impl Scenario {
     }
 
     async fn run(self, project: &Project) -> Result<(), Failure> {
+        if self.files().contains(&"compose/compose") {
+            project.init().await?;
+        }
         match self {
             Self::Example => events::example(project).await,
             Self::Scale => endure(project, 3, events::scale).await,

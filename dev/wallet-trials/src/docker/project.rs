@@ -44,11 +44,22 @@ impl Project {
         output(command, PATIENCE).await
     }
 
+    /// Starts the database, and prepares it with the manual's command for a first deployment.
+    pub(super) async fn init(&self) -> Result<(), Failure> {
+        let block = commands_of_manual(Path::new(DEPLOY), "With Compose", 0)?;
+        let line =
+            block.lines().find(|line| line.contains(" init")).ok_or("deploy/README.md lacks `init` for Compose")?;
+        self.shell(line, &[]).await.map(drop)
+    }
+
     /// Runs the first block of commands below this heading of the manual, on this project's files.
     pub(super) async fn follow_manual(&self, heading: &str, variables: &[(&str, &str)]) -> Result<String, Failure> {
-        let block = commands_of_manual(Path::new(DEPLOY), heading, 0)?;
+        self.shell(&commands_of_manual(Path::new(DEPLOY), heading, 0)?, variables).await
+    }
+
+    async fn shell(&self, commands: &str, variables: &[(&str, &str)]) -> Result<String, Failure> {
         let mut command = self.command("sh");
-        command.args(["-ec", &without_project(&block)?]).envs(variables.iter().copied());
+        command.args(["-ec", &without_project(commands)?]).envs(variables.iter().copied());
         output(command, PATIENCE).await
     }
 

@@ -48,7 +48,9 @@ impl Node {
     pub(super) async fn keep(&self) -> Result<(), Failure> {
         let (_database, url) = self.start_database().await?;
         writeln!(OpenOptions::new().append(true).open(ENVIRONMENT)?, "export DATABASE_URL='{url}'")?;
-        println!("such a command has `kubectl`, `cluster`, the manual's images, and an empty database in DATABASE_URL");
+        println!(
+            "such a command has `kubectl`, the manual's programs and images, and an empty database in DATABASE_URL"
+        );
         println!("Ctrl-C or SIGTERM removes all of it");
         std::future::pending().await
     }

@@ -35,7 +35,7 @@ pub(super) async fn endure(
     events: impl AsyncFnOnce(&Replicas<'_>, &mut Postgres) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let (mut database, url) = node.start_database().await?;
-    namespace.shell(&format!("DATABASE_URL='{url}'\n{}", namespace.commands(INSTALL)?)).await?;
+    namespace.shell(&format!("export DATABASE_URL='{url}'\n{}", namespace.commands(INSTALL)?)).await?;
     let address = namespace.kubectl("get service service -o jsonpath={.spec.clusterIP}").await?;
     let service = Backends::default();
     service.borrow_mut().insert("service".to_owned(), format!("http://{address}"));
