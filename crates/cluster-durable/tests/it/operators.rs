@@ -27,7 +27,7 @@ impl Fleet {
         self.world.block_on(layer.answer(request))
     }
 
-    fn status(&mut self, node: usize) -> Value {
+    pub(crate) fn status(&mut self, node: usize) -> Value {
         let layer = Layers::of(self.world.cluster(node)).all().remove(0);
         self.world.block_on(layer.status())
     }
@@ -43,7 +43,10 @@ impl Fleet {
     /// Leaves a message that fails until its key has a `+`, and lets it fail until its pause is long.
     fn stick(&mut self, keys: &[&str], rest: &[Step]) {
         let steps = [&[require("+")], rest].concat();
-        self.send_all(keys.iter().map(|key| tell(key, &steps)), 100);
+        for (index, key) in keys.iter().enumerate() {
+            // Each has its own sender, so that none waits for another.
+            self.ask(&format!("sender {index}"), &[tell(key, &steps)]).unwrap();
+        }
         self.world.run_for(70 * S);
     }
 }

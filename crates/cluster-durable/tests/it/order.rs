@@ -46,7 +46,9 @@ fn no_clock_delays_a_message_whose_hint_is_lost_or_its_repeat() {
         let (mut fleet, [from, to]) = pair(LATENCY, Abilities::All);
         fleet.world.step_wall_clock(node, step_ms);
         fleet.world.partition(&[1], &[2]);
-        fleet.ask(&from, &[tell(&to, &[Step::Require("x".into()), append("y")]), tell(&to, &[append("x")])]).unwrap();
+        // The `x` comes from the receiver itself, since one of the same sender would wait for the failing message.
+        let mend = tell(&to, &[tell(&to, &[append("x")])]);
+        fleet.ask(&from, &[mend, tell(&to, &[Step::Require("x".into()), append("y")])]).unwrap();
         fleet.drain_to(0, S);
         assert_eq!(fleet.text(&to), "xy", "{step_ms} ms on node {node}");
     }
