@@ -178,8 +178,9 @@ impl<E: Entity> Durable<E> {
     /// second and may be lost, use `cluster-shards` instead.
     ///
     /// # Errors
-    /// No owner answered in time, or the state cannot be decoded. A handle and its clones let 1,024 readers wait for one key.
-    /// Those share one call, of which a shard lets 1,024 wait, and a member 16,384.
+    /// No owner answered in time, or the state cannot be decoded, or [has a renamed field](crate::UnknownFields). A handle
+    /// and its clones let 1,024 readers wait for one key. Those share one call, of which a shard lets 1,024 wait, and a
+    /// member 16,384.
     ///
     /// # Cancel safety
     /// Safe.
@@ -198,7 +199,7 @@ impl<E: Entity> Durable<E> {
             return Ok(Snapshot { state: E::State::default(), revision: 0 });
         }
         let record = Record::read_state(&bytes).map_err(DurableError::Failed)?;
-        let state = format::decode("the state", record.value).map_err(DurableError::Failed)?;
+        let state = runner::decode_for_reader::<E>(&record).map_err(DurableError::Failed)?;
         Ok(Snapshot { state, revision: record.revision })
     }
 

@@ -96,6 +96,17 @@ impl Reading<'_> {
         fields.values().find(|field| !field.value.is_empty()).map(|field| field.name.to_owned())
     }
 
+    /// The names of an unknown field that a state uses, and of a field that the state lacks and this program has filled in.
+    /// With both, the program would show a default while it ignores what may be the value.
+    pub(crate) fn replaced_field_of_state(self) -> Option<(String, String)> {
+        let (stored, known) = self.trees()?;
+        let alignment = Alignment::new(&stored, &known);
+        let filled_in = alignment.first_filled_in(&known)?;
+        let fields = self.foreign_fields(&stored, &alignment);
+        let used = fields.values().find(|field| !field.value.is_empty())?;
+        Some((used.name.to_owned(), filled_in.to_owned()))
+    }
+
     /// Adds a state's unknown fields, of which none is used, to `after`, which a handler has made of the state, and which
     /// `shaped` encodes anew. Fails with the name of a field that cannot stay at its path, or that would change what this
     /// program reads, as in another variant of an untagged enum. The caller then refuses the change.

@@ -199,6 +199,26 @@ fn check_state_fields(reading: Reading<'_>) -> Result<(), RunError> {
     Err(RunError::NotYet(needs_newer_owner(&format!("the stored state's field {name:?}")) + remedy))
 }
 
+/// Decodes a state for a reader, who damages nothing. So an unknown field is refused only beside a missing one, as after a
+/// rename, and the state of a release that has just added a field can be read.
+pub(crate) fn decode_for_reader<E: Entity>(record: &Record<'_>) -> Result<E::State, String> {
+    let state = format::decode("the state", record.value)?;
+    // An earlier version's unknown fields were removed on purpose.
+    if record.version >= E::VERSION
+        && let Ok(rewritten) = &format::encode("", &state, usize::MAX)
+        && let Some((unknown, missing)) =
+            (Reading { stored: record.value, rewritten, round_trip: shape::round_trip::<E::State> })
+                .replaced_field_of_state()
+    {
+        let fields = truncated(&format!("uses the unknown field {unknown:?} and lacks the field {missing:?}"));
+        return Err(format!(
+            "the state {fields}: if one was renamed, keep its stored name with `#[serde(rename = \"...\")]`, and otherwise \
+             read it with the release that has stored it"
+        ));
+    }
+    Ok(state)
+}
+
 fn with_unknown_fields(
     reading: Reading<'_>,
     after: Bytes,

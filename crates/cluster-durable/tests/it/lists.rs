@@ -173,3 +173,31 @@ async fn the_view_shows_each_state_as_json_and_a_damaged_one_as_null() {
     let report = statement_in(include_str!("../../../../docs/durable/messages.md"));
     assert_eq!(server.sql(&format!("SET ROLE reports; SET search_path = shop; {report}")).await.unwrap(), "é6|5");
 }
+
+#[tokio::test]
+async fn the_manuals_statements_list_the_states_that_have_a_field() {
+    skip_without!(POSTGRES);
+    let page = include_str!("../../../../docs/durable/changing-types.md");
+    let (on_postgres, on_sqlite) = page.split_once("## Listing the states").unwrap().1.split_once("On SQLite").unwrap();
+    let states = [
+        ("ann", serde_json::json!({ "items": [], "fax": "123" })),
+        ("bob", serde_json::json!({ "items": [], "fax": "" })),
+        ("cy", serde_json::json!({ "items": [{ "fax": 7 }, { "fax": 0 }] })),
+        ("di", serde_json::json!({ "items": ["pen"] })),
+    ];
+    let mut commit = Commit::default();
+    commit.head.sequence = 1;
+    commit.states = states.iter().map(|(key, state)| ((*key).to_owned(), Some(record(state)))).collect();
+    let (server, dir) = (Postgres::new().await.unwrap(), tempfile::tempdir().unwrap());
+    for url in [server.url(), crate::tool::sqlite(&dir, "a")] {
+        let store = store::connect(&url).await.unwrap();
+        for name in ["carts", "other"] {
+            store.commit(store.open(name, 1, 0).await.unwrap(), &[commit.clone().into()]).await.unwrap();
+        }
+    }
+    assert_eq!(server.sql(statement_in(on_postgres)).await.unwrap(), "ann\ncy");
+    let file = rusqlite::Connection::open(dir.path().join("a")).unwrap();
+    let mut select = file.prepare(statement_in(on_sqlite).trim()).unwrap();
+    let keys = Vec::<String>::from_iter(select.query_map([], |row| row.get(0)).unwrap().map(Result::unwrap));
+    assert_eq!(keys, ["ann", "bob", "cy"]);
+}

@@ -56,6 +56,14 @@ impl<'a> Alignment<'a> {
         alignment
     }
 
+    /// The name of the first field inside a known node that its stored counterpart lacks.
+    pub(super) fn first_filled_in(&self, known: &'a Node) -> Option<&'a str> {
+        let stored = self.stored.get(&known.id)?;
+        let names = BTreeSet::from_iter(stored.entries().iter().filter_map(|[key, _]| key.as_str()));
+        let own = known.entries().iter().filter_map(|[key, _]| key.as_str()).find(|name| !names.contains(name));
+        own.or_else(|| known.children.iter().find_map(|child| self.first_filled_in(child)))
+    }
+
     fn align(&mut self, stored: &'a Node, known: &'a Node) {
         if known.is_scalar() || stored.kind != known.kind {
             return;

@@ -51,7 +51,8 @@ use super::shape::EXTENSION;
 ///
 /// A node runs no handler on a state that uses a field which its program does not know, unless `Entity::VERSION` has risen
 /// since the state was stored. Requests and messages for that key wait for a release that knows the field, and health
-/// names it. A read is still answered.
+/// names it. A read is still answered, unless the state also lacks a field that the reader would write, as after a rename.
+/// A field that `skip_serializing_if` omits does not count as lacking.
 ///
 /// A field that is `None`, false, zero or empty counts as unused, and stays at its *path*: the names, keys and indexes
 /// that lead to its struct. It does not follow a struct that moves. So a change waits too if it leaves no such struct at
@@ -74,8 +75,8 @@ use super::shape::EXTENSION;
 /// | The request's sender only carries the field. | It runs the handler. |
 /// | Either of the last two cases, with a request from a higher `VERSION`. | The request waits. |
 ///
-/// A message that waits uses up no attempts, and later messages overtake it. It backs off, and health and `--failing`
-/// count its waits as failures. `cluster durable retry --ignore-unknown-fields` runs it without the unknown fields.
+/// A message that waits uses up no attempts, and its sender's later messages wait for it. It backs off, and health and
+/// `--failing` count its waits as failures. `cluster durable retry --ignore-unknown-fields` runs it without the unknown fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(transparent)]
 pub struct UnknownFields(BTreeMap<Value, Value>);

@@ -97,6 +97,44 @@ fn a_state_waits_for_a_field_that_was_renamed() {
     assert_held_back("balance", &stored, run::<Account>(&stored, |_, account| account.cents += 1));
 }
 
+/// Reads a state that another release has stored.
+fn read_as<T: State>(stored: &Value) -> Result<Value, DurableError> {
+    let mut fleet = Fleet::without_servers(SHARDS, LATENCY, Abilities::All);
+    let cluster = fleet.world.cluster(0).clone();
+    let any = fleet.world.block_on(async { Durable::<Writer>::new(&cluster, "texts", SHARDS) }).unwrap();
+    let typed = fleet.world.block_on(async { Durable::<Release<T>>::new(&cluster, "texts", SHARDS) }).unwrap();
+    fleet.start_with(1, Writer, SHARDS).unwrap();
+    fleet.world.block_on(any.ask("k", stored.clone(), 30 * S)).unwrap();
+    fleet.world.block_on(typed.read("k", None, 30 * S)).map(|snapshot| json!(snapshot.state))
+}
+
+#[test]
+fn a_read_shows_no_default_in_place_of_a_field_that_was_renamed() {
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Account {
+        cents: u64,
+        parts: Vec<Self>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        note: Option<String>,
+    }
+    let nested = json!({ "cents": 1, "parts": [{ "balance": 500, "parts": [] }] });
+    let moved = json!({ "parts": [{ "cents": 0, "parts": [], "balance": 500 }] });
+    for stored in [json!({ "balance": 500, "parts": [] }), nested, moved] {
+        let read = read_as::<Account>(&stored);
+        let names_both = |words: &str| words.contains("\"balance\"") && words.contains("\"cents\"");
+        assert!(matches!(&read, Err(DurableError::Failed(words)) if names_both(words)), "{stored}: {read:?}");
+    }
+    // These are a rollback past an added field, a state from before an added one, and a renamed one that is empty.
+    for (stored, cents) in [
+        (json!({ "cents": 500, "parts": [], "card": "4242" }), 500),
+        (json!({ "cents": 500 }), 500),
+        (json!({ "balance": 0, "parts": [] }), 0),
+    ] {
+        assert_eq!(read_as::<Account>(&stored).unwrap(), json!({ "cents": cents, "parts": [] }), "{stored}");
+    }
+}
+
 #[test]
 fn an_older_release_neither_replaces_nor_deletes_a_state_that_uses_a_newer_field() {
     let stored = json!({ "customer": "ann", "items": [], "card": "4242" });
