@@ -49,7 +49,7 @@ use commit::sweeper;
 use commit::writer::CommitWriter;
 use context::GroupContext;
 use messages::poller::Poller;
-use messages::{delivery, fetcher};
+use messages::{delivery, fetcher, survey};
 use operator::inspector::Inspector;
 use operator::retry_or_drop;
 use shard::loaded::LoadedShard;
@@ -85,11 +85,12 @@ pub(crate) fn start(
     Layers::of(cluster).add(&inspector);
     let index = poller.add(group);
     let monitored = context();
-    let loops: [BoxFuture<'static, ()>; 10] = [
+    let loops: [BoxFuture<'static, ()>; 11] = [
         Box::pin(writer.run()),
         Box::pin(hints.run()),
         Box::pin(delivery::run(context(), cluster.spawner())),
         Box::pin(fetcher::run(context())),
+        Box::pin(survey::run(context())),
         Box::pin(sweeper::run(context(), move |round| round % poller.groups() == index)),
         Box::pin(delivery::stop_when_draining(context())),
         Box::pin(async move { monitored.monitor.run(|| monitored.cache.lock().bytes()).await }),

@@ -55,8 +55,8 @@ pub enum Bug {
     IgnoresVoters,
     /// A message that has been read runs, although a turn has cancelled or erased it since.
     RunsWithdrawnMessages,
-    /// A message is postponed if the store fails while its handler's receiver is looked up.
-    PostponesWithoutRoute,
+    /// A failing message does not hold back its sender's later ones.
+    OvertakesFailed,
     /// A message uses an attempt if the store cannot read its key's state.
     CountsUnreadableState,
     /// A replica without its store passes requests to any member that says that it serves.

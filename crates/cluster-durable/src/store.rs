@@ -293,7 +293,8 @@ pub trait Store: Send + Sync + 'static {
     /// head is that of `shard`.
     async fn list(&self, group: Group, shard: u32, from: &str, limit: u32) -> io::Result<Proven<String>>;
 
-    /// Lists and counts messages for an operator, in all shards. It may scan them, and needs no proof.
+    /// Lists and counts messages, for an operator or for the new owner of some shards. It may scan them. An answer that
+    /// lacks acknowledged commits can let a message overtake a failing one, so do not ask a standby.
     async fn messages(&self, group: Group, selection: &Selection) -> io::Result<Selected>;
 
     /// Whether the program `cluster-durable` has taken this very group out of service here, as a restore does. That program

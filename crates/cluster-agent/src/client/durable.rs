@@ -55,6 +55,8 @@ struct Message {
     key: String,
     age_ms: u64,
     due_in_ms: u64,
+    #[serde(default)]
+    is_held: bool,
     failures: u32,
     last_error: Option<String>,
     request: Value,
@@ -233,10 +235,12 @@ impl Message {
         if self.failures > 0 || self.due_in_ms == 0 {
             lines.push(("age", span(self.age_ms)));
         }
-        lines.push((
-            "next run",
-            if self.due_in_ms == 0 { "it is due".into() } else { format!("in {}", span(self.due_in_ms)) },
-        ));
+        let next_run = match self.due_in_ms {
+            _ if self.is_held => "after an earlier message of its sender".into(),
+            0 => "it is due".into(),
+            ms => format!("in {}", span(ms)),
+        };
+        lines.push(("next run", next_run));
         if self.failures > 0 {
             let error = self.last_error.as_deref().map_or_else(|| "not known until its next run".into(), plain);
             lines.extend([("failures", self.failures.to_string()), ("last error", error)]);

@@ -6,6 +6,9 @@
 //! *named* id has a kind (1), a hash of the key and the timer's name (16), a token (8) and a turn (8). The sending
 //! group (4) follows if the message is for another group, and a trace (25) may come last.
 //!
+//! A plain message names its [`Sender`] in a numbered id: 4 bytes take the place of the shard, and 6 follow the index.
+//! Only the id's length tells that, so a release that knows no senders takes it for an ordinary one.
+//!
 //! Numbers are big-endian, so a sender's ids sort in the order of sending. Ids are stored, so the layout cannot change.
 
 use bytes::Bytes;
@@ -26,13 +29,42 @@ const NAMED_TIMER: u8 = 5;
 const AFTER_0_6_0: u64 = 1 << 63;
 
 /// The length of the kind, the shard and the token in a numbered id.
-const SENDER_LEN: usize = 13;
+const SHARD_AND_TOKEN_LEN: usize = 13;
 
 /// The length of the kind and the hash in a named id.
 pub(crate) const NAME_LEN: usize = 17;
 
 /// An id has 23 to 33 bytes before its trace, so its length tells whether it has one.
 const UNTRACED_LEN_MAX: usize = NAME_LEN + 16;
+
+/// The length of a numbered id, up to its index.
+const NUMBERED_LEN: usize = SHARD_AND_TOKEN_LEN + 10;
+
+/// A hash of the group and the key that have sent a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Sender(pub(crate) [u8; 10]);
+
+impl Sender {
+    pub(crate) fn new(group: &str, key: &str) -> Self {
+        Self(*hash_within(key, group).as_bytes().first_chunk().expect("it has 32 bytes"))
+    }
+}
+
+/// The id of a plain message. Those of one sender sort in the order of sending, even if its shard gets another number.
+pub(crate) fn sent_by(sender: Sender, token: u64, turn: u64, index: u16) -> Vec<u8> {
+    let [a, b, c, d, rest @ ..] = sender.0;
+    let mut id = numbered(PLAIN_MESSAGE, u32::from_be_bytes([a, b, c, d]), token, turn, index);
+    id.extend(rest);
+    id
+}
+
+pub(crate) fn sender_in(id: &[u8]) -> Option<Sender> {
+    let untraced = &id[..id.len() - trace_in(id).map_or(0, |trace| trace.0.len())];
+    // Without a sender, at most the 4 bytes of a group follow the index.
+    let [e, f, g, h, i, j] = *untraced.get(NUMBERED_LEN..)?.first_chunk()?;
+    let [kind, a, b, c, d] = *id.first_chunk()?;
+    (kind == PLAIN_MESSAGE).then_some(Sender([a, b, c, d, e, f, g, h, i, j]))
+}
 
 /// The token keeps ids apart even after a store has lost commits, so that the numbers of turns recur.
 pub(crate) fn numbered(kind: u8, shard: u32, token: u64, turn: u64, index: u16) -> Vec<u8> {
@@ -54,7 +86,7 @@ pub(crate) fn named(name: &[u8], token: u64, turn: u64) -> Vec<u8> {
 /// Whether the sender has a later release of this crate than 0.6.0. Only such a sender leaves the fields that it never
 /// reads out of every part of a message.
 pub(crate) fn is_after_0_6_0(id: &[u8]) -> bool {
-    let turn_at = if id.first() == Some(&NAMED_TIMER) { NAME_LEN + 8 } else { SENDER_LEN };
+    let turn_at = if id.first() == Some(&NAMED_TIMER) { NAME_LEN + 8 } else { SHARD_AND_TOKEN_LEN };
     id.get(turn_at..).and_then(<[u8]>::first_chunk).is_some_and(|turn| u64::from_be_bytes(*turn) & AFTER_0_6_0 != 0)
 }
 
@@ -99,6 +131,23 @@ mod tests {
             for trace in [None, Some(Trace([7; 25]))] {
                 assert_eq!(trace_in(&with_trace(id.clone(), trace)), trace);
             }
+        }
+    }
+
+    #[test]
+    fn only_a_plain_message_that_names_its_sender_has_one() {
+        let sender = Sender::new("c", "ab");
+        assert_eq!(sender.0, blake3::hash(b"\0\0\0\x02abc").as_bytes()[..10]);
+        let bytes = ["03", "30313233", "0000000000000004", "8000000000000005", "0006", "343536373839"];
+        assert_eq!(hex::encode(sent_by(Sender(*b"0123456789"), 4, 5, 6)), bytes.concat());
+        for trace in [None, Some(Trace([7; 25]))] {
+            for group in [&[][..], &[0; 4]] {
+                let id = |start: Vec<u8>| with_trace([&start[..], group].concat(), trace);
+                let own = id(sent_by(sender, 4, 5, 6));
+                assert_eq!((sender_in(&own), trace_in(&own), is_after_0_6_0(&own)), (Some(sender), trace, true));
+                assert_eq!(sender_in(&id(numbered(PLAIN_MESSAGE, 3, 4, 5, 6))), None);
+            }
+            assert_eq!(sender_in(&with_trace(named(&timer_name("k", "a"), 4, 5), trace)), None);
         }
     }
 

@@ -145,9 +145,10 @@ impl<E: Entity> Turn<E> {
     }
 
     /// Leaves a message for any key of the group. It is applied once, and its reply is dropped. The messages from one key to
-    /// another keep their order, except that later ones pass one that has failed.
+    /// another keep their order. While one of them fails, the later ones wait, so **a handler must not fail until a later
+    /// message of the same sender has arrived**.
     ///
-    /// Messages of different senders have no order.
+    /// Messages of different senders have no order, and neither have timers.
     ///
     /// A message may take 64 KiB unless its receiver [allows more](Entity::MESSAGE_LEN_MAX), and those of one run 4
     /// MiB, each counted as its size plus 1 KiB. Past that, the run fails.

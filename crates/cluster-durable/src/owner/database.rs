@@ -32,7 +32,9 @@ use crate::encoding::format::millis;
 use crate::planted::Bug;
 use crate::settings::Settings;
 use crate::store::calls::{TIMEOUT, bounded, check_count, is_timeout};
-use crate::store::{Arbiter, Bytes, Commit, Found, Group, Head, Lookup, Now, Page, Position, Proven, Scans, Store};
+use crate::store::{
+    Arbiter, Bytes, Commit, Found, Group, Head, Lookup, Message, Now, Page, Position, Proven, Scans, Selection, Store,
+};
 use crate::wire::Refusal;
 use clock_sync::ClockSync;
 use identity::StoreIdentity;
@@ -271,6 +273,26 @@ impl Database {
         };
         let (heads, pages) = self.call("read messages", read).await?;
         Ok(self.keep_current(pages, known, &heads, Bug::TrustsStaleMessages))
+    }
+
+    /// Lists messages of the shards in `known`. An answer that is out of date is `None`. A store of the user's own gives no
+    /// proof here, and is trusted.
+    pub(crate) async fn select(
+        &self,
+        known: &[KnownHead],
+        selection: Selection,
+    ) -> Result<Option<Vec<Message>>, CallError> {
+        let selection = Selection { wants_heads: true, ..selection };
+        // The call may wait behind an operator's, so its time says nothing of the store.
+        let selected = bounded(self.store.messages(self.group, &selection)).await.map_err(|error| {
+            let problem = format!("the store cannot list failing messages: {}", in_words(&error));
+            self.monitor.report(Problem::StoreFails, &problem);
+            CallError { problem, is_timeout: is_timeout(&error) }
+        })?;
+        let Some(heads) = selected.heads else { return Ok(Some(selected.messages)) };
+        let is_current = known.iter().all(|known| heads.contains_key(&known.shard))
+            && !self.keep_current(vec![(); known.len()], known, &heads, Bug::TrustsStaleMessages).contains(&None);
+        Ok(is_current.then_some(selected.messages))
     }
 
     /// The position and key of the next message that is due, if the store can tell.

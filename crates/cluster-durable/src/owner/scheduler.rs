@@ -14,6 +14,8 @@
 //! messages than its mailbox holds has *overflowed*. If the store can select and skip keys (`is_by_key`), the cursors
 //! leave that key out. Its own scan refills the mailbox once that is empty.
 //!
+//! A failing message holds back its sender's later ones, which `lanes` moves out of the way of all other reads.
+//!
 //! A key runs one message at a time. At most one read is in flight, and it may return rows that have been deleted since
 //! it began, so the scheduler forgets no settled or withdrawn message until that read has ended.
 //!
@@ -25,6 +27,7 @@ mod cursors;
 mod failures;
 mod floor;
 pub(crate) mod handle;
+pub(crate) mod lanes;
 mod mailbox;
 pub(crate) mod retries;
 mod run_slots;
@@ -49,6 +52,7 @@ use crate::planted::Bug;
 use crate::store::{Message, Now, Page, Position, Scans};
 use crate::wire::extension::Hint;
 pub(crate) use failures::{Failure, Failures};
+use lanes::{Clearance, Lane, Overdue};
 use mailbox::Memory;
 use run_slots::{RunSlots, Slot};
 use shard_mailboxes::{Resources, ShardMailboxes};
@@ -58,6 +62,19 @@ use withdrawals::Scope;
 
 /// The most overflowed keys that one call leaves out. The messages of further keys are read and dropped.
 const SKIPPED_MAX: usize = 256;
+
+/// The most failing messages that hold back later ones. Each takes about 80 bytes, and its key if a message is held.
+const BLOCKERS_MAX: usize = 500_000;
+
+/// What a failing message does to its sender's later messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Successors {
+    /// None has come, or the message names no sender.
+    None,
+    Wait,
+    /// The node has `BLOCKERS_MAX` other failing messages.
+    Overtake,
+}
 
 /// Who had a shard in its last term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,6 +152,7 @@ pub(crate) enum Unreadable {
 #[derive(Debug)]
 pub(crate) struct Run {
     pub(crate) message: Message,
+    pub(crate) clearance: Clearance,
     pub(crate) crash_check: CrashCheck,
     pub(crate) ticket: Ticket,
 }
@@ -238,10 +256,91 @@ impl Scheduler {
                 started.is_withdrawn |= scope.covers(&started.id);
             }
             self.failures.withdraw(term.shard, key, &scope);
-            if let Some((mailboxes, _)) = self.shard(term) {
-                mailboxes.withdraw(key, turn, scope);
+            if let Some((mailboxes, resources)) = self.shard(term) {
+                mailboxes.withdraw(key, turn, scope, resources);
             }
         }
+    }
+
+    /// A turn has been staged that leaves this row of a failed message. Its sender's later messages wait from now on.
+    pub(crate) fn block(&mut self, term: Term, row: &Message) {
+        let Some(lane) = Lane::of(&row.key, &row.position).filter(|_| !Bug::OvertakesFailed.is_planted()) else {
+            return;
+        };
+        let has_room = self.shards.values().map(|mailboxes| mailboxes.lanes.blockers()).sum::<usize>() < BLOCKERS_MAX;
+        if let Some((mailboxes, _)) = self.shard(term)
+            && (has_room || mailboxes.lanes.has_blocker(lane))
+        {
+            mailboxes.block(lane, row);
+        }
+    }
+
+    /// A turn has been staged that applies or drops a failed message. Those that it has held back run next.
+    pub(crate) fn unblock(&mut self, term: Term, message: &Message) {
+        if let Some(lane) = Lane::of(&message.key, &message.position)
+            && let Some((mailboxes, resources)) = self.shard(term)
+        {
+            mailboxes.unblock(lane, resources);
+        }
+    }
+
+    pub(crate) fn successors(&mut self, term: Term, failed: &Message) -> Successors {
+        match Lane::of(&failed.key, &failed.position).zip(self.shard(term)) {
+            Some((lane, (mailboxes, _))) if mailboxes.lanes.has_blocker(lane) => {
+                if mailboxes.lanes.has_queue(lane) {
+                    Successors::Wait
+                } else {
+                    Successors::None
+                }
+            }
+            Some(_) => {
+                let blockers: usize = self.shards.values().map(|mailboxes| mailboxes.lanes.blockers()).sum();
+                if blockers < BLOCKERS_MAX { Successors::None } else { Successors::Overtake }
+            }
+            None => Successors::None,
+        }
+    }
+
+    /// Takes a message that the survey of a new term has found.
+    pub(crate) fn handle_surveyed(&mut self, term: Term, message: &Message) {
+        let Some((mailboxes, resources)) = self.shard(term) else { return };
+        if !mailboxes.note_if_held(&message.key, &message.position, resources) && message.failures > 0 {
+            self.block(term, message);
+        }
+    }
+
+    pub(crate) fn end_survey(&mut self, term: Term) {
+        if let Some((mailboxes, resources)) = self.shard(term) {
+            mailboxes.end_survey(resources);
+        }
+    }
+
+    /// Up to `count` failing messages that hold others back, and that the store may no longer have.
+    pub(crate) fn overdue_blockers(&mut self, now: u64, count: usize) -> Vec<(Term, Overdue)> {
+        let all = self.shards.values_mut().flat_map(|mailboxes| {
+            let term = mailboxes.term;
+            mailboxes.lanes.overdue(now).map(move |overdue| (term, overdue))
+        });
+        all.take(count).collect()
+    }
+
+    /// The store lacks this row. That says nothing if the message has run since it was found overdue.
+    pub(crate) fn handle_missing_blocker(&mut self, term: Term, Overdue { lane, due, .. }: &Overdue) {
+        if let Some((mailboxes, resources)) = self.shard(term)
+            && mailboxes.lanes.is_blocked_at(*lane, *due)
+        {
+            mailboxes.unblock(*lane, resources);
+        }
+    }
+
+    /// Whether the store has held messages, which neither the polls nor [`waiting`](Self::waiting) count.
+    pub(crate) fn holds_messages(&self) -> bool {
+        self.shards.values().any(|mailboxes| mailboxes.lanes.start() > 0)
+    }
+
+    /// The position before all messages of a shard that are not held.
+    pub(crate) fn start_of(&self, shard: u32) -> Position {
+        self.shards.get(&shard).map_or_else(|| Position::before(shard, 0), ShardMailboxes::start_of_reads)
     }
 
     /// The store has all withdrawals up to this turn.
@@ -383,7 +482,8 @@ impl Scheduler {
         let started = Started { id: ticket.id.clone(), is_withdrawn: mailboxes.withdrawals.take(&ticket.id) };
         self.started.insert((ticket.term, Arc::clone(&ticket.key)), started);
         self.running_since.insert(ticket.id.clone(), now);
-        Some(Run { crash_check: mailboxes.crash_check(&message, now), message, ticket })
+        let clearance = mailboxes.lanes.clearance(&message.key, &message.position, message.failures > 0);
+        Some(Run { clearance, crash_check: mailboxes.crash_check(&message, now), message, ticket })
     }
 
     /// When [`next_run`](Self::next_run) has something, unless another event comes first.
@@ -399,7 +499,7 @@ impl Scheduler {
 
     /// Frees the body of a parked message and its key's later messages, so that keys which wait for long do not take
     /// the memory of the others. The messages are read again after [`unpark`](Self::unpark).
-    pub(crate) fn evict(&mut self, Run { message, crash_check, ticket }: &mut Run) {
+    pub(crate) fn evict(&mut self, Run { message, crash_check, ticket, .. }: &mut Run) {
         let Some((mailboxes, resources)) = self.shard(ticket.term) else { return };
         mailboxes.evict(&ticket.key, &message.position, *crash_check, resources);
         let freed = std::mem::take(&mut message.body).len();
@@ -409,7 +509,7 @@ impl Scheduler {
     }
 
     /// Puts a parked message back first in its mailbox, unless it was withdrawn or evicted, or its term has closed.
-    pub(crate) fn unpark(&mut self, Run { message, crash_check, ticket }: Run, now: Instant) {
+    pub(crate) fn unpark(&mut self, Run { message, crash_check, ticket, .. }: Run, now: Instant) {
         let is_withdrawn = self.is_withdrawn(&ticket);
         let Some((mailboxes, _)) = self.shard(ticket.term).filter(|_| !is_withdrawn && !ticket.is_evicted) else {
             self.handle_staged(&ticket, now);

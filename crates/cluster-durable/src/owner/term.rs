@@ -42,6 +42,13 @@ pub(super) async fn begin(group: &Arc<GroupContext>, lease: &Shard) -> Result<Ar
     let shard = Arc::new(LoadedShard::new(lease.clone(), found, time.now.timers));
     group.shards.insert(Arc::clone(&shard));
     group.scheduler.update(|scheduler| scheduler.open(shard.term(), predecessor, time));
+    // A message fails or is held only by a commit of its own shard.
+    if found.sequence == 0 {
+        group.scheduler.update(|scheduler| scheduler.end_survey(shard.term()));
+        shard.surveyed.cancel();
+    } else {
+        group.scheduler.request_survey(shard.term());
+    }
     lease.spawn(TermGuard { group: Arc::clone(group), shard: Arc::clone(&shard) }.run());
     Ok(shard)
 }

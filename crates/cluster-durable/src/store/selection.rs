@@ -1,11 +1,13 @@
-//! The query by which an operator's commands read messages, whether they are due or not.
+//! The query by which an operator's commands and a shard's new owner read messages, whether they are due or not.
 //!
 //! Pages follow each other by keyset pagination on the time and the id. `sql.rs` runs the query on real databases.
 //!
 //! A new condition goes into `apply` here, which serves the simulated store, into `select` in `sql.rs`, and into
 //! `conformance/services.rs`. Times are in milliseconds since 1970.
 
-use super::{Bytes, Message, body_bytes};
+use std::collections::BTreeMap;
+
+use super::{Bytes, Head, Message, body_bytes};
 
 /// The messages of a group that meet all these conditions. The default selects all, and returns none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,6 +31,8 @@ pub struct Selection {
     pub bytes_max: Option<usize>,
     /// Whether to count the messages.
     pub wants_count: bool,
+    /// Whether an owner asks, who needs the heads of `shards` as a proof.
+    pub(crate) wants_heads: bool,
 }
 
 /// What a [`Selection`] has found.
@@ -39,6 +43,8 @@ pub struct Selected {
     pub messages: Vec<Message>,
     /// How many there are in all, if that was wanted.
     pub count: Option<u64>,
+    /// The heads by shard, if they were wanted. They are read on the same server as the messages, and before them.
+    pub(crate) heads: Option<BTreeMap<u32, Head>>,
 }
 
 impl Selection {
@@ -66,6 +72,6 @@ impl Selection {
             }
             messages.push(message.clone());
         }
-        Selected { messages, count: self.wants_count.then_some(selected.len() as u64) }
+        Selected { messages, count: self.wants_count.then_some(selected.len() as u64), heads: None }
     }
 }

@@ -440,7 +440,10 @@ impl Store for SimStore<Tables> {
     async fn messages(&self, group: Group, selection: &Selection) -> io::Result<Selected> {
         let selection = selection.clone();
         let find = move |tables: &Tables| {
-            let selected = selection.apply(tables.rows(group)?.messages.values());
+            let rows = tables.rows(group)?;
+            let heads = || selection.shards.iter().map(|shard| (*shard, rows.heads[*shard as usize])).collect();
+            let selected =
+                Selected { heads: selection.wants_heads.then(heads), ..selection.apply(rows.messages.values()) };
             let volume = Volume::of(selected.messages.iter().map(|message| message.body.len()));
             Ok((selected, volume))
         };

@@ -1,12 +1,12 @@
-//! A small query builder for the statements that only operators cause, and the listing of messages that uses it.
+//! A small query builder for the statements that only operators and takeovers cause, and the listing of messages that uses it.
 //!
 //! These statements are rare, so they are sent as text and need no migration. A text must be valid on both PostgreSQL
 //! and SQLite, unless it asks for the [`Dialect`]. Keys, ids and names are always bound as values.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::{Bytes, Group, Message, Position, Selected, Selection, Store, async_trait};
+use super::{Bytes, Group, Head, Message, Position, Selected, Selection, Store, async_trait};
 
 /// The name of the row that `cluster-durable init` adds to `durable_groups`. The store awaits a new service for as long as
 /// that row is the newest. So any group that arrives uses it up, whichever release creates it, and needs no right to delete.
@@ -161,24 +161,25 @@ pub(super) async fn has_withdrawn_group(store: &impl Sql, group: Group) -> io::R
 /// Implements [`Store::messages`]. A first page that reaches no limit has all messages, which saves the query that
 /// counts.
 pub(super) async fn select_messages(store: &impl Sql, group: Group, selection: &Selection) -> io::Result<Selected> {
-    let messages = if selection.limit == 0 { Vec::new() } else { page(store, group, selection).await? };
-    let has_all = selection.after.is_none() && !selection.is_full(&messages);
-    let count = match (selection.wants_count, has_all) {
+    let mut selected = if selection.limit == 0 { Selected::default() } else { page(store, group, selection).await? };
+    let has_all = selection.after.is_none() && !selection.is_full(&selected.messages);
+    selected.count = match (selection.wants_count, has_all) {
         (false, _) => None,
-        (true, true) => Some(messages.len() as u64),
+        (true, true) => Some(selected.messages.len() as u64),
         (true, false) => count(store, group, selection).await?,
     };
-    Ok(Selected { messages, count })
+    Ok(selected)
 }
 
 async fn count(store: &impl Sql, group: Group, selection: &Selection) -> io::Result<Option<u64>> {
     let (plan, order) = if selection.key.is_some() { (Plan::ByKey, "ORDER BY due, id") } else { (Plan::Any, "") };
     let rows = select(store.dialect(), "1", group, selection).then(order, []);
-    Ok(read(store, plan, rows.nested("SELECT count(*) FROM", "selected")).await?.first().map(|row| row.number(0)))
+    let mut answers = read(store, plan, vec![rows.nested("SELECT count(*) FROM", "selected")]).await?;
+    Ok(answers.pop().unwrap_or_default().first().map(|row| row.number(0)))
 }
 
 /// Finds the first rows with their lengths, and reads only the bodies that a running total of those lengths admits.
-async fn page(store: &impl Sql, group: Group, selection: &Selection) -> io::Result<Vec<Message>> {
+async fn page(store: &impl Sql, group: Group, selection: &Selection) -> io::Result<Selected> {
     let mut rest = select(store.dialect(), "shard, due, id, key, failures, length(body) AS len", group, selection);
     if let Some((due, id)) = selection.after.clone() {
         rest = rest.then("AND (due, id) > (?, ?)", [due.into(), id.into()]);
@@ -186,7 +187,12 @@ async fn page(store: &impl Sql, group: Group, selection: &Selection) -> io::Resu
     let first_of = |rows: Statement| rows.then("ORDER BY due, id LIMIT ?", [selection.limit.into()]);
     let plan = match selection {
         Selection { key: Some(_), .. } => Plan::ByKey,
-        Selection { id: None, only_failing: false, .. } if store.dialect() == Dialect::Postgres => Plan::ByShard,
+        // An owner asks for a short range of time, which spares it a scan of the table.
+        Selection { id: None, only_failing: false, .. } | Selection { wants_heads: true, .. }
+            if store.dialect() == Dialect::Postgres =>
+        {
+            Plan::ByShard
+        }
         _ => Plan::Any,
     };
     if plan == Plan::ByShard {
@@ -197,14 +203,31 @@ async fn page(store: &impl Sql, group: Group, selection: &Selection) -> io::Resu
     let same_row = format!("group_id = {} AND shard = m.shard AND due = m.due AND id = m.id", group.id);
     let columns = format!("shard, due, id, key, failures, (SELECT body FROM durable_messages WHERE {same_row})");
     let within = format!("m WHERE bytes - len < {} ORDER BY due, id", selection.bytes_max.unwrap_or(usize::MAX));
-    let rows = read(store, plan, totals.nested(&format!("SELECT {columns} FROM"), &within)).await?;
+    let heads = selection.wants_heads.then(|| {
+        let text = format!(
+            "SELECT shard, token, sequence, clock FROM durable_shards WHERE group_id = ? AND shard IN ({})",
+            listed(&selection.shards)
+        );
+        Statement::new(&text, [group.id.into()])
+    });
+    let statements = heads.into_iter().chain([totals.nested(&format!("SELECT {columns} FROM"), &within)]);
+    let mut answers = read(store, plan, statements.collect()).await?;
+    let rows = answers.pop().unwrap_or_default();
+    let head =
+        |row: Row| (row.number(0) as u32, Head { token: row.number(1), sequence: row.number(2), clock: row.number(3) });
+    let heads =
+        answers.pop().filter(|_| selection.wants_heads).map(|rows| BTreeMap::from_iter(rows.into_iter().map(head)));
     let message = |row: Row| Message {
         position: Position { shard: row.number(0) as u32, due: row.number(1), id: row.blob(2) },
         key: row.text(3),
         failures: row.number(4) as u32,
         body: row.blob(5),
     };
-    Ok(rows.into_iter().map(message).collect())
+    Ok(Selected { messages: rows.into_iter().map(message).collect(), count: None, heads })
+}
+
+fn listed(shards: &[u32]) -> String {
+    Vec::from_iter(shards.iter().map(u32::to_string)).join(", ")
 }
 
 /// The plans that PostgreSQL may choose. Its statistics know nothing of a sudden backlog.
@@ -218,7 +241,8 @@ enum Plan {
     ByKey,
 }
 
-async fn read(store: &impl Sql, plan: Plan, statement: Statement) -> io::Result<Vec<Row>> {
+/// The result ends with the rows of each statement.
+async fn read(store: &impl Sql, plan: Plan, mut statements: Vec<Statement>) -> io::Result<Vec<Vec<Row>>> {
     // The server should give up first, since a call that is dropped makes its store connect anew.
     // Callers drop it after `calls::TIMEOUT`, which is 5 s.
     let mut settings = Statement::new("SELECT set_config('statement_timeout', '4s', true)", []);
@@ -230,8 +254,10 @@ async fn read(store: &impl Sql, plan: Plan, statement: Statement) -> io::Result<
     for method in disabled {
         settings = settings.then(&format!(", set_config('enable_{method}', 'off', true)"), []);
     }
-    let statements = if store.dialect() == Dialect::Postgres { vec![settings, statement] } else { vec![statement] };
-    Ok(store.transact(statements).await?.pop().unwrap_or_default())
+    if store.dialect() == Dialect::Postgres {
+        statements.insert(0, settings);
+    }
+    store.transact(statements).await
 }
 
 /// No index is kept for operators, so this statement scans the group's messages unless it names a key, or shards and a
@@ -249,7 +275,7 @@ fn select(dialect: Dialect, columns: &str, group: Group, selection: &Selection) 
         source = source.then("AND id = ?", [id.into()]);
     }
     if !shards.is_empty() {
-        let listed = Vec::from_iter(shards.iter().map(u32::to_string)).join(", ");
+        let listed = listed(&shards);
         let condition = match dialect {
             // `IN` with one shard becomes an equality, with which the primary key would have the order of `ByKey` too.
             Dialect::Postgres => format!("AND shard = ANY (ARRAY[{listed}])"),

@@ -15,6 +15,7 @@ mod fleet;
 mod floors;
 mod groups;
 mod handlers;
+mod held;
 mod interruptions;
 mod json_view;
 mod large_calls;

@@ -20,6 +20,7 @@ use tokio::time::sleep;
 
 use crate::caller::address::Address;
 use crate::owner::context::GroupContext;
+use crate::owner::scheduler::lanes::Lane;
 use crate::owner::scheduler::retries::Mark;
 use crate::store::{Commit, Message, Now};
 use crate::wire::extension::{Extension, Hint};
@@ -48,11 +49,12 @@ struct Pending {
 }
 
 /// A message needs a hint if it may run now (`lets_run`), or is due by the clock that is ahead (`latest`). The receiver
-/// reads in order of due time, so it cannot have passed any other. A row that is marked as running is no news, because
-/// its own owner wrote that mark.
+/// reads in order of due time, so it cannot have passed any other. A row that is held or marked as running is no news,
+/// because its own owner wrote it.
 fn needs_hint(message: &Message, now: Now) -> bool {
     (now.lets_run(message) || message.position.due <= now.latest())
         && !matches!(Mark::of(message), Some(Mark::Running(_)))
+        && Lane::holding(&message.key, &message.position).is_none()
 }
 
 fn merge(into: &mut Hint, hint: Hint) {

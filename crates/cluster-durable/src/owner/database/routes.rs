@@ -18,7 +18,6 @@ use super::identity::announced_origins;
 use crate::caller::address::{Address, Directory};
 use crate::entity::EntityType;
 use crate::entity::erased::{Cause, RunError};
-use crate::planted::Bug;
 use crate::store::Group;
 use crate::store::calls::pause_after;
 
@@ -56,9 +55,9 @@ impl Routes {
 
     /// Finds the route for a handler that sends to `entity`. `cause` says whether that handler runs for a request or
     /// for a stored message. If the store fails, a request is refused, since its caller repeats it. A message waits
-    /// here instead: a failed run would lose its place in the order, and would repeat whatever its handler has done.
+    /// here instead: a failed run would be postponed, and would repeat whatever its handler has done.
     pub(crate) async fn to(&self, entity: EntityType, cause: Cause) -> Result<Route, RunError> {
-        let may_wait = cause != Cause::Request && !Bug::PostponesWithoutRoute.is_planted();
+        let may_wait = cause != Cause::Request;
         let mut failures = 0;
         loop {
             match self.try_find(entity).await {

@@ -7,8 +7,9 @@
 //! applies it. So no sender ever repeats one, and a message needs no receipt. If the handler fails, the commit replaces
 //! the message's row by one that is due later. If this node loses the shard first, the row stays for the next owner.
 //!
-//! Only a message's own fault may move it or use an attempt. For any other delay it is *parked*: it gives up its slot,
-//! and stays ahead of its key's other messages.
+//! Only a message's own fault may postpone it or use an attempt. Its sender's later messages are then *held*: each one's
+//! run only moves its row aside. For any other delay a message is *parked*: it gives up its slot, and stays ahead of its
+//! key's other messages.
 //!
 //! A *slot* is the right to run, and a *mailbox* is a key's queue in the scheduler. The `CrashCheck` guards against a
 //! message that ends its process: its row is *marked* before the run, and the next owner delays it if the mark is still
@@ -28,6 +29,7 @@ use crate::entity::erased::{RunError, StateChange};
 use crate::owner::admission::deadlines::Priority;
 use crate::owner::admission::key_locks::MessageTurn;
 use crate::owner::context::GroupContext;
+use crate::owner::scheduler::lanes::Clearance;
 use crate::owner::scheduler::retries::Mark;
 use crate::owner::scheduler::{CrashCheck, Run, Scheduler, retries};
 use crate::owner::shard::effects::Effects;
@@ -43,7 +45,7 @@ const BACKOFF: Doubling = Doubling::new(Duration::from_millis(100), Duration::fr
 
 /// Why a turn has staged nothing.
 enum Halt {
-    /// The message was cancelled or erased, or this node has lost its shard.
+    /// The message was cancelled or erased, is still held, or this node has lost its shard.
     Gone,
     Parked(Wait),
 }
@@ -54,6 +56,8 @@ enum Wait {
     ReadableState,
     /// The process of an earlier run has ended, and should be back before the message runs again.
     CrashPause,
+    /// The owner does not know yet whether an earlier message of the sender fails.
+    Survey,
 }
 
 /// A message has no deadline, so only the end of its shard's term refuses it memory or a commit.
@@ -133,8 +137,10 @@ async fn clear_mark(group: &GroupContext, shard: &Arc<LoadedShard>, run: &Run) {
 
 async fn wait_parked(group: &GroupContext, shard: &Arc<LoadedShard>, run: &Run, wait: &Wait) {
     let Message { key, position, .. } = &run.message;
-    if let Wait::CrashPause = wait {
-        return sleep(retries::pause_left(&run.message, group.database.now())).await;
+    match wait {
+        Wait::CrashPause => return sleep(retries::pause_left(&run.message, group.database.now())).await,
+        Wait::Survey => return shard.surveyed.cancelled().await,
+        Wait::ReadableState => {}
     }
     let lock = shard.keys.get_for_message(key.as_bytes());
     let mut access = KeyAccess::new(group, shard, key, &lock, Priority::Message { due: position.due });
@@ -151,6 +157,14 @@ async fn consume(group: &GroupContext, shard: &Arc<LoadedShard>, run: &mut Run) 
     let key = run.message.key.clone();
     let lock = shard.keys.get_for_message(key.as_bytes());
     let access = &mut KeyAccess::new(group, shard, &key, &lock, Priority::Message { due: run.message.position.due });
+    match run.clearance {
+        Clearance::Run => {}
+        Clearance::Unknown => return Err(Halt::Parked(Wait::Survey)),
+        Clearance::Stay => return Err(Halt::Gone),
+        Clearance::Hold(lane) => {
+            return Ok((replace_row(access, run, retries::held(&run.message, lane)).await?, Outcome::Held));
+        }
+    }
     let counts_crash = matches!(run.crash_check, CrashCheck::Wait | CrashCheck::Postpone { .. })
         && matches!(Mark::of(&run.message), Some(Mark::Running(_)));
     if counts_crash && group.database.identity.has_survivor(shard.index(), shard.inherited_sequence()) {
@@ -202,7 +216,23 @@ async fn lock_key<'a>(access: &KeyAccess<'a>, run: &Run) -> Result<MessageTurn<'
 
 async fn replace_row(access: &mut KeyAccess<'_>, run: &Run, row: Message) -> Result<Staged, Halt> {
     let _guard = lock_key(access, run).await?;
-    Ok(access.stage(Effects::replacing(&run.message.position, row)).await?)
+    stage(access, run, Effects::replacing(&run.message.position, row)).await
+}
+
+/// Stages a turn that deletes the message's row, and tells the scheduler whether the message still fails. The key must be
+/// locked, so that no operator drops the message in between.
+async fn stage(access: &mut KeyAccess<'_>, run: &Run, effects: Effects) -> Result<Staged, Halt> {
+    let failing = effects.postponed.clone().filter(|row| row.failures > 0);
+    let staged = access.stage(effects).await?;
+    let scheduler = &access.group.scheduler;
+    match failing {
+        Some(row) => scheduler.update(|scheduler| scheduler.block(run.ticket.term, &row)),
+        None if run.message.failures > 0 => {
+            scheduler.update(|scheduler| scheduler.unblock(run.ticket.term, &run.message))
+        }
+        None => {}
+    }
+    Ok(staged)
 }
 
 async fn take_turn(access: &mut KeyAccess<'_>, run: &Run) -> Result<(Staged, Outcome), Halt> {
@@ -242,5 +272,5 @@ async fn take_turn(access: &mut KeyAccess<'_>, run: &Run) -> Result<(Staged, Out
         _ => retries::after_failure(&run.message, group.database.now()),
     });
     let outcome = error.map_or(Outcome::Applied, |error| Outcome::Failed(error.to_string()));
-    Ok((access.stage(effects).await?, outcome))
+    Ok((stage(access, run, effects).await?, outcome))
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::owner::context::GroupContext;
 use crate::owner::health::monitor::Problem;
-use crate::owner::scheduler::{Failure, Run, retries};
+use crate::owner::scheduler::{Failure, Run, Successors, retries};
 use crate::store::Message;
 
 const CRASHED: &str = "was running when its process ended or lost the shard";
@@ -18,6 +18,8 @@ const CRASHED: &str = "was running when its process ended or lost the shard";
 /// How one attempt at a message has ended. `delivery` decides that.
 pub(super) enum Outcome {
     Applied,
+    /// An earlier message of its sender has to run first.
+    Held,
     /// The run has failed with this error, and the message is tried again later.
     Failed(String),
     /// An earlier run may have ended its process, so the message is postponed without a run.
@@ -33,11 +35,17 @@ pub(super) fn report(group: &GroupContext, Run { message, ticket, .. }: &Run, ou
             group.monitor.count_message();
             None
         }
+        Outcome::Held => None,
         Outcome::Failed(reason) => {
+            let successors = match group.scheduler.lock().successors(ticket.term, message) {
+                Successors::None => "",
+                Successors::Wait => "later messages of its sender wait for it; ",
+                Successors::Overtake => "so many fail that later messages of its sender can overtake it; ",
+            };
             let attempt = u64::from(*failures) + 1;
             let problem = format!(
                 "a message for the key {key:?} failed in attempt {attempt}, and is tried again: {reason}; \
-                 `cluster durable messages {} --failing` lists all that fail now",
+                 {successors}`cluster durable messages {} --failing` lists all that fail now",
                 for_shell(&group.address.name)
             );
             group.monitor.report(Problem::MessageFails, &problem);

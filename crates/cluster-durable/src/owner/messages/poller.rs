@@ -23,6 +23,7 @@ use crate::owner::context::GroupContext;
 use crate::owner::database::clock_sync::ClockSync;
 use crate::owner::health::monitor::Problem;
 use crate::owner::scheduler::handle::PolledLag;
+use crate::owner::scheduler::lanes::Lane;
 use crate::owner::shard::loaded::Term;
 use crate::store::{Now, Position, Store};
 
@@ -117,7 +118,8 @@ impl PollLoop {
         let mut parts = Vec::new();
         for group in groups {
             let shards = group.scheduler.update(|scheduler| scheduler.poll_from(began));
-            let start = |from: &Position| if looks_back { Position::before(from.shard, 0) } else { from.clone() };
+            let start =
+                |from: &Position| if looks_back { group.scheduler.lock().start_of(from.shard) } else { from.clone() };
             after.extend(shards.iter().map(|(_, from)| (group.database.group(), start(from))));
             if shards.is_empty() {
                 set_lag(&group, PolledLag::default());
@@ -169,10 +171,12 @@ fn report_lag(
     looks_back: bool,
 ) {
     let age = |at: &Position| Duration::from_millis(now.of(at).saturating_sub(at.due));
-    let lag = first.iter().flatten().map(|(at, _)| age(at)).max().unwrap_or_default();
+    // A new owner's poll may find a held message, whose time is no date.
+    let first = first.iter().flatten().filter(|(at, key)| Lane::holding(key, at).is_none());
+    let lag = first.clone().map(|(at, _)| age(at)).max().unwrap_or_default();
     // A message gets no later while its handler has the time that the user has given it.
     let lateness = |at: &Position| age(at).saturating_sub(run_times.get(&at.id).copied().unwrap_or_default());
-    let (late_by, key) = first.iter().flatten().map(|(at, key)| (lateness(at), &**key)).max().unwrap_or_default();
+    let (late_by, key) = first.map(|(at, key)| (lateness(at), &**key)).max().unwrap_or_default();
     // Only a look back sees the oldest message, so no other poll may lower the lag.
     let least = if looks_back { PolledLag::default() } else { group.scheduler.polled_lag() };
     set_lag(group, PolledLag { total: lag.max(least.total), queued: late_by.max(least.queued) });

@@ -42,7 +42,7 @@ impl BacklogCounter {
     pub(crate) async fn backlog(&self, group: &GroupContext) -> Backlog {
         // The scheduler knows only the messages that it has read into memory.
         let read = group.scheduler.lock().waiting() as u64;
-        if group.scheduler.polled_lag().total <= LAG_MIN {
+        if group.scheduler.polled_lag().total <= LAG_MIN && !group.scheduler.lock().holds_messages() {
             return Backlog { count: read, is_complete: true };
         }
         // The future is made before the check, so that it cannot miss a count that ends in between.

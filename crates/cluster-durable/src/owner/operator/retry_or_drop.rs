@@ -71,6 +71,9 @@ async fn take_turn(group: &GroupContext, shard: &Arc<LoadedShard>, mend: &Mend) 
     effects.consumed = Some(message.position.clone());
     effects.withdrawn.push(Withdrawal::Message(id.clone()));
     let staged = access.stage(effects).await?;
+    if message.failures > 0 {
+        group.scheduler.update(|scheduler| scheduler.unblock(shard.term(), &message));
+    }
     drop(guard);
     // The line is logged before the commit, which goes on even if the operator gives up.
     match remedy {

@@ -65,6 +65,16 @@ impl Cursors {
         }
     }
 
+    /// Neither cursor reads what is due before this time.
+    pub(super) fn skip_to(&mut self, due: u64) {
+        let start = self.before(due);
+        for cursor in [&mut self.front, &mut self.back] {
+            if *cursor < start {
+                cursor.clone_from(&start);
+            }
+        }
+    }
+
     /// Both cursors will pass this time again.
     fn rewind(&mut self, due: u64) {
         self.rewind_back(due);

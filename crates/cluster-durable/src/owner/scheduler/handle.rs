@@ -7,6 +7,7 @@
 //! at a message, and takes one of a limited number of *slots*. Its `Ticket` goes to `handle_staged` and then to
 //! `handle_settled`.
 
+use std::collections::BTreeMap;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use cluster_manager::types::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Read, Run, Scheduler, Ticket, Time};
+use super::{Read, Run, Scheduler, Term, Ticket, Time};
 
 /// How late the messages are that the polls have found.
 #[derive(Clone, Copy, Default)]
@@ -31,6 +32,9 @@ pub(crate) struct SchedulerHandle {
     queue_lag: Mutex<Duration>,
     may_read: Notify,
     may_run: Notify,
+    /// The new terms whose survey has not begun, by their shards.
+    unsurveyed: Mutex<BTreeMap<u32, Term>>,
+    may_survey: Notify,
 }
 
 /// Repeats an attempt after each signal until it succeeds. A failed attempt may name a time to try again without one.
@@ -53,6 +57,8 @@ impl SchedulerHandle {
             queue_lag: Mutex::default(),
             may_read: Notify::new(),
             may_run: Notify::new(),
+            unsurveyed: Mutex::default(),
+            may_survey: Notify::new(),
         }
     }
 
@@ -108,6 +114,20 @@ impl SchedulerHandle {
             scheduler.next_run(Instant::now()).ok_or_else(|| scheduler.next_run_at())
         };
         wait_for(&self.may_run, attempt).await
+    }
+
+    pub(crate) fn request_survey(&self, term: Term) {
+        self.unsurveyed.lock().insert(term.shard, term);
+        self.may_survey.notify_one();
+    }
+
+    /// Takes the terms whose survey has not begun. If it `waits`, there is at least one.
+    pub(crate) async fn next_survey(&self, waits: bool) -> Vec<Term> {
+        let attempt = || {
+            let terms = std::mem::take(&mut *self.unsurveyed.lock());
+            if waits && terms.is_empty() { Err(None) } else { Ok(terms.into_values().collect()) }
+        };
+        wait_for(&self.may_survey, attempt).await
     }
 
     /// A message's run has ended, so its slot and its key are free for another.

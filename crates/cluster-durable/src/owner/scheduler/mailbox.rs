@@ -9,12 +9,13 @@
 //! Each read has a `Kind`. The *front* cursor finds a shard's new messages, and the *back* cursor finds the *backlog*,
 //! which is what the front has left behind. A *key* read fetches one overflow. All sizes and weights are in bytes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::lanes::Lane;
 use super::sources::Kind;
 use crate::owner::admission::fair_queue::Arrival;
 use crate::store::{Message, Position};
@@ -105,6 +106,10 @@ pub(super) struct Mailbox {
     pub(super) overflow: Option<Overflow>,
     /// Whether a read of the overflow is queued or in flight.
     pub(super) is_read_queued: bool,
+    /// The lanes whose held messages come before the overflow. The key keeps its overflow while it has any.
+    pub(super) released: BTreeSet<Lane>,
+    /// The lane whose held messages the key's read is for.
+    pub(super) reading: Option<Lane>,
     /// The messages that have not started, in the order of their positions.
     waiting: VecDeque<Waiting>,
     /// The weight of `waiting`.
@@ -125,6 +130,8 @@ impl Mailbox {
             phase: Phase::Idle,
             overflow: None,
             is_read_queued: false,
+            released: BTreeSet::new(),
+            reading: None,
             waiting: VecDeque::with_capacity(1),
             bytes: 0,
             unsettled: 0,

@@ -25,6 +25,7 @@ use std::time::Duration;
 use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::types::Seed;
 
+use super::lanes::Lane;
 use crate::encoding::format::millis;
 use crate::encoding::record::Record;
 use crate::store::{Message, Now};
@@ -35,7 +36,7 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The pause after a crash triples between these. The first lets the process start again.
 const CRASH_PAUSE_MIN: Duration = Duration::from_secs(10);
-const CRASH_PAUSE_MAX: Duration = Duration::from_secs(600);
+pub(crate) const CRASH_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// The bits of the tag, followed by its values.
 const TAG_MASK: u64 = 3 << 62;
@@ -76,10 +77,24 @@ fn waits(message: &Message) -> u64 {
     if revision < UNMARKED { 0 } else { revision >> WAITS_SHIFT & WAITS_MAX }
 }
 
-/// When the message was first due, in milliseconds since 1970. Its position tells that only until it has failed.
+/// When the message was first due, in milliseconds since 1970. Its position tells that only until it has failed
+/// or been held.
 pub(crate) fn first_due(message: &Message) -> u64 {
     let revision = Record::revision_of(&message.body);
-    if revision < UNMARKED || message.failures == 0 { message.position.due } else { 1_000 * (revision & FIRST_DUE_MAX) }
+    let has_moved = message.failures > 0 || Lane::holding(&message.key, &message.position).is_some();
+    if revision >= UNMARKED && has_moved { 1_000 * (revision & FIRST_DUE_MAX) } else { message.position.due }
+}
+
+/// The message as it is stored in its lane's queue.
+pub(crate) fn held(message: &Message, lane: Lane) -> Message {
+    let mut held = with_state(message, UNMARKED, 0, 0);
+    held.position.due = lane.last_due();
+    held
+}
+
+/// Whether the row can move a millisecond back. A held one must stay in its queue, where its id keeps it first.
+fn may_move_back(Message { key, position, .. }: &Message) -> bool {
+    position.due > Lane::holding(key, position).map_or(0, Lane::first_due)
 }
 
 /// The number of the attempt that the handler is told, counted from 1. Waits are no attempts.
@@ -114,7 +129,7 @@ pub(crate) fn unmarked(message: &Message, runs: u32) -> Message {
     let crashes = runs.saturating_sub(1);
     let mut message = with_state(message, if crashes == 0 { UNMARKED } else { PAUSED }, crashes, waits(message));
     // A timer goes back to where it was before its mark, and a plain message stays ahead of its successors.
-    message.position.due = message.position.due.saturating_sub(1);
+    message.position.due -= u64::from(may_move_back(&message));
     message
 }
 
@@ -134,7 +149,7 @@ pub(crate) fn pause_left(message: &Message, now: Now) -> Duration {
 /// a timer does not become early.
 fn in_place(mut message: Message) -> Message {
     let due = message.position.due;
-    message.position.due = if message.position.is_plain() && due > 0 { due - 1 } else { due + 1 };
+    message.position.due = if message.position.is_plain() && may_move_back(&message) { due - 1 } else { due + 1 };
     message
 }
 

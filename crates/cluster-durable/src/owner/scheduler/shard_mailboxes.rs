@@ -6,6 +6,8 @@
 //! - A key's *overflow* is the range of its messages that were left in the store, usually because its mailbox was full.
 //!   The cursors skip such a key, and a *key read* fetches the overflow once the mailbox has drained.
 //! - A *straggler* is a message that became visible after the back cursor had passed its position.
+//! - A *held* message waits in the *queue* of its sender's *lane* until a failing one is gone (`lanes`). Only a key read
+//!   for that queue puts it into a mailbox.
 //! - A message is *settled* once the store has the outcome of its run.
 //!
 //! Reads overlap, so `known_ids` keeps a message from running twice. A key with an overflow accepts no message, so that
@@ -25,6 +27,7 @@ use tokio::time::Instant;
 
 use super::cursors::Cursors;
 use super::floor::ShardFloor;
+use super::lanes::{Lane, Lanes};
 use super::mailbox::{Mailbox, Memory, Overflow, Phase};
 use super::retries::Mark;
 use super::run_slots::RunSlots;
@@ -77,6 +80,7 @@ pub(super) struct ShardMailboxes {
     evicted: BTreeMap<Arc<str>, Bytes>,
     /// The messages that were cancelled or erased, and that a read may still return.
     pub(super) withdrawals: Withdrawals,
+    pub(super) lanes: Lanes,
     /// The last message that a poll has found in the range that the back cursor has passed.
     straggler: Option<Position>,
     rescanned_at: Instant,
@@ -97,6 +101,7 @@ impl ShardMailboxes {
             remaining_checks: BTreeMap::new(),
             evicted: BTreeMap::new(),
             withdrawals: Withdrawals::default(),
+            lanes: Lanes::default(),
             straggler: None,
             rescanned_at: time.instant,
         };
@@ -139,13 +144,58 @@ impl ShardMailboxes {
         self.queue_read(Kind::Front, resources);
     }
 
-    pub(super) fn withdraw(&mut self, key: &str, turn: u64, scope: Scope) {
+    /// The position before all messages that are not held.
+    pub(super) fn start_of_reads(&self) -> Position {
+        Position::before(self.term.shard, self.lanes.start())
+    }
+
+    /// The lane has a failing message, whose row is `blocker`.
+    pub(super) fn block(&mut self, lane: Lane, blocker: &Message) {
+        self.lanes.block(lane, blocker.position.due);
+        if let Some(mailbox) = self.mailboxes.get_mut(&*blocker.key) {
+            mailbox.released.remove(&lane);
+        }
+    }
+
+    pub(super) fn unblock(&mut self, lane: Lane, resources: &mut Resources) {
+        self.lanes.unblock(lane);
+        self.release(lane, resources);
+    }
+
+    /// Returns whether a row that the store has shown is held, and makes sure that its queue is known.
+    pub(super) fn note_if_held(&mut self, key: &str, position: &Position, resources: &mut Resources) -> bool {
+        let Some(lane) = Lane::holding(key, position) else { return false };
+        self.lanes.add_queue(lane, key);
+        self.release(lane, resources);
+        true
+    }
+
+    pub(super) fn end_survey(&mut self, resources: &mut Resources) {
+        self.lanes.is_surveyed = true;
+        self.lanes.queued().into_iter().for_each(|lane| self.release(lane, resources));
+    }
+
+    /// Has a lane's key read its queue, if it has one that waits for nothing.
+    fn release(&mut self, lane: Lane, resources: &mut Resources) {
+        let Some(key) = self.lanes.key_to_release(lane) else { return };
+        let key = self.mailbox_for(&key, self.opened.instant, resources);
+        self.mailboxes.get_mut(&key).expect(HAS_MAILBOX).released.insert(lane);
+        let start = Position::before(self.term.shard, 0);
+        self.leave_in_store(&key, &start, start.clone());
+        self.advance_key(&key, resources);
+    }
+
+    pub(super) fn withdraw(&mut self, key: &str, turn: u64, scope: Scope, resources: &mut Resources) {
+        if matches!(scope, Scope::All) {
+            self.lanes.blocked_at_key(key).into_iter().for_each(|lane| self.unblock(lane, resources));
+        }
         let waiting = self.mailboxes.get(key).into_iter().flat_map(Mailbox::ids);
         self.withdrawals.add(key, turn, scope, waiting);
     }
 
     pub(super) fn poll_from(&mut self, time: Time) -> Position {
         self.cursors.follow_clock(time);
+        self.cursors.skip_to(self.lanes.start());
         self.cursors.back().clone()
     }
 
@@ -159,6 +209,9 @@ impl ShardMailboxes {
     ) {
         let visible = began.likely_visible();
         let Some((position, key)) = first else { return self.cursors.advance_back(from, visible) };
+        if self.note_if_held(key, position, resources) {
+            return;
+        }
         // Only a poll that began at the start of the shard can find a message here.
         if position <= from {
             self.handle_straggler(position, key);
@@ -196,22 +249,31 @@ impl ShardMailboxes {
     /// Adds the scan of a source to a call.
     pub(super) fn plan(&mut self, source: &Source, limit: usize, time: Time, is_by_key: bool, call: &mut Scans) {
         let mut scan = Scan { limit: limit as u32, key: source.key.as_deref().map(str::to_owned), ..Scan::default() };
+        self.cursors.skip_to(self.lanes.start());
         scan.after = match source.kind {
             Kind::Front => self.cursors.plan_front(time),
-            Kind::Key if is_by_key => Position::before(self.term.shard, 0),
+            Kind::Key if is_by_key => self.start_of_reads(),
             Kind::Back | Kind::Key => self.cursors.back().clone(),
         };
         if source.kind == Kind::Front {
             // The sender's clock may be ahead, so the read reaches as far as the hints do.
             call.now.plain = call.now.plain.max(self.cursors.latest_hint());
         }
+        if let Some(key) = &source.key {
+            let mailbox = self.mailboxes.get_mut(key).expect(HAS_MAILBOX);
+            // A message that has not settled may be on its way into the queue.
+            mailbox.reading = mailbox.released.first().copied().filter(|_| mailbox.is_settled());
+        }
         match source.key.as_ref().map(|key| &self.mailboxes[key]) {
             // A cursor also asks for the earlier messages of the keys that it finds, to detect a gap.
-            None => scan.earlier_from = Some(0),
+            None => scan.earlier_from = Some(self.lanes.start()),
             // The read of another key has brought this key's overflow too, so the smallest scan will do.
             Some(Mailbox { overflow: None, .. }) => scan.limit = 1,
             Some(mailbox @ Mailbox { overflow: Some(overflow), .. }) => {
-                scan.after = overflow.after.clone();
+                scan.after = match mailbox.reading {
+                    Some(lane) => Position::before(self.term.shard, lane.first_due()),
+                    None => overflow.after.clone().max(self.start_of_reads()),
+                };
                 scan.limit = if is_by_key { limit.min(mailbox.rows_to_read()) } else { limit } as u32;
             }
         }
@@ -252,7 +314,14 @@ impl ShardMailboxes {
         resources: &mut Resources,
     ) {
         self.floor.handle_page(&page, time);
+        if let Some(key) = &source.key
+            && let Some(lane) = self.mailboxes.get_mut(key).expect(HAS_MAILBOX).reading.take()
+        {
+            return self.handle_queue_page(key, lane, page, time.instant, resources);
+        }
         let last = page.messages.last().map(|message| message.position.clone());
+        // Only a read that began before a queue was known finds its rows.
+        page.messages.retain(|message| !self.note_if_held(&message.key, &message.position, resources));
         for (key, resumed) in self.deliver_page(source, scan, &mut page, time, resources) {
             self.update_overflow(&key, resumed, &page);
             self.advance_key(&key, resources);
@@ -266,6 +335,30 @@ impl ShardMailboxes {
         if has_more {
             resources.sources.requeue(source);
         }
+    }
+
+    /// Fills a key's mailbox from the start of a released queue, or forgets the queue if it is empty.
+    fn handle_queue_page(&mut self, key: &Arc<str>, lane: Lane, page: Page, now: Instant, resources: &mut Resources) {
+        let Page { mut messages, stop, is_by_key, .. } = page;
+        messages.retain(|message| Lane::holding(&message.key, &message.position) == Some(lane));
+        let mailbox = self.mailboxes.get_mut(key).expect(HAS_MAILBOX);
+        mailbox.is_read_queued = false;
+        self.lanes.open_queue(lane);
+        if messages.is_empty() && stop.is_none_or(|stop| stop.due > lane.last_due()) {
+            mailbox.released.remove(&lane);
+            self.lanes.remove_queue(lane);
+        }
+        for message in messages {
+            let id = message.position.id.clone();
+            match self.withdrawals.status(key, &id) {
+                Status::Withdrawn => {}
+                Status::Valid if mailbox.push(message, is_by_key, now, &mut resources.memory).is_ok() => {
+                    self.known_ids.insert(id);
+                }
+                Status::Valid | Status::Uncertain => break,
+            }
+        }
+        self.advance_key(key, resources);
     }
 
     /// Moves the messages of a page into mailboxes. Returns the keys that it has touched, each with the overflow that
@@ -356,7 +449,9 @@ impl ShardMailboxes {
         if self.evicted.contains_key(key) {
             return None;
         }
-        let overflow = self.mailboxes.get_mut(key)?.overflow.take_if(|overflow| overflow.after >= *from)?;
+        let is_from_start = *from <= self.start_of_reads();
+        let mailbox = self.mailboxes.get_mut(key).filter(|mailbox| mailbox.released.is_empty())?;
+        let overflow = mailbox.overflow.take_if(|overflow| is_from_start || overflow.after >= *from)?;
         self.overflowed.remove(key);
         Some(overflow)
     }

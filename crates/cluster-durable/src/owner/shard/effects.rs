@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::encoding::format::ROW_OVERHEAD;
+use crate::encoding::message_id::Sender;
 use crate::encoding::record::StoredState;
 use crate::encoding::trace::Trace;
 use crate::entity::erased::StateChange;
@@ -59,8 +60,8 @@ pub(crate) struct NewMessage {
 
 #[derive(Debug)]
 pub(crate) enum MessageKind {
-    /// The message is due at once.
-    Plain,
+    /// The message is due at once. With a sender, it waits for that sender's earlier ones even if they fail.
+    Plain(Option<Sender>),
     /// The message is due at a set time.
     Timer,
     /// This holds the prefix of the id, which stands for the timer's name.

@@ -112,7 +112,8 @@ impl Journal {
         for (index, NewMessage { kind, forward, shard, key, due, value }) in (0..).zip(effects.sent) {
             let numbered = |kind| message_id::numbered(kind, staged.shard, staged.head.token, turn, index);
             let mut id = match kind {
-                MessageKind::Plain => numbered(PLAIN_MESSAGE),
+                MessageKind::Plain(Some(sender)) => message_id::sent_by(sender, staged.head.token, turn, index),
+                MessageKind::Plain(None) => numbered(PLAIN_MESSAGE),
                 MessageKind::Timer => numbered(TIMER),
                 MessageKind::NamedTimer(name) => message_id::named(&name, staged.head.token, turn),
             };

@@ -53,6 +53,8 @@ pub(crate) struct LoadedShard {
     state: Mutex<Option<State>>,
     /// Ends all work that has not been staged.
     pub(crate) stopping: CancellationToken,
+    /// Is cancelled once the scheduler knows which of the inherited messages fail, and which wait for those.
+    pub(crate) surveyed: CancellationToken,
     /// Tracks the messages that run, or wait for their commit.
     pub(crate) messages: TaskTracker,
     /// Whether a message has been marked in this term, for the detection of crashes.
@@ -104,6 +106,7 @@ impl LoadedShard {
             since: Instant::now(),
             state: Mutex::new(Some(State { journal, waiting: VecDeque::new(), failure: None })),
             stopping: CancellationToken::new(),
+            surveyed: CancellationToken::new(),
             messages: TaskTracker::new(),
             has_marked: AtomicBool::new(false),
             keys: KeyLocks::default(),

@@ -12,12 +12,13 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::encoding::format::millis;
-use crate::encoding::message_id::{self, OF_0_5_0};
+use crate::encoding::message_id::{self, OF_0_5_0, Sender};
 use crate::encoding::record::{Record, StoredState};
 use crate::encoding::trace::Trace;
 use crate::entity::erased::{Cause, Input, Output, RunError};
 use crate::entity::turn::{Outgoing, Removal};
 use crate::owner::context::GroupContext;
+use crate::owner::scheduler::lanes::HELD_END;
 use crate::owner::scheduler::retries;
 use crate::owner::shard::effects::{Effects, Forward, MessageKind, NewMessage, Withdrawal};
 use crate::store::Message;
@@ -48,7 +49,7 @@ pub(super) async fn run(group: &GroupContext, input: Input<'_>) -> Result<(Effec
     let mut effects = Effects { version: group.address.entity.version, state, withdrawn, ..Effects::default() };
     if !actions.outbox.is_empty() {
         effects.trace = Trace::current();
-        effects.sent = Box::pin(address_messages(group, actions.outbox, cause)).await?;
+        effects.sent = Box::pin(address_messages(group, key, actions.outbox, cause)).await?;
     }
     Ok((effects, reply))
 }
@@ -93,6 +94,7 @@ pub(crate) async fn run_message(
 
 async fn address_messages(
     group: &GroupContext,
+    from: &str,
     outbox: Vec<Outgoing>,
     cause: Cause,
 ) -> Result<Vec<NewMessage>, RunError> {
@@ -108,13 +110,14 @@ async fn address_messages(
     }
     // The clock is read after the last wait, so that no message is dated long before its commit.
     let now = group.database.now();
+    let sender = (now.plain >= HELD_END).then(|| Sender::new(&group.address.name, from));
     let dated = outbox.into_iter().zip(receivers).map(|(Outgoing { key, value, at, name, .. }, (shard, forward))| {
         // A timer for the past is due now, or it would count as late from the start.
         let due = at.map(|at| millis(at.duration_since(UNIX_EPOCH).unwrap_or_default()).max(now.earliest()));
         let kind = match name {
             Some(name) => MessageKind::NamedTimer(message_id::timer_name(&key, &name)),
             None if due.is_some() => MessageKind::Timer,
-            None => MessageKind::Plain,
+            None => MessageKind::Plain(sender),
         };
         NewMessage { kind, forward, shard, key, due: due.unwrap_or(now.plain), value }
     });

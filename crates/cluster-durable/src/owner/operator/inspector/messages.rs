@@ -25,6 +25,7 @@ use super::parameters::{self, Parameters};
 use super::{change_timeout, from_store, show_record};
 use crate::encoding::format;
 use crate::owner::context::GroupContext;
+use crate::owner::scheduler::lanes::Lane;
 use crate::owner::scheduler::retries;
 use crate::store::{Message, Selected, Selection};
 use crate::wire::Refusal;
@@ -64,8 +65,9 @@ pub(super) async fn list(group: &GroupContext, mut parameters: Parameters) -> Re
         key,
         id,
         after,
+        wants_heads: false,
     };
-    let Selected { mut messages, count } = select(group, &selection).await?;
+    let Selected { mut messages, count, .. } = select(group, &selection).await?;
     // The message that fills the selection only shows that there is a next page.
     let has_more = selection.is_full(&messages);
     if has_more && messages.len() > 1 {
@@ -90,6 +92,9 @@ async fn show(group: &GroupContext, messages: &[Message]) -> Vec<Value> {
             "last_error": errors.get(&position.id),
             "request": null,
         });
+        if Lane::holding(key, position).is_some() {
+            shown["is_held"] = true.into();
+        }
         show_record(&mut shown, "request", body);
         shown
     };
