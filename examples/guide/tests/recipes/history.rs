@@ -14,7 +14,7 @@ const TABLES: &str = include_str!(block!("a-history-in-your-own-table-1.sql"));
 const PAGE_QUERY: &str = include_str!(block!("a-history-in-your-own-table-3.sql"));
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn each_line_is_archived_once_through_a_crash_of_the_database_and_repeats_out_of_order() {
+async fn each_line_is_archived_once_through_a_crash_of_the_database_and_in_order_through_repeats() {
     skip_without!(POSTGRES);
     let mut server = Postgres::new().await.unwrap();
     let url = server.url();
@@ -41,9 +41,13 @@ async fn each_line_is_archived_once_through_a_crash_of_the_database_and_repeats_
             server.restart().await.unwrap();
         }
     }
-    server.until("SELECT number FROM last_lines WHERE room = 'hall'", "25").await.unwrap();
-    assert_eq!(server.sql("SELECT number FROM lines WHERE number >= 23 ORDER BY 1").await.unwrap(), "24\n25");
-    server.sql("ALTER TABLE lines DROP CONSTRAINT fault; ALTER TABLE last_lines DROP CONSTRAINT fault").await.unwrap();
+    // The later lines wait behind the one that fails.
+    for (table, last_inserted, waiting) in [("lines", "22", "3"), ("last_lines", "24", "2")] {
+        let messages = "SELECT count(*), count(*) FILTER (WHERE failures > 0) FROM durable_messages";
+        server.until(messages, &format!("{waiting}|1")).await.unwrap();
+        server.until("SELECT max(number) FROM lines WHERE room = 'hall'", last_inserted).await.unwrap();
+        server.sql(&format!("ALTER TABLE {table} DROP CONSTRAINT fault")).await.unwrap();
+    }
     server.until("SELECT count(*) FROM durable_messages", "0").await.unwrap();
 
     let mut tasks = JoinSet::new();
