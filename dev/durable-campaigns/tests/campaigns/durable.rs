@@ -209,9 +209,9 @@ fn planted_trust_in_a_stale_server_is_found() {
 }
 
 #[test]
-fn planted_blame_on_a_message_for_its_stores_trouble_is_found() {
+fn a_planted_overtaking_of_a_failing_message_and_blame_for_the_stores_trouble_are_found() {
     for (bug, symptom) in
-        [(Bug::PostponesWithoutRoute, sequences::OVERTAKEN), (Bug::CountsUnreadableState, sequences::USED_ATTEMPT)]
+        [(Bug::OvertakesFailed, sequences::OVERTAKEN), (Bug::CountsUnreadableState, sequences::USED_ATTEMPT)]
     {
         let run = |seed| simulation_of(Arbiter::Store, Way::ThroughTransit, Some(bug)).seeds([seed]).try_run().err();
         assert!((0..20).filter_map(run).any(|failure| failure.to_string().contains(symptom)), "{bug:?} was not found");

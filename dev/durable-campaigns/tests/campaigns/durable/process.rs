@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::lateness::Connection;
-use super::sequences::LANES;
+use super::sequences::{LANES, stumbles};
 use super::transit::{self, Step, Transit};
 
 pub(super) const SHARDS: u32 = 12;
@@ -41,7 +41,7 @@ pub(super) struct Account {
     pub(super) received: Vec<u64>,
     /// How many numbered messages the key has sent.
     pub(super) numbered: u64,
-    /// The attempts that the numbered messages for the key had used before they ran.
+    /// The attempts that the numbered messages for the key had used before they ran, unless they were to fail.
     pub(super) repeats: u32,
 }
 
@@ -88,10 +88,13 @@ impl Entity for Accounts {
                 }
                 account.numbered += 4;
             }
+            Order::Number(number) if stumbles(number) && turn.attempt() == 1 => {
+                return Err(HandlerError::failed("not at first"));
+            }
             Order::Number(number) => {
                 sleep(Duration::from_millis(10)).await;
                 account.received.push(number);
-                account.repeats += turn.attempt() - 1;
+                account.repeats += if stumbles(number) { 0 } else { turn.attempt() - 1 };
                 if let Some(lane) = turn.key().strip_prefix("to ").filter(|_| self.0 == Way::ThroughTransit) {
                     turn.send_to::<Transit>(format!("end {lane}"), Step::Relay(number));
                 }

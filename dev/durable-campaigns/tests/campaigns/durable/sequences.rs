@@ -1,5 +1,6 @@
-//! Numbered messages whose handlers never fail. Whatever happens to nodes and store, each arrives in its order, and in
-//! its first attempt. A lane leads from the key `from N` to `to N`, and through the second group, if any, to `end N`.
+//! Numbered messages, of which a few fail once. Whatever happens to nodes and store, each arrives in its order, and the
+//! others in their first attempt.
+//! A lane leads from the key `from N` to `to N`, and through the second group, if any, to `end N`.
 
 use std::time::Duration;
 
@@ -13,6 +14,11 @@ use super::process::{Accounts, LONG, Way};
 pub(super) const LANES: u64 = 2;
 pub(super) const OVERTAKEN: &str = "a message was overtaken";
 pub(super) const USED_ATTEMPT: &str = "a message has used an attempt without a fault of its own";
+
+/// Whether the first attempt at this number fails.
+pub(super) const fn stumbles(number: u64) -> bool {
+    number % 32 == 5
+}
 
 /// Now and then, the store cannot read the rows of a receiver, while all else works.
 pub(super) async fn damage_rows(nemesis: &Nemesis) {
