@@ -1,4 +1,5 @@
-//! A small query builder for the statements that only operators and takeovers cause, and the listing of messages that uses it.
+//! A small query builder for the statements that only operators and takeovers cause, and the listing of messages that
+//! uses it.
 //!
 //! These statements are rare, so they are sent as text and need no migration. A text must be valid on both PostgreSQL
 //! and SQLite, unless it asks for the [`Dialect`]. Keys, ids and names are always bound as values.

@@ -119,8 +119,8 @@ fn a_successor_with_the_same_name_and_address_on_another_machine_waits_for_three
     assert!((P / 4..P / 4 + S).contains(&took), "{took:?}");
 }
 
-/// Without these, 0.9.0 would take the replica for an old one. It would not ask it to dial back, would choose other
-/// sides in a partition, and would ignore some unknown fields in its requests.
+/// Without these, 0.9.0 would take the replica for an old one. It would not ask it to dial back, and would choose
+/// other sides in a partition.
 #[test]
 fn a_replica_sends_the_signals_that_0_9_0_reads() {
     let mut replicas = Replicas::of(1, None);
@@ -133,6 +133,4 @@ fn a_replica_sends_the_signals_that_0_9_0_reads() {
     let body = &rows.iter().find(|(id, _)| **id != observer.id).unwrap().1.body;
     let row = rmpv::decode::read_value(&mut &body[..]).unwrap();
     assert_eq!(["dials_back", "spares_last_servers"].map(|field| row[field].as_bool()), [Some(true); 2]);
-    let cluster = replicas.world.cluster(0);
-    assert!(cluster.shard_host("marks").unwrap().is_strict(cluster.node()));
 }

@@ -128,8 +128,10 @@ impl ShardHost {
     /// Says which store this node serves the group from. Members see that no later than its next announcement.
     #[doc(hidden)]
     pub fn announce_store(&self, value: Vec<u8>) {
-        // It fails only once the node has stopped.
-        let _ = self.leading.directory.keys().set(&self.store_key(), value);
+        let keys = self.leading.directory.keys();
+        // These fail only once the node has stopped.
+        let _ = keys.set(&format!("strict/{}\0", self.group), STRICT);
+        let _ = keys.set(&self.store_key(), value);
     }
 
     /// What all members have said of their stores.
@@ -141,24 +143,6 @@ impl ShardHost {
 
     fn store_key(&self) -> String {
         format!("store/{}\0", self.group)
-    }
-
-    /// Says that this node's requests to the group need an owner that knows their fields.
-    #[doc(hidden)]
-    pub fn announce_strict(&self) {
-        // It fails only once the node has stopped.
-        let _ = self.leading.directory.keys().set(&self.strict_key(), STRICT);
-    }
-
-    /// Whether a member has said that.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_strict(&self, member: &NodeId) -> bool {
-        self.leading.directory.keys().scan(&self.strict_key()).iter().any(|entry| entry.node == *member)
-    }
-
-    fn strict_key(&self) -> String {
-        format!("strict/{}\0", self.group)
     }
 
     /// Follows the announcements of all members, this node included.

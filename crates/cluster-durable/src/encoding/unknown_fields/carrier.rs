@@ -76,7 +76,8 @@ use super::shape::EXTENSION;
 /// | Either of the last two cases, with a request from a higher `VERSION`. | The request waits. |
 ///
 /// A message that waits uses up no attempts, and its sender's later messages wait for it. It backs off, and health and
-/// `--failing` count its waits as failures. `cluster durable retry --ignore-unknown-fields` runs it without the unknown fields.
+/// `--failing` count its waits as failures. `cluster durable retry --ignore-unknown-fields` runs it without the
+/// unknown fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(transparent)]
 pub struct UnknownFields(BTreeMap<Value, Value>);

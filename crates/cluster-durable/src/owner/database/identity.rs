@@ -35,8 +35,6 @@ pub(crate) fn announced_origins(host: &ShardHost) -> Vec<u64> {
 
 impl StoreIdentity {
     pub(crate) fn announce(host: ShardHost, origin: u64) -> Self {
-        // This separate flag tells owners of 0.9.0 not to ignore unknown fields in this node's requests.
-        host.announce_strict();
         let own =
             Self { host, origin, has_served: false.into(), is_replaced: false.into(), appendix: Mutex::default() };
         own.publish();

@@ -12,7 +12,6 @@ async fn announcements_have_the_bytes_of_0_9_0() {
     let bytes = b"\x01\xac\x02\x02\x02\x03\x04\x05\x01\x01p";
     host.announce(Some(&said));
     host.announce_store(vec![7]);
-    host.announce_strict();
     set_drained(&host.leading, true);
 
     let entries = host.leading.directory.keys().scan("");
