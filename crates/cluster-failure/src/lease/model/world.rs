@@ -92,7 +92,7 @@ pub(super) fn index_of(node: &NodeId) -> usize {
 /// The wall clock is the same at each start, so it does nothing for the tokens.
 fn boot(setup: &Setup, i: usize, lives: u32, now: Instant, disk: Record, roster: Roster) -> Node {
     let term = TICK * if setup.slow == Some(i) && lives == 1 { 6 } else { 3 };
-    let config = LeaseConfig { term, renewals: 3, retry: TICK, drift_one_in: 3, bug: setup.bug };
+    let config = LeaseConfig { term, renewals: 3, retry: TICK, drift_one_in: 3, cannot_vote: false, bug: setup.bug };
     let mut lease = Lease::new(name_of(i), Life::new(1, lives), config, disk.clone(), now);
     lease.set_roster(roster.clone());
     lease.campaign(NAME.into(), false);
