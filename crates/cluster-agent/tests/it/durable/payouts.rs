@@ -116,7 +116,7 @@ async fn only_an_operator_settles_a_payout_and_the_log_has_the_name() {
 
     wallets.set("CLUSTER_ADMIN_ROLE", "service").start(&["b"]).await;
     assert_eq!(http(&wallets.admin("b"), "POST", "/layers/durable/ask", &declining("ann/rent").to_string()).0, 403);
-    until_printed(&wallets, "cluster doctor", "the payout is in doubt");
+    until_printed(&wallets, "cluster doctor", "durable_message_fails");
     let addr = serde_json::from_str::<Value>(&get(&wallets.admin("b"), "/members").1).unwrap()[0]["addr"].take();
     let elsewhere = format!("env -u CLUSTER_ADMIN CLUSTER_TOKEN={} cluster durable", wallets.token);
     let run = |client: &str, line: &str| wallets.shell(&format!("{elsewhere} {line} --remote {addr} --as {client}"));
