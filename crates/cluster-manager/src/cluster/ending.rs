@@ -51,7 +51,8 @@ impl Cluster {
     ///
     /// First, this node's shards get up to half of `timeout` to move, a few at a time. In half of the rest, all
     /// remaining shards move at once, and the jobs that it [leads](Self::lead) end and hand their names over. So do not
-    /// call this within such a job. A Raft leader hands over next, again in half of the rest.
+    /// call this within such a job. A Raft leader hands over next, again in half of the rest. The shutdown also waits
+    /// for handlers, so one that asks for it must spawn a task to do so.
     ///
     /// Then the [keys](Self::keys) that it has just written get up to a second to spread. Only linked members confirm
     /// them, so in a large cluster it waits until the last change is a second old.

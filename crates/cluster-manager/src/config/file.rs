@@ -394,6 +394,9 @@ impl ClusterConfig {
         }
         self.bind = file.bind.map_or(self.bind, |addr| addr.or_port(Seed::DEFAULT_PORT));
         let port = self.bind.port();
+        if port == 0 && [file.advertise, file.advertise_also].into_iter().flatten().any(|addr| !addr.has_port) {
+            return Err(syntax("an advertised address needs a port: give it one, or set `bind`".to_owned()));
+        }
         self.advertise = file.advertise.map(|addr| addr.or_port(port)).or(self.advertise);
         self.advertise_also = file.advertise_also.map(|addr| addr.or_port(port)).or(self.advertise_also);
         self.expect = file.expect.or(self.expect);

@@ -12,7 +12,7 @@ use crate::joining::join::Seed as JoinSeed;
 #[serde(try_from = "String")]
 pub struct Address {
     addr: SocketAddr,
-    has_port: bool,
+    pub(super) has_port: bool,
 }
 
 impl Address {
