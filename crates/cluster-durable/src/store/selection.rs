@@ -31,7 +31,7 @@ pub struct Selection {
     pub bytes_max: Option<usize>,
     /// Whether to count the messages.
     pub wants_count: bool,
-    /// Whether an owner asks, who needs the heads of `shards` as a proof.
+    /// Whether an owner asks, who needs the heads of `shards` as a proof. It may get the messages without their bodies.
     pub(crate) wants_heads: bool,
 }
 

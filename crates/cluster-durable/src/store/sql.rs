@@ -202,8 +202,14 @@ async fn page(store: &impl Sql, group: Group, selection: &Selection) -> io::Resu
     }
     let totals = first_of(rest).nested("SELECT *, sum(len) OVER (ORDER BY due, id, shard) AS bytes FROM", "page");
     let same_row = format!("group_id = {} AND shard = m.shard AND due = m.due AND id = m.id", group.id);
-    let columns = format!("shard, due, id, key, failures, (SELECT body FROM durable_messages WHERE {same_row})");
-    let within = format!("m WHERE bytes - len < {} ORDER BY due, id", selection.bytes_max.unwrap_or(usize::MAX));
+    // An owner needs no bodies here, and one that is damaged must not keep it from listing the others.
+    let (body, bytes_max) = match (selection.wants_heads, store.dialect()) {
+        (true, Dialect::Postgres) => ("''::bytea".to_owned(), None),
+        (true, _) => ("x''".to_owned(), None),
+        (false, _) => (format!("(SELECT body FROM durable_messages WHERE {same_row})"), selection.bytes_max),
+    };
+    let columns = format!("shard, due, id, key, failures, {body}");
+    let within = format!("m WHERE bytes - len < {} ORDER BY due, id", bytes_max.unwrap_or(usize::MAX));
     let heads = selection.wants_heads.then(|| {
         let text = format!(
             "SELECT shard, token, sequence, clock FROM durable_shards WHERE group_id = ? AND shard IN ({})",

@@ -131,14 +131,19 @@ impl Part {
 }
 
 async fn check_overdue_blockers(group: &GroupContext) {
+    let mut has_found_one = false;
     loop {
-        sleep(CHECK_INTERVAL).await;
+        // Whoever has deleted one may have deleted many.
+        if !std::mem::take(&mut has_found_one) {
+            sleep(CHECK_INTERVAL).await;
+        }
         let now = group.database.now().plain;
         let overdue = group.scheduler.lock().overdue_blockers(now, CHECKS_AT_ONCE);
         for (term, blocker) in overdue {
             let Some(shard) = group.shards.get(term) else { continue };
             if timeout(CHECK_INTERVAL, is_missing(group, &shard, &blocker)).await == Ok(Some(true)) {
                 group.scheduler.update(|scheduler| scheduler.handle_missing_blocker(term, &blocker));
+                has_found_one = true;
             }
         }
     }
