@@ -87,7 +87,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: requests to {{ $labels.group }} fail"
           description: Their callers get errors, and the stored state is untouched.
-          action: "`cluster doctor` names the key and the error. Correct the program."
+          action: "`cluster doctor`, asked as an operator, names the key and the error. Correct the program."
 
       - alert: ClusterStoredMessagesStuck
         # Fires when messages or timers of durable state keep failing, or are over a minute late.
