@@ -76,7 +76,11 @@ enum Command {
 #[derive(Debug, Subcommand)]
 enum StoreCommand {
     /// Let one new service create its groups here. Run it by hand, once for each service and database, and never from a manifest
-    Init,
+    Init {
+        /// Accept a store that has groups already, because a further service is to share it with theirs
+        #[arg(long)]
+        another_service: bool,
+    },
     /// List the groups, count their rows, and show what is unfinished
     Groups,
     /// Write all groups, as they are at one moment, to a new file. The nodes may run
@@ -254,7 +258,7 @@ fn exit(code: u8, problem: &str) -> ExitCode {
 
 async fn run(url: &str, command: StoreCommand) -> io::Result<()> {
     match command {
-        StoreCommand::Init => init::run(url).await,
+        StoreCommand::Init { another_service } => init::run(url, another_service).await,
         StoreCommand::Groups => listing::groups(url).await,
         StoreCommand::Backup { file } => backup::backup(url, &file).await,
         StoreCommand::Restore { file, replace } => restore::restore(url, &file, replace).await,

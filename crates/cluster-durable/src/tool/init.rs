@@ -2,6 +2,9 @@
 //!
 //! It names no group, because only the service knows its groups and their shards. It leaves a mark instead, which the
 //! next group that arrives uses up. So the store of one service never looks new to another.
+//!
+//! A service that has its groups never uses a mark up, and the mark would admit any other with this URL, however much
+//! later. So a store with open groups gets one only on request.
 
 use std::io;
 use std::time::Duration;
@@ -11,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::archive::{Archive, Purpose};
 use super::roles::Role;
-use super::{passwords, say};
+use super::{failed, passwords, say};
 use crate::store::{StoreError, StoreErrorKind};
 
 /// A first deployment often starts its database in the same moment.
@@ -21,10 +24,19 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) const AWAITS_SERVICE: &str =
     "the store awaits a new service: the next one that starts creates its groups here";
 
-pub(super) async fn run(url: &str) -> io::Result<()> {
+pub(super) async fn run(url: &str, is_for_another_service: bool) -> io::Result<()> {
     let archive = open_once_started(url).await?;
-    archive.change(async |change| change.await_service().await).await?;
-    let names = Vec::from_iter(archive.groups().await?.with(Role::Open).into_iter().map(|group| group.name));
+    let mark = archive.change(async |change| {
+        let names = Vec::from_iter(change.groups().await?.with(Role::Open).into_iter().map(|group| group.name));
+        if !names.is_empty() && !is_for_another_service {
+            return Err(failed(format!(
+                "the store is in service with the groups {names:?}, which need no `init`: check the URL, and add \
+                 --another-service only if a further service is to share this database"
+            )));
+        }
+        change.await_service().await.map(|()| names)
+    });
+    let names = mark.await?;
     if !names.is_empty() {
         say(&format!("the groups {names:?} stay as they are, and their services need no `init`"));
     }

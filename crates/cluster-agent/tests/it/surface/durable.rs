@@ -122,6 +122,7 @@ const OF_TOOL: [&str; 55] = [
     "restore backup --replace --store sqlite:restored.db",
     "init --store sqlite:new.db",
     "init --store sqlite:restored.db",
+    "init --store sqlite:restored.db --another-service",
     "init --store sqlite:nowhere/new.db",
 ];
 

@@ -79,7 +79,7 @@ async fn deploy_two_services(url: &str, reason: &str, is_untouched: impl AsyncFn
     let _copies = second.serve("copies", Copies, &store).await;
     second.assert_waits(NO_GROUP).await;
     assert_eq!(store.find("copies").await.unwrap(), None);
-    succeed(url, &["init"]).await;
+    succeed(url, &["init", "--another-service"]).await;
     second.until_ready().await;
     second.stop().await;
     assert!(!store.expects_group("third").await.unwrap());
@@ -108,6 +108,20 @@ async fn each_service_waits_for_its_own_init_and_creates_no_table_or_schema_mean
         let is_untouched = async || server.sql(objects).await.unwrap() == before;
         deploy_two_services(&(server.url() + option), "it has no tables", is_untouched).await;
     }
+}
+
+#[tokio::test]
+async fn init_can_be_repeated_until_the_store_is_in_service_and_then_leaves_no_mark() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = sqlite(&dir, "store");
+    for _repeat in 0..2 {
+        succeed(&url, &["init"]).await;
+    }
+    let store = lazily(&url).await;
+    store.open("texts", SHARDS, 5).await.unwrap();
+    let refusal = run(&url, &["init"], &[]).await.unwrap_err();
+    assert!(refusal.contains(r#"["texts"]"#) && refusal.contains("--another-service"), "{refusal}");
+    assert!(!store.expects_group("copies").await.unwrap());
 }
 
 #[tokio::test]
