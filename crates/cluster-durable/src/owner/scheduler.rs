@@ -52,7 +52,7 @@ use crate::planted::Bug;
 use crate::store::{Message, Now, Page, Position, Scans};
 use crate::wire::extension::Hint;
 pub(crate) use failures::{Failure, Failures};
-use lanes::{Clearance, Lane, Overdue};
+use lanes::{BlockerId, Clearance, Lane, Overdue};
 use mailbox::Memory;
 use run_slots::{RunSlots, Slot};
 use shard_mailboxes::{Resources, ShardMailboxes};
@@ -63,7 +63,7 @@ use withdrawals::Scope;
 /// The most overflowed keys that one call leaves out. The messages of further keys are read and dropped.
 const SKIPPED_MAX: usize = 256;
 
-/// The most failing messages that hold back later ones. Each takes about 80 bytes, and its key if a message is held.
+/// The most failing messages that hold back later ones. Each takes about 100 bytes, and its key if a message is held.
 const BLOCKERS_MAX: usize = 500_000;
 
 /// What a failing message does to its sender's later messages.
@@ -264,23 +264,23 @@ impl Scheduler {
 
     /// A turn has been staged that leaves this row of a failed message. Its sender's later messages wait from now on.
     pub(crate) fn block(&mut self, term: Term, row: &Message) {
-        let Some(lane) = Lane::of(&row.key, &row.position).filter(|_| !Bug::OvertakesFailed.is_planted()) else {
+        let Some(id) = BlockerId::of(row).filter(|_| !Bug::OvertakesFailed.is_planted()) else {
             return;
         };
         let has_room = self.shards.values().map(|mailboxes| mailboxes.lanes.blockers()).sum::<usize>() < BLOCKERS_MAX;
         if let Some((mailboxes, _)) = self.shard(term)
-            && (has_room || mailboxes.lanes.has_blocker(lane))
+            && (has_room || mailboxes.lanes.due_of(id).is_some())
         {
-            mailboxes.block(lane, row);
+            mailboxes.block(id, row);
         }
     }
 
-    /// A turn has been staged that applies or drops a failed message. Those that it has held back run next.
+    /// A turn has been staged that applies or drops a failed message. If its lane has no other, the held ones run next.
     pub(crate) fn unblock(&mut self, term: Term, message: &Message) {
-        if let Some(lane) = Lane::of(&message.key, &message.position)
+        if let Some(id) = BlockerId::of(message)
             && let Some((mailboxes, resources)) = self.shard(term)
         {
-            mailboxes.unblock(lane, resources);
+            mailboxes.unblock(id, resources);
         }
     }
 
@@ -325,11 +325,11 @@ impl Scheduler {
     }
 
     /// The store lacks this row. That says nothing if the message has run since it was found overdue.
-    pub(crate) fn handle_missing_blocker(&mut self, term: Term, Overdue { lane, due, .. }: &Overdue) {
+    pub(crate) fn handle_missing_blocker(&mut self, term: Term, Overdue { id, due, .. }: &Overdue) {
         if let Some((mailboxes, resources)) = self.shard(term)
-            && mailboxes.lanes.is_blocked_at(*lane, *due)
+            && mailboxes.lanes.due_of(*id) == Some(*due)
         {
-            mailboxes.unblock(*lane, resources);
+            mailboxes.unblock(*id, resources);
         }
     }
 

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use cluster_durable::Settings;
 use cluster_durable::store::{
@@ -38,7 +39,7 @@ fn failing_id(fleet: &mut Fleet) -> String {
 
 fn rows(fleet: &mut Fleet, only_failing: bool) -> (Group, Vec<Message>) {
     let mut selection = Selection::default();
-    (selection.limit, selection.only_failing) = (10, only_failing);
+    (selection.limit, selection.only_failing) = (1_000, only_failing);
     fleet.world.block_on(async {
         let (group, _) = fleet.store.find("texts").await.unwrap().unwrap();
         (group, fleet.store.messages(group, &selection).await.unwrap().messages)
@@ -180,6 +181,170 @@ fn nothing_waits_for_a_message_that_was_erased_or_deleted_by_hand() {
         fleet.drain_to(0, if is_erased { S } else { 30 * S });
         assert_eq!(fleet.text("k"), if is_erased { "3" } else { "23" });
     }
+}
+
+#[test]
+fn the_queues_of_many_messages_that_were_deleted_by_hand_are_released_in_time() {
+    const SENDERS: u32 = 60;
+    let mut fleet = Fleet::new();
+    for sender in 0..SENDERS {
+        fleet.ask(&sender.to_string(), &[needing("+", "1"), plain("2")]).unwrap();
+    }
+    // All are then in their pause of 6.4 to 8 s, after five that add up to 7.75 s at most.
+    fleet.world.run_for(8 * S + S / 2);
+    let (group, failing) = rows(&mut fleet, true);
+    assert_eq!(failing.len(), SENDERS as usize);
+    let mut commit = Commit::default();
+    commit.shard = failing[0].position.shard;
+    commit.consumed = failing.into_iter().map(|message| message.position).collect();
+    by_hand(&mut fleet, group, commit);
+    // The next attempts are due within 8 s, and `docs/dev/durable.md` promises the rest.
+    fleet.drain_to(0, 8 * S + 15 * S + SENDERS * 2 * LATENCY);
+    assert_eq!(fleet.text("k"), "2".repeat(SENDERS as usize));
+}
+
+/// Stops the only owner, and takes the rows that `is_taken` out of the store.
+fn stop_and_take(fleet: &mut Fleet, is_taken: impl Fn(&Message) -> bool) -> (Group, Vec<Message>) {
+    fleet.world.leave(1);
+    fleet.world.run_for(S);
+    let (group, mut taken) = rows(fleet, false);
+    taken.retain(is_taken);
+    let mut commit = Commit::default();
+    commit.shard = taken[0].position.shard;
+    commit.consumed = taken.iter().map(|message| message.position.clone()).collect();
+    by_hand(fleet, group, commit);
+    (group, taken)
+}
+
+fn insert(fleet: &mut Fleet, group: Group, rows: Vec<Message>) {
+    let mut commit = Commit::default();
+    (commit.shard, commit.sent) = (rows[0].position.shard, rows);
+    by_hand(fleet, group, commit);
+}
+
+/// The rows are those that an owner of 0.9.0 leaves, which has run the held second message.
+fn two_failing_messages_and_a_held_one() -> Fleet {
+    let mut fleet = Fleet::new();
+    fleet.ask("shop", &[needing("+", "1"), needing("-", "2"), plain("3")]).unwrap();
+    fleet.world.run_for(S);
+    let (group, mut rows) = stop_and_take(&mut fleet, |_| true);
+    let [second, _third, first] = &mut rows[..] else { panic!("the held ones come first") };
+    (second.failures, second.position.due) = (1, first.position.due);
+    insert(&mut fleet, group, rows);
+    fleet.start(2);
+    fleet.ask("shop", &[plain("4")]).unwrap();
+    fleet.world.run_for(S);
+    fleet
+}
+
+#[test]
+fn held_messages_wait_for_the_last_of_two_failing_ones() {
+    for [(one, early), (other, late)] in [[("+", "1"), ("-", "2")], [("-", "2"), ("+", "1")]] {
+        let mut fleet = two_failing_messages_and_a_held_one();
+        fleet.ask("k", &[append(one)]).unwrap();
+        fleet.drain_to(3, 60 * S);
+        fleet.world.run_for(30 * S);
+        fleet.ask("k", &[append(other)]).unwrap();
+        fleet.drain_to(0, 70 * S);
+        assert_eq!(fleet.text("k"), format!("{one}{early}{other}{late}34"));
+    }
+}
+
+#[test]
+fn each_of_two_failing_messages_must_be_dropped_or_deleted() {
+    for is_dropped in [true, false] {
+        let mut fleet = two_failing_messages_and_a_held_one();
+        for expected in ["", "34"] {
+            let (group, failing) = rows(&mut fleet, true);
+            let position = failing[0].position.clone();
+            if is_dropped {
+                fleet.call(2, "drop", &[("key", "k"), ("id", &hex::encode(&position.id))]).unwrap();
+            } else {
+                let mut commit = Commit::default();
+                (commit.shard, commit.consumed) = (position.shard, vec![position]);
+                by_hand(&mut fleet, group, commit);
+            }
+            fleet.world.run_for(80 * S);
+            assert_eq!(fleet.text("k"), expected, "dropped: {is_dropped}");
+        }
+    }
+}
+
+/// A store that takes its time for each row of a backlog that a listing passes, and gives up as PostgreSQL does.
+struct Scanning {
+    store: SimStore<Tables>,
+    backlog: Vec<Position>,
+    per_row: Duration,
+    timeouts: Arc<AtomicUsize>,
+}
+
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(4);
+
+#[async_trait]
+impl Intercept for Scanning {
+    fn inner(&self) -> &dyn Store {
+        &self.store
+    }
+
+    async fn messages(&self, group: Group, selection: &Selection) -> io::Result<Selected> {
+        let in_range = self.backlog.iter().filter(|at| {
+            selection.shards.contains(&at.shard)
+                && selection.after.as_ref().is_none_or(|(due, id)| (at.due, &at.id) > (*due, id))
+                && selection.due_by.is_none_or(|due| at.due <= due)
+        });
+        let passed = in_range.take(if selection.only_failing { usize::MAX } else { selection.limit as usize });
+        let time = self.per_row * passed.count() as u32;
+        tokio::time::sleep(time.min(STATEMENT_TIMEOUT)).await;
+        if time > STATEMENT_TIMEOUT {
+            self.timeouts.fetch_add(1, Ordering::Relaxed);
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        self.store.messages(group, selection).await
+    }
+}
+
+/// How long after a new owner's start the first of an hour's messages is applied, and how many listings time out. One pass
+/// over them all takes `scan`.
+fn wait_for_the_first_of_a_backlog(scan: Duration) -> (Duration, usize) {
+    const ROWS: u32 = 10_000;
+    let mut fleet = Fleet::new();
+    fleet.ask("bulk", &[needing("+", "!"), plain("x")]).unwrap();
+    fleet.world.run_for(S);
+    let bulk = rows(&mut fleet, false).1;
+    fleet.ask("shop", &[needing("+", "!"), plain("!")]).unwrap();
+    fleet.world.run_for(S);
+    let (group, bulk) = stop_and_take(&mut fleet, |row| bulk.iter().any(|it| it.position.id == row.position.id));
+    let copy = |number: u64| {
+        let mut copy = bulk[0].clone();
+        let mut id = copy.position.id.to_vec();
+        // The number of its turn.
+        id[13..21].copy_from_slice(&(u64::MAX - number).to_be_bytes());
+        copy.position.id = id.into();
+        copy.position.due = bulk[1].position.due - 10_000 - number * 3_600_000 / u64::from(ROWS);
+        // The oldest lies far before all others.
+        copy.position.due -= if number == u64::from(ROWS) { 30 * 86_400_000 } else { 0 };
+        copy
+    };
+    let copies = Vec::from_iter((1..=ROWS.into()).map(copy));
+    let backlog = copies.iter().map(|copy| copy.position.clone()).collect();
+    insert(&mut fleet, group, copies);
+
+    let (timeouts, pending) = (Arc::new(AtomicUsize::new(0)), fleet.pending());
+    let store = Scanning { store: fleet.store.pool(4), backlog, per_row: scan / ROWS, timeouts: Arc::clone(&timeouts) };
+    fleet.start_on(2, Texts::<1>, SHARDS, Arc::new(Wrapper(store))).unwrap();
+    let waited = fleet.drain_to(pending - 1, 300 * S);
+    fleet.world.run_for(S);
+    assert!(!fleet.text("k").contains('!'), "the failing message behind the backlog is known");
+    (waited, timeouts.load(Ordering::Relaxed))
+}
+
+#[test]
+fn a_backlog_that_is_too_large_for_one_call_costs_a_new_owner_one_pass_and_one_timeout() {
+    let scan = 10 * S;
+    let [(at_once, _), (waited, timeouts)] = [Duration::ZERO, scan].map(wait_for_the_first_of_a_backlog);
+    println!("the first message waits {waited:?} instead of {at_once:?}, with {timeouts} timeouts");
+    assert_eq!(timeouts, 1);
+    assert!(waited < at_once + STATEMENT_TIMEOUT + scan + S, "{waited:?} instead of {at_once:?}");
 }
 
 /// The file has the rows that `needing("+", "1")`, `plain("2")` and `plain("3")` of the key `shop` have left.

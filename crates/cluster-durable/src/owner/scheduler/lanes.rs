@@ -11,14 +11,16 @@
 //! While a shard has a queue, all other reads begin at `HELD_END`, so held messages cost neither reads nor memory. A
 //! release that knows no lanes finds them overdue, and runs them.
 //!
-//! Once the blocker is gone, the queue is *released*: its key reads it until it is empty, before any other message. A new
-//! owner learns the blockers and the queues from a *survey* of the store, and runs no message of a lane before that.
+//! Such a release can also leave a lane with several blockers. Once the last is gone, the queue is *released*: its key
+//! reads it until it is empty, before any other message. A new owner learns the blockers and the queues from a *survey*
+//! of the store, and runs no message of a lane before that.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::encoding::message_id::{self, Sender};
-use crate::store::Position;
+use crate::store::{Message, Position};
 
 /// All queues lie before this time, which is in 2004. A message with an earlier date must not name its sender.
 pub(crate) const HELD_END: u64 = 1 << 40;
@@ -63,6 +65,24 @@ impl Lane {
     pub(crate) fn last_due(self) -> u64 {
         self.first_due() + QUEUE_MS - 1
     }
+
+    fn blocker_ids(self) -> RangeInclusive<BlockerId> {
+        BlockerId { lane: self, message: 0 }..=BlockerId { lane: self, message: u64::MAX }
+    }
+}
+
+/// Names a failing message, wherever its row has moved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct BlockerId {
+    pub(super) lane: Lane,
+    /// A hash of the message's id.
+    message: u64,
+}
+
+impl BlockerId {
+    pub(crate) fn of(Message { key, position, .. }: &Message) -> Option<Self> {
+        Lane::of(key, position).map(|lane| Self { lane, message: hash(&position.id) })
+    }
 }
 
 /// What its lane lets a started message do.
@@ -80,7 +100,7 @@ pub(crate) enum Clearance {
 /// A blocker that messages wait for, and that should have run by now.
 #[derive(Debug)]
 pub(crate) struct Overdue {
-    pub(crate) lane: Lane,
+    pub(crate) id: BlockerId,
     pub(crate) key: Arc<str>,
     pub(crate) due: u64,
 }
@@ -101,7 +121,7 @@ struct Queue {
 /// The lanes of one shard that have a blocker or a queue.
 #[derive(Debug, Default)]
 pub(super) struct Lanes {
-    blockers: BTreeMap<Lane, Blocker>,
+    blockers: BTreeMap<BlockerId, Blocker>,
     queues: BTreeMap<Lane, Queue>,
     pub(super) is_surveyed: bool,
 }
@@ -112,7 +132,7 @@ impl Lanes {
     }
 
     pub(super) fn has_blocker(&self, lane: Lane) -> bool {
-        self.blockers.contains_key(&lane)
+        self.blockers.range(lane.blocker_ids()).next().is_some()
     }
 
     pub(super) fn has_queue(&self, lane: Lane) -> bool {
@@ -144,23 +164,24 @@ impl Lanes {
         }
     }
 
-    pub(super) fn block(&mut self, lane: Lane, due: u64) {
-        self.blockers.insert(lane, Blocker { due, check_at: due + OVERDUE_MS });
-        self.queues.entry(lane).and_modify(|queue| queue.is_open = false);
+    pub(super) fn block(&mut self, id: BlockerId, due: u64) {
+        self.blockers.insert(id, Blocker { due, check_at: due + OVERDUE_MS });
+        self.queues.entry(id.lane).and_modify(|queue| queue.is_open = false);
     }
 
-    pub(super) fn unblock(&mut self, lane: Lane) {
-        self.blockers.remove(&lane);
+    pub(super) fn unblock(&mut self, id: BlockerId) {
+        self.blockers.remove(&id);
     }
 
-    pub(super) fn is_blocked_at(&self, lane: Lane, due: u64) -> bool {
-        self.blockers.get(&lane).is_some_and(|blocker| blocker.due == due)
+    /// The due time of a known blocker's row.
+    pub(super) fn due_of(&self, id: BlockerId) -> Option<u64> {
+        self.blockers.get(&id).map(|blocker| blocker.due)
     }
 
-    /// The lanes of a key that have a blocker.
-    pub(super) fn blocked_at_key(&self, key: &str) -> Vec<Lane> {
+    pub(super) fn blockers_of_key(&self, key: &str) -> Vec<BlockerId> {
         let lane = |byte| Lane { key: hash(key.as_bytes()), sender: Sender([byte; _]) };
-        self.blockers.range(lane(0)..=lane(u8::MAX)).map(|(lane, _)| *lane).collect()
+        let ids = *lane(0).blocker_ids().start()..=*lane(u8::MAX).blocker_ids().end();
+        self.blockers.range(ids).map(|(id, _)| *id).collect()
     }
 
     pub(super) fn add_queue(&mut self, lane: Lane, key: &str) {
@@ -181,13 +202,13 @@ impl Lanes {
         self.queues.remove(&lane);
     }
 
-    /// Each blocker that the caller takes is left out for a while, so that all get their turn.
+    /// Yields at most one blocker of a lane. Each that the caller takes is left out for a while, so that all get their turn.
     pub(super) fn overdue(&mut self, now: u64) -> impl Iterator<Item = Overdue> {
         let Self { blockers, queues, .. } = self;
         queues.iter().filter_map(move |(lane, queue)| {
-            let blocker = blockers.get_mut(lane).filter(|blocker| blocker.check_at <= now)?;
+            let (id, blocker) = blockers.range_mut(lane.blocker_ids()).find(|(_, blocker)| blocker.check_at <= now)?;
             blocker.check_at = now + OVERDUE_MS.max(now - blocker.due);
-            Some(Overdue { lane: *lane, key: Arc::clone(&queue.key), due: blocker.due })
+            Some(Overdue { id: *id, key: Arc::clone(&queue.key), due: blocker.due })
         })
     }
 }

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 use super::cursors::Cursors;
 use super::floor::ShardFloor;
-use super::lanes::{Lane, Lanes};
+use super::lanes::{BlockerId, Lane, Lanes};
 use super::mailbox::{Mailbox, Memory, Overflow, Phase};
 use super::retries::Mark;
 use super::run_slots::RunSlots;
@@ -149,17 +149,17 @@ impl ShardMailboxes {
         Position::before(self.term.shard, self.lanes.start())
     }
 
-    /// The lane has a failing message, whose row is `blocker`.
-    pub(super) fn block(&mut self, lane: Lane, blocker: &Message) {
-        self.lanes.block(lane, blocker.position.due);
+    /// A lane has a failing message, whose row is `blocker`.
+    pub(super) fn block(&mut self, id: BlockerId, blocker: &Message) {
+        self.lanes.block(id, blocker.position.due);
         if let Some(mailbox) = self.mailboxes.get_mut(&*blocker.key) {
-            mailbox.released.remove(&lane);
+            mailbox.released.remove(&id.lane);
         }
     }
 
-    pub(super) fn unblock(&mut self, lane: Lane, resources: &mut Resources) {
-        self.lanes.unblock(lane);
-        self.release(lane, resources);
+    pub(super) fn unblock(&mut self, id: BlockerId, resources: &mut Resources) {
+        self.lanes.unblock(id);
+        self.release(id.lane, resources);
     }
 
     /// Returns whether a row that the store has shown is held, and makes sure that its queue is known.
@@ -187,7 +187,7 @@ impl ShardMailboxes {
 
     pub(super) fn withdraw(&mut self, key: &str, turn: u64, scope: Scope, resources: &mut Resources) {
         if matches!(scope, Scope::All) {
-            self.lanes.blocked_at_key(key).into_iter().for_each(|lane| self.unblock(lane, resources));
+            self.lanes.blockers_of_key(key).into_iter().for_each(|id| self.unblock(id, resources));
         }
         let waiting = self.mailboxes.get(key).into_iter().flat_map(Mailbox::ids);
         self.withdrawals.add(key, turn, scope, waiting);
