@@ -1,4 +1,4 @@
--- Amends objects of earlier files in place, and keeps all that their owner has set. No node needs any of it, so this file records no
+-- Amends objects of earlier files in place, and keeps all that their owner can safely set. No node needs any of it, so this file records no
 -- number in `durable_migrations`: a user who owns nothing can start without it, and the program `cluster-durable` of 0.9.0 refuses a
 -- store with a number that it does not know. Each start runs it, and it writes only if there is something to amend.
 
@@ -36,4 +36,23 @@ BEGIN
             RAISE WARNING 'durable_json_states still reads with its owner''s rights: have its owner run 0009_amendments.sql';
         END;
     END IF;
+END $$;
+
+-- Two settings hide a late message from `durable_guard_floors`, so that it runs out of order: a sender's `session_replication_role`,
+-- unless the trigger always fires, and a cache of the sequence. A disabled trigger stays so, because nodes then use no floors.
+-- Commits queue behind these locks, so this comes last and waits only briefly. The next start tries again.
+DO $$ BEGIN
+    SET LOCAL lock_timeout = '200ms';
+    IF EXISTS (SELECT FROM pg_trigger JOIN pg_class c ON c.oid = tgrelid WHERE tgrelid = 'durable_messages'::regclass
+        AND tgname = 'durable_guard_floors' AND tgenabled = 'O' AND pg_has_role(relowner, 'USAGE'))
+    THEN
+        ALTER TABLE durable_messages ENABLE ALWAYS TRIGGER durable_guard_floors;
+    END IF;
+    IF EXISTS (SELECT FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid
+        WHERE seqrelid = to_regclass('durable_late_inserts') AND seqcache > 1 AND pg_has_role(relowner, 'USAGE'))
+    THEN
+        ALTER SEQUENCE durable_late_inserts CACHE 1;
+    END IF;
+EXCEPTION WHEN lock_not_available OR insufficient_privilege THEN
+    RAISE WARNING 'a setting can still hide late messages (%): have the owner run 0009_amendments.sql', SQLERRM;
 END $$;

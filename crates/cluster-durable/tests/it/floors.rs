@@ -134,6 +134,7 @@ async fn behind_a_long_transaction_a_message_does_not_pass_the_deleted_ones_of_i
 async fn a_read_of_a_key_begins_at_the_floor_and_a_read_of_its_shard_does_not() {
     skip_without!(POSTGRES);
     let (server, reader) = server_and_reader().await;
+    server.sql("ALTER TABLE durable_messages ENABLE TRIGGER durable_guard_floors").await.unwrap();
     let floor = reader.renew(None).await;
     server.sql(&format!("SET session_replication_role = replica; {}", insertion(LONG_AGO))).await.unwrap();
     assert_eq!((reader.dues(floor).await, reader.dues(None).await), (vec![], vec![LONG_AGO]));
@@ -265,21 +266,35 @@ async fn without_its_guard_there_is_no_floor_and_an_older_one_never_holds_again(
 }
 
 #[tokio::test]
-async fn a_start_names_each_setting_that_hides_a_late_message_and_its_remedy_helps() {
+async fn a_late_message_of_a_session_that_acts_as_a_replica_is_found() {
+    skip_without!(POSTGRES);
+    let (server, reader) = server_and_reader().await;
+    let floor = reader.renew(None).await;
+    server.sql(&format!("SET session_replication_role = replica; {}", insertion(LONG_AGO))).await.unwrap();
+    assert_eq!((floor.is_some(), reader.dues(floor).await), (true, vec![LONG_AGO]));
+}
+
+#[tokio::test]
+async fn the_owners_start_mends_each_setting_that_hides_a_late_message_and_another_users_names_it() {
     skip_without!(POSTGRES);
     let (server, _) = server_and_reader().await;
-    let warnings = async || {
+    server.sql("CREATE USER app; GRANT ALL ON ALL TABLES IN SCHEMA public TO app").await.unwrap();
+    let warnings = async |user: &str| {
         let (log, _guard) = Log::capture_at(tracing::Level::WARN);
-        (Reader::connect(&server.url()).await, log.text())
+        (Reader::connect(&(server.url() + user)).await, log.text())
     };
-    for setting in [
-        "ALTER SEQUENCE durable_late_inserts CACHE 20",
-        "ALTER DATABASE postgres SET session_replication_role = replica",
+    for (setting, remedy) in [
+        ("ALTER SEQUENCE durable_late_inserts CACHE 20", "CACHE 1"),
+        (
+            "ALTER DATABASE postgres SET session_replication_role = replica;
+            ALTER TABLE durable_messages ENABLE TRIGGER durable_guard_floors",
+            "ENABLE ALWAYS",
+        ),
     ] {
         server.sql(setting).await.unwrap();
-        let (_, warning) = warnings().await;
-        server.sql(warning.split('`').nth(1).expect(setting)).await.unwrap();
-        let (reader, warning) = warnings().await;
+        let (_, warning) = warnings("&user=app").await;
+        assert!(warning.contains(remedy), "{setting}: {warning}");
+        let (reader, warning) = warnings("").await;
         assert_eq!(warning, "", "{setting}");
 
         // With a cache, the second late insert of a session would leave the epoch as it is.

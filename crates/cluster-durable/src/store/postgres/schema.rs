@@ -174,8 +174,8 @@ pub(super) async fn migrate(client: &Client, schema: Schema, store: &str) -> Res
     if is_view_postponed {
         view::replace_or_warn(client, &schema, store, &pending).await;
     }
-    amendments::apply_or_warn(client, &schema, store, &catalog).await;
     floors::add_trigger_or_warn(client, &schema, store, &pending).await?;
+    amendments::apply_or_warn(client, &schema, store, &catalog).await;
     floors::warn_of_missing_grants(client, &schema, store).await?;
     floors::warn_of_unsafe_settings(client, &schema, store).await?;
     view::warn_if_row_security_is_bypassed(client, &schema, store).await?;

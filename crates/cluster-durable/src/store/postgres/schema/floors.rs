@@ -1,6 +1,6 @@
 //! What a start does if the messages' table lacks the trigger that guards floors, or the trigger lacks its rights. Only speed depends
 //! on them, so either is a warning. So is a setting that hides a late message from the trigger, which can change the order of a key's
-//! messages but loses none.
+//! messages but loses none. The amendments mend those settings, unless the user is not the owner or the table is locked.
 
 use tokio_postgres::Client;
 
