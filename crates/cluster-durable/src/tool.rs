@@ -30,6 +30,7 @@ mod listing;
 mod loader;
 mod moving;
 mod passwords;
+mod pipe;
 mod progress;
 mod quiescence;
 mod removal;

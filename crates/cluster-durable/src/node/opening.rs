@@ -7,7 +7,7 @@
 //!
 //! A *deployed* node has its credentials from its environment. It takes a store that lacks its group for a wrong URL,
 //! unless `cluster-durable init` has prepared that store, or the node serves another group from it. Either can still
-//! come about, so the node waits for it unready, whatever its settings are.
+//! come about, so the node waits for it unready, whatever its settings are. A group that was removed always needs `init`.
 //!
 //! The *arbiter* decides which node owns each shard, and is either the cluster's voters or the store. A *replica* is a
 //! node that `crate::start` has started. The groups of one store share the arbiter's context and a `Poller`, which
@@ -38,7 +38,7 @@ use crate::owner::messages::poller::Poller;
 use crate::readiness::StoreReadiness;
 use crate::settings::Settings;
 use crate::store::calls::{TIMEOUT, bounded};
-use crate::store::closure::Closure;
+use crate::store::closure::{Closure, tombstone};
 use crate::store::{Arbiter, Group, Store, StoreError, StoreErrorKind};
 
 const AWAITED: ProblemKind = ProblemKind::new("durable_store_awaited");
@@ -65,6 +65,14 @@ struct Opened {
     group: Group,
     /// The highest `Entity::VERSION` that has written the group.
     version: u32,
+}
+
+/// Whether a group may be created in a store that does not expect it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MayCreate {
+    Always,
+    UnlessRemoved,
+    Never,
 }
 
 impl Opening {
@@ -155,19 +163,31 @@ impl Opening {
         if is_missing(error) { Severity::Unready } else { self.settings.readiness.severity() }
     }
 
-    /// Whether the group may be created in a store that does not expect it.
-    ///
     /// Only a group on the same handle vouches for the store. A second handle has a URL of its own, which may lead to the
     /// first one's database by mistake.
-    fn may_create(&self, cluster: &Cluster) -> bool {
-        !Layers::of(cluster).is_deployed() || NodeState::of(cluster).pollers.has(&self.store)
+    fn may_create(&self, cluster: &Cluster) -> MayCreate {
+        if !Layers::of(cluster).is_deployed() {
+            MayCreate::Always
+        } else if NodeState::of(cluster).pollers.has(&self.store) {
+            MayCreate::UnlessRemoved
+        } else {
+            MayCreate::Never
+        }
     }
 
     /// Creates the group unless it exists. A new group records `life`, the id of this run of the node, as its origin.
-    async fn open(&self, life: u64, may_create: bool) -> io::Result<Opened> {
+    async fn open(&self, life: u64, may_create: MayCreate) -> io::Result<Opened> {
         let Address { name, count, .. } = &*self.address;
-        if !may_create && !bounded(self.store.expects_group(name)).await? {
-            return Err(StoreError::missing("it has neither this group nor another that this node serves").into());
+        if may_create != MayCreate::Always && !bounded(self.store.expects_group(name)).await? {
+            if may_create == MayCreate::Never {
+                return Err(StoreError::missing("it has neither this group nor another that this node serves").into());
+            }
+            // The store awaits no service, so it expects only the names that it has.
+            if bounded(self.store.expects_group(&tombstone(name))).await? {
+                let text = "this group was removed from it: take the group out of the program, import it, or run \
+                            `cluster-durable init` to create it again, empty";
+                return Err(StoreErrorKind::Missing.with(text).into());
+            }
         }
         let group = bounded(self.store.open(name, *count, life)).await?;
         if let Some(reason) = Closure::of(group) {

@@ -11,6 +11,12 @@ use super::Group;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(super) const HEAD_IS_GONE: &str = "the group has been moved, restored or removed since this node opened it: see `cluster-durable groups`, and restart the node";
 
+/// The stored name of the row that `cluster-durable remove` leaves of a group. Unlike a closed name, it holds back only a
+/// deployed node, and only until the next `init`.
+pub(crate) fn tombstone(name: &str) -> String {
+    format!("\u{1}removed group {name}")
+}
+
 /// These numbers are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Closure {

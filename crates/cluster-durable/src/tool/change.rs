@@ -9,7 +9,7 @@ use super::failed;
 use super::group::Header;
 use super::roles::{GroupRow, Groups, MoveId, Role, SourcePhase, TargetPhase, taken};
 use super::snapshot::{IS_ERASURE, Snapshot};
-use crate::store::closure::Closure;
+use crate::store::closure::{Closure, tombstone};
 use crate::store::session::Session;
 use crate::store::sql::{Dialect, Statement, Survey, Value};
 
@@ -93,8 +93,9 @@ impl<'a> Change<'a> {
         self.session.execute(&format!("DELETE FROM durable_groups WHERE id = {id}")).await
     }
 
-    /// Makes the mark of `init` the newest row.
+    /// Makes the mark of `init` the newest row, and lets nodes create removed groups again.
     pub(super) async fn await_service(&self) -> io::Result<()> {
+        self.clear_tombstones(|label| label.starts_with(&tombstone(""))).await?;
         for mark in self.groups().await?.with(Role::Init) {
             self.delete(mark.id).await?;
         }
@@ -108,6 +109,22 @@ impl<'a> Change<'a> {
         self.rename(id, Role::Removed.label(&id.to_string()), 0).await
     }
 
+    /// Discards an open group, and leaves its [`tombstone`].
+    pub(super) async fn remove(&self, GroupRow { id, name, .. }: &GroupRow) -> io::Result<()> {
+        self.clear_tombstones(|label| label == tombstone(name)).await?;
+        self.discard(*id).await?;
+        self.rename(*id, tombstone(name), 0).await
+    }
+
+    async fn clear_tombstones(&self, is_meant: impl Fn(&str) -> bool) -> io::Result<()> {
+        for GroupRow { id, name, role, .. } in self.groups().await?.with(Role::Removed) {
+            if is_meant(&role.label(&name)) {
+                self.rename(id, role.label(&id.to_string()), 0).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Discards the old rows of a move. If an earlier move had brought them here, its record leads to their successor.
     pub(super) async fn discard_retired(&self, group: &GroupRow) -> io::Result<()> {
         let groups = self.groups().await?;
@@ -119,7 +136,17 @@ impl<'a> Change<'a> {
                 self.set_origin(record.id, successor).await?;
             }
         }
+        self.forget_destination(group).await?;
         self.discard(group.id).await
+    }
+
+    /// Deletes the record of where a move has taken this group.
+    async fn forget_destination(&self, source: &GroupRow) -> io::Result<()> {
+        let Role::Source(id, _) = source.role else { return Ok(()) };
+        for record in self.groups().await?.with(Role::Destination(id)) {
+            self.delete(record.id).await?;
+        }
+        Ok(())
     }
 
     /// Ends every import, restore or move that has yet to publish this name here.
@@ -218,7 +245,8 @@ impl<'a> Change<'a> {
     }
 
     /// Reverses a [fence](Self::fence) exactly.
-    pub(super) async fn reopen(&self, GroupRow { id, name, .. }: &GroupRow) -> io::Result<()> {
+    pub(super) async fn reopen(&self, group @ GroupRow { id, name, .. }: &GroupRow) -> io::Result<()> {
+        self.forget_destination(group).await?;
         self.free(name).await?;
         self.negate_shards(*id).await?;
         // A replica that had opened the group just before the fence may have adopted the negative numbers.

@@ -16,7 +16,11 @@ pub(super) async fn groups(url: &str) -> io::Result<()> {
     if lines.is_empty() {
         say("the store has no group");
     }
-    if archive.groups().await?.awaits_service() {
+    let groups = archive.groups().await?;
+    if let Some(destination) = groups.destination() {
+        say(&format!("the move's target: {destination}"));
+    }
+    if groups.awaits_service() {
         say(init::AWAITS_SERVICE);
     }
     print(&lines)
@@ -35,7 +39,7 @@ async fn describe(snapshot: &Snapshot<'_>) -> io::Result<Vec<String>> {
                 lines.push(format!("{name}: closed, because {reason}"));
                 continue;
             }
-            Role::Removed | Role::Target(..) | Role::Init | Role::Unknown => continue,
+            Role::Removed | Role::Target(..) | Role::Destination(_) | Role::Init | Role::Unknown => continue,
         };
         lines.push(format!("{name}: {what}, {}", snapshot.count(id).await?));
     }

@@ -149,6 +149,9 @@ impl Move<'_> {
                 _ => {}
             }
         }
+        if groups.incoming(self.id).is_none() {
+            change.insert(self.target.name(), Role::Destination(self.id), 0).await?;
+        }
         Ok(())
     }
 

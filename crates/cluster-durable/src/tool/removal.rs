@@ -44,7 +44,7 @@ pub(super) async fn remove(url: &str, source: &Source, is_confirmed: bool) -> io
             return Err(overtaken());
         }
         change.cancel_arrivals(name).await?;
-        if group.role == Role::Open { change.discard(group.id).await } else { change.free(name).await }
+        if group.role == Role::Open { change.remove(&group).await } else { change.free(name).await }
     };
     archive.change(discard).await?;
     archive.sweep().await?;

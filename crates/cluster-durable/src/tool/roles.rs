@@ -28,6 +28,8 @@ pub(super) enum Role {
     /// It has no data, and records that this store is a move's target. Once that is published, its origin is the id of
     /// the new group, or of the one that a later change of shards has made of it.
     Target(MoveId, TargetPhase),
+    /// It has no data, and its name tells people where this store's move leads. Earlier releases have recorded none.
+    Destination(MoveId),
     /// It has no data, and is the [mark](INIT_MARK) of `init`.
     Init,
     /// A later release has hidden it.
@@ -67,6 +69,7 @@ impl Role {
             Self::Source(id, SourcePhase::Fenced) => (id, "fenced"),
             Self::Source(id, SourcePhase::Retired) => (id, "retired"),
             Self::Source(id, SourcePhase::Undoing) => (id, "undoing"),
+            Self::Destination(id) => (id, "destination"),
             Self::Target(id, TargetPhase::Planned) => (id, "planned"),
             Self::Target(id, TargetPhase::Copying) => (id, "copying"),
             Self::Target(id, TargetPhase::Published) => (id, "published"),
@@ -96,6 +99,7 @@ impl Role {
             "fenced" => Self::Source(id, SourcePhase::Fenced),
             "retired" => Self::Source(id, SourcePhase::Retired),
             "undoing" => Self::Source(id, SourcePhase::Undoing),
+            "destination" => Self::Destination(id),
             "planned" => Self::Target(id, TargetPhase::Planned),
             "copying" => Self::Target(id, TargetPhase::Copying),
             "published" => Self::Target(id, TargetPhase::Published),
@@ -197,6 +201,12 @@ impl Groups {
             Role::Source(id, phase) => Some((id, phase)),
             _ => None,
         })
+    }
+
+    /// The name of the store to which this one's move leads, if that is another store.
+    pub(super) fn destination(&self) -> Option<String> {
+        let (id, _) = self.outgoing()?;
+        self.with(Role::Destination(id)).pop().map(|record| record.name)
     }
 
     /// How far a move is, if this store is its target.

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
 
+use super::pipe::{Pipe, STALL_TIMEOUT};
 use super::{at, failed};
 
 pub(super) fn input(path: &Path) -> io::Result<Box<dyn Read>> {
@@ -28,7 +29,9 @@ pub(super) struct Output {
 }
 
 enum Sink {
-    Stream(File),
+    /// A regular file that the caller has opened.
+    Redirected(File),
+    Pipe(Pipe),
     #[cfg(target_os = "linux")]
     Unnamed(File),
     Temporary(NamedTempFile),
@@ -97,7 +100,8 @@ impl Output {
 
     pub(super) fn writer(&mut self) -> &mut dyn Write {
         match &mut self.sink {
-            Sink::Stream(stream) => stream,
+            Sink::Redirected(file) => file,
+            Sink::Pipe(pipe) => pipe,
             #[cfg(target_os = "linux")]
             Sink::Unnamed(file) => file,
             Sink::Temporary(file) => file,
@@ -115,7 +119,10 @@ impl Sink {
         if has_bytes(&stream) {
             return Err(failed("it leads to a file that is not empty, and a file holds only one copy: use a new one"));
         }
-        Ok(Self::Stream(stream))
+        if stream.metadata().is_ok_and(|found| found.is_file()) {
+            return Ok(Self::Redirected(stream));
+        }
+        Pipe::new(stream, STALL_TIMEOUT).map(Self::Pipe)
     }
 
     fn new_file(directory: &Path) -> io::Result<Self> {
@@ -130,8 +137,8 @@ impl Sink {
     fn persist(self, path: &Path) -> io::Result<()> {
         match self {
             // Some file systems report a failed write only now.
-            Self::Stream(file) if file.metadata().is_ok_and(|found| found.is_file()) => return file.sync_all(),
-            Self::Stream(_) => return Ok(()),
+            Self::Redirected(file) => return file.sync_all(),
+            Self::Pipe(_) => return Ok(()),
             #[cfg(target_os = "linux")]
             Self::Unnamed(file) => {
                 file.sync_all()?;

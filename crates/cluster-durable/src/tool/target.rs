@@ -34,11 +34,11 @@ pub(super) async fn open(source: &Archive, id: MoveId, url: &str, purpose: Purpo
     if target.groups().await?.incoming(id).is_some() {
         return Ok(target);
     }
-    let advice = match source.groups().await?.incoming(id) {
-        Some(_) => "it is a move within the source, so leave out --to".to_owned(),
-        None => format!(
-            "give --to the store that its first run has printed after `target:`, which the source does not record, or {IF_LOST}"
-        ),
+    let groups = source.groups().await?;
+    let advice = match (groups.incoming(id), groups.destination()) {
+        (Some(_), _) => "it is a move within the source, so leave out --to".to_owned(),
+        (None, Some(destination)) => format!("it went to {destination}, so give that store as --to, or {IF_LOST}"),
+        (None, None) => format!("give --to the store that its first run has printed after `target:`, or {IF_LOST}"),
     };
     Err(failed(format!("the source's move has another target than {}: {advice}", target.name())))
 }

@@ -145,6 +145,26 @@ async fn a_new_group_joins_one_that_is_served_in_either_order() {
 }
 
 #[tokio::test]
+async fn a_removed_group_waits_for_init_even_beside_one_that_is_served() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = sqlite(&dir, "store");
+    let store = store::connect(&url).await.unwrap();
+    store.open("texts", SHARDS, 5).await.unwrap();
+    for origin in [6, 7] {
+        store.open("copies", SHARDS, origin).await.unwrap();
+        succeed(&url, &["remove", "copies", "--yes"]).await;
+    }
+    let service = Service::start().await;
+    let _texts = service.serve("texts", Texts::<1>, &store).await;
+    let _copies = service.serve("copies", Copies, &store).await;
+    assert_eq!(store.find("copies").await.unwrap(), None);
+    service.assert_waits("this group was removed").await;
+    succeed(&url, &["init"]).await;
+    service.until_ready().await;
+    service.stop().await;
+}
+
+#[tokio::test]
 async fn a_second_url_that_leads_to_the_first_database_stalls_even_a_node_that_needs_only_one_store() {
     let dir = tempfile::tempdir().unwrap();
     let url = sqlite(&dir, "first");

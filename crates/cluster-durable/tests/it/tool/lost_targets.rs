@@ -268,3 +268,22 @@ async fn the_advice_after_a_move_fits_where_its_target_is() {
     succeed(&other, &["move", "--to", &url]).await;
     fail(&other, &["undo-move"], "after `target:`").await;
 }
+
+#[tokio::test]
+async fn a_source_names_its_target_until_the_move_is_undone_or_pruned() {
+    let dir = tempfile::tempdir().unwrap();
+    let [source, target, other] = ["source", "faraway", "other"].map(|name| sqlite(&dir, name));
+    fill(&source, "g").await;
+    fill(&other, "g").await;
+    let names_target = || {
+        let said = command(&source, &["groups"]).output().unwrap().stderr;
+        String::from_utf8_lossy(&said).contains("faraway")
+    };
+    for end in [&["undo-move", "--to", &target][..], &["prune", "--yes", "--to", &target]] {
+        succeed(&source, &["move", "--to", &target]).await;
+        assert!(names_target());
+        fail(&source, &["undo-move", "--to", &other], "faraway").await;
+        succeed(&source, end).await;
+        assert!(!names_target());
+    }
+}
