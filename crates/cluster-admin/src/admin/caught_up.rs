@@ -4,8 +4,9 @@
 //! `/kv`, `/owners`, `/prometheus/targets` and `/members?complete=true` therefore wait up to 2 s for a join, and then
 //! answer 503. `/kv/watch` holds back its event `caught_up`. Plain `/members` and the agent's own keys need no join.
 //!
-//! An isolated agent answers 503 at those routes and at `/shards`, unless it has the setting `go_on_alone`. It is not
-//! isolated if the others have left, or if it knows that their processes have crashed.
+//! An isolated agent answers 503 at those routes and at `/shards`, unless it has the setting `go_on_alone`. It also
+//! ends `/kv/watch` instead of reporting a departure. It is not isolated if the others have left, or if it knows that
+//! their processes have crashed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

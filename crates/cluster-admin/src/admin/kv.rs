@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::future::ready;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -191,7 +192,13 @@ pub(super) async fn watch(
 ) -> Answer<Sse<impl Stream<Item = Result<Event, Infallible>>>> {
     let WatchQuery { prefix } = query(&uri)?;
     let place = shared.readers.admit()?;
-    let events = shared.cluster.keys().watch(&prefix).into_stream().map(move |event| {
+    let cluster = shared.cluster.downgrade();
+    // An isolated agent ends up declaring all others failed, which a reader must not take for their departure.
+    let is_reliable = move |event: &KeyEvent| {
+        let is_departure = matches!(event, KeyEvent::Changed(change) if change.departed);
+        ready(!is_departure || cluster.upgrade().is_some_and(|cluster| cluster.contact_epoch().is_some()))
+    };
+    let events = shared.cluster.keys().watch(&prefix).into_stream().take_while(is_reliable).map(move |event| {
         let _held_by_the_stream = &place;
         let (name, data) = match &event {
             KeyEvent::Changed(change) => ("changed", changed(change)),

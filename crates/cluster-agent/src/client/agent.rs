@@ -79,6 +79,11 @@ impl Agent {
         Failure::new(format!("the agent at {} has stopped", self.at))
     }
 
+    /// The end of a stream of keys does not say which of its two causes it had.
+    pub(super) fn stopped_or_isolated(&self) -> Failure {
+        Failure::new(format!("the agent at {} has stopped, or is isolated", self.at))
+    }
+
     /// What to check if something else than an admin interface answers.
     pub(super) fn doubt(&self) -> &'static str {
         match self.way {

@@ -25,7 +25,7 @@ pub(crate) async fn kv(agent: &Agent, command: KvCommand) -> Result<(), Failure>
         KvCommand::Get(args) => return get(agent, args).await,
         KvCommand::Watch(args) => {
             print_stream(agent, with_query("/kv/watch", &[("prefix", args.prefix)])).await?;
-            return Err(agent.stopped());
+            return Err(agent.stopped_or_isolated());
         }
         KvCommand::Set(args) => batch(args)?,
         KvCommand::Del(args) => {

@@ -139,7 +139,7 @@ impl<'a> Watcher<'a> {
                 self.handled = Some(list);
             }
             self.warning.clear();
-            next_change(&mut changes).await.ok_or_else(|| self.agent.stopped())?;
+            next_change(&mut changes).await.ok_or_else(|| self.agent.stopped_or_isolated())?;
         }
     }
 

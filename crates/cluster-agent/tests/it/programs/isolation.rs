@@ -1,8 +1,10 @@
 //! An agent that is left alone hands out lists only if it knows that the others are gone.
 
+use std::io::BufRead as _;
+
 use rustix::process::Signal;
 
-use super::{admin, get_json, nodes, run, spawn};
+use super::{admin, get_json, nodes, open_stream, run, spawn};
 use crate::admin::get;
 use crate::agent::{Site, TIMEOUT, has, within};
 
@@ -38,6 +40,20 @@ fn an_isolated_agent_hands_out_no_list_until_the_others_are_back_or_forgotten() 
     within(TIMEOUT, || has(get(admin(&agents[0]), "/members?state=failed").1, "n2"));
     run(&agents[0], &["forget", "n2"]);
     watch.until("the empty list", |list| nodes(list).is_empty());
+}
+
+#[test]
+fn an_isolated_agent_ends_a_stream_of_keys_and_reports_no_departure() {
+    let site = Site::new("prod");
+    let agents = site.cluster(2, &FAST);
+    run(&agents[1], &["kv", "set", "web=1"]);
+    within(TIMEOUT, || has(get(admin(&agents[0]), "/kv").1, "web"));
+    let mut lines = open_stream(admin(&agents[0]), "/kv/watch").lines().map(|line| line.expect("a line"));
+    assert!(lines.any(|line| line == "event: caught_up"));
+    agents[1].signal(Signal::STOP);
+    // A chunk of the length 0 ends the body.
+    let end = lines.take(100).find(|line| line == "0" || line.contains(r#""departed":true"#));
+    assert_eq!(end.as_deref(), Some("0"));
 }
 
 #[test]
