@@ -117,7 +117,7 @@ async fn one_damaged_state_is_copied_from_a_backup_and_another_is_deleted_while_
     skip_without!(POSTGRES);
     let (server, scratch) = (Postgres::new().await.unwrap(), Postgres::new().await.unwrap());
     let Some(mut wallets) = Wallets::on(&server.url()) else { return };
-    wallets.set("SCRATCH_URL", &scratch.url()).start(&["a"]).await;
+    wallets.set("SCRATCH_URL", &scratch.url()).set("SCRATCH_PSQL_URL", &scratch.url()).start(&["a"]).await;
     wallets.apply("ann", "1", &deposit(100));
     wallets.apply("o'bob", "1", &deposit(7));
     wallets.follow("Backup and restore", 0).await.unwrap();

@@ -51,7 +51,7 @@ impl Wallets {
     /// `None` if only this package was built.
     pub(super) fn on(url: &str) -> Option<Self> {
         let mut wallets = Self::new()?;
-        wallets.set("DATABASE_URL", url).set("CLUSTER_ADMIN_ROLE", "operate").init();
+        wallets.set("DATABASE_URL", url).set("PSQL_URL", url).set("CLUSTER_ADMIN_ROLE", "operate").init();
         Some(wallets)
     }
 
