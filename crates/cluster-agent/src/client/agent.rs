@@ -75,10 +75,6 @@ impl Agent {
     }
 
     /// The failure of a command whose stream has ended.
-    pub(super) fn stopped(&self) -> Failure {
-        Failure::new(format!("the agent at {} has stopped", self.at))
-    }
-
     /// The end of a stream of keys does not say which of its two causes it had.
     pub(super) fn stopped_or_isolated(&self) -> Failure {
         Failure::new(format!("the agent at {} has stopped, or is isolated", self.at))

@@ -41,8 +41,8 @@ impl Service {
     async fn assert_waits(&self, reason: &str) {
         let health = self.cluster.health().await;
         let problems = health.diagnose();
-        let problem = problems.iter().find(|problem| problem.kind.as_str() == "durable_store_awaited");
-        let says_why = problem.is_some_and(|it| it.text.contains(reason) && it.text.contains("`cluster-durable init`"));
+        let mut awaited = problems.iter().filter(|problem| problem.kind.as_str() == "durable_store_awaited");
+        let says_why = awaited.any(|it| it.text.contains(reason) && it.text.contains("`cluster-durable init`"));
         assert!(says_why && !health.is_ready(), "{problems:?}");
     }
 

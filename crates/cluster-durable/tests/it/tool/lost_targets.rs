@@ -266,7 +266,7 @@ async fn the_advice_after_a_move_fits_where_its_target_is() {
 
     store::connect(&other).await.unwrap().open("h", 1, 5).await.unwrap();
     succeed(&other, &["move", "--to", &url]).await;
-    fail(&other, &["undo-move"], "after `target:`").await;
+    fail(&other, &["undo-move"], "it went to SQLite at").await;
 }
 
 #[tokio::test]
