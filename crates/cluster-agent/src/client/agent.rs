@@ -74,8 +74,7 @@ impl Agent {
         &self.at
     }
 
-    /// The failure of a command whose stream has ended.
-    /// The end of a stream of keys does not say which of its two causes it had.
+    /// The failure of a command whose stream has ended, which does not say why.
     pub(super) fn stopped_or_isolated(&self) -> Failure {
         Failure::new(format!("the agent at {} has stopped, or is isolated", self.at))
     }
