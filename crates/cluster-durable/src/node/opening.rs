@@ -185,7 +185,7 @@ impl Opening {
             // The store awaits no service, so it expects only the names that it has.
             if bounded(self.store.expects_group(&tombstone(name))).await? {
                 let text = "this group was removed from it: take the group out of the program, import it, or run \
-                            `cluster-durable init` to create it again, empty";
+                            `cluster-durable init` with --another-service to create it again, empty";
                 return Err(StoreErrorKind::Missing.with(text).into());
             }
         }

@@ -159,7 +159,7 @@ async fn a_removed_group_waits_for_init_even_beside_one_that_is_served() {
     let _copies = service.serve("copies", Copies, &store).await;
     assert_eq!(store.find("copies").await.unwrap(), None);
     service.assert_waits("this group was removed").await;
-    succeed(&url, &["init"]).await;
+    succeed(&url, &["init", "--another-service"]).await;
     service.until_ready().await;
     service.stop().await;
 }
