@@ -4,7 +4,7 @@
 //! Nothing portable interrupts a blocked write, so a thread does the writing, and is left behind after a stall.
 
 use std::io::{self, Write};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::thread;
 use std::time::Duration;
 
@@ -17,25 +17,31 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_mins(10);
 const CHUNK_LEN_MAX: usize = 64 * 1024;
 
 pub(super) struct Pipe {
-    chunks: Sender<Vec<u8>>,
+    chunks: SyncSender<Vec<u8>>,
     outcomes: Receiver<io::Result<()>>,
     timeout: Duration,
+    has_stalled: bool,
 }
 
 impl Pipe {
     pub(super) fn new(mut sink: impl Write + Send + 'static, timeout: Duration) -> io::Result<Self> {
-        let (chunks, to_write) = mpsc::channel::<Vec<u8>>();
-        let (written, outcomes) = mpsc::channel();
+        // Each chunk is awaited before the next.
+        let (chunks, to_write) = mpsc::sync_channel::<Vec<u8>>(1);
+        let (written, outcomes) = mpsc::sync_channel(1);
         thread::Builder::new().spawn(move || to_write.iter().try_for_each(|it| written.send(sink.write_all(&it))))?;
-        Ok(Self { chunks, outcomes, timeout })
+        Ok(Self { chunks, outcomes, timeout, has_stalled: false })
     }
 }
 
 impl Write for Pipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let chunk = &bytes[..bytes.len().min(CHUNK_LEN_MAX)];
-        self.chunks.send(chunk.to_vec()).map_err(io::Error::other)?;
-        match self.outcomes.recv_timeout(self.timeout) {
+        self.chunks.try_send(chunk.to_vec()).map_err(io::Error::other)?;
+        // After a stall, the buffer's last write must not wait as long again.
+        let timeout = if self.has_stalled { Duration::ZERO } else { self.timeout };
+        let outcome = self.outcomes.recv_timeout(timeout);
+        self.has_stalled |= outcome.is_err();
+        match outcome {
             Ok(outcome) => outcome.map(|()| chunk.len()),
             Err(RecvTimeoutError::Timeout) => Err(failed(format!(
                 "the output's reader has stalled for {:?}, and waiting would slow down the database: write to a file instead",

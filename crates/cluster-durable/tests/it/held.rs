@@ -342,7 +342,6 @@ fn wait_for_the_first_of_a_backlog(scan: Duration) -> (Duration, usize) {
 fn a_backlog_that_is_too_large_for_one_call_costs_a_new_owner_one_pass_and_one_timeout() {
     let scan = 10 * S;
     let [(at_once, _), (waited, timeouts)] = [Duration::ZERO, scan].map(wait_for_the_first_of_a_backlog);
-    println!("the first message waits {waited:?} instead of {at_once:?}, with {timeouts} timeouts");
     assert_eq!(timeouts, 1);
     assert!(waited < at_once + STATEMENT_TIMEOUT + scan + S, "{waited:?} instead of {at_once:?}");
 }

@@ -67,7 +67,7 @@ const COMMANDS: [&str; 20] = [
 ];
 
 /// Run in this order, once the wallet has stopped.
-const OF_TOOL: [&str; 55] = [
+const OF_TOOL: [&str; 56] = [
     "--version",
     "--no-such-flag",
     "groups",
