@@ -243,8 +243,8 @@ async fn holdings_of(stores: &Stores, url: &str) -> Holdings {
         format!(
             "SELECT CASE WHEN shards > 0 THEN 'open ' ELSE 'kept ' END || {key}
             FROM durable_states JOIN durable_groups g ON g.id = group_id
-            WHERE name LIKE '%texts' AND name NOT LIKE '_importing %' AND (name NOT LIKE '_retired %'
-                OR replace(name, 'retired', 'published') NOT IN (SELECT name FROM durable_groups))"
+            WHERE name LIKE '%texts' AND name NOT LIKE '_importing %' AND name NOT LIKE '_removed %'
+                AND (name NOT LIKE '_retired %' OR replace(name, 'retired', 'published') NOT IN (SELECT name FROM durable_groups))"
         )
     };
     let rows = match url.strip_prefix("sqlite:") {
