@@ -13,14 +13,12 @@
 //! ```
 #![expect(clippy::print_stdout, reason = "an example")]
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_pool::identity::Validity;
-use cluster_pool::types::{Incarnation, Life};
 use cluster_pool::{
-    Authority, Bytes, Channel, ConnectionPool, Fate, Hello, Message, Peer, PeerConfig, PoolConfig, QuicConfig,
-    QuicTransport, Received, Router, Serving, Transport, message_fn, request_fn,
+    Authority, Bytes, Channel, ConnectionPool, Fate, Message, Peer, PeerConfig, PoolConfig, QuicConfig, Received,
+    Router, message_fn, request_fn,
 };
 use tokio::task::JoinSet;
 
@@ -29,16 +27,9 @@ const QUESTIONS: Channel = Channel(2);
 
 type Failure = Box<dyn std::error::Error>;
 
-fn node(authority: &Authority, name: &str, now: u64, router: &Router) -> Result<ConnectionPool, Failure> {
+fn node(authority: &Authority, name: &str, now: u64, router: Router) -> Result<ConnectionPool, Failure> {
     let credentials = authority.issue(&name.parse()?, Validity::days(now, 1))?;
-    let transport = QuicTransport::bind("127.0.0.1:0".parse()?, QuicConfig::default(), &credentials)?;
-    let unix_ms = now * 1_000;
-    let life = Life::new(unix_ms, std::process::id());
-    let hello = Hello::of(credentials.identity(), life, Incarnation::from_unix_ms(unix_ms), transport.local_addr());
-    let serving = Serving { streams: Arc::new(router.clone()), ..Serving::default() };
-    // Without membership, nothing arrives on control links, which is what the event receiver is for.
-    let (pool, _events) = ConnectionPool::start(Arc::new(transport), hello, PoolConfig::new(), serving);
-    Ok(pool)
+    Ok(ConnectionPool::bind("127.0.0.1:0".parse()?, &credentials, router, PoolConfig::new(), QuicConfig::default())?)
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -57,7 +48,7 @@ async fn main() -> Result<(), Failure> {
     let answer = request_fn(|_, question: Bytes| async move { Ok(Bytes::from((question.len() * 3).to_string())) });
     let serving = Router::builder().on_message(GREETINGS, greet).on_request(QUESTIONS, answer).build()?;
     let router_of_a = Router::new();
-    let (a, b) = (node(&authority, "a", now, &router_of_a)?, node(&authority, "b", now, &serving)?);
+    let (a, b) = (node(&authority, "a", now, router_of_a.clone())?, node(&authority, "b", now, serving)?);
 
     let (peer, driver) = Peer::new(&a, &router_of_a, "b".parse()?, b.local_addr(), PeerConfig::standalone())?;
     let mut tasks = JoinSet::new();

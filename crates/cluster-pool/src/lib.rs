@@ -5,6 +5,7 @@
 //! ## Entry points
 //!
 //! - [`ConnectionPool`] dials, accepts and shares [`Link`]s over a [`Transport`] such as [`QuicTransport`].
+//!   [`ConnectionPool::bind`] starts a server.
 //! - A [`Peer`] sends [`Message`]s and [`Request`]s to one node across reconnects, while its [`PeerDriver`] runs.
 //! - A [`Router`] passes what arrives to handlers. [`TypedMessage`], [`TypedRequest`] and [`StreamingCall`] give a
 //!   [`Channel`] its types.

@@ -17,6 +17,7 @@
 // - Times come from `tokio::time`, never from `std::time::Instant`, because simulations and tests run in virtual time.
 
 mod address_probe;
+mod bind;
 mod checkout;
 mod client_lifelines;
 mod close;
@@ -113,7 +114,8 @@ impl CredentialsUser for WeakPool {
 }
 
 impl ConnectionPool {
-    /// Starts accepting and dialling over `transport`, on the current tokio runtime.
+    /// Starts accepting and dialling over `transport`, on the current tokio runtime. A node without membership
+    /// usually needs only [`bind`](Self::bind).
     ///
     /// Without membership, drop the receiver. Otherwise it must be read: events of control links are not dropped, but
     /// wait. Only datagrams are dropped, and counted.

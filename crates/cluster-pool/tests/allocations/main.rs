@@ -2,17 +2,14 @@
 //! counted per thread.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use allocation_counter::AllocationInfo;
 use bytes::Bytes;
 use cluster_pool::identity::Validity;
 use cluster_pool::{
-    Authority, Channel, ConnectionPool, Credentials, Hello, Peer, PeerConfig, PoolConfig, QuicConfig, QuicTransport,
-    Router, Serving, Transport, request_fn,
+    Authority, Channel, ConnectionPool, Credentials, Peer, PeerConfig, PoolConfig, QuicConfig, Router, request_fn,
 };
-use cluster_types::{Incarnation, Life};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -25,11 +22,11 @@ fn runtime() -> Runtime {
 }
 
 fn node(credentials: &Credentials, router: &Router) -> (ConnectionPool, SocketAddr) {
-    let transport = QuicTransport::bind(([127, 0, 0, 1], 0).into(), QuicConfig::default(), credentials).unwrap();
-    let addr = transport.local_addr();
-    let hello = Hello::of(credentials.identity(), Life::new(1, 1), Incarnation::from_unix_ms(1), addr);
-    let serving = Serving { streams: Arc::new(router.clone()), ..Serving::default() };
-    (ConnectionPool::start(Arc::new(transport), hello, PoolConfig::default(), serving).0, addr)
+    let any = ([127, 0, 0, 1], 0).into();
+    let pool =
+        ConnectionPool::bind(any, credentials, router.clone(), PoolConfig::default(), QuicConfig::default()).unwrap();
+    let addr = pool.local_addr();
+    (pool, addr)
 }
 
 /// Sends this many requests, 64 at a time.

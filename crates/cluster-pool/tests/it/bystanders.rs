@@ -1,16 +1,13 @@
 //! A caller does not pay for the load of others, nor for a condition that has passed.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_pool::identity::Validity;
 use cluster_pool::{
-    Authority, Channel, ConnectionPool, Hello, Peer, PeerConfig, PoolConfig, QuicConfig, QuicTransport, ReadLimits,
-    Router, Serving, Transport, request_fn,
+    Authority, Channel, ConnectionPool, Peer, PeerConfig, PoolConfig, QuicConfig, ReadLimits, Router, request_fn,
 };
 use cluster_testkit::{LinkModel, TestCluster, Wire};
-use cluster_types::{Incarnation, Life};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -67,11 +64,8 @@ async fn a_peer_whose_pool_is_full_opens_no_breaker() {
 fn start(authority: &Authority, name: &str, router: Router) -> ConnectionPool {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let credentials = authority.issue(&name.parse().unwrap(), Validity::days(now, 1)).unwrap();
-    let transport = QuicTransport::bind(([127, 0, 0, 1], 0).into(), QuicConfig::default(), &credentials).unwrap();
-    let hello =
-        Hello::of(credentials.identity(), Life::new(1, 1), Incarnation::from_unix_ms(1), transport.local_addr());
-    let serving = Serving { streams: Arc::new(router), ..Serving::default() };
-    ConnectionPool::start(Arc::new(transport), hello, PoolConfig::default(), serving).0
+    ConnectionPool::bind(([127, 0, 0, 1], 0).into(), &credentials, router, PoolConfig::default(), QuicConfig::default())
+        .unwrap()
 }
 
 /// The server's clock jumps, which it cannot tell from a caller's clock that stood still.

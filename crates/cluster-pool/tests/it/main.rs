@@ -4,6 +4,7 @@
 mod abandoned;
 mod balancing;
 mod blocking;
+mod bound;
 mod bystanders;
 mod calls;
 mod client_access;
