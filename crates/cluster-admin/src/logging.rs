@@ -88,18 +88,28 @@ pub fn start() -> Result<(), Failure> {
     if thread.is_ok() {
         // Set only here, once.
         let _ = WRITER.set(jobs.clone());
-        let lines = tracing_subscriber::fmt::layer().with_ansi(false);
-        let lines = match as_json {
-            true => lines.with_writer(Lines(jobs)).json().flatten_event(true).boxed(),
-            false => lines.with_writer(move || OneLine(Lines(jobs.clone()))).boxed(),
-        };
-        let (filter, handle) = reload::Layer::new(filter);
-        let installed = tracing_subscriber::registry().with(filter).with(lines).try_init();
+        let (subscriber, handle) = subscriber(filter, as_json, jobs);
+        let installed = subscriber.try_init();
         installed.map_err(|e| Failure::new(format!("logging cannot be started: {e}")))?;
         // As above.
         let _ = FILTER.set(handle);
     }
     Ok(())
+}
+
+/// Formats the events that pass the filter, and queues their lines. The handle replaces the filter.
+fn subscriber(
+    filter: Targets,
+    as_json: bool,
+    jobs: SyncSender<Job>,
+) -> (impl tracing::Subscriber + Send + Sync, reload::Handle<Targets, Registry>) {
+    let lines = tracing_subscriber::fmt::layer().with_ansi(false);
+    let lines = match as_json {
+        true => lines.with_writer(Lines(jobs)).json().flatten_event(true).boxed(),
+        false => lines.with_writer(move || OneLine(Lines(jobs.clone()))).boxed(),
+    };
+    let (filter, handle) = reload::Layer::new(filter);
+    (tracing_subscriber::registry().with(filter).with(lines), handle)
 }
 
 /// Changes the log levels from now on; accepts what `CLUSTER_LOG` accepts.
@@ -235,6 +245,30 @@ mod tests {
             ["cluster::events", "cluster_manager::driver", "cluster_pool::client", "openraft::core", "quinn::endpoint"]
         {
             assert_eq!(lowest(target), Some(Level::WARN), "{target}");
+        }
+    }
+
+    #[test]
+    fn by_default_the_applications_lines_have_the_fields_of_its_spans() {
+        for (as_json, query, part) in [(false, "query{id=7}", "scan{part=2}"), (true, r#""id":7"#, r#""part":2"#)] {
+            let (jobs, waiting) = sync_channel(LINES_MAX);
+            tracing::subscriber::with_default(subscriber(default_filter(), as_json, jobs).0, || {
+                let _query = tracing::info_span!(target: "shop", "query", id = 7).entered();
+                let _library = tracing::info_span!(target: "cluster_pool::router", "handle").entered();
+                let _scan = tracing::info_span!(target: "shop::scan", "scan", part = 2).entered();
+                tracing::info!(target: "shop", "begun");
+                tracing::info!(target: "cluster_pool::client", "noise");
+                tracing::warn!(target: "shop", "slow");
+                tracing::warn!(target: "cluster_pool::client", "avoided");
+            });
+            let lines = Vec::from_iter(waiting.try_iter().map(|job| match job {
+                Job::Write(line) => String::from_utf8(line).unwrap(),
+                Job::Tell(_) => panic!("nobody waits for the writer"),
+            }));
+            assert_eq!(lines.len(), 3, "{lines:?}");
+            for (line, words) in lines.iter().zip(["begun", "slow", "avoided"]) {
+                assert!([words, query, part].iter().all(|it| line.contains(it)), "{line}");
+            }
         }
     }
 
