@@ -13,7 +13,7 @@ use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use cluster_manager::keys::KEY_LEN_MAX;
-use cluster_manager::{KeyBatch, KeyChange, KeyError, KeyEvent, MemberKeys, NodeId};
+use cluster_manager::{Cluster, KeyBatch, KeyChange, KeyError, KeyEvent, MemberInfo, MemberKeys, NodeId};
 use futures_util::stream::{Stream, StreamExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -192,13 +192,7 @@ pub(super) async fn watch(
 ) -> Answer<Sse<impl Stream<Item = Result<Event, Infallible>>>> {
     let WatchQuery { prefix } = query(&uri)?;
     let place = shared.readers.admit()?;
-    let cluster = shared.cluster.downgrade();
-    // An isolated agent ends up declaring all others failed, which a reader must not take for their departure.
-    let is_reliable = move |event: &KeyEvent| {
-        let is_departure = matches!(event, KeyEvent::Changed(change) if change.departed);
-        ready(!is_departure || cluster.upgrade().is_some_and(|cluster| cluster.contact_epoch().is_some()))
-    };
-    let events = shared.cluster.keys().watch(&prefix).into_stream().take_while(is_reliable).map(move |event| {
+    let events = reliable_events(&shared.cluster, &prefix).map(move |event| {
         let _held_by_the_stream = &place;
         let (name, data) = match &event {
             KeyEvent::Changed(change) => ("changed", changed(change)),
@@ -209,6 +203,28 @@ pub(super) async fn watch(
     Ok(stream::served(shared.readers.compute_each(events), visitor))
 }
 
+/// An isolated agent ends up declaring all others failed, which a reader must not take for their departure. So the
+/// stream ends instead. The agent counts as isolated before any of those verdicts shows.
+fn reliable_events(cluster: &Cluster, prefix: &str) -> impl Stream<Item = KeyEvent> + Send + Unpin + use<> {
+    let (weak, first_epoch) = (cluster.downgrade(), cluster.contact_epoch());
+    cluster.keys().watch(prefix).into_stream().take_while(move |event| {
+        ready(match event {
+            KeyEvent::Changed(change) if change.departed => {
+                weak.upgrade().is_some_and(|cluster| is_reliable(&cluster, first_epoch, change))
+            }
+            _ => true,
+        })
+    })
+}
+
+/// A slow reader may get to a departure only when the agent is back in touch. By then the agent has checked its
+/// verdicts, so it lists a member that it had only lost sight of.
+fn is_reliable(cluster: &Cluster, first_epoch: Option<u64>, departure: &KeyChange) -> bool {
+    let is_back = |member: MemberInfo| member.life == departure.life && member.state.is_live();
+    let epoch = cluster.contact_epoch();
+    epoch.is_some() && (epoch == first_epoch || !cluster.member(departure.node.as_str()).is_some_and(is_back))
+}
+
 fn changed(KeyChange { node, version, set, removed, departed, .. }: &KeyChange) -> WatchEvent<'_> {
     let set = set.iter().map(|(key, value)| Entry::new(key, value)).collect();
     WatchEvent::Changed { node: node.as_str(), version: *version, set, removed, departed: *departed }
@@ -216,7 +232,102 @@ fn changed(KeyChange { node, version, set, removed, departed, .. }: &KeyChange) 
 
 #[cfg(test)]
 mod tests {
+    use cluster_testkit::{StackConfig, StackWorld};
+    use futures_util::FutureExt as _;
+
     use super::*;
+
+    const S: Duration = Duration::from_secs(1);
+
+    fn set(world: &StackWorld, node: usize, value: &str) {
+        world.cluster(node).keys().set("k", value).unwrap();
+    }
+
+    /// A cluster in which each node has a key, and a stream of node 0 that has reported them all.
+    fn watched(nodes: usize, seed: u64) -> (StackWorld, impl Stream<Item = KeyEvent> + Unpin) {
+        let mut world = StackWorld::new(StackConfig::default(), seed);
+        world.start_cluster(nodes);
+        (0..nodes).for_each(|node| set(&world, node, "1"));
+        world.run_for(10 * S);
+        let mut events = reliable_events(world.cluster(0), "");
+        world.run_for(S);
+        assert_eq!(read(&mut events), [vec!["set"; nodes], vec!["caught up"]].concat());
+        (world, events)
+    }
+
+    fn read_one(events: &mut (impl Stream<Item = KeyEvent> + Unpin)) -> Option<&'static str> {
+        Some(match events.next().now_or_never()? {
+            Some(KeyEvent::Changed(change)) if change.departed => "departed",
+            Some(KeyEvent::Changed(_)) => "set",
+            Some(_) => "caught up",
+            None => "end",
+        })
+    }
+
+    /// All that has arrived.
+    fn read(events: &mut (impl Stream<Item = KeyEvent> + Unpin)) -> Vec<&'static str> {
+        let mut seen = Vec::new();
+        while seen.last() != Some(&"end")
+            && let Some(event) = read_one(events)
+        {
+            seen.push(event);
+        }
+        seen
+    }
+
+    #[test]
+    fn an_agent_that_is_cut_off_reports_not_even_the_first_departure() {
+        for (nodes, seed) in [(2, 1), (3, 2), (5, 3)] {
+            let (mut world, mut events) = watched(nodes, seed);
+            world.partition(&[0], &Vec::from_iter(1..nodes));
+            let first = world.block_on(async move { tokio::time::timeout(120 * S, events.next()).await });
+            assert_eq!(first, Ok(None), "{nodes} nodes");
+        }
+    }
+
+    #[test]
+    fn a_slow_reader_gets_no_departure_from_an_isolation_that_is_over() {
+        for nodes in [2, 3] {
+            let (mut world, mut events) = watched(nodes, 1);
+            set(&world, 1, "2");
+            world.run_for(5 * S);
+            world.partition(&[0], &Vec::from_iter(1..nodes));
+            world.run_for(60 * S);
+            assert_eq!(read_one(&mut events), Some("set"), "the last value of node 1");
+            world.heal();
+            world.run_for(60 * S);
+            assert_eq!(world.cluster(0).contact_epoch(), Some(1));
+            assert_eq!(read(&mut events), ["end"], "{nodes} nodes");
+        }
+    }
+
+    #[test]
+    fn true_departures_are_reported_after_a_short_isolation() {
+        let (mut world, mut events) = watched(4, 1);
+        world.partition(&[0], &[1, 2, 3]);
+        world.run_for(5 * S);
+        world.heal();
+        world.run_for(30 * S);
+        assert_eq!(world.cluster(0).contact_epoch(), Some(1));
+        for (node, ends) in [(1, StackWorld::crash as fn(&mut _, _)), (2, StackWorld::leave)] {
+            ends(&mut world, node);
+            world.run_for(30 * S);
+            assert_eq!(read(&mut events), ["departed"], "node {node}");
+        }
+    }
+
+    #[test]
+    fn a_slow_reader_learns_that_another_member_was_cut_off() {
+        let (mut world, mut events) = watched(3, 1);
+        set(&world, 1, "2");
+        world.run_for(5 * S);
+        world.partition(&[1], &[0, 2]);
+        world.run_for(30 * S);
+        assert_eq!(read_one(&mut events), Some("set"));
+        world.heal();
+        world.run_for(60 * S);
+        assert_eq!(read(&mut events), ["departed", "set"]);
+    }
 
     #[test]
     fn a_short_answer_has_at_most_128_kib_and_any_at_most_32_mib() {

@@ -184,8 +184,8 @@ impl Keys {
     ///
     /// # When this node is cut off
     /// A node that is cut off loses the others' keys when it declares those members failed. To go on using the keys
-    /// that you last saw, ignore the watch's events while [`contact_epoch`](crate::Cluster::contact_epoch) returns
-    /// `None`. Begin a new watch when it returns `Some` again. A `KeyObserver` keeps the last keys without this step.
+    /// that you last saw, drop the watch once [`contact_epoch`](crate::Cluster::contact_epoch) differs from when it
+    /// began. Begin a new one when that returns `Some` again. A `KeyObserver` keeps the last keys without this step.
     ///
     /// If one machine of a two-node cluster vanishes, the surviving node assumes that it is cut off. A new watch there
     /// does not report `CaughtUp`, and health shows `keys_awaited`. To end the wait, remove the lost member with
