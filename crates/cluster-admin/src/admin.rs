@@ -13,6 +13,7 @@ mod links;
 mod listening;
 mod locks;
 mod members;
+mod metrics;
 mod openapi;
 pub mod process;
 mod readers;
@@ -50,6 +51,7 @@ pub(crate) use layers::serve as serve_layers;
 pub use links::ADMIN;
 pub(crate) use links::serve as serve_clients;
 pub use listening::{Listening, Stream};
+pub(crate) use metrics::Exporters;
 pub(crate) use process::note_start;
 use readers::Readers;
 pub use routes::for_readers;
@@ -81,6 +83,7 @@ pub(crate) struct Parts {
     pub(crate) is_hung: Arc<AtomicBool>,
     /// Ends the responses to remote clients, which run in the node's tasks.
     pub(crate) ended: CancellationToken,
+    pub(crate) exporters: Exporters,
     caught_up: Arc<CaughtUp>,
     locks: locks::clients::Clients,
     holders: Arc<locks::holders::Holders>,
@@ -99,6 +102,7 @@ impl Parts {
             metrics_port: None,
             ended: CancellationToken::new(),
             is_hung: Arc::default(),
+            exporters: Exporters::default(),
             caught_up: Arc::default(),
             locks: locks::clients::Clients::default(),
             holders: Arc::default(),
@@ -157,8 +161,8 @@ impl Server {
     }
 
     /// Serves metrics and health only, to anyone.
-    pub(crate) fn start_metrics(listening: Listening, cluster: Cluster) -> Result<Self, Failure> {
-        Self::serve(BoundedListener::for_all(listening), probes(cluster))
+    pub(crate) fn start_metrics(listening: Listening, cluster: Cluster, exporters: Exporters) -> Result<Self, Failure> {
+        Self::serve(BoundedListener::for_all(listening), probes(cluster, exporters))
     }
 
     /// Serves another agent's status page to browsers on this machine only.
@@ -188,9 +192,9 @@ impl Server {
 }
 
 /// The routes for anyone.
-pub(crate) fn probes(cluster: Cluster) -> Router {
+pub(crate) fn probes(cluster: Cluster, exporters: Exporters) -> Router {
     let router = Router::new()
-        .route("/metrics", get(answers::metrics))
+        .route("/metrics", get(metrics::scrape).with_state(metrics::Sources { cluster: cluster.clone(), exporters }))
         .route("/healthz", get(answers::healthz))
         .route("/readyz", get(answers::readyz))
         .fallback(answers::only_metrics);

@@ -17,7 +17,7 @@ use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::{Leave, Server};
+use crate::admin::{Exporters, Leave, Server};
 use crate::texts::Heard;
 pub use builder::AdminBuilder;
 pub use probes::Probes;
@@ -51,6 +51,7 @@ pub struct Admin {
     metrics: Option<Server>,
     /// Locked only to add a task.
     checks: Mutex<JoinSet<()>>,
+    exporters: Exporters,
     application: Handle,
     ended: CancellationToken,
     pub(crate) leave: watch::Sender<Option<Leave>>,
@@ -82,7 +83,27 @@ impl Admin {
     /// hangs, unlike at the interface's own listeners.
     #[must_use]
     pub fn probes(&self) -> Probes {
-        Probes::new(self.cluster.clone())
+        Probes::new(self.cluster.clone(), self.exporters.clone())
+    }
+
+    /// Adds the application's metrics to `/metrics`, wherever this interface serves it. `render` returns them in
+    /// Prometheus' text format. A metric whose name the page has already is left out.
+    ///
+    /// `render` runs for each scrape, on a thread for blocking work, and never twice at once. If it panics or takes
+    /// more than 2 s, the page has a comment in place of its metrics, and the log has a warning.
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use std::sync::atomic::{AtomicU64, Ordering};
+    ///
+    /// fn export(admin: &cluster_admin::Admin, queries: Arc<AtomicU64>) {
+    ///     admin.add_metrics(move || {
+    ///         format!("# TYPE queries_total counter\nqueries_total {}\n", queries.load(Ordering::Relaxed))
+    ///     });
+    /// }
+    /// ```
+    pub fn add_metrics(&self, render: impl FnMut() -> String + Send + 'static) {
+        self.exporters.add(render);
     }
 
     /// Runs `check` on the application's runtime, with a second between two runs. The node is ready only while the last
@@ -124,5 +145,45 @@ impl Drop for Admin {
     fn drop(&mut self) {
         self.cluster.router().set_admin_handlers(&Router::new());
         self.ended.cancel();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpStream;
+    use tower_service::Service as _;
+
+    use super::*;
+    use crate::cli::Role;
+
+    async fn scrape(addr: SocketAddr) -> String {
+        let (mut stream, mut page) = (TcpStream::connect(addr).await.unwrap(), String::new());
+        let request = format!("GET /metrics HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(30), stream.read_to_string(&mut page)).await.unwrap().unwrap();
+        page
+    }
+
+    #[tokio::test]
+    async fn each_place_serves_the_applications_latest_metrics_beside_the_nodes() {
+        let cluster = Cluster::local("a", &Cluster::local_authority("demo").unwrap()).start().await.unwrap();
+        let any = SocketAddr::from(([127, 0, 0, 1], 0));
+        let admin = Admin::builder().loopback(any, Role::Read).metrics(any).start(&cluster).await.unwrap();
+        let (mut probes, mut scrapes) = (admin.probes(), 0);
+        admin.add_metrics(move || {
+            scrapes += 1;
+            format!("process_start_time_seconds 1\nscrapes_total {scrapes}")
+        });
+        let pages = [
+            scrape(admin.metrics_addr().unwrap()).await,
+            scrape(admin.addresses()[0].parse().unwrap()).await,
+            probes.call(axum::http::Request::get("/metrics").body(()).unwrap()).await.unwrap().into_body(),
+        ];
+        for (number, page) in (1..).zip(pages) {
+            assert!(page.contains(r#"cluster_members{node="a",state="alive"} 1"#), "{page}");
+            assert!(page.ends_with(&format!("\nscrapes_total {number}\n")), "{page}");
+            assert_eq!(page.matches("\nprocess_start_time_seconds ").count(), 1, "{page}");
+        }
     }
 }

@@ -22,7 +22,7 @@ use serde_json::Value;
 
 use super::explained::Explained;
 use super::summaries::{Problem, ShardGroup};
-use super::{Leave, Shared, process};
+use super::{Leave, Shared};
 use crate::audience::Audience;
 use crate::calls;
 use crate::doctor::{self, Examination};
@@ -226,12 +226,6 @@ pub(super) async fn doctor_with_pairs(
         )));
     }
     Ok(Json(doctor::examine_with_pairs(&cluster, audience).await))
-}
-
-pub(super) async fn metrics(State(cluster): State<Cluster>) -> Response {
-    let mut page = cluster.metrics().await.page();
-    page += &process::page(cluster.node());
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page).into_response()
 }
 
 pub(super) async fn explain(

@@ -10,7 +10,8 @@ use super::answers::Refused;
 use super::locks::requests;
 use super::openapi::{self, Route};
 use super::{
-    BODY_LEN_MAX, Shared, answers, debug, explained, kv, layers, locks, members, shards, stream, verbs, visitor,
+    BODY_LEN_MAX, Shared, answers, debug, explained, kv, layers, locks, members, metrics, shards, stream, verbs,
+    visitor,
 };
 use crate::cli::Role::{Operate, Read, Service};
 use crate::doctor::Examination;
@@ -181,7 +182,7 @@ fn diagnosis() -> Vec<Route> {
         Route::get("/openapi.json", Read, description)
             .summary("Describe these routes")
             .json::<Map<String, Value>>(200, "This description."),
-        Route::get("/metrics", Read, answers::metrics)
+        Route::get("/metrics", Read, metrics::scrape)
             .summary("Read the metrics")
             .text("text/plain", "Prometheus' text format."),
         Route::get("/healthz", Read, answers::healthz)

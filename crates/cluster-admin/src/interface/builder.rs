@@ -183,10 +183,12 @@ impl Bound {
         }
         let start = |(place, role)| Server::start(place, cluster.clone(), parts.clone(), role);
         let servers = places.into_iter().map(start).collect::<Result<_, _>>()?;
-        let metrics = metrics.map(|place| Server::start_metrics(place, cluster.clone())).transpose()?;
+        let metrics =
+            metrics.map(|place| Server::start_metrics(place, cluster.clone(), parts.exporters.clone())).transpose()?;
         cluster.router().set_admin_handlers(&handlers);
         Ok(Admin {
             ended: parts.ended,
+            exporters: parts.exporters,
             servers,
             metrics,
             checks: Mutex::new(checks),

@@ -23,8 +23,8 @@ use crate::admin;
 pub struct Probes(axum::Router);
 
 impl Probes {
-    pub(super) fn new(cluster: Cluster) -> Self {
-        Self(admin::probes(cluster))
+    pub(super) fn new(cluster: Cluster, exporters: admin::Exporters) -> Self {
+        Self(admin::probes(cluster, exporters))
     }
 }
 
