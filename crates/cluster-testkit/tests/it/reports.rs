@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cluster_manager::{Channel, Router, request_fn};
 use cluster_testkit::{Act, SimNode, Simulation};
+use tracing::Instrument as _;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -114,6 +115,40 @@ fn log_lines_have_their_node_and_time() {
     ]);
     for noise in ["too fine", "DEBUG cluster_", "INFO cluster_manager", "DEBUG quinn", "cluster::events"] {
         assert!(!saved.trace.contains(noise), "{noise}:\n{}", saved.events);
+    }
+}
+
+#[test]
+fn log_lines_have_the_fields_of_their_spans() {
+    async fn system(node: SimNode) -> Result<(), Error> {
+        node.start_joining(node.builder())?;
+        let id = node.index();
+        let query = async {
+            // The tasks of both nodes take turns on one thread.
+            node.sleep(S * (1 + id as u32)).await;
+            tracing::Span::current().record("rows", 3);
+            let scan = tracing::debug_span!(target: "engine", "scan", table = "t");
+            let _too_fine = tracing::trace_span!(target: "engine", "row").entered();
+            scan.in_scope(|| tracing::warn!(target: "engine", tries = 2, "slow"));
+            tracing::info!(target: "engine", parent: None, "apart");
+            scan
+        };
+        let scan = query.instrument(tracing::info_span!(target: "engine", "query", id, rows = tracing::field::Empty));
+        let scan = scan.await;
+        tracing::info!(target: "engine", "outside");
+        tracing::info!(target: "engine", parent: &scan, "after its query");
+        // This span is still open when the run ends.
+        std::future::pending::<()>().instrument(scan).await;
+        Ok(())
+    }
+    let saved = Saved::of(&failing(Simulation::new(2).system(system)), Duration::ZERO);
+    for (id, at) in [(0, "1s"), (1, "2s")] {
+        saved.assert_lines(&[
+            &format!(" {at} node {id} WARN query{{id={id} rows=3}}:scan{{table=\"t\"}}: engine: slow tries=2"),
+            &format!(" {at} node {id} INFO engine: apart"),
+            &format!(" {at} node {id} INFO engine: outside"),
+            &format!(" {at} node {id} INFO query{{id={id} rows=3}}:scan{{table=\"t\"}}: engine: after its query"),
+        ]);
     }
 }
 
