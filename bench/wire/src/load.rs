@@ -33,6 +33,11 @@ pub(crate) enum Load {
         len: usize,
         count: usize,
     },
+    /// The items of one streaming call.
+    Items {
+        len: usize,
+        count: usize,
+    },
     Transfer {
         sender: Role,
         chunks: usize,
@@ -49,6 +54,7 @@ impl fmt::Display for Load {
         match self {
             Self::Echoes { len, in_flight } => write!(f, "echoes {len} {in_flight}"),
             Self::Messages { len, count } => write!(f, "messages {len} {count}"),
+            Self::Items { len, count } => write!(f, "items {len} {count}"),
             Self::Transfer { sender, chunks } => write!(f, "transfer {} {chunks}", word(sender)),
             Self::Beside { sender, chunks } => write!(f, "beside {} {chunks}", word(sender)),
         }
@@ -61,6 +67,10 @@ impl Load {
             Self::Echoes { len, in_flight } => (len * echoes(&caller, len, in_flight).await?, Vec::new()),
             Self::Messages { len, count } => {
                 caller.send(Bytes::from(vec![7; len]), count).await?;
+                (len * count, Vec::new())
+            }
+            Self::Items { len, count } => {
+                caller.stream(Bytes::from(vec![7; len]), count).await?;
                 (len * count, Vec::new())
             }
             Self::Transfer { sender, chunks } => {

@@ -39,6 +39,12 @@ pub(crate) trait Caller: Send + Sync {
     /// Sends one-way messages, and returns once the server has all.
     async fn send(&self, body: Bytes, count: usize) -> Result<()>;
 
+    /// Sends the items of one streaming call, and returns once the server has all. Only links have another way to send
+    /// messages.
+    async fn stream(&self, item: Bytes, count: usize) -> Result<()> {
+        self.send(item, count).await
+    }
+
     /// Returns once the receiver has all.
     async fn transfer(&self, sender: Role, chunks: usize) -> Result<()>;
 }

@@ -105,6 +105,9 @@ impl Bench<'_> {
             self.cpu_row(&format!("echo of {size}, {in_flight} in flight, us"), Load::Echoes { len, in_flight }, len)?;
         }
         self.cpu_row("one-way message of 1 KiB, us", Load::Messages { len: KIB, count: 100_000 }, KIB)?;
+        for (size, len, count) in [("16 B", 16, 200_000), ("1 KiB", KIB, 100_000), ("1 MiB", MIB, 256)] {
+            self.cpu_row(&format!("streamed item of {size}, us"), Load::Items { len, count }, len)?;
+        }
         self.transfer_rows("transfer of 1 GiB", Load::Transfer { sender: Role::Caller, chunks: GIB / CHUNK_LEN })
     }
 

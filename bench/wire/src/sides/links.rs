@@ -4,12 +4,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::{Context, StreamHandler, message_fn};
-use cluster_manager::{Channel, Cluster, ClusterBuilder, Message, NodeId, Pki, Profile, Router, request_fn};
+use cluster_manager::{
+    Channel, Cluster, ClusterBuilder, HandlerError, ItemReceiver, ItemSender, Message, NodeId, Pki, Profile, Router,
+    StreamingCall, request_fn,
+};
 use tokio::io::AsyncReadExt;
 
 use super::{Caller, call_transfer, grpc, serve_transfer};
@@ -42,12 +45,31 @@ impl StreamHandler for Transfers {
     }
 }
 
+/// The caller sends items, and the handler answers with the sum of their lengths.
+struct Items;
+
+impl StreamingCall for Items {
+    const CHANNEL: Channel = Channel(4);
+    type Request = Bytes;
+    type Reply = u64;
+}
+
+async fn add_up(mut items: ItemReceiver<Bytes>, mut sum: ItemSender<u64>) -> Result<(), HandlerError> {
+    let mut len = 0_u64;
+    while let Some(item) = items.next().await? {
+        len += item.len() as u64;
+    }
+    sum.send(&len).await?;
+    Ok(())
+}
+
 pub(super) async fn serve(port: u16, dir: &Path) -> Result<Cluster> {
     let router = Router::builder()
         .on_request(ECHO, request_fn(|_, body: Bytes| async { Ok(body) }))
         .on_message(MESSAGES, message_fn(|_, _| async { Ok(()) }))
         .on_stream(TRANSFER, Arc::new(Transfers));
     let cluster = builder(Role::Server, port, dir)?.router(router.build()?).start().await?;
+    cluster.router().on_call::<Items, _, _>(|_from: Context, items, sum| add_up(items, sum))?;
     cluster_grpc::serve(&cluster, cluster_grpc::Services::new().with(grpc::Bench))?;
     Ok(cluster)
 }
@@ -74,6 +96,17 @@ impl Caller for Member {
             let _ticket = self.cluster.send(&self.server, Message::new(MESSAGES, body.clone())).await?;
         }
         self.cluster.peer(&self.server)?.flushed().await;
+        Ok(())
+    }
+
+    async fn stream(&self, item: Bytes, count: usize) -> Result<()> {
+        let (mut items, mut sum) = self.cluster.open_call::<Items>(&self.server, None, TIMEOUT).await?;
+        for _ in 0..count {
+            items.send(&item).await?;
+        }
+        items.finish();
+        ensure!(sum.next().await? == Some((item.len() * count) as u64), "the server has not read all");
+        ensure!(sum.next().await?.is_none(), "the server has answered twice");
         Ok(())
     }
 
