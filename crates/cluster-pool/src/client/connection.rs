@@ -254,12 +254,13 @@ impl ManagedConnection {
         if let Some(permit) = self.lease.try_stream_permit() {
             return request.open_with(&self.lease, Some(permit)).await;
         }
-        let spawn = |task| self.driver.spawn(task);
+        let driver = Arc::clone(&self.driver);
+        let spawn = move |task| driver.spawn(task);
         // The wait for the first link is the usual one: it ends at the deadline, and a drain lets the stream begin.
         let (link, permit) = tokio::select! {
             biased;
             opened = request.open(&self.lease) => return opened,
-            free = further.free_stream(&spawn, &self.lease, self.addr) => free,
+            free = further.free_stream(spawn, &self.lease, self.addr) => free,
         };
         request.open_with(&link, Some(permit)).await
     }

@@ -3,8 +3,11 @@
 //! They carry only streams to handlers, and the table of hosts does not know of them. So one that is refused says
 //! nothing about its host, and the stream goes on waiting for any connection that it has. As elsewhere in the client,
 //! only a waiting call begins a dial.
+//!
+//! The streams that wait for one server form one queue. A task serves it, and alone waits for the links. So a change
+//! wakes nobody else, and a stream that is no longer polled holds up no other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +17,7 @@ use cluster_types::{Life, NodeId};
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::config::ConnectionConfig;
@@ -25,13 +28,22 @@ use crate::pool::{Lease, PoolError, WeakPool};
 /// all the connections that it allows this client's name.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
+/// A server's name, and its life.
+type Process = (NodeId, Life);
+
+/// A stream that may be opened on this link.
+type Free = (Link, StreamPermit);
+
+type Spawn = dyn Fn(BoxFuture<'static, ()>) + Send + Sync;
+
 #[derive(Debug)]
 pub(super) struct FurtherLinks {
     pool: WeakPool,
     links_max: usize,
     idle_timeout: Duration,
-    /// By the server's process.
-    servers: Mutex<BTreeMap<(NodeId, Life), Server>>,
+    servers: Mutex<BTreeMap<Process, Server>>,
+    /// One for each process for which a task runs, with an entry for each call that has come to wait.
+    queues: Mutex<BTreeMap<Process, VecDeque<oneshot::Sender<Free>>>>,
     /// Notified when a dial or a link has ended.
     changed: Notify,
 }
@@ -70,28 +82,85 @@ impl FurtherLinks {
                 links_max: config.connections_per_host - 1,
                 idle_timeout: config.pool.idle_timeout,
                 servers: Mutex::default(),
+                queues: Mutex::default(),
                 changed: Notify::new(),
             })
         })
     }
 
-    /// Waits for a free stream on a further link to the process of `first`.
+    /// Waits for a free stream on a further link to the process of `first`: first come, first served.
     pub(super) async fn free_stream(
         self: &Arc<Self>,
-        spawn: &(dyn Fn(BoxFuture<'static, ()>) + Sync),
+        spawn: impl Fn(BoxFuture<'static, ()>) + Clone + Send + Sync + 'static,
         first: &Link,
         addr: SocketAddr,
-    ) -> (Link, StreamPermit) {
+    ) -> Free {
         let process = (first.node().clone(), first.life());
+        let is_awaited = self.queues.lock().contains_key(&process);
+        if !is_awaited && let Some(free) = first_free(&self.usable_links(&process)) {
+            return free;
+        }
+        let (give, given) = oneshot::channel();
+        if self.enqueue(&process, give) {
+            let (further, spawn_dial) = (Arc::clone(self), spawn.clone());
+            spawn(async move { further.serve_queue(&spawn_dial, &process, addr).await }.boxed());
+        }
+        match given.await {
+            Ok(free) => free,
+            // The client is closing, which ends the caller's wait for the first link.
+            Err(_dropped) => std::future::pending().await,
+        }
+    }
+
+    /// Returns whether the queue is new, and so needs a task.
+    fn enqueue(&self, process: &Process, waiter: oneshot::Sender<Free>) -> bool {
+        let mut queues = self.queues.lock();
+        let is_new = !queues.contains_key(process);
+        let queue = queues.entry(process.clone()).or_default();
+        if queue.len() == queue.capacity() {
+            // Calls that have given up must not pile up behind one that waits for long.
+            queue.retain(|waiter| !waiter.is_closed());
+            queue.reserve(queue.len());
+        }
+        queue.push_back(waiter);
+        is_new
+    }
+
+    /// Removes the queue if it is empty.
+    fn dequeue(&self, process: &Process) -> Option<oneshot::Sender<Free>> {
+        let mut queues = self.queues.lock();
+        let next = queues.get_mut(process)?.pop_front();
+        if next.is_none() {
+            queues.remove(process);
+        }
+        next
+    }
+
+    async fn serve_queue(self: &Arc<Self>, spawn: &Spawn, process: &Process, addr: SocketAddr) {
+        while let Some(mut waiter) = self.dequeue(process) {
+            tokio::select! {
+                biased;
+                () = waiter.closed() => {}
+                // If the call has gone just now, its stream is free again.
+                free = self.next_free(spawn, process, addr) => drop(waiter.send(free)),
+            }
+        }
+    }
+
+    fn usable_links(&self, process: &Process) -> Vec<Link> {
+        let mut links = self.servers.lock().get(process).map(|server| server.links.clone()).unwrap_or_default();
+        links.retain(Link::is_usable);
+        links
+    }
+
+    async fn next_free(self: &Arc<Self>, spawn: &Spawn, process: &Process, addr: SocketAddr) -> Free {
         loop {
             let changed = self.changed.notified();
-            let mut links = self.servers.lock().get(&process).map(|server| server.links.clone()).unwrap_or_default();
-            links.retain(Link::is_usable);
-            // The earliest link that has one, so that later ones can become idle.
-            if let Some(free) = links.iter().find_map(|link| Some((link.clone(), link.try_stream_permit()?))) {
+            let links = self.usable_links(process);
+            if let Some(free) = first_free(&links) {
                 return free;
             }
-            let next_dial = self.dial_if_allowed(spawn, &process, addr);
+            let next_dial = self.dial_if_allowed(spawn, process, addr);
             let mut permits: FuturesUnordered<_> =
                 links.iter().map(|link| link.stream_permit().map(move |permit| (link, permit))).collect();
             tokio::select! {
@@ -108,12 +177,7 @@ impl FurtherLinks {
     }
 
     /// Returns when a dial will be allowed, if only a pause prevents it.
-    fn dial_if_allowed(
-        self: &Arc<Self>,
-        spawn: &(dyn Fn(BoxFuture<'static, ()>) + Sync),
-        process: &(NodeId, Life),
-        addr: SocketAddr,
-    ) -> Option<Instant> {
+    fn dial_if_allowed(self: &Arc<Self>, spawn: &Spawn, process: &Process, addr: SocketAddr) -> Option<Instant> {
         let mut servers = self.servers.lock();
         servers.retain(|_, server| server.is_in_use());
         let unused = || Server { links: Vec::new(), dial: Dial::Allowed, pause: PAUSES.0 };
@@ -130,7 +194,7 @@ impl FurtherLinks {
         None
     }
 
-    fn note_dialled(&self, process: &(NodeId, Life), link: Option<&Link>) {
+    fn note_dialled(&self, process: &Process, link: Option<&Link>) {
         if let Some(server) = self.servers.lock().get_mut(process) {
             server.links.extend(link.cloned());
             (server.dial, server.pause) = match link {
@@ -154,8 +218,13 @@ impl FurtherLinks {
     }
 }
 
+/// Takes from the earliest link that has one, so that later ones can become idle.
+fn first_free(links: &[Link]) -> Option<Free> {
+    links.iter().find_map(|link| link.try_stream_permit().map(|permit| (link.clone(), permit)))
+}
+
 /// The link winds down when this drops its lease.
-async fn dial_and_keep(further: Arc<FurtherLinks>, process: (NodeId, Life), addr: SocketAddr) {
+async fn dial_and_keep(further: Arc<FurtherLinks>, process: Process, addr: SocketAddr) {
     let (node, life) = &process;
     let dialled = match further.pool.upgrade() {
         Some(pool) => pool.open_new(node, addr).await,
