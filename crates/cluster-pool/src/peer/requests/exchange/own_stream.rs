@@ -8,6 +8,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 use cluster_transport::transport::CloseCode;
 use cluster_types::envelope::HEADER_LEN;
+use futures_util::FutureExt as _;
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
@@ -52,6 +53,17 @@ pub(super) async fn exchange(
                 None => PeerError::Timeout { node: link.node().clone(), timeout },
             })
         }
+    }
+}
+
+/// Takes a stream when one is free, without queueing for it. A member's permits only limit the requests that queue, and
+/// may all be with requests that are no longer polled.
+async fn free_stream(link: &Link) -> LinkStream {
+    loop {
+        if let Some(Ok(stream)) = link.open_internal().now_or_never() {
+            return stream;
+        }
+        tokio::time::sleep(link.stall_timeout()).await;
     }
 }
 
@@ -121,16 +133,26 @@ impl<'a> Exchange<'a> {
         let Self { link, request, deadline, .. } = *self;
         let requester = link.credit().requester;
         self.waits_for = Some(if requester == Requester::Member { NO_STREAM } else { NO_CLIENT_STREAM });
-        let permit = link.credit().request_stream().await;
+        let permit = tokio::select! {
+            biased;
+            permit = link.credit().request_stream() => Some(permit),
+            stream = free_stream(link), if link.is_between_members() => {
+                *opened = Some(stream);
+                None
+            }
+        };
         // With four fifths of its time gone, the reply would come too late. Unsent, it is still safe to retry.
         if is_stale(began, Instant::now(), deadline) {
             return Err(refused(link.node(), CloseCode::OVERLOADED, WINDOW_FULL.to_owned()));
         }
         self.waits_for = Some(NO_STREAM);
-        let stream = opened.insert(link.open_internal().await.map_err(|e| open_error(link, &e))?);
+        let stream = match opened {
+            Some(stream) => stream,
+            None => opened.insert(link.open_internal().await.map_err(|e| open_error(link, &e))?),
+        };
         self.waits_for = None;
         // Between members, the peer grants a further stream for this request, so the permit is returned at once.
-        let permit = (!link.is_between_members()).then_some(permit);
+        let permit = permit.filter(|_| !link.is_between_members());
         let sent_at = Instant::now();
         if link.is_between_members() {
             let mut stamp = BytesMut::new();
