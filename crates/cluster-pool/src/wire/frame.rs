@@ -190,7 +190,8 @@ impl FrameBuffer {
             return Ok(None);
         }
         if len <= SHARED_MAX {
-            return Ok(Some((kind, self.read.split_to(HEADER_LEN + len).split_off(HEADER_LEN).freeze())));
+            self.read.advance(HEADER_LEN);
+            return Ok(Some((kind, self.read.split_to(len).freeze())));
         }
         let rest = BytesMut::from(&self.read[HEADER_LEN + len..]);
         let frame = std::mem::replace(&mut self.read, rest);
