@@ -87,7 +87,7 @@ fn check_quinn(root: &Path, project: &Path) -> Outcome {
             Ok(())
         }
         said if said.contains("quinn has mended the bug") => Err(format!(
-            "the newest quinn has mended the bug of {QUINN_REPRODUCER}: require it, delete that file, and stop offering our own credit (`tls::OFFERS_CREDIT`)"
+            "the newest quinn has mended the bug of {QUINN_REPRODUCER}: require it, delete that file, and stop reading ahead on members' links (`backlog.rs`)"
         )),
         said => Err(format!("{said}{QUINN_REPRODUCER} does not run on the newest quinn")),
     }

@@ -18,7 +18,8 @@
 // - The application gets its halves inside wrappers, each of which adds one duty. From the inside, they count the
 //   stream (`stream`), follow its acknowledgement (`unacknowledged`), and share it with the link (`ended_streams`,
 //   `unread`). A wrapper must pass on the methods that the layers outside it use. Only `unacknowledged` calls
-//   `acknowledgement`, so the wrappers outside it leave that out.
+//   `acknowledgement`, so the wrappers outside it leave that out. The same holds for `share_credit` and `allow_abort`,
+//   which are called before those wrappers are added.
 //
 // Each file of this folder adds its methods to `Link`, and most keep their state in one field of it.
 

@@ -75,6 +75,10 @@ pub trait SendHalf: AsyncWrite + Send + Sync + Unpin {
     }
     /// Sets the stream's priority among the others of its connection. Does nothing if the transport has no priorities.
     fn set_priority(&mut self, _priority: StreamPriority) {}
+    /// Marks the stream as one of the application, of which there may be many. Call it before much is written. See
+    /// [`Connection::shares_credit`].
+    #[doc(hidden)]
+    fn share_credit(&mut self) {}
     /// Writes the front of `bytes`, and takes it off. Unlike with `poll_write`, the transport need not copy it.
     fn poll_write_shared(&mut self, cx: &mut Context<'_>, bytes: &mut Bytes) -> Poll<std::io::Result<()>> {
         Pin::new(self).poll_write(cx, bytes).map(|written| match written? {
@@ -108,6 +112,10 @@ impl dyn SendHalf + '_ {
 pub trait RecvHalf: AsyncRead + Send + Sync + Unpin {
     /// Tells the peer that the rest will not be read.
     fn stop(&mut self, code: CloseCode);
+    /// Lets the transport abort the stream if it is a client's, stays unread, and that client's memory is used up.
+    /// Reads then fail with [`QuotaExceeded`](std::io::ErrorKind::QuotaExceeded).
+    #[doc(hidden)]
+    fn allow_abort(&mut self) {}
 }
 
 /// A bidirectional stream.
@@ -180,6 +188,18 @@ pub trait Connection: Send + Sync + fmt::Debug {
     /// The bytes that the peer may send on one stream before they are read here. Default 1 MiB.
     fn stream_window(&self) -> usize {
         1 << 20
+    }
+    /// Whether the streams that the peer has [marked](SendHalf::share_credit) share a bounded credit, so that nothing
+    /// else needs to bound their unread bytes.
+    #[doc(hidden)]
+    fn shares_credit(&self) -> bool {
+        false
+    }
+    /// Waits until unread streams of this client have been [aborted](RecvHalf::allow_abort), and returns how many.
+    /// Cancel safe.
+    #[doc(hidden)]
+    async fn aborted_streams(&self) -> u64 {
+        std::future::pending().await
     }
     /// The way that packets take now.
     fn way(&self) -> Way {

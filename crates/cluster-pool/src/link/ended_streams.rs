@@ -29,7 +29,10 @@ pub(super) struct Writers(Mutex<Slab<Weak<Mutex<Writer>>>>);
 
 impl Link {
     /// Prepares a stream for the application, which may keep it for as long as it likes.
-    pub(crate) fn wrap_for_application(&self, LinkStream { send, recv }: LinkStream, role: StreamRole) -> LinkStream {
+    pub(crate) fn wrap_for_application(&self, stream: LinkStream, role: StreamRole) -> LinkStream {
+        let LinkStream { mut send, mut recv } = stream;
+        send.share_credit();
+        recv.allow_abort();
         let writer = Arc::new(Mutex::new(Writer { half: Ok(self.follow_finish(send)), waker: Waker::noop().clone() }));
         let key = self.0.writers.0.lock().insert(Arc::downgrade(&writer));
         LinkStream {

@@ -107,9 +107,8 @@ impl Link {
 
 /// A stream of a link. Dropping it unfinished tells the peer that it was cancelled. The halves can be used separately.
 ///
-/// The limit on the unread streams of a link takes about two seconds to act, and is never below 256 MiB. It does not
-/// count streams that are being read, which hold up to 2 MiB each. If memory is scarce, lower the setting
-/// `open_streams_max` or `stream_window`.
+/// A writer waits once its reader is a window behind, which is 1 MiB by default. Among more than 64 streams to one
+/// member it may wait after 32 KiB, so read while you write if the other side answers as it reads.
 pub struct LinkStream {
     /// The sending half.
     pub send: Box<dyn SendHalf>,
@@ -297,6 +296,10 @@ impl SendHalf for WatchedSend {
         self.half.set_priority(priority);
     }
 
+    fn share_credit(&mut self) {
+        self.half.share_credit();
+    }
+
     fn poll_write_shared(&mut self, cx: &mut Context<'_>, bytes: &mut Bytes) -> Poll<io::Result<()>> {
         note_if_dead(&self.stream.link, self.half.poll_write_shared(cx, bytes))
     }
@@ -318,6 +321,10 @@ impl RecvHalf for WatchedRecv {
     fn stop(&mut self, code: CloseCode) {
         self.half.stop(code);
         self.permit = None;
+    }
+
+    fn allow_abort(&mut self) {
+        self.half.allow_abort();
     }
 }
 

@@ -1,5 +1,8 @@
 //! Bounds the bytes that wait in those streams of a link which the application does not read.
 //!
+//! The transport does that for clients, and for members that share credit with this one. The rest of this file is for
+//! the others, such as members of 0.9.0.
+//!
 //! A window for the whole connection would do that, but messages and requests would share it. Even streams that are
 //! read at once could use it up, since a sender takes credit for all that it has queued. So each stream keeps its own
 //! credit, and a link with many streams sweeps them: it measures the unread ones, and stops the oldest of those that do
@@ -92,14 +95,21 @@ impl Link {
         }
     }
 
-    /// Waits for the next sweep, and returns how many streams it has stopped. The pool only counts and logs that
-    /// number, and drops this future only when the link ends.
+    /// Waits for the next sweep, and returns how many streams it has stopped. A client's are stopped by the
+    /// transport. The pool only counts and logs that number, and drops this future only when the link ends.
     pub(crate) async fn sweep_unread(&self) -> u64 {
+        if self.remote().client {
+            return self.connection().aborted_streams().await;
+        }
         let Unread { streams, crowded } = &self.0.unread;
         while streams.lock().len() <= WINDOWS_MAX {
             crowded.notified().await;
         }
         tokio::time::sleep(SWEEP_INTERVAL).await;
+        if self.connection().shares_credit() {
+            // Measuring a stream would look like reading it, and make its credit grow.
+            return std::future::pending().await;
+        }
         let all: Vec<_> = streams.lock().values().cloned().collect();
         stop_excess(&unread_among(&all).await, self.connection().stream_window()).await
     }

@@ -42,7 +42,7 @@ pub struct LimitsReached {
     pub datagrams: u64,
     /// Packets that arrived when the socket's buffer was full; counted on Linux.
     pub packets: u64,
-    /// Streams that were stopped because the unread streams of their link held too much memory.
+    /// Streams that were stopped because the unread streams of their client or link held too much memory.
     pub unread_streams: u64,
 }
 

@@ -40,4 +40,8 @@ impl RecvHalf for ReadAhead {
     fn stop(&mut self, code: CloseCode) {
         self.rest.stop(code);
     }
+
+    fn allow_abort(&mut self) {
+        self.rest.allow_abort();
+    }
 }

@@ -207,6 +207,14 @@ impl Connection for Tapped {
         self.under.stream_window()
     }
 
+    fn shares_credit(&self) -> bool {
+        self.under.shares_credit()
+    }
+
+    async fn aborted_streams(&self) -> u64 {
+        self.under.aborted_streams().await
+    }
+
     fn rtt(&self) -> Duration {
         self.under.rtt()
     }
@@ -287,5 +295,9 @@ impl AsyncRead for TappedRecv {
 impl RecvHalf for TappedRecv {
     fn stop(&mut self, code: CloseCode) {
         self.under.stop(code);
+    }
+
+    fn allow_abort(&mut self) {
+        self.under.allow_abort();
     }
 }

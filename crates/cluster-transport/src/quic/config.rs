@@ -114,8 +114,8 @@ pub struct QuicConfig {
     /// The congestion control of data connections. `bbr` is faster on lossy paths, but may crowd out other traffic.
     /// Default: `cubic`. Range: `cubic` or `bbr`.
     pub congestion: Congestion,
-    /// The flow-control window of one stream, which is the most that it carries in a round trip. When the unread
-    /// streams of a link hold more than 256 windows, and more than 256 MiB, those unread for longest are stopped.
+    /// The flow-control window of one stream, which is the most that it carries in a round trip. The streams from one
+    /// member share 192 windows, or 192 MiB if that is more.
     /// Default: `1 MiB`. Range: `64 KiB` to `1 GiB`.
     pub stream_window: u32,
     /// The flow-control window of a large transfer. Set it to the bandwidth times the round-trip time: the default

@@ -4,6 +4,8 @@ mod backlog;
 mod client_memory;
 mod credit;
 mod halves;
+mod joining;
+mod stream_errors;
 mod transfer;
 
 use std::collections::BTreeMap;
@@ -127,7 +129,8 @@ impl QuicConnection {
     fn start_backlog(&mut self, has_credit: bool) {
         let client = self.is_of_client().then(|| (self.shown.identity().uri(), &self.common.clients));
         let stream_window = self.common.config.stream_window.into();
-        let needs = Needs { has_credit, client, stream_window };
+        let is_between_members = client.is_none() && matches!(self.common.judge.trust.own().role, Role::Node(_));
+        let needs = Needs { has_credit, client, is_between_members, stream_window };
         self.backlog = self.task.as_ref().and_then(|task| Backlog::start(&self.connection, task, needs));
     }
 
@@ -140,7 +143,7 @@ impl QuicConnection {
     }
 
     fn send_half(&self, stream: quinn::SendStream) -> Box<dyn SendHalf> {
-        Box::new(QuicSend::new(stream, &self.crowd, self.credit()))
+        Box::new(QuicSend::new(stream, &self.crowd, self.backlog.as_ref()))
     }
 
     fn recv_half(&self, stream: quinn::RecvStream) -> Box<dyn RecvHalf> {
@@ -245,6 +248,17 @@ impl Connection for QuicConnection {
 
     fn stream_window(&self) -> usize {
         self.common.config.stream_window as usize
+    }
+
+    fn shares_credit(&self) -> bool {
+        self.credit().is_some_and(Credit::is_shared)
+    }
+
+    async fn aborted_streams(&self) -> u64 {
+        match &self.backlog {
+            Some(backlog) => backlog.aborted.next().await,
+            None => std::future::pending().await,
+        }
     }
 
     fn rtt(&self) -> Duration {

@@ -165,9 +165,13 @@ impl Mover {
         self.0.wake_by_ref();
     }
 
+    pub(super) fn now(&self) -> Instant {
+        self.0.home.now()
+    }
+
     /// A timer for the task's companion.
     pub(super) fn timer(&self, delay: Duration) -> Pin<Box<dyn AsyncTimer>> {
-        Timer::start(&self.0.home, self.0.home.now() + delay)
+        Timer::start(&self.0.home, self.now() + delay)
     }
 
     /// Lets the tasks that are ready run before this one's next poll, so that what they write shares packets. A runtime

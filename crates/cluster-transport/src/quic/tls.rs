@@ -15,10 +15,6 @@ use rustls::server::NoServerSessionStorage;
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 use rustls::{ClientConfig, KeyLogFile, ServerConfig};
 
-/// Whether this build offers the credit of `connection/credit.rs`. Set it to `false` once a mended quinn is required;
-/// that module can then go.
-const OFFERS_CREDIT: bool = true;
-
 /// The ALPN protocols with which one role dials.
 pub(super) struct Alpn {
     pub(super) plain: &'static [u8],
@@ -39,7 +35,7 @@ impl Alpn {
 
     /// In the order of preference.
     fn offered(&self) -> Vec<Vec<u8>> {
-        OFFERS_CREDIT.then_some(self.with_credit).into_iter().chain([self.plain]).map(<[u8]>::to_vec).collect()
+        vec![self.with_credit.to_vec(), self.plain.to_vec()]
     }
 }
 

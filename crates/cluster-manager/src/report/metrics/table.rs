@@ -188,7 +188,7 @@ limits! { |m|
     "control_requests" "membership requests refused because the membership loop was behind" => m.pool.limits.control_requests;
     "control_datagrams" "outgoing datagrams dropped because they were too large for the path, or 64 were waiting on their link" => m.pool.limits.datagrams;
     "unreachable_hints" "the system's reports of unreachable addresses dropped because 256 were waiting" => m.pool.limits.unreachable_hints;
-    "unread_streams" "streams that were stopped because the unread streams of their link held too much: 256 MiB by default" => m.pool.limits.unread_streams;
+    "unread_streams" "streams that were stopped because the unread streams of their client or link held too much" => m.pool.limits.unread_streams;
     "requests" "requests that failed because too many others to that member were in flight" => m.peers.requests_busy;
     "request_len" "requests not sent because they were too large" => m.peers.requests_too_long;
     "reply_len" "replies not sent because they were too large" => m.router.replies_too_long;

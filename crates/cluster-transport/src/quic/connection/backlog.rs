@@ -7,24 +7,31 @@
 //! A stream is *listed* when data arrives on it, and a *pass* reads ahead on the listed streams. Passes are rare, and a
 //! reader that keeps up has left nothing for them to copy.
 //!
+//! That task has only this one companion, which therefore also runs [`super::joining`] and reads the peer's reports.
+//!
 //! quinn calls wakers while it holds its lock, so they take only the lock of the list, under which no other is taken.
 
 mod reader;
+mod shares;
+mod uploads;
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Wake, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster_types::sync::Mutex;
 use quinn::AsyncTimer;
 
 use super::client_memory::{ClientMemory, Clients};
 use super::credit::Credit;
+use super::joining::Joining;
 use crate::quic::tasks::{Companion, Mover};
 pub(super) use reader::Reader;
 use reader::Unread;
+use shares::Shares;
+use uploads::Aborted;
 
 /// A pass is due after this many frames of streams. quinn's bug needs over 1,024 in one stream, half of them short.
 const FRAMES_PER_PASS: u64 = 256;
@@ -51,6 +58,11 @@ pub(super) struct Backlog {
     pub(super) credit: Option<Credit>,
     /// Set if the peer is a client.
     memory: Option<ClientMemory>,
+    /// Set between members that have our credit.
+    shares: Option<Shares<Reader>>,
+    pub(super) joining: Joining,
+    pub(super) aborted: Aborted,
+    task: Mover,
     stream_window: AtomicU64,
     list: Arc<List>,
     schedule: Mutex<Schedule>,
@@ -95,6 +107,8 @@ struct Schedule {
     /// The stripes of a large transfer are read in turn, so most lag all the time. Their full packets are not counted.
     is_of_transfer: bool,
     timer: Option<Pin<Box<dyn AsyncTimer>>>,
+    /// When the uploads of the client's name were last looked at.
+    uploads_checked_at: Option<Instant>,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -132,13 +146,14 @@ pub(super) struct Needs<'a> {
     pub(super) has_credit: bool,
     /// The peer's name, if it is a client.
     pub(super) client: Option<(String, &'a Arc<Clients>)>,
+    pub(super) is_between_members: bool,
     pub(super) stream_window: u64,
 }
 
 impl Backlog {
     /// `None` if there is nothing that it could do.
     pub(super) fn start(connection: &quinn::Connection, task: &Mover, needs: Needs<'_>) -> Option<Arc<Self>> {
-        let Needs { has_credit, client, stream_window } = needs;
+        let Needs { has_credit, client, is_between_members, stream_window } = needs;
         if !has_credit && client.is_none() {
             return None;
         }
@@ -152,10 +167,16 @@ impl Backlog {
             needs_timer: memory.is_some().then(flag),
             has_news: AtomicBool::new(false),
         };
+        let shares = is_between_members.then(|| Shares::new(stream_window, connection.side().is_client()));
+        let (head_starts, waker) = (shares.as_ref().map(Shares::head_starts), Arc::clone(&has_reports).into());
         let backlog = Arc::new(Self {
             connection: connection.clone(),
-            credit: has_credit.then(|| Credit::begin(connection, stream_window, Arc::clone(&has_reports).into())),
+            credit: has_credit.then(|| Credit::begin(connection, stream_window, head_starts, waker)),
             memory,
+            shares,
+            joining: Joining::new(task),
+            aborted: Aborted::default(),
+            task: task.clone(),
             stream_window: AtomicU64::new(stream_window),
             list: Arc::new(list),
             schedule: Mutex::default(),
@@ -177,6 +198,10 @@ impl Backlog {
         }
     }
 
+    pub(super) const fn is_between_members(&self) -> bool {
+        self.shares.is_some()
+    }
+
     fn stream_window(&self) -> u64 {
         self.stream_window.load(Ordering::Relaxed)
     }
@@ -188,17 +213,34 @@ impl Backlog {
         self.list.has_news.store(false, Ordering::Release);
         let listed = std::mem::take(&mut *self.list.streams.lock());
         let len_max = if self.credit.is_some() { self.stream_window() } else { UNCREDITED_LEN_MAX };
-        let is_left = |stream: &Weak<Reader>| stream.upgrade().is_some_and(|it| it.read_ahead(len_max) == Unread::Left);
+        let now = self.task.now();
+        let is_left =
+            |stream: &Weak<Reader>| stream.upgrade().is_some_and(|it| it.read_ahead(len_max, now) == Unread::Left);
         let left = Vec::from_iter(listed.into_iter().filter(is_left));
         if let Some(memory) = &self.memory {
             match &self.credit {
-                // Data is left only if the name's memory is used up.
-                Some(credit) => credit.set_may_be_blocked(!left.is_empty()),
+                Some(credit) => credit.set_may_be_blocked(self.handle_overdraft(memory, now) || !left.is_empty()),
                 None => memory.make_room(&self.connection, left.len() as u64),
             }
         }
         // quinn wakes nobody for a stream that has data already, so these stay listed.
         self.list.streams.lock().extend(left);
+    }
+
+    /// Frees memory of the client's name if this connection lacks it, and returns whether it still does.
+    fn handle_overdraft(&self, memory: &ClientMemory, now: Instant) -> bool {
+        let mut overdraft = memory.settle();
+        let is_check_due = self.schedule.lock().uploads_checked_at.is_none_or(|at| now >= at + uploads::CHECK_EVERY);
+        if overdraft > 0 && is_check_due {
+            self.schedule.lock().uploads_checked_at = Some(now);
+            uploads::abort_unread(memory, now);
+            overdraft = memory.settle();
+        }
+        memory.withhold(&self.connection, overdraft);
+        if overdraft > 0 {
+            self.start_timer(uploads::CHECK_EVERY);
+        }
+        overdraft > 0
     }
 
     fn has_enough_arrived(&self) -> bool {
@@ -214,8 +256,8 @@ impl Backlog {
             || self.memory.is_some() && since_pass.bytes > self.stream_window() / PASSES_PER_WINDOW
     }
 
-    fn start_timer(&self, task: &Mover) {
-        let mut timer = task.timer(PASS_DELAY);
+    fn start_timer(&self, delay: Duration) {
+        let mut timer = self.task.timer(delay);
         let waker = Waker::from(Arc::clone(&self.list.is_pass_due));
         if timer.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
             waker.wake();
@@ -227,19 +269,26 @@ impl Backlog {
 impl Companion for Backlog {
     /// By now, the readers that the last poll has woken have usually had their turn.
     fn before_poll(&self) {
+        self.joining.hand_over();
         if self.list.is_pass_due.take() || self.list.behind.load(Ordering::Acquire) > 0 && self.has_enough_arrived() {
             self.pass();
         }
     }
 
     fn after_poll(&self) {
+        self.joining.begin_turn();
         if let Some(credit) = &self.credit
             && self.has_reports.take()
         {
-            credit.exchange();
+            for (stream, claim) in credit.exchange() {
+                if let Some(reader) = self.shares.as_ref().and_then(|shares| shares.route_claim(credit, stream, claim))
+                {
+                    reader.handle_claim(claim);
+                }
+            }
         }
-        if let Some(needs_timer) = self.list.needs_timer.as_ref().filter(|flag| flag.take()) {
-            self.start_timer(&needs_timer.task);
+        if self.list.needs_timer.as_ref().is_some_and(Flag::take) {
+            self.start_timer(PASS_DELAY);
         }
     }
 }

@@ -4,16 +4,29 @@
 //! would use that up, and stop all others. So its data is moved into a buffer, or the connection's window grows by that
 //! of the stream. Both are charged here. Once the name's memory is used up, further unread streams do stop their
 //! connection.
+//!
+//! With our own credit, their data is still taken out of quinn, whose bug would end the connection. That *overdraws*
+//! the memory, and the connection's window shrinks by as much.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::Waker;
+use std::time::Instant;
 
 use cluster_types::sync::Mutex;
 
 /// The memory of one name, in windows of a stream: as much again as its connections have by default.
 const WINDOWS: u64 = 32;
+
+/// A client's stream to the application.
+pub(super) trait Upload: Debug + Send + Sync {
+    /// Since when its buffer has held data without a read, and how much. `None` if that is empty.
+    fn waiting(&self, now: Instant) -> Option<(Instant, u64)>;
+    /// Aborts it, unless it has been read since then.
+    fn abort_if_unread(&self, since: Instant);
+}
 
 /// The memory of each name that has a connection.
 #[derive(Debug, Default)]
@@ -25,11 +38,13 @@ impl Clients {
         let mut names = self.0.lock();
         let shared = names.get(&name).and_then(Weak::upgrade).unwrap_or_else(|| {
             let state = Mutex::new(Free { bytes: WINDOWS * stream_window, waiting: Vec::new() });
-            let shared = Arc::new(NameMemory { clients: Arc::clone(self), name: name.clone(), free: state });
+            let (clients, uploads) = (Arc::clone(self), Mutex::default());
+            let shared = Arc::new(NameMemory { clients, name: name.clone(), free: state, uploads });
             names.insert(name, Arc::downgrade(&shared));
             shared
         });
-        ClientMemory { shared, stream_window, waker, taken: AtomicU64::new(0), growth: Mutex::default() }
+        let (taken, growth, overdraft, withheld) = Default::default();
+        ClientMemory { shared, stream_window, waker, taken, growth, overdraft, withheld }
     }
 }
 
@@ -38,6 +53,8 @@ struct NameMemory {
     clients: Arc<Clients>,
     name: String,
     free: Mutex<Free>,
+    /// The streams that may be aborted, the oldest first, and some that have ended.
+    uploads: Mutex<Vec<Weak<dyn Upload>>>,
 }
 
 #[derive(Debug)]
@@ -66,6 +83,10 @@ pub(super) struct ClientMemory {
     /// The bytes that have been taken out of quinn, on all streams.
     taken: AtomicU64,
     growth: Mutex<Growth>,
+    /// The buffered bytes for which the name has no memory. Changed only under the lock of its free bytes.
+    overdraft: AtomicU64,
+    /// By how much the connection's window has shrunk for them.
+    withheld: AtomicU64,
 }
 
 /// By how much a connection's window has grown.
@@ -82,22 +103,73 @@ struct Growth {
 }
 
 impl ClientMemory {
-    /// Calls `read` with the number of bytes that are free, and charges as many as it returns.
+    /// Calls `read` with the number of bytes that are free, and charges as many as it returns. More overdraw.
     pub(super) fn charge(&self, read: impl FnOnce(u64) -> u64) {
         let mut free = self.shared.free.lock();
         let len = read(free.bytes);
-        free.bytes -= len;
+        self.take(&mut free, len);
+    }
+
+    /// Pays as much of the overdraft as the name has memory for, and returns the rest.
+    pub(super) fn settle(&self) -> u64 {
+        self.take(&mut self.shared.free.lock(), 0)
+    }
+
+    fn take(&self, free: &mut Free, len: u64) -> u64 {
+        let owed = self.overdraft.load(Ordering::Relaxed) + len;
+        let overdraft = owed.saturating_sub(free.bytes);
+        free.bytes -= owed - overdraft;
+        self.overdraft.store(overdraft, Ordering::Relaxed);
         if free.bytes == 0 {
-            self.wait(&mut free);
+            self.wait(free);
         }
+        overdraft
     }
 
     pub(super) fn release(&self, len: u64) {
-        if len > 0 {
-            let mut free = self.shared.free.lock();
-            free.bytes += len;
+        if len == 0 {
+            return;
+        }
+        let mut free = self.shared.free.lock();
+        let repaid = self.overdraft.load(Ordering::Relaxed).min(len);
+        if repaid > 0 {
+            self.overdraft.fetch_sub(repaid, Ordering::Relaxed);
+            self.waker.wake_by_ref();
+        }
+        if len > repaid {
+            free.bytes += len - repaid;
             free.waiting.drain(..).for_each(Waker::wake);
         }
+    }
+
+    /// Takes the overdraft off the connection's window. quinn has granted credit for the bytes of the last pass by now,
+    /// and only withholds later credit, so the connection may hold up to three windows.
+    pub(super) fn withhold(&self, connection: &quinn::Connection, overdraft: u64) {
+        let withheld = overdraft.min(self.stream_window);
+        if self.withheld.swap(withheld, Ordering::Relaxed) != withheld {
+            let window = quinn::VarInt::from_u64(self.stream_window - withheld);
+            connection.set_receive_window(window.expect("a window of at most 4 GiB is far below 2^62"));
+        }
+    }
+
+    pub(super) const fn len_of_name(&self) -> u64 {
+        WINDOWS * self.stream_window
+    }
+
+    pub(super) fn add_upload(&self, upload: Weak<dyn Upload>) {
+        let mut uploads = self.shared.uploads.lock();
+        if uploads.len() == uploads.capacity() {
+            uploads.retain(|upload| upload.strong_count() > 0);
+            // So that as many are added before the next search.
+            let len = uploads.len();
+            uploads.reserve(len);
+        }
+        uploads.push(upload);
+    }
+
+    /// Those of all connections with this name.
+    pub(super) fn uploads(&self) -> Vec<Arc<dyn Upload>> {
+        self.shared.uploads.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
     pub(super) fn note_taken(&self, len: u64) {

@@ -4,9 +4,12 @@
 //! data out of quinn. But quinn grants credit for all that is taken from it, and no writer would ever wait. Hence each
 //! side reports how far its application has read, and a writer stays within a window of that.
 //!
-//! The handshake negotiates this through ALPN (`tls::OFFERS_CREDIT`), so nothing above the transport knows of it. The
+//! The handshake negotiates this through ALPN (`tls::Alpn`), so nothing above the transport knows of it. The
 //! reports travel on each side's first one-way stream, and `docs/dev/wire.md` has their bytes. Whenever they cannot be
 //! relied on, writers keep only to quinn's credit, as they do on a control link.
+//!
+//! Between members, the application's streams also share a bounded credit, which `backlog/shares.rs` explains. 0.9.0
+//! ignores the reports about that, and each stream to or from it has a whole window.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,6 +36,27 @@ const UNREPORTED_LEN: u64 = WINDOW_MIN as u64 / REPORTS_PER_WINDOW - 1;
 /// The stream id of a report that states the window of every stream instead.
 const ALL_STREAMS: u64 = u64::MAX;
 
+/// That of a report with the number of head starts that may have been taken. The first precedes the window's, and
+/// tells that its sender shares credit.
+const HEAD_STARTS: u64 = u64::MAX - 1;
+
+/// Added to a stream's id, which is below it, in a report that has a [`Claim`].
+const CLAIM: u64 = 1 << 62;
+
+/// What a stream that shares credit may send without a claim.
+pub(super) const START_LEN: u64 = 32 << 10;
+
+const _: () = assert!(UNREPORTED_LEN < START_LEN && START_LEN <= WINDOW_MIN as u64);
+
+/// How a stream that shares credit goes on beyond [`START_LEN`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Claim {
+    /// Its reader reports the length that it may reach, instead of what has been read.
+    Paced = 0,
+    /// It has a whole window, like other streams.
+    HeadStart = 1,
+}
+
 /// Both directions of one connection's reports.
 pub(super) struct Credit {
     outbox: Mutex<Outbox>,
@@ -52,29 +76,37 @@ impl fmt::Debug for Credit {
 }
 
 impl Credit {
-    /// Call this before any one-way stream is opened or accepted.
-    pub(super) fn begin(connection: &quinn::Connection, window: u64, waker: Waker) -> Self {
+    /// Call this before any one-way stream is opened or accepted. `head_starts` is set if this side shares credit.
+    pub(super) fn begin(connection: &quinn::Connection, window: u64, head_starts: Option<u64>, waker: Waker) -> Self {
         let stream = connection.open_uni().now_or_never().and_then(Result::ok);
         if let Some(stream) = &stream {
             // Fails only if the stream has ended.
             let _ = stream.set_priority(i32::MAX);
         }
         let accepted = Arc::new(Semaphore::new(0));
-        let writers = Writers { window: WINDOW_MIN.into(), reports: Reports::Reliable, streams: BTreeMap::new() };
-        let writers = Arc::new(Mutex::new(writers));
+        let writers = Arc::<Mutex<Writers>>::default();
         let inbox = read_reports(connection.clone(), Arc::clone(&accepted), Arc::clone(&writers));
         let outbox = Outbox { stream, waiting: BTreeMap::new(), encoded: BytesMut::new() };
         let credit =
             Self { outbox: Mutex::new(outbox), inbox: Mutex::new(Some(inbox.boxed())), accepted, writers, waker };
+        if let Some(count) = head_starts {
+            credit.report_head_starts(count);
+        }
         credit.report_window(window);
         credit
     }
 
-    /// Reads the peer's reports, and writes those that have had to wait.
-    pub(super) fn exchange(&self) {
+    /// Reads the peer's reports, and writes those that have had to wait. Returns the peer's new claims, by stream.
+    pub(super) fn exchange(&self) -> Vec<(u64, Claim)> {
         let cx = &mut Context::from_waker(&self.waker);
         self.inbox.lock().take_if(|inbox| inbox.poll_unpin(cx).is_ready());
         self.outbox.lock().write(cx);
+        std::mem::take(&mut self.writers.lock().claims)
+    }
+
+    /// Whether the peer has said that it shares credit. It says so only to a member.
+    pub(super) fn is_shared(&self) -> bool {
+        self.writers.lock().head_starts.is_some()
     }
 
     /// Waits until the peer's next one-way stream is one of the layers above.
@@ -86,6 +118,11 @@ impl Credit {
         self.report(ALL_STREAMS, window);
     }
 
+    pub(super) fn report_head_starts(&self, count: u64) {
+        self.report(HEAD_STARTS, count);
+    }
+
+    /// For a paced stream, `len` is the length that it may reach.
     pub(super) fn report_read(&self, stream: StreamId, len: u64) {
         self.report(stream.into(), len);
     }
@@ -103,7 +140,16 @@ impl Credit {
     }
 
     pub(super) fn of_writer(&self, stream: StreamId) -> WriterCredit {
-        WriterCredit { writers: Arc::clone(&self.writers), stream: stream.into(), written: 0, limit: UNREPORTED_LEN }
+        WriterCredit::new(&self.writers, stream.into())
+    }
+
+    /// How many of `len` bytes a writer may write now, which is some unless `len` is 0.
+    pub(super) fn poll_allowed(&self, writer: &mut WriterCredit, cx: &Context<'_>, len: usize) -> Poll<usize> {
+        let (allowed, claim) = writer.poll_allowed(cx, len);
+        if let Some(claim) = claim {
+            self.report(CLAIM + writer.stream, claim as u64);
+        }
+        allowed
     }
 }
 
@@ -159,37 +205,60 @@ async fn read_reports(connection: quinn::Connection, accepted: Arc<Semaphore>, w
 }
 
 /// Whether writers may wait for the peer's reports.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Reports {
+    #[default]
     Reliable,
     MayBeBlocked,
     Ended,
 }
 
 /// What the peer has reported.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Writers {
-    /// Until the peer states it, the least that it can be.
-    window: u64,
+    window: Option<u64>,
     reports: Reports,
     streams: BTreeMap<u64, Writer>,
+    /// How many this side may have taken, if the peer shares credit, and how many it has.
+    head_starts: Option<u64>,
+    head_starts_taken: u64,
+    /// Those of the peer's writers, until the exchange that has read them returns.
+    claims: Vec<(u64, Claim)>,
 }
 
 #[derive(Debug, Default)]
 struct Writer {
-    read: u64,
+    reported: u64,
     waker: Option<Waker>,
 }
 
 impl Writers {
     fn note_report(&mut self, stream: u64, len: u64) {
-        if stream == ALL_STREAMS {
-            self.window = len;
-            self.wake_all();
-        } else if let Some(writer) = self.streams.get_mut(&stream) {
-            writer.read = len;
-            writer.waker.take().into_iter().for_each(Waker::wake);
+        match (stream, len) {
+            (ALL_STREAMS, _) => {
+                self.window = Some(len);
+                self.wake_all();
+            }
+            // Two threads may have reported in the wrong order.
+            (HEAD_STARTS, _) => self.head_starts = self.head_starts.max(Some(len)),
+            (0..CLAIM, _) => {
+                if let Some(writer) = self.streams.get_mut(&stream) {
+                    writer.reported = len;
+                    writer.waker.take().into_iter().for_each(Waker::wake);
+                }
+            }
+            (_, 0) if stream < 2 * CLAIM => self.claims.push((stream - CLAIM, Claim::Paced)),
+            (_, 1) if stream < 2 * CLAIM => self.claims.push((stream - CLAIM, Claim::HeadStart)),
+            // A report of a later version.
+            _ => {}
         }
+    }
+
+    /// `None` if the peer does not share credit.
+    fn claim(&mut self) -> Option<Claim> {
+        let has_head_start = self.head_starts_taken < self.head_starts?;
+        self.head_starts_taken += u64::from(has_head_start);
+        Some(if has_head_start { Claim::HeadStart } else { Claim::Paced })
     }
 
     fn change(&mut self, reports: Reports) {
@@ -212,25 +281,60 @@ pub(super) struct WriterCredit {
     written: u64,
     /// The length that the stream was last known to be allowed. Above [`UNREPORTED_LEN`], it has an entry.
     limit: u64,
+    rule: Rule,
+}
+
+/// How far a stream may be written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Rule {
+    /// A window beyond what has been read.
+    Window,
+    /// To [`START_LEN`], where it makes its claim.
+    Start,
+    /// As far as its reader has reported.
+    Paced,
 }
 
 impl WriterCredit {
-    /// How many of `len` bytes may be written now, which is some unless `len` is 0.
-    pub(super) fn poll_allowed(&mut self, cx: &Context<'_>, len: usize) -> Poll<usize> {
-        if len as u64 <= self.limit.saturating_sub(self.written) {
-            return Poll::Ready(len);
+    fn new(writers: &Arc<Mutex<Writers>>, stream: u64) -> Self {
+        Self { writers: Arc::clone(writers), stream, written: 0, limit: UNREPORTED_LEN, rule: Rule::Window }
+    }
+
+    /// Makes the stream one of those that share credit, unless it is past the start.
+    pub(super) fn share(&mut self) {
+        if self.rule == Rule::Window && self.written < START_LEN {
+            (self.rule, self.limit) = (Rule::Start, self.limit.min(START_LEN));
         }
-        let Writers { window, reports, streams } = &mut *self.writers.lock();
-        let writer = streams.entry(self.stream).or_default();
-        self.limit = writer.read.saturating_add(*window).max(UNREPORTED_LEN + 1);
-        match self.limit.saturating_sub(self.written) {
-            _ if *reports != Reports::Reliable => Poll::Ready(len),
+    }
+
+    /// Also returns the stream's claim, if that must be reported now.
+    fn poll_allowed(&mut self, cx: &Context<'_>, len: usize) -> (Poll<usize>, Option<Claim>) {
+        if len as u64 <= self.limit.saturating_sub(self.written) {
+            return (Poll::Ready(len), None);
+        }
+        let (writers, mut claim) = (&mut *self.writers.lock(), None);
+        // Only with its window is it known whether the peer shares credit.
+        if self.rule == Rule::Start && self.written + len as u64 > START_LEN && writers.window.is_some() {
+            claim = writers.claim();
+            self.rule = if claim == Some(Claim::Paced) { Rule::Paced } else { Rule::Window };
+        }
+        // Until the peer states its window, that is the least that it can be.
+        let window = writers.window.unwrap_or(WINDOW_MIN.into());
+        let writer = writers.streams.entry(self.stream).or_default();
+        self.limit = match self.rule {
+            Rule::Window => writer.reported.saturating_add(window).max(UNREPORTED_LEN + 1),
+            Rule::Start => START_LEN,
+            Rule::Paced => writer.reported.max(START_LEN),
+        };
+        let allowed = match self.limit.saturating_sub(self.written) {
+            _ if writers.reports != Reports::Reliable => Poll::Ready(len),
             0 => {
                 writer.waker = Some(cx.waker().clone());
                 Poll::Pending
             }
             allowed => Poll::Ready(len.min(usize::try_from(allowed).unwrap_or(usize::MAX))),
-        }
+        };
+        (allowed, claim)
     }
 
     pub(super) const fn note_written(&mut self, len: usize) {
@@ -258,5 +362,51 @@ mod tests {
             assert_eq!(encode_report(stream, len), recorded);
             assert_eq!(decode_report(recorded), [stream, len]);
         }
+    }
+
+    const MIB: usize = 1 << 20;
+
+    /// A new stream that shares credit tries to write much.
+    fn first_write(writers: &Arc<Mutex<Writers>>, stream: u64) -> (WriterCredit, (Poll<usize>, Option<Claim>)) {
+        let mut writer = WriterCredit::new(writers, stream);
+        writer.share();
+        let allowed = writer.poll_allowed(&Context::from_waker(Waker::noop()), 2 * MIB);
+        (writer, allowed)
+    }
+
+    #[test]
+    fn each_stream_to_a_reader_of_0_9_0_has_a_whole_window_and_claims_nothing() {
+        let writers = Arc::<Mutex<Writers>>::default();
+        writers.lock().note_report(ALL_STREAMS, MIB as u64);
+        for stream in 0..300 {
+            assert_eq!(first_write(&writers, 4 * stream).1, (Poll::Ready(MIB), None));
+        }
+    }
+
+    #[test]
+    fn beyond_the_head_starts_a_stream_sends_what_its_reader_reports() {
+        let writers = Arc::<Mutex<Writers>>::default();
+        assert_eq!(first_write(&writers, 0).1, (Poll::Ready(32 << 10), None), "the peer's version is not known yet");
+        writers.lock().note_report(u64::MAX - 1, 1);
+        writers.lock().note_report(u64::MAX, MIB as u64);
+        assert_eq!(first_write(&writers, 4).1, (Poll::Ready(MIB), Some(Claim::HeadStart)));
+        let (mut paced, allowed) = first_write(&writers, 8);
+        assert_eq!(allowed, (Poll::Ready(32 << 10), Some(Claim::Paced)));
+        paced.note_written(32 << 10);
+        let cx = &Context::from_waker(Waker::noop());
+        assert_eq!(paced.poll_allowed(cx, MIB), (Poll::Pending, None));
+        writers.lock().note_report(8, 100 << 10);
+        assert_eq!(paced.poll_allowed(cx, MIB), (Poll::Ready(68 << 10), None));
+        writers.lock().note_report(u64::MAX - 1, 2);
+        assert_eq!(first_write(&writers, 12).1, (Poll::Ready(MIB), Some(Claim::HeadStart)));
+    }
+
+    #[test]
+    fn claims_are_read_and_reports_of_a_later_version_are_skipped() {
+        let mut writers = Writers::default();
+        for (stream, len) in [((1 << 62) + 4, 0), ((1 << 62) + 9, 1), ((1 << 62) + 8, 2), (1 << 63, 0)] {
+            writers.note_report(stream, len);
+        }
+        assert_eq!(writers.claims, [(4, Claim::Paced), (9, Claim::HeadStart)]);
     }
 }

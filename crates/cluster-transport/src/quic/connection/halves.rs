@@ -6,17 +6,22 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
-use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
+use quinn::{RecvStream, SendStream, VarInt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::backlog::{Backlog, Reader};
-use super::credit::{Credit, WriterCredit};
+use super::credit::WriterCredit;
+use super::joining::{Joiner, SHORT_LEN};
+use super::stream_errors::{code_of, read_error, write_error};
 use super::transfer::Transfer;
 use crate::quic::tasks::Mover;
-use crate::transport::{Acknowledgement, CloseCode, RecvHalf, SendHalf, StreamEnded, StreamPriority};
+use crate::transport::{Acknowledgement, CloseCode, RecvHalf, SendHalf, StreamPriority};
 
 /// More open halves than a link's lanes have.
 const CROWD_MIN: usize = 24;
+
+/// A stream begins to join its writes after so many short ones. Most streams have fewer, and are spared the cost.
+const JOIN_AFTER: u8 = 16;
 
 /// What the halves of a connection share. Each open half has a clone, which counts it.
 #[derive(Debug, Clone)]
@@ -51,40 +56,97 @@ impl Crowd {
 /// quinn finishes a stream that is dropped, which makes a cancelled message look complete. This wrapper resets the
 /// stream instead, unless it was finished.
 pub(super) struct QuicSend {
-    stream: SendStream,
+    sink: Sink,
+    /// Counted until the stream joins its writes.
+    short_writes: u8,
     ended: bool,
     /// Created on first use.
     stopped: Option<Stopped>,
     credit: Option<WriterCredit>,
     crowd: Crowd,
+    backlog: Option<Arc<Backlog>>,
+}
+
+enum Sink {
+    Quinn(SendStream),
+    /// The backlog is that of the half.
+    Joiner(Arc<Joiner>, Arc<Backlog>),
+    /// Only while the stream moves from the first to the second.
+    Moving,
+}
+
+impl Sink {
+    fn with_stream<T>(&self, act: impl FnOnce(&SendStream) -> T) -> T {
+        match self {
+            Self::Quinn(stream) => act(stream),
+            Self::Joiner(joiner, _) => joiner.with_stream(act),
+            Self::Moving => unreachable!("nothing runs during the move"),
+        }
+    }
 }
 
 type Stopped = Pin<Box<dyn Future<Output = Result<Option<VarInt>, quinn::StoppedError>> + Send + Sync>>;
 
 impl QuicSend {
-    pub(super) fn new(stream: SendStream, crowd: &Crowd, credit: Option<&Credit>) -> Self {
-        let credit = credit.map(|credit| credit.of_writer(stream.id()));
-        Self { stream, ended: false, stopped: None, credit, crowd: crowd.clone() }
+    pub(super) fn new(stream: SendStream, crowd: &Crowd, backlog: Option<&Arc<Backlog>>) -> Self {
+        let credit = backlog.and_then(|backlog| backlog.credit.as_ref()).map(|credit| credit.of_writer(stream.id()));
+        let (sink, crowd, backlog) = (Sink::Quinn(stream), crowd.clone(), backlog.cloned());
+        Self { sink, short_writes: 0, ended: false, stopped: None, credit, crowd, backlog }
     }
 
     /// How many of `len` bytes our own credit allows. A stream that has ended may try all, and gets quinn's error.
     fn poll_allowed(&mut self, cx: &mut Context<'_>, len: usize) -> Poll<usize> {
-        self.crowd.0.transfer.get().inspect(|transfer| transfer.prepare_write(&self.stream));
-        match self.credit.as_mut().filter(|_| !self.ended).map(|credit| credit.poll_allowed(cx, len)) {
+        let credit = self.backlog.as_ref().and_then(|backlog| backlog.credit.as_ref()).filter(|_| !self.ended);
+        match credit.zip(self.credit.as_mut()).map(|(credit, writer)| credit.poll_allowed(writer, cx, len)) {
             Some(Poll::Pending) => self.poll_stopped(cx).map(|_| len),
             Some(allowed) => allowed,
             None => Poll::Ready(len),
         }
     }
 
+    /// Writes the front of `bytes`, which need not be copied if they are `shared` too.
+    fn poll_write_front(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+        shared: Option<&Bytes>,
+    ) -> Poll<io::Result<usize>> {
+        if let Some(transfer) = self.crowd.0.transfer.get() {
+            self.sink.with_stream(|stream| transfer.prepare_write(stream));
+        }
+        let bytes = &bytes[..ready!(self.poll_allowed(cx, bytes.len()))];
+        let written = ready!(match (&mut self.sink, shared) {
+            (Sink::Quinn(stream), None) => Pin::new(stream).poll_write(cx, bytes),
+            (Sink::Quinn(stream), Some(shared)) => {
+                let mut part = [shared.slice_ref(bytes)];
+                pin!(stream.write_chunks(&mut part)).poll(cx).map_ok(|written| written.bytes)
+            }
+            (Sink::Joiner(joiner, backlog), _) => joiner.poll_write(cx, &backlog.joining, bytes, shared),
+            (Sink::Moving, _) => unreachable!("nothing runs during the move"),
+        })
+        .map_err(write_error)?;
+        self.note_written(written);
+        Poll::Ready(Ok(written))
+    }
+
     fn note_written(&mut self, len: usize) {
         self.credit.iter_mut().for_each(|credit| credit.note_written(len));
         self.crowd.0.transfer.get().inspect(|transfer| transfer.note_written(len));
+        let Some(backlog) = self.backlog.as_ref().filter(|_| len < SHORT_LEN && self.short_writes < JOIN_AFTER) else {
+            return;
+        };
+        self.short_writes += 1;
+        if self.short_writes == JOIN_AFTER {
+            self.sink = match std::mem::replace(&mut self.sink, Sink::Moving) {
+                Sink::Quinn(stream) => Sink::Joiner(Joiner::new(stream, &backlog.joining), Arc::clone(backlog)),
+                other => other,
+            };
+        }
     }
 }
 
-fn code_of(code: VarInt) -> CloseCode {
-    CloseCode(u32::try_from(code.into_inner()).unwrap_or(u32::MAX))
+fn stopped_of(stream: &SendStream) -> Stopped {
+    Box::pin(stream.stopped())
 }
 
 impl Drop for QuicSend {
@@ -99,18 +161,26 @@ impl SendHalf for QuicSend {
     fn finish(&mut self) {
         self.crowd.note_finish();
         self.ended = true;
-        // Fails only if the stream is already finished or reset, which is fine.
-        let _ = self.stream.finish();
+        match &mut self.sink {
+            // Fails only if the stream is already finished or reset, which is fine.
+            Sink::Quinn(stream) => drop(stream.finish()),
+            Sink::Joiner(joiner, backlog) => joiner.finish(&backlog.joining),
+            Sink::Moving => {}
+        }
     }
 
     fn reset(&mut self, code: CloseCode) {
         self.ended = true;
-        // As above.
-        let _ = self.stream.reset(VarInt::from_u32(code.0));
+        match &mut self.sink {
+            // As above.
+            Sink::Quinn(stream) => drop(stream.reset(VarInt::from_u32(code.0))),
+            Sink::Joiner(joiner, backlog) => joiner.reset(&backlog.joining, VarInt::from_u32(code.0)),
+            Sink::Moving => {}
+        }
     }
 
     fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>> {
-        let stopped = self.stopped.get_or_insert_with(|| Box::pin(self.stream.stopped()));
+        let stopped = self.stopped.get_or_insert_with(|| self.sink.with_stream(stopped_of));
         let stopped = ready!(stopped.as_mut().poll(cx));
         // The future has completed: the next call needs a new one.
         self.stopped = None;
@@ -118,43 +188,38 @@ impl SendHalf for QuicSend {
     }
 
     fn acknowledgement(&self) -> Option<Acknowledgement> {
-        let stopped = self.stream.stopped();
-        Some(Box::pin(async { stopped.await.is_ok() }))
+        Some(self.sink.with_stream(|stream| -> Acknowledgement {
+            let stopped = stream.stopped();
+            Box::pin(async { stopped.await.is_ok() })
+        }))
     }
 
     fn set_priority(&mut self, priority: StreamPriority) {
         // Fails only if the stream has ended.
-        let _ = self.stream.set_priority(priority as i32 - StreamPriority::Request as i32);
+        let _ = self.sink.with_stream(|stream| stream.set_priority(priority as i32 - StreamPriority::Request as i32));
+    }
+
+    fn share_credit(&mut self) {
+        if self.backlog.as_ref().is_some_and(|backlog| backlog.is_between_members()) {
+            self.credit.iter_mut().for_each(WriterCredit::share);
+        }
     }
 
     fn poll_write_shared(&mut self, cx: &mut Context<'_>, bytes: &mut Bytes) -> Poll<io::Result<()>> {
-        let mut part = [bytes.slice(..ready!(self.poll_allowed(cx, bytes.len())))];
-        let written = ready!(pin!(self.stream.write_chunks(&mut part)).poll(cx)).map_err(unwritten)?.bytes;
-        self.note_written(written);
+        let written = ready!(self.poll_write_front(cx, bytes, Some(bytes)))?;
         bytes.advance(written);
         Poll::Ready(Ok(()))
     }
 }
 
-fn unwritten(error: WriteError) -> io::Error {
-    match error {
-        WriteError::Stopped(code) => StreamEnded(code_of(code)).into(),
-        // This side ended the stream: the connection may still be up.
-        WriteError::ClosedStream => io::ErrorKind::BrokenPipe.into(),
-        other => other.into(),
-    }
-}
-
 impl AsyncWrite for QuicSend {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let allowed = ready!(self.poll_allowed(cx, bytes.len()));
-        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, &bytes[..allowed])).map_err(unwritten)?;
-        self.note_written(written);
-        Poll::Ready(Ok(written))
+        self.poll_write_front(cx, bytes, None)
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        AsyncWrite::poll_flush(Pin::new(&mut self.stream), cx)
+    /// What is written leaves by itself.
+    fn poll_flush(self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -204,20 +269,22 @@ impl RecvHalf for QuicRecv {
             Source::Backlog(reader) => reader.stop(VarInt::from_u32(code.0)),
         }
     }
+
+    fn allow_abort(&mut self) {
+        if let Source::Backlog(reader) = &self.source {
+            reader.allow_abort();
+        }
+    }
 }
 
 impl AsyncRead for QuicRecv {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let read = ready!(match &mut self.source {
-            Source::Quinn(stream) => stream.poll_read_buf(cx, buf),
+            Source::Quinn(stream) => stream.poll_read_buf(cx, buf).map_err(read_error),
             Source::Backlog(reader) => reader.poll_read(cx, buf),
         });
         self.ended |= read.is_err() || (buf.filled().len() == before && buf.remaining() > 0);
-        Poll::Ready(read.map_err(|e| match e {
-            ReadError::Reset(code) => StreamEnded(code_of(code)).into(),
-            ReadError::ClosedStream => io::ErrorKind::BrokenPipe.into(),
-            other => io::Error::from(other),
-        }))
+        Poll::Ready(read)
     }
 }

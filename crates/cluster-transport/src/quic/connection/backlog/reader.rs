@@ -4,10 +4,12 @@
 //! nor hide the stream's end or its error.
 
 use std::collections::VecDeque;
+use std::io;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker, ready};
+use std::time::Instant;
 
 use bytes::{Buf, BytesMut};
 use cluster_types::sync::Mutex;
@@ -15,11 +17,18 @@ use futures_util::task::AtomicWaker;
 use quinn::{ReadError, RecvStream, VarInt};
 use tokio::io::ReadBuf;
 
+use super::shares::Share;
 use super::{Backlog, List};
-use crate::quic::connection::credit::REPORTS_PER_WINDOW;
+use crate::quic::connection::client_memory::Upload;
+use crate::quic::connection::credit::{Claim, REPORTS_PER_WINDOW};
+use crate::quic::connection::stream_errors::read_error;
+use crate::transport::CloseCode;
 
 /// Packets are copied into pieces of up to this length, because each would keep its whole batch in memory.
 const PIECE_LEN: usize = 32 << 10;
+
+const ABORTED: &str = "the stream was stopped here: it was not read, and the unread streams of its client held too \
+                       much memory; read or drop each stream";
 
 #[derive(Debug)]
 pub(in crate::quic::connection) struct Reader {
@@ -86,6 +95,12 @@ struct State {
     /// The bytes that the application has read, and how many of them the peer knows of.
     read: u64,
     reported: u64,
+    share: Option<Share>,
+    /// Whether the application will read nothing more, so that the stream has left the shares.
+    is_closed: bool,
+    /// Since when the buffer is known to have held data without a read.
+    waits_since: Option<Instant>,
+    is_aborted: bool,
 }
 
 /// Whether quinn still has data of a stream after a pass.
@@ -97,6 +112,7 @@ pub(super) enum Unread {
 
 impl Reader {
     pub(in crate::quic::connection) fn new(stream: RecvStream, backlog: &Arc<Backlog>) -> Arc<Self> {
+        let id = stream.id().into();
         let reader = Arc::new_cyclic(|reader| {
             let arrival = Arc::new(Arrival {
                 reader: Weak::clone(reader),
@@ -114,20 +130,49 @@ impl Reader {
                 has_ended: false,
                 read: 0,
                 reported: 0,
+                share: None,
+                is_closed: false,
+                waits_since: None,
+                is_aborted: false,
             };
             Self { backlog: Arc::clone(backlog), arrival, state: Mutex::new(state) }
         });
         // quinn has no waker for it yet.
         reader.arrival.wake_by_ref();
+        if let Some(claim) = backlog.shares.as_ref().and_then(|shares| shares.enter(id, Arc::downgrade(&reader))) {
+            reader.handle_claim(claim);
+        }
         reader
+    }
+
+    pub(super) fn handle_claim(&self, claim: Claim) {
+        let state = &mut *self.state.lock();
+        // A stream has one claim, so a further one is ignored.
+        state.share.get_or_insert_with(|| claim.into());
+        if state.is_closed { self.leave_shares(state) } else { self.report(state) }
     }
 
     pub(in crate::quic::connection) fn poll_read(
         &self,
         cx: &Context<'_>,
         buf: &mut ReadBuf<'_>,
-    ) -> Poll<Result<(), ReadError>> {
+    ) -> Poll<io::Result<()>> {
         let state = &mut *self.state.lock();
+        if state.is_aborted {
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::QuotaExceeded, ABORTED)));
+        }
+        let (room, before) = (buf.remaining(), state.read);
+        let read = ready!(self.poll_take(state, cx, buf));
+        if read.is_err() || (state.read == before && room > 0) {
+            self.close(state);
+        } else {
+            self.report(state);
+        }
+        Poll::Ready(read.map_err(read_error))
+    }
+
+    fn poll_take(&self, state: &mut State, cx: &Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<Result<(), ReadError>> {
+        state.waits_since = None;
         let (room, memory) = (buf.remaining(), self.backlog.memory.as_ref());
         if state.buffered > 0 {
             state.take_buffered(buf);
@@ -145,25 +190,39 @@ impl Reader {
             memory.inspect(|memory| memory.note_taken((room - buf.remaining()) as u64));
         }
         state.read += (room - buf.remaining()) as u64;
-        if let Some(credit) = &self.backlog.credit
-            && state.read - state.reported >= self.backlog.stream_window() / REPORTS_PER_WINDOW
-            && !state.has_ended
-        {
+        Poll::Ready(Ok(()))
+    }
+
+    /// Gives the writer more credit, if enough has been read.
+    fn report(&self, state: &mut State) {
+        let Some(credit) = self.backlog.credit.as_ref().filter(|_| !state.has_ended) else { return };
+        if let (Some(Share::Paced(pace)), Some(shares)) = (&mut state.share, &self.backlog.shares) {
+            if let Some(limit) = shares.renew(pace, state.read) {
+                credit.report_read(state.stream.id(), limit);
+            }
+        } else if state.read - state.reported >= self.backlog.stream_window() / REPORTS_PER_WINDOW {
             state.reported = state.read;
             credit.report_read(state.stream.id(), state.read);
         }
-        Poll::Ready(Ok(()))
     }
 
     pub(in crate::quic::connection) fn stop(&self, code: VarInt) {
         let state = &mut *self.state.lock();
         // Fails only if the stream has already ended.
         let _ = state.stream.stop(code);
-        self.discard(state);
+        self.close(state);
     }
 
-    /// Moves what has arrived into the buffer, until that holds `len_max` bytes or a client's memory is used up.
-    pub(super) fn read_ahead(&self, len_max: u64) -> Unread {
+    pub(in crate::quic::connection) fn allow_abort(self: &Arc<Self>) {
+        // Without our credit, the data of an unread stream stays in quinn.
+        if let (Some(memory), Some(_)) = (&self.backlog.memory, &self.backlog.credit) {
+            memory.add_upload(Arc::<Self>::downgrade(self));
+        }
+    }
+
+    /// Moves what has arrived into the buffer, until that holds `len_max` bytes. Without our credit, it also stops when
+    /// a client's memory is used up.
+    pub(super) fn read_ahead(&self, len_max: u64, now: Instant) -> Unread {
         let state = &mut *self.state.lock();
         // Cleared first, so that data which arrives from here on lists the stream again.
         self.arrival.is_listed.store(false, Ordering::Release);
@@ -174,6 +233,7 @@ impl Reader {
             state.buffered - before
         };
         match &self.backlog.memory {
+            Some(memory) if self.backlog.credit.is_some() => memory.charge(|_| read(u64::MAX)),
             Some(memory) => memory.charge(read),
             None => drop(read(u64::MAX)),
         }
@@ -181,12 +241,26 @@ impl Reader {
         if matches!(state.error, Some(ReadError::Reset(_))) {
             self.discard(state);
         }
+        state.waiting(now);
         match unread {
             Unread::Left if !self.arrival.is_listed.swap(true, Ordering::AcqRel) => {
                 self.arrival.set_behind(true);
                 Unread::Left
             }
             _ => Unread::Gone,
+        }
+    }
+
+    fn close(&self, state: &mut State) {
+        self.discard(state);
+        if !std::mem::replace(&mut state.is_closed, true) {
+            self.leave_shares(state);
+        }
+    }
+
+    fn leave_shares(&self, state: &mut State) {
+        if let (Some(shares), Some(credit)) = (&self.backlog.shares, &self.backlog.credit) {
+            shares.leave(credit, state.stream.id().into(), state.share.take());
         }
     }
 
@@ -197,13 +271,35 @@ impl Reader {
     }
 }
 
+impl Upload for Reader {
+    fn waiting(&self, now: Instant) -> Option<(Instant, u64)> {
+        self.state.lock().waiting(now)
+    }
+
+    /// No reader needs waking: the data has done that.
+    fn abort_if_unread(&self, since: Instant) {
+        let state = &mut *self.state.lock();
+        if state.waits_since == Some(since) && state.buffered > 0 {
+            (state.is_aborted, state.has_ended) = (true, true);
+            // Fails only if all of the stream has arrived.
+            let _ = state.stream.stop(VarInt::from_u32(CloseCode::OVERLOADED.0));
+            self.close(state);
+            self.backlog.aborted.add_one();
+        }
+    }
+}
+
 impl Drop for Reader {
     fn drop(&mut self) {
-        self.discard(&mut self.state.lock());
+        self.close(&mut self.state.lock());
     }
 }
 
 impl State {
+    fn waiting(&mut self, now: Instant) -> Option<(Instant, u64)> {
+        (self.buffered > 0).then(|| (*self.waits_since.get_or_insert(now), self.buffered))
+    }
+
     fn fill(&mut self, len_max: u64) -> Unread {
         while !self.has_ended {
             // A read without room tells whether there is data, and takes none.
