@@ -1,19 +1,26 @@
-//! The streams of a link that nobody reads hold at most 256 MiB, and hold up nothing else.
+//! The streams of a link that nobody reads hold bounded memory, and hold up nothing else. Their writers wait. If the
+//! peer does not keep to that, as 0.9.0 does not, the oldest are stopped beyond 256 MiB.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_pool::link::LinkStream;
 use cluster_pool::transport::stream_code;
 use cluster_pool::{
-    Channel, CloseCode, Message, Outcome, OwnedPeer, PeerConfig, PoolConfig, Router, message_fn, request_fn, stream_fn,
+    Channel, CloseCode, ConnectionPool, Message, Outcome, OwnedPeer, Peer, PeerConfig, PoolConfig, Router, Serving,
+    message_fn, request_fn, stream_fn,
 };
 use cluster_testkit::net::{Bandwidth, Latency};
 use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
-use tokio::time::{interval, timeout};
+use tokio::task::JoinSet;
+use tokio::time::{interval, sleep, timeout};
+
+use crate::isolation::world::WithoutCredit;
 
 const CHANNEL: Channel = Channel(1);
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,9 +36,17 @@ enum Reader {
     Handler,
 }
 
+/// Whether the two nodes share their link's credit among its streams.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Credit {
+    Shared,
+    WindowForEach,
+}
+
 struct Pair {
     _cluster: TestCluster,
-    nodes: [TestNode; 2],
+    caller: ConnectionPool,
+    server: TestNode,
     peer: OwnedPeer,
     accepted: mpsc::Receiver<LinkStream>,
     reader: Reader,
@@ -43,7 +58,7 @@ struct Ends {
 }
 
 impl Pair {
-    fn new(reader: Reader) -> Self {
+    fn new(reader: Reader, credit: Credit) -> Self {
         let (accept, accepted) = mpsc::channel(1);
         let hand_over = stream_fn(move |_, stream| {
             accept.try_send(stream).unwrap();
@@ -57,10 +72,19 @@ impl Pair {
         let latency = Latency::Constant(Duration::from_millis(1));
         let path = LinkModel { bandwidth, ..LinkModel::lan().with_latency(latency) };
         let mut cluster = TestCluster::new(Wire::simulated(1, path));
-        let a = cluster.node("a", Router::new(), PoolConfig::default());
-        let b = cluster.node("b", router.build().unwrap(), PoolConfig::default());
-        let peer = a.peer(&b, PeerConfig::default());
-        Self { _cluster: cluster, nodes: [a, b], peer, accepted, reader }
+        let server = cluster.node("b", router.build().unwrap(), PoolConfig::default());
+        let credentials = cluster.credentials("a");
+        let (mut transport, spawner) = cluster.transport(&credentials);
+        if credit == Credit::WindowForEach {
+            transport = Arc::new(WithoutCredit(transport));
+        }
+        let hello = crate::node::hello(&credentials, 1, transport.local_addr());
+        let (caller, _events) =
+            ConnectionPool::start_on(spawner, transport, hello, PoolConfig::default(), Serving::default());
+        let (peer, driver) =
+            Peer::new(&caller, &Router::new(), server.name().clone(), server.addr, PeerConfig::default()).unwrap();
+        server.spawn(driver.drive());
+        Self { _cluster: cluster, caller, server, peer, accepted, reader }
     }
 
     /// Opens streams, and writes `data` to each.
@@ -92,7 +116,7 @@ impl Pair {
     }
 
     fn stopped(&self) -> u64 {
-        self.nodes[self.reader as usize].pool.stats().limits.unread_streams
+        [&self.caller, &self.server.pool][self.reader as usize].stats().limits.unread_streams
     }
 }
 
@@ -102,10 +126,10 @@ async fn read_all(stream: &mut LinkStream) -> io::Result<Vec<u8>> {
 }
 
 async fn check_bound(reader: Reader) {
-    let mut pair = Pair::new(reader);
+    let mut pair = Pair::new(reader, Credit::WindowForEach);
     let long: Bytes = (0..LEN).map(|at| (at % 251) as u8).collect();
     let Ends { reader: mut waiting, writer: mut silent } = pair.open(1, &Bytes::new()).await.remove(0);
-    let waiting = tokio::task::JoinSet::from_iter([async move { waiting.read_u8().await.unwrap() }]);
+    let waiting = JoinSet::from_iter([async move { waiting.read_u8().await.unwrap() }]);
     let mut short = pair.open(20, &"short".into()).await;
     short.iter_mut().for_each(|ends| ends.writer.send.finish());
     let mut oldest = pair.open(6, &long).await;
@@ -156,10 +180,57 @@ async fn past_the_bound_the_streams_that_a_handler_left_unread_longest_are_stopp
     check_bound(Reader::Handler).await;
 }
 
+/// 300 streams are each written with `len` bytes, and their readers stop after `read_first`.
+async fn check_that_writers_wait(reader: Reader, len: usize, read_first: usize) {
+    let mut pair = Pair::new(reader, Credit::Shared);
+    let data: Bytes = (0..len).map(|at| (at % 251) as u8).collect();
+    let (written, mut writers, mut readers) = (Arc::new(AtomicUsize::new(0)), JoinSet::new(), Vec::new());
+    for _ in 0..300 {
+        let Ends { mut reader, mut writer } = pair.open(1, &Bytes::new()).await.remove(0);
+        let (data, written) = (data.clone(), Arc::clone(&written));
+        writers.spawn(async move {
+            for part in data.chunks(8 << 10) {
+                writer.send.write_shared(data.slice_ref(part)).await?;
+                written.fetch_add(part.len(), Ordering::Relaxed);
+            }
+            writer.shutdown().await
+        });
+        timeout(TIMEOUT, reader.read_exact(&mut vec![0; read_first])).await.unwrap().unwrap();
+        readers.push(reader);
+        sleep(Duration::from_millis(10)).await;
+    }
+    pair.check_that_calls_go_on().await;
+    assert_eq!(pair.stopped(), 0);
+    let unread = written.load(Ordering::Relaxed) - 300 * read_first;
+    assert!(unread <= (192 << 20) + 300 * (32 << 10), "{unread} bytes are unread");
+    // The newest has the least credit.
+    for reader in readers.iter_mut().rev() {
+        assert!(read_all(reader).await.unwrap() == data[read_first..]);
+    }
+    assert!(writers.join_all().await.iter().all(Result::is_ok));
+
+    // The credit is free again, so a stream takes a whole window before it is read.
+    drop(readers);
+    sleep(Duration::from_secs(1)).await;
+    pair.open(1, &data.slice(..LEN)).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn three_hundred_writers_wait_for_a_caller_that_reads_nothing() {
+    check_that_writers_wait(Reader::Caller, LEN, 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn three_hundred_writers_wait_for_handlers_that_pause_after_their_credit_has_grown() {
+    check_that_writers_wait(Reader::Handler, 1_400_000, 300_000).await;
+}
+
 /// To measure a stream, the link reads it, and so sees its end before the application does.
 #[tokio::test(start_paused = true)]
 async fn a_stream_that_was_cancelled_while_unread_does_not_look_complete() {
-    let mut pair = Pair::new(Reader::Caller);
+    let mut pair = Pair::new(Reader::Caller, Credit::WindowForEach);
     let mut all = pair.open(300, &"half".into()).await;
     pair.check_that_calls_go_on().await;
     all.iter_mut().for_each(|ends| ends.writer.send.reset(CloseCode::CANCELLED));

@@ -8,7 +8,7 @@ use cluster_types::Seed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, interval, sleep};
 
-use super::world::{Caller, LONG, MIB, MS, QUICK, Role, S, SLOW, World};
+use super::world::{Caller, LONG, MIB, MS, QUICK, Role, S, SLOW, TRICKLE, World};
 
 /// The byte at each position, so that lost or reordered ones show.
 const fn byte_at(position: usize) -> u8 {
@@ -125,7 +125,7 @@ async fn a_download_goes_on_while_its_clients_uploads_block_the_connection() {
     let mut world = World::new(1, LinkModel::lan());
     let caller = world.caller(Role::Client, "caller").await;
     let mut download = caller.open(super::world::DOWNLOAD).await;
-    let uploads = futures_util::future::join_all((0..40).map(|_| caller.upload(2 * MIB)));
+    let uploads = futures_util::future::join_all((0..40).map(|_| caller.upload(TRICKLE, 2 * MIB)));
     let read = async {
         sleep(5 * S).await;
         assert!(caller.request(QUICK, 4, S).await.is_err(), "the connection is blocked");

@@ -36,11 +36,16 @@ const fn is_long_request(bystander: Bystander) -> bool {
     matches!(bystander, Bystander::MediumRequest | Bystander::LongRequest)
 }
 
-const COUPLINGS: [Coupling; 6] = [
+const COUPLINGS: [Coupling; 7] = [
     Coupling {
         row: "The handler of a message without an order key waits.",
         applies: |case| case.party == Party::Messages,
         delays: |origin, bystander| origin == Origin::SameLink && bystander == Bystander::Message,
+    },
+    Coupling {
+        row: "A message or request of 32 MiB or more with an order key waits in its handler.",
+        applies: |case| case.party == Party::LongKeyedRequests,
+        delays: |origin, bystander| origin == Origin::SameLink && bystander == Bystander::KeyedRequest,
     },
     Coupling {
         row: "A member's requests wait in the handlers of four channels, with 32 MiB on each.",
@@ -67,15 +72,16 @@ const COUPLINGS: [Coupling; 6] = [
         delays: |origin, bystander| origin == Origin::SameLink && bystander == Bystander::Stream,
     },
     Coupling {
-        row: "Handlers leave more than 32 MiB of a client's streams unread.",
-        applies: |case| case.role != Role::Member && case.party == Party::UnreadUploads && case.count > 32,
+        row: "Handlers that read slowly are more than 32 MiB behind a client's streams.",
+        applies: |case| case.role != Role::Member && case.party == Party::TrickledUploads && case.count > 32,
         delays: |origin, _| origin == Origin::SameLink,
     },
 ];
 
 /// Each party, with numbers of calls on both sides of the limit that it can reach.
-const PARTIES: [(Party, &[usize]); 14] = [
-    (Party::UnreadUploads, &[1, 27, 34]),
+const PARTIES: [(Party, &[usize]); 16] = [
+    (Party::UnreadUploads, &[1, 27]),
+    (Party::TrickledUploads, &[1, 36]),
     (Party::UnreadDownloads, &[1, 20]),
     (Party::IdleStreams, &[1, 99, 100]),
     (Party::AbandonedUploads, &[1, 40]),
@@ -89,6 +95,7 @@ const PARTIES: [(Party, &[usize]); 14] = [
     (Party::AbandonedRequests, &[1, 40]),
     (Party::Messages, &[1, 100]),
     (Party::KeyedMessages, &[1, 100]),
+    (Party::LongKeyedRequests, &[2]),
 ];
 
 fn cases(role: Role) -> impl Iterator<Item = Case> {

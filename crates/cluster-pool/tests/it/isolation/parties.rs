@@ -7,11 +7,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::world::{ALL_SLOW, Caller, DOWNLOAD, LONG, MIB, MS, QUICK, SLOW};
+use super::world::{ALL_SLOW, Caller, DOWNLOAD, LONG, MIB, MS, QUICK, SLOW, TRICKLE};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Party {
     UnreadUploads,
+    /// Their handlers read a byte now and then.
+    TrickledUploads,
     UnreadDownloads,
     IdleStreams,
     AbandonedUploads,
@@ -27,25 +29,30 @@ pub(super) enum Party {
     Messages,
     /// Each with its own key.
     KeyedMessages,
+    /// Requests of 33 MiB, each with its own key.
+    LongKeyedRequests,
 }
 
 impl Party {
     pub(super) const fn needs_a_member(self) -> bool {
-        matches!(self, Self::Messages | Self::KeyedMessages)
+        matches!(self, Self::Messages | Self::KeyedMessages | Self::LongKeyedRequests)
     }
 
     /// Makes one call, which must succeed after the release unless it is abandoned.
     pub(super) async fn call(self, caller: Caller, number: usize, released: CancellationToken) {
         let give_up = 3 * MS * (1 + number as u32 % 20);
         match (self, &caller) {
-            (Self::UnreadUploads, _) => caller.upload(3 * MIB / 2).await,
-            (Self::IdleStreams, _) => caller.upload(0).await,
+            (Self::UnreadUploads, _) => caller.upload(SLOW, 3 * MIB / 2).await,
+            (Self::TrickledUploads, _) => caller.upload(TRICKLE, 3 * MIB / 2).await,
+            (Self::IdleStreams, _) => caller.upload(SLOW, 0).await,
             (Self::UnreadDownloads, _) => {
                 let mut stream = caller.open(DOWNLOAD).await;
                 released.cancelled().await;
                 stream.read_exact(&mut vec![0; 3 * MIB / 2]).await.unwrap();
             }
-            (Self::AbandonedUploads, _) => timeout(10 * give_up, caller.upload(2 * MIB)).await.map(drop).unwrap_or(()),
+            (Self::AbandonedUploads, _) => {
+                timeout(10 * give_up, caller.upload(SLOW, 2 * MIB)).await.map(drop).unwrap_or(())
+            }
             (Self::Requests(len), _) => assert_eq!(caller.request(SLOW, len, LONG).await.unwrap(), 0),
             (Self::RequestsOnChannels(channels), _) => {
                 // With its overhead, each counts as exactly 2 MiB on both sides.
@@ -60,6 +67,10 @@ impl Party {
             }
             (Self::AbandonedRequests, _) => {
                 assert!(timeout(give_up, caller.request(SLOW, 2 * MIB, LONG)).await.is_err());
+            }
+            (Self::LongKeyedRequests, _) => {
+                let request = Request::new(SLOW, vec![7; 33 * MIB], LONG).with_order_key(OrderKey::of(number as u64));
+                assert_eq!(caller.call(request).await.unwrap(), 0);
             }
             (Self::Messages | Self::KeyedMessages, Caller::Member(peer)) => {
                 let mut message = Message::new(SLOW, vec![7; 60_000]);

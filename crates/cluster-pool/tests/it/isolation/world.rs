@@ -32,6 +32,8 @@ pub(super) const SLOW: Channel = Channel(2);
 pub(super) const ALL_SLOW: [Channel; 4] = [SLOW, Channel(11), Channel(12), Channel(13)];
 /// Sends 4 MiB, as a reply or on a stream.
 pub(super) const DOWNLOAD: Channel = Channel(4);
+/// Like a slow handler of streams, but reads a byte twice a second until the release.
+pub(super) const TRICKLE: Channel = Channel(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -49,6 +51,17 @@ pub(crate) struct World {
     pub(super) released: CancellationToken,
     /// The requests that have reached a slow handler.
     begun: Arc<AtomicUsize>,
+    /// For the clients that are made from now on.
+    pub(super) connections_per_host: usize,
+}
+
+/// Reads the rest of a stream, of which `read` bytes have been read, and answers with its whole length.
+async fn report_len(mut stream: LinkStream, read: u64) {
+    if let Ok(rest) = tokio::io::copy(&mut stream.recv, &mut tokio::io::sink()).await
+        && stream.write_u64(read + rest).await.is_ok()
+    {
+        stream.send.finish();
+    }
 }
 
 impl World {
@@ -64,7 +77,21 @@ impl World {
                 stream.send.finish();
             }
         });
+        let of_trickle = released.clone();
+        let trickle = stream_fn(move |_, mut stream: LinkStream| {
+            let released = of_trickle.clone();
+            async move {
+                let mut len = 0;
+                while tokio::time::timeout(S / 2, released.cancelled()).await.is_err() {
+                    // The first read takes all that the router has read along with the stream's head.
+                    len += stream.read(&mut vec![0; if len == 0 { 8 << 10 } else { 1 }]).await.unwrap_or(0) as u64;
+                }
+                report_len(stream, len).await;
+            }
+        });
         let mut router = Router::builder()
+            .on_stream(TRICKLE, trickle)
+            .open_to_clients(TRICKLE)
             .on_request(QUICK, request_fn(|_, body| async { Ok(body) }))
             .on_message(QUICK, message_fn(|_, _| async { Ok(()) }))
             .on_stream(QUICK, echo)
@@ -79,22 +106,25 @@ impl World {
                 begun.fetch_add(1, Ordering::Relaxed);
                 of_request.clone().cancelled_owned().map(|()| Ok(Bytes::new()))
             });
-            let stream = stream_fn(move |_, mut stream: LinkStream| {
-                of_stream.clone().cancelled_owned().then(async move |()| {
-                    if let Ok(len) = tokio::io::copy(&mut stream.recv, &mut tokio::io::sink()).await
-                        && stream.write_u64(len).await.is_ok()
-                    {
-                        stream.send.finish();
-                    }
-                })
-            });
+            let stream =
+                stream_fn(move |_, stream| of_stream.clone().cancelled_owned().then(move |()| report_len(stream, 0)));
             let message = message_fn(move |_, _| of_message.clone().cancelled_owned().map(Ok));
             router = router.on_request(channel, request).on_stream(channel, stream).on_message(channel, message);
             router = router.open_to_clients(channel);
         }
         let mut cluster = TestCluster::new(Wire::simulated(seed, paths));
         let server = cluster.node("server", router.build().unwrap(), PoolConfig::default());
-        Self { cluster, server, members: Vec::new(), clients: Vec::new(), released, begun }
+        Self { cluster, server, members: Vec::new(), clients: Vec::new(), released, begun, connections_per_host: 1 }
+    }
+
+    pub(super) fn set_paths(&self, paths: LinkModel) {
+        let Wire::Simulated(net, _) = self.cluster.wire() else { unreachable!("the world is simulated") };
+        net.set_model(paths);
+    }
+
+    /// The unread streams that the server has aborted.
+    pub(super) fn stopped_streams(&self) -> u64 {
+        self.server.pool.stats().limits.unread_streams
     }
 
     pub(super) fn begun(&self) -> usize {
@@ -116,7 +146,8 @@ impl World {
                 transport = Arc::new(WithoutCredit(transport));
             }
             let host = ClientHost { transport, spawner, resolver: Arc::new(SystemResolver), seed: 1 };
-            let config = ConnectionConfig::new([self.server.addr.to_string()]);
+            let config = ConnectionConfig::new([self.server.addr.to_string()])
+                .with_connections_per_host(self.connections_per_host);
             let client = ConnectionManager::start_on(host, &credentials, config).await.unwrap();
             let connection = Arc::new(client.get_connection().await.unwrap());
             self.clients.push(client);
@@ -158,8 +189,8 @@ impl Caller {
     }
 
     /// Sends `len` bytes to a slow handler, which must get them all.
-    pub(super) async fn upload(&self, len: usize) {
-        let mut stream = self.open(SLOW).await;
+    pub(super) async fn upload(&self, channel: Channel, len: usize) {
+        let mut stream = self.open(channel).await;
         stream.send.write_shared(vec![7; len].into()).await.unwrap();
         stream.send.finish();
         assert_eq!(stream.read_u64().await.unwrap(), len as u64);
@@ -181,7 +212,7 @@ impl Caller {
 
 /// Dials as for a control link, which offers no credit of our own, and then applies the limits of the real class.
 #[derive(Debug)]
-struct WithoutCredit(Arc<dyn Transport>);
+pub(crate) struct WithoutCredit(pub(crate) Arc<dyn Transport>);
 
 #[async_trait]
 impl Transport for WithoutCredit {
