@@ -1,5 +1,4 @@
-//! Counts how often a small request allocates memory on each side. Each side has its own thread, and allocations are
-//! counted per thread.
+//! Counts how often small requests and short writes allocate memory. Allocations are counted per thread.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,9 +6,13 @@ use std::time::Duration;
 use allocation_counter::AllocationInfo;
 use bytes::Bytes;
 use cluster_pool::identity::Validity;
+use cluster_pool::link::LinkStream;
 use cluster_pool::{
     Authority, Channel, ConnectionPool, Credentials, Peer, PeerConfig, PoolConfig, QuicConfig, Router, request_fn,
+    stream_fn,
 };
+use cluster_testkit::{LinkModel, TestCluster, Wire};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -80,4 +83,33 @@ fn a_small_request_takes_four_allocations_a_side_at_most() {
     let (here, there) = (each(here), each(there));
     // The server's count includes its handshake and the warm-up requests.
     assert!(here <= 4.0 && there <= 4.0, "{here:.2} allocations where it is asked, {there:.2} where it is answered");
+}
+
+/// Each piece that quinn is given takes an allocation, and quinn searches all earlier pieces to send one.
+#[test]
+fn short_writes_are_joined_into_few_pieces() {
+    let runtime = Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    let _entered = runtime.enter();
+    let count = stream_fn(|_, mut stream: LinkStream| async move {
+        let len = tokio::io::copy(&mut stream.recv, &mut tokio::io::sink()).await.unwrap();
+        stream.write_u64(len).await.unwrap();
+        stream.send.finish();
+    });
+    let mut cluster = TestCluster::new(Wire::simulated(1, LinkModel::lan()));
+    let router = Router::builder().on_stream(ECHO, count).build().unwrap();
+    let [a, b] = ["a", "b"].map(|name| cluster.node(name, router.clone(), PoolConfig::default()));
+    let peer = a.peer(&b, PeerConfig::default());
+    for (writes, len) in [(13_000, 8), (130_000, 8), (30_000, 32)] {
+        let mut stream = runtime.block_on(peer.open_stream(ECHO, TIMEOUT)).unwrap();
+        let write = async {
+            for _ in 0..writes {
+                stream.write_all(&[7; 32][..len]).await.unwrap();
+            }
+            stream.send.finish();
+            assert_eq!(stream.read_u64().await.unwrap(), writes * len as u64);
+        };
+        let counted = allocation_counter::measure(|| runtime.block_on(write)).count_total;
+        // This counts both nodes, and the network's packets.
+        assert!(counted <= writes / 3, "{counted} allocations for {writes} writes of {len} B");
+    }
 }

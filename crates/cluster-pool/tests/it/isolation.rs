@@ -4,6 +4,7 @@ mod events;
 mod matrix;
 mod parties;
 mod requests;
+mod streams;
 pub(crate) mod world;
 
 /// `cargo xtask suite fresh` sets another.
