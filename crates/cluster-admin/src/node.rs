@@ -10,7 +10,6 @@ mod stop;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::layers::Layers;
 use cluster_manager::types::sync::Mutex;
 use cluster_manager::{Cluster, ClusterBuilder, NodeId, ProblemSlot};
 use tokio::sync::watch;
@@ -123,9 +122,7 @@ impl Node {
     /// Safe.
     pub async fn from_env_with(change: impl FnOnce(ClusterBuilder) -> ClusterBuilder) -> Result<Self, Error> {
         let settings = environment::args().and_then(Settings::load).map_err(environment::error)?;
-        let node = Self::start(settings, change).await.map_err(environment::error)?;
-        Layers::of(node.cluster()).set_deployed();
-        Ok(node)
+        Self::start(settings, change).await.map_err(environment::error)
     }
 
     async fn start(settings: Settings, change: impl FnOnce(ClusterBuilder) -> ClusterBuilder) -> Result<Self, Failure> {

@@ -101,13 +101,14 @@ impl<E: Entity> Durable<E> {
     /// Serves this node's share of the keys from now on. All members that serve the group need the same database.
     ///
     /// # New groups
-    /// A node that has its token or certificate from its environment, through `start` or `Node::from_env`, creates a missing
-    /// group only in these two cases. Until one of them holds, this returns `Ok`, and the node is unready and says why.
+    /// A node creates a missing group only in these two cases. Until one of them holds, this returns `Ok`, and the node is
+    /// unready and says why.
     ///
     /// - `cluster-durable init` has been run on the database, and no group has arrived there since.
     /// - The node serves another group from a clone of this `store`. It may begin to do so later.
     ///
-    /// A node from a builder, and one that `start` has started without a token, create their groups in any database.
+    /// Nodes for trials and tests create their groups in any database. Those are the nodes of `Cluster::local`, of
+    /// `Cluster::builder` with `Profile::Local`, of `start` without a token, and of the testkit.
     ///
     /// # Errors
     /// The store fails for five seconds or has another number of shards, a setting is invalid, the channel has a handler

@@ -192,12 +192,12 @@ impl Cluster {
 
     /// Returns the handle of an assembled node and its events from the first on, and gives the node's handlers access
     /// to it.
-    fn assembled(parts: Parts, running: Running, handle: &OwnHandle) -> (Self, Events) {
+    fn assembled(parts: Parts, running: Running, layers: Layers, handle: &OwnHandle) -> (Self, Events) {
         let Parts { held, events, name_lost, release } = parts;
         let inner = Inner {
             held,
             problems: Slots::default(),
-            layers: Layers::default(),
+            layers,
             stragglers: Arc::default(),
             last_work: ending::LastWork::default(),
             name_lost,

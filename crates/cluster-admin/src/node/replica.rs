@@ -83,7 +83,7 @@ impl Replica {
         self.take_free_place(Ipv4Addr::LOCALHOST.into(), "local");
         let mut settings = Settings::load(self.args).map_err(environment::error)?;
         settings.has_default_socket = true;
-        Node::start(settings, change).await.map_err(environment::error)
+        Node::start(settings, |builder| change(builder.for_trials())).await.map_err(environment::error)
     }
 
     /// `None` if the name must stay, or if a setting is invalid, which the start then reports.

@@ -5,7 +5,7 @@
 //! trying in the background. Any other node returns an error after five seconds, and only warns of a later version.
 //! With `StoreReadiness::Any`, a store that is down or closed makes the node unready only while others serve the group.
 //!
-//! A *deployed* node has its credentials from its environment. It takes a store that lacks its group for a wrong URL,
+//! A *deployed* node is any but a local, test or simulated one. It takes a store that lacks its group for a wrong URL,
 //! unless `cluster-durable init` has prepared that store, or the node serves another group from it. Either can still
 //! come about, so the node waits for it unready, whatever its settings are. A group that was removed always needs `init`.
 //!

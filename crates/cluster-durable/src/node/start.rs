@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cluster_admin::{Error, Node, Replica};
-use cluster_manager::layers::Layers;
 use cluster_manager::pool::in_words;
 use cluster_manager::{ClusterBuilder, JoinSeed};
 
@@ -167,8 +166,7 @@ pub async fn start_with(
         let is_invalid = StoreError::find(&error).is_some_and(|cause| cause.kind() == StoreErrorKind::Invalid);
         if is_invalid { Replica::invalid(&in_words(&error)) } else { Replica::failed(&in_words(&error)) }
     })?;
-    let has_credentials = replica.has_credentials();
-    let node = match (store::place_of(&url), has_credentials) {
+    let node = match (store::place_of(&url), replica.has_credentials()) {
         (Place::File(path), false) => replica.start_locally(&PathBuf::from(path + ".token"), change).await?,
         (Place::File(_), true) => start_named(replica, &store, Vec::new(), change).await?,
         (Place::Server(_), false) => {
@@ -182,9 +180,6 @@ pub async fn start_with(
         }
     };
     NodeState::of(node.cluster()).is_replica.store(true, Ordering::Relaxed);
-    if has_credentials {
-        Layers::of(node.cluster()).set_deployed();
-    }
     Ok((node, store))
 }
 

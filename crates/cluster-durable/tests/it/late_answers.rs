@@ -174,7 +174,10 @@ pub(crate) async fn replica_on(url: &str, number: usize, profile: Profile) -> (C
     let mut settings = Settings::default();
     settings.arbiter = Some(Arbiter::Store);
     let marks = Durable::new(&cluster, "marks", 8).unwrap();
-    marks.serve(Marks(number), store::connect(url).await.unwrap(), settings).await.unwrap();
+    let store = store::connect(url).await.unwrap();
+    // This stands for `cluster-durable init`.
+    store.open("marks", 8, cluster.life().get()).await.unwrap();
+    marks.serve(Marks(number), store, settings).await.unwrap();
     (cluster, marks)
 }
 

@@ -23,6 +23,7 @@ use crate::joining::address_search::{AddressSearch, Found};
 use crate::joining::join::{Seed, SeedError};
 use crate::machine::clock::unix_ms;
 use crate::machine::host::Host;
+use crate::report::layers::Layers;
 use crate::start::certificate::Revoked;
 use crate::start::node_thread::NodeThread;
 use crate::start::{Options, assemble, io_thread};
@@ -63,6 +64,8 @@ pub struct ClusterBuilder {
     seeds: Option<Result<Vec<Seed>, SeedError>>,
     /// Whether a node without seeds joins through its state file.
     rejoins: bool,
+    /// Whether the node may be one of production. Its constructor decides that, so that no setting can.
+    is_deployed: bool,
     /// If the node is to find its address: what to route to, besides the seeds.
     towards: Option<Vec<Seed>>,
     found_ip: Option<Found>,
@@ -115,7 +118,8 @@ impl Cluster {
     pub async fn from_source(source: Arc<dyn CredentialsSource>, profile: Profile) -> Result<ClusterBuilder, PkiError> {
         let (credentials, revoked) = (source.credentials(unix_ms() / 1_000).await?, source.revocations().await?);
         revoked.check(&credentials)?;
-        Ok(Self::builder(credentials, profile).renewed_by(source, revoked))
+        // A service on one machine may well choose the profile `local`.
+        Ok(ClusterBuilder { is_deployed: true, ..Self::builder(credentials, profile) }.renewed_by(source, revoked))
     }
 
     /// Builds a node from credentials and the settings of a profile.
@@ -160,6 +164,7 @@ impl ClusterBuilder {
             state: None,
             seeds: None,
             rejoins: true,
+            is_deployed: profile != Profile::Local,
             towards: None,
             found_ip: None,
             metadata_error: None,
@@ -373,6 +378,14 @@ impl ClusterBuilder {
         self
     }
 
+    /// For the testkit, and for a program that starts without credentials: the node is not [deployed](crate::layers::Layers::is_deployed).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn for_trials(mut self) -> Self {
+        self.is_deployed = false;
+        self
+    }
+
     /// Rejects these identities from the start; see [`Cluster::revoke`].
     #[must_use]
     pub fn revoked(mut self, revoked: Revocations) -> Self {
@@ -491,6 +504,7 @@ impl ClusterBuilder {
 
     async fn start_thread(self) -> Result<(Cluster, Events), StartError> {
         let search = self.address_search()?;
+        let layers = Layers::new(self.is_deployed);
         let (credentials, config, mut options, handle) = self.parts()?;
         if let Some(search) = search {
             options.found_ip = Some(search.find().await?);
@@ -505,7 +519,7 @@ impl ClusterBuilder {
         match ready.await {
             Ok(Ok(parts)) => {
                 thread.set_port(parts.held.pool.local_addr().port());
-                Ok(Cluster::assembled(parts, Running::Thread(thread), &handle))
+                Ok(Cluster::assembled(parts, Running::Thread(thread), layers, &handle))
             }
             Ok(Err(error)) => {
                 // The thread has nothing left to do; if it panicked, the panic hook has reported that.
@@ -523,6 +537,7 @@ impl ClusterBuilder {
     /// # Errors
     /// See [`StartError`].
     pub fn start_on(self, host: Host) -> Result<Cluster, StartError> {
+        let layers = Layers::new(self.is_deployed);
         let (credentials, config, options, handle) = self.parts()?;
         let spawner = Arc::clone(&host.spawner);
         let (node, parts) = assemble(host, config, &credentials, options)?;
@@ -532,6 +547,6 @@ impl ClusterBuilder {
             // The handle may be gone.
             let _ = ended.send(());
         }));
-        Ok(Cluster::assembled(parts, Running::Task(running), &handle).0)
+        Ok(Cluster::assembled(parts, Running::Task(running), layers, &handle).0)
     }
 }

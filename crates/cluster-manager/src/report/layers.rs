@@ -3,7 +3,6 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
@@ -71,19 +70,19 @@ pub struct Layers {
     groups: Mutex<Vec<Weak<dyn Layer>>>,
     /// At most one value of each type.
     states: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
-    is_deployed: AtomicBool,
+    is_deployed: bool,
 }
 
 impl Layers {
-    /// Records that the node has its credentials from its environment, as one in production has.
-    pub fn set_deployed(&self) {
-        self.is_deployed.store(true, Ordering::Relaxed);
+    pub(crate) fn new(is_deployed: bool) -> Self {
+        Self { is_deployed, ..Self::default() }
     }
 
-    /// Whether an operator has configured the node. A layer then creates no store of its own accord.
+    /// Whether the node may be one of production. A layer then creates no store of its own accord. This holds for all nodes
+    /// but those of `Cluster::local`, of `Cluster::builder` in the profile `local`, and of `ClusterBuilder::for_trials`.
     #[must_use]
-    pub fn is_deployed(&self) -> bool {
-        self.is_deployed.load(Ordering::Relaxed)
+    pub const fn is_deployed(&self) -> bool {
+        self.is_deployed
     }
 
     /// The node's one value of this type, in which a layer keeps what its groups share. The node owns it, so it must

@@ -139,7 +139,7 @@ impl Machine {
             storage: Arc::new(self.disk.clone()),
             seed: self.seed.draw(0),
         };
-        let builder = builder.without_rejoining().configure(|config| config.votes_without_state = true);
+        let builder = builder.for_trials().without_rejoining().configure(|config| config.votes_without_state = true);
         let cluster = builder.start_on(host)?;
         self.lives.lock().push(cluster.life());
         let subscriber = self.observe(&cluster);

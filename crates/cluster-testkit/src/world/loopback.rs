@@ -146,7 +146,7 @@ impl LoopbackWorld {
             .unwrap_or_else(|e| panic!("node {i} got no endpoint at {bind}: {}", in_words(&e)));
         let host = Host::system(Arc::new(transport)).unwrap_or_else(|e| panic!("no randomness: {e}"));
         let host = Host { storage: Arc::new(machine.disk.clone()), ..host };
-        let builder = Cluster::builder(machine.credentials.clone(), self.profile).state(STATE_FILE);
+        let builder = Cluster::builder(machine.credentials.clone(), self.profile).for_trials().state(STATE_FILE);
         let cluster = builder.start_on(host).unwrap_or_else(|e| panic!("node {i} did not start: {}", in_words(&e)));
         drop(entered);
         machine.addr = Some(cluster.local_addr());

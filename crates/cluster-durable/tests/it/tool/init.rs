@@ -1,11 +1,12 @@
 //! Which stores a deployed node creates its groups in, and the command `init`.
 
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use cluster_durable::store::{self, Arbiter, Options, Store};
 use cluster_durable::{Durable, Entity, Settings, StoreReadiness};
-use cluster_manager::layers::Layers;
-use cluster_manager::{Cluster, Roster};
+use cluster_manager::pool::identity::Validity;
+use cluster_manager::{Cluster, ClusterBuilder, ClusterConfig, NodeId, Profile, Roster, Token, TokenSource};
 use outside_tools::postgres::{Postgres, USER};
 use outside_tools::skip_without;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -17,7 +18,11 @@ use crate::postgres::until;
 
 const NO_GROUP: &str = "it has neither this group nor another that this node serves";
 
-/// A cluster of one node, as if that had its token from its environment.
+fn token() -> TokenSource {
+    TokenSource::new(Token::from_bytes([1; 32])).holder(&NodeId::new("a").unwrap())
+}
+
+/// A cluster of one node.
 struct Service {
     cluster: Cluster,
     settings: Settings,
@@ -25,8 +30,11 @@ struct Service {
 
 impl Service {
     async fn start() -> Self {
-        let cluster = Cluster::local("a", &Cluster::local_authority("test").unwrap()).start().await.unwrap();
-        Layers::of(&cluster).set_deployed();
+        Self::of(Cluster::from_token(token(), Profile::Local).await.unwrap()).await
+    }
+
+    async fn of(builder: ClusterBuilder) -> Self {
+        let cluster = builder.bind("127.0.0.1:0".parse().unwrap()).start().await.unwrap();
         let mut settings = Settings::default();
         settings.arbiter = Some(Arbiter::Store);
         Self { cluster, settings }
@@ -107,6 +115,38 @@ async fn each_service_waits_for_its_own_init_and_creates_no_table_or_schema_mean
         let before = server.sql(objects).await.unwrap();
         let is_untouched = async || server.sql(objects).await.unwrap() == before;
         deploy_two_services(&(server.url() + option), "it has no tables", is_untouched).await;
+    }
+}
+
+#[tokio::test]
+async fn only_nodes_for_trials_and_tests_create_groups_without_init() {
+    let authority = Cluster::local_authority("test").unwrap();
+    let validity = Validity::days(UNIX_EPOCH.elapsed().unwrap().as_secs(), 1);
+    let credentials = || authority.issue(&NodeId::new("a").unwrap(), validity).unwrap();
+    let with_profile = |profile| move |config: &mut ClusterConfig| *config = ClusterConfig::new(profile);
+    let builders = [
+        ("a token", Cluster::from_token(token(), Profile::Lan).await.unwrap(), false),
+        ("a token on one machine", Cluster::from_token(token(), Profile::Local).await.unwrap(), false),
+        ("a source", Cluster::from_source(Arc::new(token()), Profile::Wan).await.unwrap(), false),
+        ("a certificate", Cluster::builder(credentials(), Profile::Lan), false),
+        (
+            "short timeouts",
+            Cluster::builder(credentials(), Profile::Lan).configure(with_profile(Profile::Local)),
+            false,
+        ),
+        ("a test", Cluster::builder(credentials(), Profile::Local), true),
+        ("a local node", Cluster::local("a", &authority), true),
+        ("long timeouts", Cluster::local("a", &authority).configure(with_profile(Profile::Lan)), true),
+    ];
+    for (what, builder, creates) in builders {
+        let dir = tempfile::tempdir().unwrap();
+        let (service, store) = (Service::of(builder).await, store::connect(&sqlite(&dir, "store")).await.unwrap());
+        let _texts = service.serve("texts", Texts::<1>, &store).await;
+        assert_eq!(store.find("texts").await.unwrap().is_some(), creates, "{what}");
+        if !creates {
+            service.assert_waits(NO_GROUP).await;
+        }
+        service.stop().await;
     }
 }
 
